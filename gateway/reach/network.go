@@ -1,0 +1,145 @@
+package reach
+
+import "net/netip"
+
+// This file holds the plain data that passes between this package and those that touch the network.
+
+// Desired is what the kernel of this host should have. The daemon sends it to the VIP process, which keeps it on disk.
+type Desired struct {
+	// Routes has at most one entry for each destination.
+	Routes []Route `json:"routes,omitempty"`
+	// Watch are the addresses of nodes on connected networks whose neighbour state is wanted, with or without a route.
+	Watch []netip.Addr `json:"watch,omitempty"`
+	// LowerPriority says why other hosts should be preferred as owners of the VIPs. "": they should not.
+	LowerPriority string `json:"lowerPriority,omitempty"`
+}
+
+// Route leads to pods of one node. All its addresses are of one family. It is comparable.
+type Route struct {
+	// To is a block of pod addresses, or a single one.
+	To netip.Prefix `json:"to"`
+	// Via is the address of the node: the next hop, or the far end of the tunnel.
+	Via netip.Addr `json:"via"`
+	// Interface is the link on which packets for Via leave, also with a tunnel.
+	Interface string `json:"interface"`
+	// Source is an address of this host that is not a VIP.
+	Source netip.Addr `json:"source"`
+	// Tunnel is zero if the node is on a connected network.
+	Tunnel Tunnel `json:"tunnel,omitzero"`
+}
+
+// Tunnel is a node's end of flannel's VXLAN.
+type Tunnel struct {
+	VNI  uint32 `json:"vni"`
+	Port uint16 `json:"port"` // UDP
+	MAC  string `json:"mac"`  // flannel's VtepMAC, such as "a6:5e:01:02:03:04"
+}
+
+// Observed is what the VIP process found in the kernel. It may lag behind the newest Desired. Its maps are never changed.
+type Observed struct {
+	// Unavailable says why the VIP process does not answer; "" if it does. Routes is then the last that was heard, because routes
+	// outlive the process, and Neighbours is empty.
+	Unavailable string
+	// Routes has an entry for each desired route that has been dealt with, by its destination.
+	Routes map[netip.Prefix]RouteState
+	// Neighbours has an entry for each watched address with a verdict.
+	Neighbours map[netip.Addr]Neighbour
+}
+
+// RouteState is the outcome for one desired route.
+type RouteState struct {
+	Route Route `json:"route"`
+	// Error says why the route is not in the kernel. "": it is.
+	Error string `json:"error,omitempty"`
+}
+
+// Installed reports whether the kernel has exactly this route.
+func (o Observed) Installed(r Route) bool {
+	state, known := o.Routes[r.To]
+	return known && state == RouteState{Route: r}
+}
+
+// Neighbour says whether a node answers ARP or neighbor solicitations.
+type Neighbour string
+
+// The verdicts. There is none before the first answer, for an address that is on no connected network, and while its link is down.
+const (
+	NeighbourUnknown Neighbour = ""
+	NeighbourAlive   Neighbour = "alive"
+	NeighbourDead    Neighbour = "dead"
+)
+
+// Host is the network as this host sees it. All lists are sorted. It does not change when a VIP moves or headgate adds a route.
+type Host struct {
+	// Networks are the connected networks in which the host has an address that is not a VIP.
+	Networks []Network `json:"networks,omitempty"`
+	// Routes are those of the main table that others made, without the default routes and those of Networks.
+	Routes []ForeignRoute `json:"routes,omitempty"`
+	// Defaults are the default routes, the preferred one of each family first.
+	Defaults []ForeignRoute `json:"defaults,omitempty"`
+	// Addresses are those of the host, without VIPs and loopback and link-local addresses.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
+	// Resolvers are its name servers. No route to pods may cover one.
+	Resolvers []netip.Addr `json:"resolvers,omitempty"`
+}
+
+// Network is a connected network.
+type Network struct {
+	Prefix    netip.Prefix `json:"prefix"`
+	Interface string       `json:"interface"`
+	// Source is the host's address there.
+	Source netip.Addr `json:"source"`
+	// Down is set while the link is down or has no carrier.
+	Down bool `json:"down,omitempty"`
+}
+
+// ForeignRoute is a route that headgate did not make. One with several next hops appears once for each.
+type ForeignRoute struct {
+	To netip.Prefix `json:"to"`
+	// Via is zero for a route without a gateway.
+	Via       netip.Addr `json:"via,omitzero"`
+	Interface string     `json:"interface,omitempty"`
+	// Source is an address of the host for this route that is not a VIP; zero if there is none.
+	Source netip.Addr `json:"source,omitzero"`
+	// Protocol names who made it, as `ip route` does: "static", "bird", "dhcp", or a number.
+	Protocol string `json:"protocol,omitempty"`
+	Metric   int    `json:"metric,omitempty"`
+	// Discards is set for blackhole, unreachable and prohibit routes.
+	Discards bool `json:"discards,omitempty"`
+}
+
+// ProbeKey names what a probe judges: one way to one node in one family. The prober only compares keys. A new key has no verdict
+// and is probed at once, so Path should change whenever older results say nothing any more.
+type ProbeKey struct {
+	Node string
+	IPv6 bool
+	Path string
+}
+
+// MaxProbeTargets is how many endpoints are tried for one key.
+const MaxProbeTargets = 3
+
+// Probe is the verdict on a key. A round succeeds if any target accepts or refuses the connection: both prove the way there and back.
+type Probe struct {
+	// Up is decided by the first round alone, and afterwards by several rounds in a row.
+	Up bool `json:"up"`
+	// Attempts are those of the last round.
+	Attempts []Attempt `json:"attempts"`
+}
+
+// Attempt is one TCP connection of a probe.
+type Attempt struct {
+	Target  netip.AddrPort `json:"target"`
+	Outcome Outcome        `json:"outcome"`
+}
+
+// Outcome is how an attempt ended.
+type Outcome string
+
+// The outcomes.
+const (
+	ProbeConnected   Outcome = "connected"
+	ProbeRefused     Outcome = "refused"     // a reset came back
+	ProbeTimedOut    Outcome = "timeout"     // also what a NetworkPolicy looks like
+	ProbeUnreachable Outcome = "unreachable" // no route, no neighbour, or an ICMP error, such as that of a firewall
+)
