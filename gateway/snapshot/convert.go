@@ -56,6 +56,13 @@ func FromService(in *corev1.Service) *Service {
 		ClusterIPs:  parseAddresses(in.Spec.ClusterIPs),
 		ClientIP:    fromSessionAffinity(&in.Spec),
 		Annotations: serviceAnnotations(in.Annotations),
+
+		LocalTraffic:        in.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
+		HealthCheckNodePort: portNumber(in.Spec.HealthCheckNodePort),
+		NoNodePorts:         in.Spec.AllocateLoadBalancerNodePorts != nil && !*in.Spec.AllocateLoadBalancerNodePorts,
+	}
+	for _, family := range in.Spec.IPFamilies {
+		out.Families = append(out.Families, Family(intern(string(family))))
 	}
 	if len(out.ClusterIPs) == 0 {
 		out.ClusterIPs = parseAddresses([]string{in.Spec.ClusterIP})
@@ -265,7 +272,15 @@ func fromEndpoint(in *discoveryv1.Endpoint) Endpoint {
 		Terminating: value(in.Conditions.Terminating),
 		Node:        intern(value(in.NodeName)),
 		Zone:        intern(value(in.Zone)),
+		Pod:         podName(in.TargetRef),
 	}
+}
+
+func podName(target *corev1.ObjectReference) string {
+	if target == nil || target.Kind != "Pod" {
+		return ""
+	}
+	return target.Name
 }
 
 // endpointAddresses gives none where the first does not parse: another one must not take its place.

@@ -104,6 +104,10 @@ func TestFromService(t *testing.T) {
 		`{metadata: {name: s}, spec: {type: LoadBalancer, ports: [{port: 70000}, {port: -1}]}}`: {
 			Type: snapshot.ServiceLoadBalancer, Ports: []snapshot.ServicePort{{Protocol: "TCP"}, {Protocol: "TCP"}},
 		},
+		`{metadata: {name: s}, spec: {type: LoadBalancer, ipFamilies: [IPv6, IPv4], externalTrafficPolicy: Local, healthCheckNodePort: 31000, allocateLoadBalancerNodePorts: false}}`: {
+			Type: snapshot.ServiceLoadBalancer, Families: []snapshot.Family{snapshot.IPv6, snapshot.IPv4},
+			LocalTraffic: true, HealthCheckNodePort: 31000, NoNodePorts: true,
+		},
 		`{metadata: {name: s}, spec: {type: ExternalName, externalName: up.example.}}`: {
 			Type: snapshot.ServiceExternalName, ExternalName: "up.example.",
 		},
@@ -132,9 +136,9 @@ metadata: {namespace: ns, name: s-1, labels: {kubernetes.io/service-name: s, end
 addressType: IPv4
 ports: [{name: web, port: 8080, protocol: TCP}, {}]
 endpoints:
-- {addresses: [10.0.0.1, nonsense], nodeName: node, zone: z}
+- {addresses: [10.0.0.1, nonsense], nodeName: node, zone: z, targetRef: {kind: Pod, name: p}}
 - {addresses: [10.0.0.2], conditions: {ready: false, serving: true, terminating: true}}
-- {addresses: [10.0.0.3], conditions: {ready: false}}
+- {addresses: [10.0.0.3], targetRef: {kind: Node, name: node}, conditions: {ready: false}}
 - {addresses: [10.0.0.4], conditions: {serving: false}}
 - {addresses: [10.0.0.5], conditions: {ready: false, terminating: true}}
 - {addresses: [nonsense, 10.0.0.6]}
@@ -145,7 +149,7 @@ endpoints:
 		Service: snapshot.Key{Namespace: "ns", Name: "s"},
 		Ports:   []snapshot.EndpointPort{{Name: "web", Number: 8080, Protocol: "TCP"}, {Protocol: "TCP"}},
 		Endpoints: []snapshot.Endpoint{
-			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Ready: true, Serving: true, Node: "node", Zone: "z"},
+			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Ready: true, Serving: true, Node: "node", Zone: "z", Pod: "p"},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.2")}, Serving: true, Terminating: true},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.3")}, Serving: true},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.4")}, Ready: true},

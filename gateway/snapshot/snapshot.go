@@ -47,6 +47,12 @@ type Snapshot struct {
 	Services       []*Service
 	EndpointSlices []*EndpointSlice
 	Secrets        []*Secret
+	// Nodes, BlockAffinities and CiliumNodes say which pod addresses are behind which node.
+	Nodes           []*Node
+	BlockAffinities []*BlockAffinity
+	CiliumNodes     []*CiliumNode
+	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.
+	Unread []Unread
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
 	// A name that is missing has not been asked yet.
 	Resolutions []*Resolution
@@ -58,6 +64,23 @@ type Snapshot struct {
 	// Classless is what the hosts that serve the same cluster have noted for one another; nil: nothing.
 	Classless *Classless
 }
+
+// Unread says why an optional kind cannot be read.
+type Unread struct {
+	Kind    string // "Node"
+	Cause   Cause
+	Message string // what is wrong and what to do
+}
+
+// Cause is why a kind cannot be read.
+type Cause string
+
+// With Forbidden and Failed, the kind's list holds what was read last, if anything. With NotInstalled it is empty.
+const (
+	Forbidden    Cause = "Forbidden"    // the roles do not allow it
+	NotInstalled Cause = "NotInstalled" // the cluster has no such custom resource, which is normal
+	Failed       Cause = "Failed"       // any other error, or no answer yet
+)
 
 // Meta is what we keep of an object's metadata.
 type Meta struct {
@@ -106,11 +129,28 @@ type Service struct {
 	ExternalName string       // set only for ServiceExternalName
 	ClusterIPs   []netip.Addr // empty for a headless service
 	Ports        []ServicePort
+	// Families is spec.ipFamilies, the primary one first; manifests may leave it empty.
+	Families []Family
+	// LocalTraffic is externalTrafficPolicy: Local. A NodePort then leads only to the pods of its own node.
+	LocalTraffic bool
+	// HealthCheckNodePort is set only for a LoadBalancer with LocalTraffic.
+	HealthCheckNodePort uint16
+	// NoNodePorts is allocateLoadBalancerNodePorts: false. A port that names a NodePort still has it.
+	NoNodePorts bool
 	// ClientIP is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
 	ClientIP time.Duration
 	// Annotations are those under "headgate.io/": how the service is balanced and checked.
 	Annotations map[string]string
 }
+
+// Family is an IP address family.
+type Family string
+
+// The families, spelled as in the API.
+const (
+	IPv4 Family = "IPv4"
+	IPv6 Family = "IPv6"
+)
 
 // ServicePort is one entry of spec.ports. TargetName is set when targetPort is a name, otherwise
 // TargetNumber holds it (0 means the same as Number).
@@ -150,6 +190,8 @@ type Endpoint struct {
 	Terminating bool
 	Node        string
 	Zone        string
+	// Pod is the name of the pod in targetRef, or "". It is the same in the IPv4 and the IPv6 slice of a dual-stack Service.
+	Pod string
 }
 
 // Secret is a core/v1 Secret. Data is sensitive: it is never logged or printed.

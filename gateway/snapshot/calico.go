@@ -1,0 +1,40 @@
+package snapshot
+
+import (
+	"net/netip"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// BlockAffinity is a crd.projectcalico.org/v1 BlockAffinity: Calico has given a block of pod addresses to a node.
+// A node may hold several. Only confirmed affinities that are not being deleted are in a Snapshot.
+type BlockAffinity struct {
+	Meta
+	Node string
+	CIDR netip.Prefix
+}
+
+// rawBlockAffinity is the part of the custom resource that is read.
+type rawBlockAffinity struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Node    string `json:"node"`
+		CIDR    string `json:"cidr"`
+		State   string `json:"state"`
+		Type    string `json:"type"`
+		Deleted any    `json:"deleted"` // a string in crd.projectcalico.org/v1, a boolean in projectcalico.org/v3
+	} `json:"spec"`
+}
+
+// fromBlockAffinity returns nil for a block that no node holds. Blocks of type "virtual" hold the addresses of
+// load balancers. Affinities written before Calico had states have none, and count as confirmed.
+func fromBlockAffinity(in *rawBlockAffinity) *BlockAffinity {
+	spec := &in.Spec
+	blocks := parsePrefixes([]string{spec.CIDR})
+	confirmed := spec.State == "confirmed" || spec.State == ""
+	deleted := spec.Deleted == "true" || spec.Deleted == any(true)
+	if !confirmed || deleted || spec.Type == "virtual" || spec.Node == "" || len(blocks) == 0 {
+		return nil
+	}
+	return &BlockAffinity{Meta: unversioned(fromMeta(&in.ObjectMeta)), Node: intern(spec.Node), CIDR: blocks[0]}
+}

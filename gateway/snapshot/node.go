@@ -1,0 +1,189 @@
+package snapshot
+
+import (
+	"encoding/json"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Node is a core/v1 Node: where it is, and which pod addresses are behind it. It holds nothing that changes with a
+// heartbeat, so its ResourceVersion and Generation are empty. Values that do not parse are left out.
+type Node struct {
+	Meta
+	// InternalIPs and ExternalIPs are status.addresses, in the order listed.
+	InternalIPs, ExternalIPs []netip.Addr
+	// PodCIDRs is spec.podCIDRs. Calico and Cilium ignore it by default, although it is often set.
+	PodCIDRs []netip.Prefix
+	// Ready is true while the condition Ready is True.
+	Ready bool
+	// Excluded is true for a node whose NodePorts load balancers should not use: it has the label
+	// node.kubernetes.io/exclude-from-external-load-balancers (kubeadm puts it on the control plane), or is being deleted.
+	Excluded bool
+	// What the CNI has noted in the annotations; nil where it has noted nothing.
+	Flannel *FlannelNode
+	Calico  *CalicoNode
+	OVN     *OVNNode
+}
+
+// FlannelNode holds the annotations under flannel.alpha.coreos.com/.
+type FlannelNode struct {
+	Backend    string // "vxlan", "host-gw", "wireguard", …
+	IPv4, IPv6 FlannelEnd
+}
+
+// FlannelEnd is where other nodes send the pod traffic of one address family.
+type FlannelEnd struct {
+	PublicIP netip.Addr // zero where the family is not in use
+	// VNI and MAC describe the node's VXLAN device; both are zero with other backends.
+	VNI uint32
+	MAC [6]byte
+}
+
+// CalicoNode holds the annotations under projectcalico.org/.
+type CalicoNode struct {
+	Addresses []netip.Addr // IPv4Address, IPv6Address
+}
+
+// OVNNode holds the annotations under k8s.ovn.org/.
+type OVNNode struct {
+	Addresses []netip.Addr   // node-primary-ifaddr
+	Subnets   []netip.Prefix // node-subnets of the default network
+}
+
+// FromNode makes the trimmed copy of a Node.
+func FromNode(in *corev1.Node) *Node {
+	out := &Node{
+		Meta:     unversioned(fromMeta(&in.ObjectMeta)),
+		PodCIDRs: parsePrefixes(append(slices.Clone(in.Spec.PodCIDRs), in.Spec.PodCIDR)),
+		Ready: slices.ContainsFunc(in.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		}),
+		Flannel: fromFlannel(in.Annotations),
+		Calico:  fromCalico(in.Annotations),
+		OVN:     fromOVN(in.Annotations),
+	}
+	_, labelled := in.Labels[corev1.LabelNodeExcludeBalancers]
+	out.Excluded = labelled || in.DeletionTimestamp != nil
+	for _, a := range in.Status.Addresses {
+		if a.Type == corev1.NodeInternalIP {
+			out.InternalIPs = append(out.InternalIPs, hostAddresses(a.Address)...)
+		}
+		if a.Type == corev1.NodeExternalIP {
+			out.ExternalIPs = append(out.ExternalIPs, hostAddresses(a.Address)...)
+		}
+	}
+	return out
+}
+
+// unversioned drops the fields that change with every write.
+func unversioned(m Meta) Meta {
+	m.ResourceVersion, m.Generation = "", 0
+	return m
+}
+
+func fromFlannel(annotations map[string]string) *FlannelNode {
+	const prefix = "flannel.alpha.coreos.com/"
+	backend := annotations[prefix+"backend-type"]
+	if backend == "" {
+		return nil
+	}
+	return &FlannelNode{
+		Backend: intern(backend),
+		IPv4:    flannelEnd(annotations[prefix+"public-ip"], annotations[prefix+"backend-data"], netip.Addr.Is4),
+		IPv6:    flannelEnd(annotations[prefix+"public-ipv6"], annotations[prefix+"backend-v6-data"], netip.Addr.Is6),
+	}
+}
+
+func flannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEnd {
+	addresses := hostAddresses(publicIP)
+	if len(addresses) == 0 || !ofFamily(addresses[0]) {
+		return FlannelEnd{}
+	}
+	end := FlannelEnd{PublicIP: addresses[0]}
+	device := struct {
+		VNI     uint32
+		VtepMAC string
+	}{VNI: 1} // flannel's default, which its old releases do not write
+	if json.Unmarshal([]byte(data), &device) != nil || device.VNI == 0 || device.VNI >= 1<<24 {
+		return end
+	}
+	if mac, ok := parseUnicastMAC(device.VtepMAC); ok {
+		end.VNI, end.MAC = device.VNI, mac
+	}
+	return end
+}
+
+// parseUnicastMAC refuses the zero address, too: to a VXLAN device it means every destination.
+func parseUnicastMAC(text string) (mac [6]byte, ok bool) {
+	parts := strings.Split(text, ":")
+	if len(parts) != len(mac) {
+		return mac, false
+	}
+	for i, part := range parts {
+		n, err := strconv.ParseUint(part, 16, 8)
+		if err != nil {
+			return mac, false
+		}
+		mac[i] = byte(n)
+	}
+	return mac, mac != [6]byte{} && mac[0]&1 == 0
+}
+
+func fromCalico(annotations map[string]string) *CalicoNode {
+	addresses := hostAddresses(annotations["projectcalico.org/IPv4Address"], annotations["projectcalico.org/IPv6Address"])
+	if len(addresses) == 0 {
+		return nil
+	}
+	return &CalicoNode{Addresses: addresses}
+}
+
+func fromOVN(annotations map[string]string) *OVNNode {
+	subnets, found := annotations["k8s.ovn.org/node-subnets"]
+	if !found {
+		return nil
+	}
+	out := &OVNNode{}
+	var (
+		list    struct{ Default []string }
+		single  struct{ Default string } // older releases, single stack
+		primary struct{ IPv4, IPv6 string }
+	)
+	if json.Unmarshal([]byte(subnets), &list) == nil {
+		out.Subnets = parsePrefixes(list.Default)
+	} else if json.Unmarshal([]byte(subnets), &single) == nil {
+		out.Subnets = parsePrefixes([]string{single.Default})
+	}
+	if json.Unmarshal([]byte(annotations["k8s.ovn.org/node-primary-ifaddr"]), &primary) == nil {
+		out.Addresses = hostAddresses(primary.IPv4, primary.IPv6)
+	}
+	return out
+}
+
+// hostAddresses parses addresses that may be followed by a prefix length.
+func hostAddresses(in ...string) []netip.Addr {
+	var out []netip.Addr
+	for _, text := range in {
+		text, _, _ = strings.Cut(text, "/")
+		if a, err := netip.ParseAddr(text); err == nil && a.Zone() == "" {
+			out = append(out, a.Unmap())
+		}
+	}
+	return out
+}
+
+// parsePrefixes returns each prefix once, without host bits.
+func parsePrefixes(in []string) []netip.Prefix {
+	var out []netip.Prefix
+	seen := map[netip.Prefix]bool{}
+	for _, text := range in {
+		if p, err := netip.ParsePrefix(text); err == nil && !p.Addr().Is4In6() && !seen[p.Masked()] {
+			seen[p.Masked()] = true
+			out = append(out, p.Masked())
+		}
+	}
+	return out
+}
