@@ -50,14 +50,14 @@ linters:
             - {pkg: headgate/sync, desc: "a test that needs more than one room lives in test/"}
             - {pkg: headgate/vip, desc: "a test that needs more than one room lives in test/"}
         sync:
-          files: ["**/sync/**/*.go"]
+          files: ["**/sync/**/*.go", "!**/sync/daemon/*.go", "!**/sync/answers/**/*.go"]
           deny:
-            - {pkg: headgate/vip, desc: "sync/ and vip/ never import each other: declare an interface"}
+            - {pkg: headgate/vip, desc: "sync/ and vip/ meet only in sync/daemon, sync/answers and vip/process: declare an interface"}
             - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
         vip:
-          files: ["**/vip/**/*.go", "!**/test/**/*.go"]
+          files: ["**/vip/**/*.go", "!**/vip/process/*.go", "!**/test/**/*.go"]
           deny:
-            - {pkg: headgate/sync, desc: "sync/ and vip/ never import each other: declare an interface"}
+            - {pkg: headgate/sync, desc: "sync/ and vip/ meet only in sync/daemon, sync/answers and vip/process: declare an interface"}
             - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
             - {pkg: github.com/hashicorp/memberlist, desc: "gossip is sync/gossip's"}
         everywhere:

@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
 	"headgate/sync/admin"
+	"headgate/sync/config"
 )
 
 func newAccept() *cobra.Command {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/check"
-	"headgate/cmd/config"
+	"headgate/sync/answers/check"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
 )
 
 func newCheck() *cobra.Command {

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/config"
-	"headgate/cmd/difference"
 	"headgate/sync/admin"
+	"headgate/sync/answers/difference"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
 	"headgate/sync/luapush"
 )
 

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/check"
+	"headgate/sync/answers/check"
 )
 
 func newDoctor() *cobra.Command {

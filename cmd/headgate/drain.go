@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/check"
-	"headgate/cmd/config"
 	"headgate/cmd/setup"
-	"headgate/cmd/vip"
+	"headgate/sync/answers/check"
+	"headgate/sync/config"
+	"headgate/vip/process"
 )
 
 func newDrain() *cobra.Command {
@@ -52,8 +52,8 @@ left.` + exitCodesOfOrders,
 
 // give gives an order and prints what happened.
 func give(cmd *cobra.Command, c config.Config, name string) error {
-	message, err := vip.Command(cmd.Context(), vip.PathsOf(c), name, vip.Order{})
-	if errors.Is(err, vip.ErrRefused) {
+	message, err := process.Command(cmd.Context(), process.PathsOf(c), name, process.Order{})
+	if errors.Is(err, process.ErrRefused) {
 		return &exitError{exitFailed, err}
 	}
 	if err != nil {
@@ -65,7 +65,7 @@ func give(cmd *cobra.Command, c config.Config, name string) error {
 
 // awaitConnections shows how many connections to the VIPs are open until none is, for at most limit.
 func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) error {
-	s, err := vip.Ask(cmd.Context(), vip.PathsOf(c))
+	s, err := process.Ask(cmd.Context(), process.PathsOf(c))
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}
@@ -76,7 +76,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
 	defer cancel()
-	p := vip.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
+	p := process.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
 	left, err := p.Wait(ctx, func() (int, error) { return check.Established(toVIPs(c)) })
 	switch {
 	case err != nil:

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/config"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
 )
 
 // keyFlag is a flag that stands for a key of the configuration.

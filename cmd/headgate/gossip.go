@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 	"headgate/sync/gossip"
 )
 

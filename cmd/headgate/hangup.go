@@ -7,7 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // heedHangup decides what SIGHUP means while the daemon runs: a terminal that closed, or somebody who hopes that the

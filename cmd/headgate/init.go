@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
-	"headgate/cmd/rbac"
 	"headgate/cmd/setup"
-	"headgate/cmd/shell"
+	"headgate/gateway/shell"
+	"headgate/sync/config"
+	"headgate/sync/rbac"
 )
 
 // setupFlags are the questions of init and join that are answered by flags.

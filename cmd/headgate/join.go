@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/account"
-	"headgate/cmd/config"
 	"headgate/cmd/setup"
-	"headgate/cmd/shell"
-	"headgate/cmd/vip"
+	"headgate/gateway/shell"
+	"headgate/sync/account"
+	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/vip/process"
 )
 
 type joinFlags struct {
@@ -182,7 +182,7 @@ func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
 // secretInUse is the secret that the hosts use now: after a rotation it is in the keyring, and the file of the configuration
 // still has the one before. The running process knows; without one the keyring goes first.
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
-	paths := vip.PathsOf(c)
+	paths := process.PathsOf(c)
 	var secrets []gossip.Secret
 	err := account.AsOwner(func() (err error) {
 		secrets, err = gossip.ReadSecretFile(paths.Keyring)

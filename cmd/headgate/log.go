@@ -9,9 +9,9 @@ import (
 
 	slogjournal "github.com/systemd/slog-journal"
 
-	"headgate/cmd/config"
-	"headgate/cmd/loglevel"
+	"headgate/sync/config"
 	"headgate/sync/kubewatch"
+	"headgate/sync/loglevel"
 )
 
 // newLogger writes to w, or to systemd's journal when that is wanted and standard error leads there

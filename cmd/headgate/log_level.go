@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
-	"headgate/cmd/loglevel"
-	"headgate/cmd/vip"
 	"headgate/sync/admin"
+	"headgate/sync/config"
+	"headgate/sync/loglevel"
+	"headgate/vip/process"
 )
 
 // theVIP is the argument of --process that means the VIP process.
@@ -19,7 +19,7 @@ const (
 )
 
 func newLogLevel() *cobra.Command {
-	output, process := textOutput, theDaemon
+	output, which := textOutput, theDaemon
 	cmd := &cobra.Command{
 		Use:   "log-level [debug|info|warn|error]",
 		Short: "Show the log level of the running daemon, or set it",
@@ -43,12 +43,12 @@ Exit codes:
 				return err
 			}
 			socket := admin.SocketPath(c.RuntimeDir)
-			switch process {
+			switch which {
 			case theDaemon:
 			case theVIP:
-				socket = vip.PathsOf(c).Socket
+				socket = process.PathsOf(c).Socket
 			default:
-				return usageError(fmt.Errorf("--process %q: write daemon or vip", process))
+				return usageError(fmt.Errorf("--process %q: write daemon or vip", which))
 			}
 			var wanted config.LogLevel
 			if len(args) > 0 {
@@ -68,6 +68,6 @@ Exit codes:
 	}
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &output)
-	cmd.Flags().StringVar(&process, "process", theDaemon, "`whose` level: daemon or vip")
+	cmd.Flags().StringVar(&which, "process", theDaemon, "`whose` level: daemon or vip")
 	return cmd
 }

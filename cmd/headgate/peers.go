@@ -8,11 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/config"
-	"headgate/cmd/peers"
-	"headgate/gateway/model"
 	"headgate/sync/admin"
+	"headgate/sync/answers/peers"
+	"headgate/sync/config"
 	"headgate/sync/luapush"
 )
 
@@ -84,21 +82,4 @@ func showPeers(cmd *cobra.Command, body []byte, single bool, as output) error { 
 		return &exitError{exitUnreachable, fmt.Errorf("decode the daemon's answer: %w", err)}
 	}
 	return printAs(cmd.OutOrStdout(), as, answer, text)
-}
-
-// upstreams are those of the last build.
-func (d *daemon) upstreams() []*model.Upstream {
-	if r := d.loop.Status().Result; r != nil {
-		return r.Model.Upstreams
-	}
-	return nil
-}
-
-// accept lets go of what the guard holds.
-func (d *daemon) accept() admin.Acceptance {
-	report := d.guard.Accept()
-	if report.Since.IsZero() {
-		return admin.Acceptance{}
-	}
-	return admin.Acceptance{Held: assemble.Held(report)}
 }

@@ -11,15 +11,12 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/config"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
 	"headgate/sync/luapush"
 	"headgate/sync/nginxproc"
 	"headgate/sync/reconcile"
 )
-
-// proxyUnit runs nginx when proxy.mode is external.
-const proxyUnit = "headgate-proxy.service"
 
 func newProxy() *cobra.Command {
 	cmd := &cobra.Command{
@@ -84,7 +81,7 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 		return nil, err
 	}
 	if c.Proxy.Mode != config.External {
-		return nil, usageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it", c.Proxy.Mode, proxyUnit))
+		return nil, usageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it", c.Proxy.Mode, assemble.ProxyUnit))
 	}
 	log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
 	if err != nil {
@@ -97,11 +94,11 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 	if err != nil {
 		return nil, &exitError{exitFailed, err}
 	}
-	u := &unitProxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: room(log, "nginxproc")}
+	u := &unitProxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("room", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
 	u.proxy = nginxproc.New(nginxproc.Config{
 		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Candidate: u.paths.Conf + ".boot",
-		Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(), StopTimeout: stopTimeout, Unit: proxyUnit, Observer: u.control, Log: u.log,
+		Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(), StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log,
 	})
 	return u, nil
 }
@@ -229,7 +226,7 @@ func newProxyStop() *cobra.Command {
 because the master has died, the workers keep serving, and 'headgate proxy start' takes over their listeners.`,
 		Example: `  ExecStop=/usr/bin/headgate proxy stop`,
 	}, func(cmd *cobra.Command, u *unitProxy) error {
-		stop, err := nginxproc.Stopping(cmd.Context(), proxyUnit)
+		stop, err := nginxproc.Stopping(cmd.Context(), assemble.ProxyUnit)
 		if err != nil {
 			u.log.Warn("taken for a stop, because systemd cannot be asked", "err", err)
 		}
@@ -256,17 +253,17 @@ Exit codes:
 	}, upgrade)
 	asUser := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		before, beforeErr := nginxproc.MainPID(cmd.Context(), proxyUnit)
+		before, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		if err := asUser(cmd, args); err != nil {
 			return err
 		}
 		// While the old one still has connections, systemd follows the new one after a reload of the unit only.
-		after, afterErr := nginxproc.MainPID(cmd.Context(), proxyUnit)
+		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		known := beforeErr == nil && afterErr == nil && before != 0
 		if !known || before != after || !runs(before) {
 			return nil // no unit, or it knows
 		}
-		if err := nginxproc.ReloadUnit(cmd.Context(), proxyUnit); err != nil {
+		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
 			_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "systemd follows the new nginx only when the old one has ended: %v\n", err) // the upgrade is done
 		}
 		return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/cmd/config"
-	"headgate/cmd/rbac"
+	"headgate/sync/config"
+	"headgate/sync/rbac"
 )
 
 type rbacFlags struct {

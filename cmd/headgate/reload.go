@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
 	"headgate/sync/admin"
+	"headgate/sync/config"
 )
 
 func newReload() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
-	"headgate/cmd/preview"
+	"headgate/sync/answers/preview"
+	"headgate/sync/config"
 )
 
 type renderFlags struct {

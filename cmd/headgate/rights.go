@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"headgate/cmd/account"
-	"headgate/cmd/config"
+	"headgate/sync/account"
+	"headgate/sync/config"
 )
 
 // part is one of the packaged units: whose work a command does.

@@ -1,21 +1,13 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/config"
-	"headgate/cmd/difference"
-	"headgate/cmd/loglevel"
-	"headgate/cmd/notify"
-	"headgate/cmd/peers"
-	"headgate/cmd/stages"
-	"headgate/sync/admin"
+	"headgate/sync/config"
+	"headgate/sync/daemon"
 )
 
 func newRun() *cobra.Command {
@@ -62,27 +54,16 @@ Keys and their values. For example, proxy.mode is "proxy: {mode: …}" in the fi
 			if err != nil {
 				return usageError(err)
 			}
-			growBy(whileLoading)
-			if assemble.Host().NoIPv6 {
-				log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
+			file, err := configFile(cmd)
+			if err != nil {
+				return err
 			}
 			ctx, done := heedHangup(cmd.Context(), c.Proxy, log)
 			defer done()
-			d := makeDaemon(c, log)
-			d.level = level
-			if d.file, err = configFile(cmd); err != nil {
-				return err
-			}
-			d.load = func() (config.Config, error) { return loadConfig(cmd, config.Source) }
-			if err := d.open(ctx); err != nil {
+			load := func() (config.Config, error) { return loadConfig(cmd, config.Source) }
+			if err := daemon.Run(ctx, c, daemon.Options{Version: version, Log: log, Level: level, Load: load, File: file}); err != nil {
 				return &exitError{exitFailed, err}
 			}
-			d.keepAccepted()
-			log.Info("headgate starts", "version", version, "source", d.source.kind, "proxy", c.Proxy.Mode)
-			if err := d.run(ctx); err != nil {
-				return &exitError{exitFailed, err}
-			}
-			log.Info("headgate stopped")
 			return nil
 		}),
 	}
@@ -102,54 +83,4 @@ func keyList() string {
 		lines[i] = fmt.Sprintf("  %-*s  %s", width, k.Name, k.Values)
 	}
 	return strings.Join(lines, "\n")
-}
-
-// run starts everything and stops it in this order, each stage once the one before has ended:
-//
-//  1. the loop, so that nobody touches the proxy any more, and the word to systemd that we are stopping;
-//  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that;
-//  3. what the loop works with: the source and its guard, the resolver, the health checks, the state log (a last fsync), the last good versions;
-//  4. the proxy, which goes on serving until here and, unless told otherwise, beyond;
-//  5. the admin socket and the metrics, so that a stop that hangs can be looked into.
-//
-// An error of one of them stops all, in the same order.
-func (d *daemon) run(ctx context.Context) error {
-	g, first := errgroup.WithContext(ctx)
-	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
-	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
-	fourth, endFourth := context.WithCancel(context.WithoutCancel(ctx))
-	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
-	defer endFifth()
-	stages.Go(first, g, endSecond, d.loop.Run, d.tellSystemd, d.settleMemory)
-	stages.Go(second, g, endThird, d.source.writer)
-	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.resolver.Run, d.checker.Run, d.stateLog.Run, d.lastGood.Run)
-	stages.Go(fourth, g, endFifth, d.proxy.Run)
-	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveAdmin)
-	err := g.Wait()
-	if closeErr := d.close(); err == nil {
-		err = closeErr
-	}
-	if err != nil {
-		return fmt.Errorf("run: %w", err)
-	}
-	return nil
-}
-
-func (d *daemon) tellSystemd(ctx context.Context) error {
-	return notify.Run(ctx, d.status, d.loop.Beats, notify.Send)
-}
-
-func (d *daemon) serveAdmin(ctx context.Context) error {
-	return d.socket.Serve(ctx, admin.Answers{
-		Status: d.status, Explain: d.explain, Applied: difference.Handler(d.applied),
-		Peers: peers.Handler(d.control, d.upstreams), Accept: admin.AcceptHandler(d.accept),
-		Reload: admin.ReloadHandler(d), LogLevel: loglevel.Handler(d.level, d.log),
-	})
-}
-
-func (d *daemon) serveMetrics(ctx context.Context) error {
-	if d.metricsListener == nil {
-		return idle(ctx)
-	}
-	return d.metrics.Serve(ctx, d.metricsListener)
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
 	"headgate/sync/admin"
+	"headgate/sync/config"
 )
 
 func newStatus() *cobra.Command {

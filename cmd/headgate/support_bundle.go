@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/assemble"
-	"headgate/cmd/bundle"
-	"headgate/cmd/check"
-	"headgate/cmd/config"
 	"headgate/gateway/luastate"
 	"headgate/lua"
+	"headgate/sync/answers/bundle"
+	"headgate/sync/answers/check"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
 )
 
 func newSupportBundle() *cobra.Command {

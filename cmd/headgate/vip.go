@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
-	"headgate/cmd/loglevel"
-	"headgate/cmd/vip"
+	"headgate/sync/config"
+	"headgate/sync/loglevel"
+	"headgate/vip/process"
 )
 
 func newVIP() *cobra.Command {
@@ -66,19 +66,19 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		return usageError(err)
 	}
 	if c.VIP.Realtime {
-		if err := vip.Realtime(); err != nil {
+		if err := process.Realtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
 		}
 	}
-	p, err := vip.New(cmd.Context(), c, version, log)
-	if errors.Is(err, vip.ErrNothing) {
+	p, err := process.New(cmd.Context(), c, version, log)
+	if errors.Is(err, process.ErrNothing) {
 		return usageError(err)
 	}
 	if err != nil {
 		return &exitError{exitFailed, err}
 	}
 	p.LogLevel = loglevel.Handler(level, log)
-	log.Info("the VIP process starts", "version", version, "scheduler", vip.Scheduler())
+	log.Info("the VIP process starts", "version", version, "scheduler", process.Scheduler())
 	if err := p.Run(cmd.Context()); err != nil {
 		return &exitError{exitFailed, err}
 	}
@@ -108,9 +108,9 @@ Exit codes:
 				return err
 			}
 			if watch {
-				return watchVIP(cmd, vip.PathsOf(c), as)
+				return watchVIP(cmd, process.PathsOf(c), as)
 			}
-			s, err := vip.Ask(cmd.Context(), vip.PathsOf(c))
+			s, err := process.Ask(cmd.Context(), process.PathsOf(c))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
@@ -123,7 +123,7 @@ Exit codes:
 	return cmd
 }
 
-func showVIP(cmd *cobra.Command, s vip.Status, as output) error {
+func showVIP(cmd *cobra.Command, s process.Status, as output) error {
 	err := printAs(cmd.OutOrStdout(), as, s, s.WriteText)
 	if err == nil && len(s.Degraded) > 0 {
 		return &exitError{code: exitFailed}
@@ -134,7 +134,7 @@ func showVIP(cmd *cobra.Command, s vip.Status, as output) error {
 // clearScreen is ECMA-48: cursor home, erase all.
 const clearScreen = "\x1b[H\x1b[2J"
 
-func watchVIP(cmd *cobra.Command, paths vip.Paths, as output) error {
+func watchVIP(cmd *cobra.Command, paths process.Paths, as output) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	if as == jsonOutput {
@@ -145,7 +145,7 @@ func watchVIP(cmd *cobra.Command, paths vip.Paths, as output) error {
 		if as == textOutput {
 			_, _ = io.WriteString(w, clearScreen) // the next write meets the same end
 		}
-		s, err := vip.Ask(cmd.Context(), paths)
+		s, err := process.Ask(cmd.Context(), paths)
 		if err == nil {
 			err = printAs(w, as, s, s.WriteText)
 		} else if cmd.Context().Err() == nil {
@@ -210,15 +210,15 @@ func order(cmd *cobra.Command, name string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var o vip.Order
+		var o process.Order
 		if len(args) > 0 {
 			o.VIP = args[0]
 		}
 		if len(args) > 1 {
 			o.Host = args[1]
 		}
-		message, err := vip.Command(cmd.Context(), vip.PathsOf(c), name, o)
-		if errors.Is(err, vip.ErrRefused) {
+		message, err := process.Command(cmd.Context(), process.PathsOf(c), name, o)
+		if errors.Is(err, process.ErrRefused) {
 			return &exitError{exitFailed, err}
 		}
 		if err != nil {
@@ -249,7 +249,7 @@ leaves them for the next start, so that a restart loses nothing. It does nothing
 			if err != nil {
 				return usageError(err)
 			}
-			text, err := vip.Cleanup(c, log)
+			text, err := process.Cleanup(c, log)
 			if err != nil {
 				return &exitError{exitFailed, err}
 			}

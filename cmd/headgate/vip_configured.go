@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
-	"headgate/cmd/vip"
+	"headgate/sync/config"
+	"headgate/vip/process"
 )
 
 func newVIPConfigured() *cobra.Command {
@@ -26,7 +26,7 @@ Exit codes:
 				return nil //nolint:nilerr // see above
 			}
 			if len(c.VIP.All()) == 0 {
-				return &exitError{exitFailed, vip.ErrNothing}
+				return &exitError{exitFailed, process.ErrNothing}
 			}
 			return nil
 		},

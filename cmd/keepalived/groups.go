@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // group is what becomes one of vip.groups: addresses on one interface that move together.
@@ -25,7 +25,7 @@ func (g *group) main() *instance {
 	})
 }
 
-// What headgate shares at most; cmd/config checks the same.
+// What headgate shares at most; sync/config checks the same.
 const (
 	maxGroups    = 64
 	maxAddresses = 2000

@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // instance is a vrrp_instance.

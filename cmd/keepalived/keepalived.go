@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // Source is one file.

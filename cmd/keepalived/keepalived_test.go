@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected files")

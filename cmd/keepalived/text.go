@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // text writes the sections gossip and vip: what differs from the defaults. origins say of each group what it was.

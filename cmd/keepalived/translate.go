@@ -206,5 +206,5 @@ func (t *translator) hook(s *statement, of string) {
 	}
 }
 
-// safeProgram is what cmd/config lets vip.notify begin with.
+// safeProgram is what sync/config lets vip.notify begin with.
 var safeProgram = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/config"
 	"headgate/gateway/annotations"
 	"headgate/sync/admin"
+	"headgate/sync/config"
 )
 
 // tree is a small command line: cmd/headgate's own is package main.

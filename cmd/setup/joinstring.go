@@ -13,7 +13,7 @@ import (
 	"strings"
 	"unicode"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 	"headgate/sync/gossip"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 	"headgate/sync/gossip"
 )
 

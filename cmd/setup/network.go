@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // Interface is one of this host.

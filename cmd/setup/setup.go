@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 )
 
 // Answers are what only the administrator knows. The zero value serves nothing: one of Kubeconfig and Manifests is needed.

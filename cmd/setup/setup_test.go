@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"headgate/cmd/config"
+	"headgate/sync/config"
 	"headgate/sync/gossip"
 )
 

@@ -1,7 +1,7 @@
 // Package admin lets people and monitoring look into the running daemon: a unix socket that `headgate
 // status` and pprof use, and a read-only Prometheus listener on loopback. It turns one Status, which cmd
 // puts together from what the rooms tell, into JSON, text and metrics. It changes nothing and decides
-// nothing; cmd/headgate runs it beside the loop.
+// nothing; sync/daemon runs it beside the loop.
 package admin
 
 import (

@@ -31,12 +31,13 @@ func rooms() []room {
 	)
 	return []room{
 		{path: "cmd", uses: []string{"*"}},
-		{path: "cmd/keepalived", uses: []string{"cmd/config"}, closed: impure()},
+		{path: "cmd/keepalived", uses: []string{"sync/config"}, closed: impure()},
 
 		{path: "gateway/snapshot", uses: []string{apis, quanta}, closed: impure()},
 		{path: "gateway/model", closed: impure()},
 		{path: "gateway/annotations", uses: []string{"gateway/model", "gateway/spelling"}, closed: impure()},
 		{path: "gateway/spelling", closed: impure()},
+		{path: "gateway/shell", closed: impure()},
 		{path: "gateway/fairshare", closed: impure()},
 		{path: "gateway/build", uses: []string{"gateway/fairshare", "gateway/luastate", "gateway/snapshot", "gateway/annotations", "gateway/model", "gateway/reach", apis, quanta, hash}, closed: impure()},
 		{path: "gateway/build/buildtest", uses: []string{"gateway", apis, quanta, yaml, "github.com/rogpeppe/go-internal"}},
@@ -62,6 +63,31 @@ func rooms() []room {
 		{path: "sync/health", uses: []string{"gateway/build", "gateway/model", "gateway/snapshot"}},
 		{path: "sync/lossguard", uses: []string{"gateway/snapshot", "github.com/google/renameio/v2"}},
 		{path: "sync/admin", uses: []string{"gateway", "sync/socket", "github.com/prometheus/client_golang", "github.com/prometheus/client_model", "github.com/prometheus/common"}},
+
+		// The configuration, and what the processes are made of.
+		{path: "sync/config", uses: []string{"gateway", "github.com/spf13/viper", "github.com/go-viper/mapstructure/v2", "go.yaml.in/yaml/v3"}},
+		{path: "sync/account", uses: []string{"golang.org/x/sys"}},
+		{path: "sync/defaultcert", uses: []string{"github.com/google/renameio/v2"}},
+		{path: "sync/lastgood", uses: []string{"gateway", "github.com/google/renameio/v2"}},
+		{path: "sync/loglevel", uses: []string{"sync/config", "sync/socket", "golang.org/x/sys"}},
+		{path: "sync/notify", uses: []string{"sync/admin", "github.com/coreos/go-systemd/v22"}},
+		{path: "sync/stages", uses: []string{"golang.org/x/sync"}},
+		{path: "sync/rbac", uses: []string{"gateway/snapshot", "sync/config", yaml}, closed: impure()},
+		{path: "sync/assemble", uses: []string{"gateway", "sync", "lua", "github.com/google/renameio/v2", "golang.org/x/sys"}},
+		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "github.com/google/renameio/v2", "golang.org/x/sync"}},
+		// The VIP process works without the daemon and the cluster.
+		{path: "vip/process", uses: []string{
+			"vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
+			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
+		}},
+
+		// Answers to questions, as data.
+		{path: "sync/answers/explain", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/luapush"}},
+		{path: "sync/answers/peers", uses: []string{"gateway/model", "sync/admin", "sync/luapush"}},
+		{path: "sync/answers/difference", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/config", "sync/lastgood", "sync/luapush", "sync/manifests"}},
+		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/account", "sync/admin", "sync/assemble", "sync/config", "sync/defaultcert", "sync/manifests", "sync/nginxproc"}},
+		{path: "sync/answers/check", uses: []string{"gateway", "sync", "vip", "k8s.io", "github.com/miekg/dns", "github.com/vishvananda/netlink", "golang.org/x/net", "golang.org/x/sys"}},
+		{path: "sync/answers/bundle", uses: []string{"sync", "vip/process", "k8s.io/client-go/tools/clientcmd", "github.com/vishvananda/netlink", "golang.org/x/sys"}},
 
 		{path: "vip/election", closed: []string{"time", "net", "net/http", "os", "log", "log/slog"}},
 		{path: "vip/ether", uses: []string{"github.com/mdlayher/packet", "golang.org/x/sys"}},
@@ -101,21 +127,25 @@ const networks = "test/netns"
 // The directions that no line of the table can open, tests of the rooms included.
 func TestTheDirections(t *testing.T) {
 	for _, p := range packages(t) {
-		top, _, _ := strings.Cut(p.path(), "/")
 		for _, imported := range p.allImports() {
 			other, inHouse := strings.CutPrefix(imported, module+"/")
 			if !inHouse || other == networks && !slices.Contains(p.Imports, imported) {
 				continue
 			}
-			other, _, _ = strings.Cut(other, "/")
-			if why := direction(top, other); why != "" {
+			if why := direction(p.path(), other); why != "" {
 				t.Errorf("%s imports %s: %s", p.path(), imported, why)
 			}
 		}
 	}
 }
 
-func direction(from, to string) string {
+// junctions are the only rooms in which sync/ and vip/ meet.
+func junctions() []string { return []string{"sync/daemon", "sync/answers", "vip/process"} }
+
+// direction says why one package may not import another, or "".
+func direction(importer, imported string) string {
+	from, _, _ := strings.Cut(importer, "/")
+	to, _, _ := strings.Cut(imported, "/")
 	switch {
 	case from == to || from == "cmd" || from == "test" || from == "bench":
 		return ""
@@ -123,12 +153,33 @@ func direction(from, to string) string {
 		return "nobody imports " + to + "/"
 	case from == "gateway":
 		return "gateway/ imports nobody but itself"
+	case slices.ContainsFunc(junctions(), func(j string) bool { return within(importer, j) }):
+		return ""
 	case from == "sync" && to == "vip", from == "vip" && to == "sync":
-		return "sync/ and vip/ never import each other"
+		return "sync/ and vip/ meet only in " + strings.Join(junctions(), ", ")
 	case from == "lua":
 		return "lua/ imports nobody"
 	}
 	return ""
+}
+
+func TestDirection(t *testing.T) {
+	for _, c := range []struct {
+		from, to string
+		refused  bool
+	}{
+		{"cmd/headgate", "sync/daemon", false},
+		{"sync/daemon", "cmd/setup", true},
+		{"sync/answers/check", "vip/process", false},
+		{"sync/reconcile", "vip/process", true},
+		{"vip/process", "sync/gossip", false},
+		{"vip/speaker", "sync/gossip", true},
+		{"gateway/plan", "sync/config", true},
+	} {
+		if got := direction(c.from, c.to) != ""; got != c.refused {
+			t.Errorf("%s imports %s: refused %t, want %t", c.from, c.to, got, c.refused)
+		}
+	}
 }
 
 func TestRefuses(t *testing.T) {

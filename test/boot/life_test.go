@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/check"
 	"headgate/gateway/nginxconf"
+	"headgate/sync/answers/check"
 	"headgate/test/cluster/harness"
 	"headgate/test/netns"
 )

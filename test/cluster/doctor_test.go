@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/check"
-	"headgate/cmd/config"
-	"headgate/cmd/rbac"
+	"headgate/sync/answers/check"
+	"headgate/sync/config"
+	"headgate/sync/rbac"
 	"headgate/test/cluster/harness"
 )
 

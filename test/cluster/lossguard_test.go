@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/assemble"
 	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
 	"headgate/sync/kubewatch"
 	"headgate/sync/lossguard"
 	"headgate/test/cluster/harness"

@@ -18,13 +18,13 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/cmd/check"
-	"headgate/cmd/config"
-	"headgate/cmd/rbac"
 	"headgate/gateway/build"
 	"headgate/gateway/snapshot"
+	"headgate/sync/answers/check"
+	"headgate/sync/config"
 	"headgate/sync/kubestatus"
 	"headgate/sync/kubewatch"
+	"headgate/sync/rbac"
 	"headgate/test/cluster/harness"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/check"
+	"headgate/sync/answers/check"
 	"headgate/sync/gossip"
 	"headgate/test/netns"
 	"headgate/test/product"

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"headgate/cmd/explain"
+	"headgate/sync/answers/explain"
 )
 
 // site is a configuration with every kind of rule, host and fault. Names of services are those of backends.

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/explain"
 	"headgate/sync/admin"
+	"headgate/sync/answers/explain"
 	"headgate/test/product"
 )
 

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/config"
-	"headgate/cmd/vip"
+	"headgate/sync/config"
 	"headgate/sync/luapush"
 	"headgate/test/netns"
+	"headgate/vip/process"
 )
 
 // Host is an edge host. Its fields may be changed before its VIP process starts (again).
@@ -151,20 +151,20 @@ func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-func (h *Host) paths() vip.Paths {
+func (h *Host) paths() process.Paths {
 	c := config.Default()
 	c.RuntimeDir, c.StateDir = filepath.Join(h.dir, "run"), filepath.Join(h.dir, "state")
-	return vip.PathsOf(c)
+	return process.PathsOf(c)
 }
 
-func (h *Host) ask() (vip.Status, error) {
+func (h *Host) ask() (process.Status, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second) // also at the end of a test
 	defer cancel()
-	return vip.Ask(ctx, h.paths())
+	return process.Ask(ctx, h.paths())
 }
 
 // Status asks the VIP process.
-func (h *Host) Status(t testing.TB) vip.Status {
+func (h *Host) Status(t testing.TB) process.Status {
 	t.Helper()
 	s, err := h.ask()
 	if err != nil {
@@ -183,9 +183,9 @@ func (h *Host) Owner() string {
 }
 
 // Order tells the VIP process to do something: "move", "release", "drain", "undrain".
-func (h *Host) Order(t testing.TB, name string, o vip.Order) {
+func (h *Host) Order(t testing.TB, name string, o process.Order) {
 	t.Helper()
-	if _, err := vip.Command(t.Context(), h.paths(), name, o); err != nil {
+	if _, err := process.Command(t.Context(), h.paths(), name, o); err != nil {
 		t.Fatalf("%s on %s: %v\n%s", name, h.Name, err, h.Tail())
 	}
 }

@@ -1,0 +1,251 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/account"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/nginxproc"
+)
+
+// packages are Debian's, all that a proxy needs.
+const packages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
+
+// proxy looks for nginx and has it try the configuration that it would start with.
+func (r *run) proxy(ctx context.Context) {
+	if err := assemble.CheckBinary(r.Config.Proxy.Binary); err != nil {
+		r.fail(r.install(), "%v", err)
+		return
+	}
+	search := assemble.Search(r.Config)
+	search.Root = r.Host.Root
+	if a, ok := r.servant(); ok {
+		search.As = a.Credential()
+	}
+	found, err := nginxproc.Detect(ctx, search)
+	if err != nil {
+		r.fail(r.install(), "%v", err)
+		return
+	}
+	name := "nginx"
+	if found.OpenResty {
+		name = "OpenResty"
+	}
+	modules := "with Lua built in"
+	if len(found.Modules) > 0 {
+		modules = "with " + strings.Join(found.Modules, ", ")
+	}
+	r.ok("%s %s (%s) %s; Lua files in %s and %s", name, found.Version, found.Binary, modules, found.LuaPath, found.LuaCPath)
+	r.lacking(found)
+	r.choice(found)
+	r.stockServices()
+	r.replacedFiles()
+	r.temporaryFolders()
+
+	err = r.try(ctx, found)
+	var refused *nginxproc.ConfError
+	switch {
+	case err == nil:
+		r.ok("nginx accepts the configuration that it would start with")
+	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") && strings.Contains(refused.Message, "bind()"):
+		// Whether that is bad depends on who starts nginx: see listeners.
+		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
+	case errors.As(err, &refused):
+		r.fail(r.adviceOn(refused.Message), "%v", err)
+	default:
+		r.fail("see whether there is room in "+os.TempDir()+" and "+found.Binary+" -V runs", "trying the configuration: %v", err)
+	}
+}
+
+// lacking warns where the configuration asks for what the proxy cannot.
+func (r *run) lacking(found nginxproc.Installation) {
+	for _, l := range assemble.Lacking(r.Config, found.Features) {
+		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only", l.Key, found.Binary, l.Feature, l.Served)
+	}
+}
+
+// choice says which proxy runs where there are several, and why.
+func (r *run) choice(found nginxproc.Installation) {
+	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
+		_, line, _ := strings.Cut(r.process(pid).line, "master process ")
+		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, found.Binary) {
+			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), and %s is to; the restart refuses no request", running, pid, found.Binary)
+			return
+		}
+	}
+	if len(found.Others) == 0 {
+		return
+	}
+	others := strings.Join(found.Others, ", ")
+	switch found.Reason {
+	case nginxproc.IsSet:
+		r.ok("%s is used and not %s: proxy.binary names it", found.Binary, others)
+	case nginxproc.IsCurrent:
+		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
+			"%s is used until this host boots, and %s from then on, which was installed meanwhile", found.Binary, found.Others[0])
+	case nginxproc.IsFirst:
+		r.ok("%s is used and not %s: OpenResty is preferred to nginx, unless proxy.binary names another", found.Binary, others)
+	}
+}
+
+// install is the command that brings a proxy.
+func (r *run) install() string {
+	if _, err := os.Stat(r.path("/usr/bin/apt-get")); err == nil {
+		return "apt-get install " + packages
+	}
+	return "install OpenResty, or nginx with its Lua module, lua-resty-core, lua-resty-lrucache and lua-cjson; where they lie elsewhere, " +
+		"set proxy.binary, proxy.modules, proxy.luaPath and proxy.luaCPath"
+}
+
+// adviceOn knows the complaints of nginx whose cure is not in them.
+func (r *run) adviceOn(complaint string) string {
+	switch {
+	case strings.Contains(complaint, "is not binary compatible"):
+		return "the module was built for another nginx: " + r.install()
+	case strings.Contains(complaint, "dlopen()"):
+		return r.install()
+	case strings.Contains(complaint, "bind()"):
+		return "see the lines on listeners"
+	}
+	return ""
+}
+
+// try renders what the daemon would render without any object, into a temporary folder, and asks nginx -t.
+func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error) {
+	parent := os.TempDir()
+	if len(parent) > 40 {
+		parent = "/tmp" // sockets are made in it, and their paths have a limit
+	}
+	dir, err := os.MkdirTemp(parent, "headgate-check-")
+	if err != nil {
+		return fmt.Errorf("make a temporary folder: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the workers' user passes through
+		return fmt.Errorf("open the temporary folder: %w", err)
+	}
+	c := r.Config
+	c.StateDir, c.RuntimeDir = dir+"/state", dir+"/run"
+	paths := assemble.PathsOf(c)
+	// What nginx writes lies in the one folder that may be its own.
+	paths.PID, paths.ErrorLog = filepath.Join(paths.ProxyDir, "nginx.pid"), filepath.Join(paths.ProxyDir, "error.log")
+	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: found.Binary, Output: paths.Output}
+	a, other := r.servant()
+	if other {
+		end, err := a.Share()
+		if err != nil {
+			return err
+		}
+		defer end()
+		cfg.As = a.Credential()
+	}
+	machine, err := assemble.Prepare(c, paths, found, r.Host.Now())
+	if err != nil {
+		return err
+	}
+	layout := assemble.Layout(c, paths, machine)
+	layout.PIDFile = paths.PID
+	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
+	if err != nil {
+		return err
+	}
+	if other {
+		if err := errors.Join(os.Chown(paths.ProxyDir, a.UID, a.GID), os.Chown(paths.Temp, a.UID, a.GID)); err != nil {
+			return fmt.Errorf("give nginx its folders: %w", err)
+		}
+	}
+	cfg.Sockets = layout.Sockets()
+	return nginxproc.New(cfg).Test(ctx, nginxproc.Conf{Text: conf.Text})
+}
+
+// replacedFiles tells of programs and libraries that the running nginx has loaded and that an upgrade has replaced on disk:
+// what they mend is not in force yet, and modules that nginx loads at a reload may not fit it any more.
+func (r *run) replacedFiles() {
+	if r.Config.Proxy.Mode != config.External {
+		return // a managed nginx is the daemon's
+	}
+	pid := r.proxyPID()
+	if pid == 0 {
+		return // none runs
+	}
+	id := strconv.Itoa(pid)
+	maps, err := os.ReadFile(r.path("/proc/" + id + "/maps"))
+	if err != nil {
+		return // another user's
+	}
+	if old := deleted(string(maps)); len(old) > 0 {
+		r.warn("headgate proxy upgrade", "the running nginx (PID %s) uses files that were replaced on disk since it was started: %s", id, strings.Join(old, ", "))
+	}
+}
+
+// temporaryFolders looks whether the running nginx can write what does not fit into memory: an nginx -t that root has run by hand
+// gives its folders away.
+func (r *run) temporaryFolders() {
+	proxy, ok := account.Find(r.Host.Root, account.Proxy)
+	if _, packaged := r.daemon(); !packaged || !ok || r.proxyPID() == 0 {
+		return
+	}
+	paths := assemble.PathsOf(r.Config)
+	for _, dir := range []string{paths.Temp, paths.Bodies} {
+		if foreign, err := nginxproc.Foreign(dir, proxy.UID); err == nil && len(foreign) > 0 {
+			r.fail("headgate proxy repair", "%s in %s belong to another user than nginx's (%s): requests with large bodies are answered with 500",
+				strings.Join(foreign, ", "), dir, proxy.Name)
+		}
+	}
+}
+
+// deleted reads /proc/PID/maps (proc(5)): what is executed and is not on disk any more, each once.
+func deleted(maps string) []string {
+	const mode = 1
+	var all []string
+	for line := range strings.Lines(maps) {
+		fields := strings.Fields(line)
+		at := strings.IndexByte(line, '/')
+		if len(fields) <= mode || at < 0 || !strings.Contains(fields[mode], "x") {
+			continue
+		}
+		if name, gone := strings.CutSuffix(strings.TrimSpace(line[at:]), " (deleted)"); gone && !slices.Contains(all, name) {
+			all = append(all, name)
+		}
+	}
+	return all
+}
+
+// stockServices tells of the services that the packages of nginx and OpenResty start and enable. Our package has drop-ins that keep
+// them off.
+func (r *run) stockServices() {
+	for _, name := range []string{"nginx.service", "openresty.service"} {
+		r.stockService(name)
+	}
+}
+
+func (r *run) stockService(name string) {
+	dropIn := "/systemd/system/" + name + ".d/50-headgate.conf"
+	enabled, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name))
+	if err != nil || enabled == nil {
+		return
+	}
+	_, kept := os.Stat(r.path("/usr/lib" + dropIn))
+	if _, masked := os.Lstat(r.path("/etc" + dropIn)); kept == nil && masked != nil {
+		return
+	}
+	for _, l := range assemble.Listeners(r.Config) {
+		if l.Address.Port() == stockPort {
+			r.warn("systemctl disable --now "+name, "%s is enabled and takes port %d when this host boots", name, stockPort)
+			return
+		}
+	}
+}
+
+// stockPort is what nginx and OpenResty listen on as they are installed.
+const stockPort = 80

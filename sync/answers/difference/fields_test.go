@@ -1,0 +1,392 @@
+package difference
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"math/big"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/plan"
+)
+
+// everything is a model in which each field that is pushed says something.
+func everything(certificate []byte) *model.Model {
+	clients := model.NewClients([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}, nil)
+	identity := &model.Identity{
+		ID: "0123456789abcdef0123456789abcdef", Certificate: []byte("certificate"), Key: model.Secret("key"), CA: []byte("authority"), Verify: true,
+		Depth: 2, Name: "peers.test", ServerName: true, Protocols: []string{"TLSv1.3"}, Ciphers: "HIGH",
+	}
+	fastCGI := &model.FastCGI{ID: "f123456789abcdef0123456789abcdef", Index: "index.php", Params: []model.FastCGIParam{{Name: "A", Value: "b"}}}
+	route := func(kind model.PathType, path string) *model.Route {
+		return &model.Route{
+			Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
+			Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}, {Upstream: "shop/new/80", Weight: 3}},
+			Filters:  []model.Filter{model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}},
+			Timeouts: model.Timeouts{Connect: 2 * time.Second, Send: 3 * time.Second, Read: 4 * time.Second}, Retry: model.Retry{Tries: 2, Total: 9 * time.Second},
+			MaxBodyBytes: 5 << 20, CookiePath: "/shop", NoAccessLog: true,
+			Profile: model.Profile{
+				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true, BodyClass: model.Body16M,
+				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 8, Buffers: 8, BusyBuffers: 16, MaxTempFile: 5,
+				Identity: identity.ID, BodyMinutes: 10,
+			},
+			Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"},
+		}
+	}
+	guarded := route(model.PathPrefix, "/guarded")
+	guarded.Clients, guarded.PeerHost, guarded.Profile.PeerHost = clients.ID, "$host.internal", true
+	guarded.Profile.Protocol, guarded.Profile.Identity, guarded.Profile.FastCGI = model.ProtocolFastCGI, "", fastCGI.ID
+	renamed := route(model.PathPrefix, "/renamed")
+	renamed.PeerHost, renamed.Profile.PeerHost = "shop.internal", true
+	pattern := route(model.PathRegex, "/new(/|$)(.*)")
+	pattern.Match.Path.Under = "/new/"
+	pattern.Filters = append(pattern.Filters, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
+	elsewhere := route(model.PathRegex, "/away(.*)")
+	elsewhere.Backends, elsewhere.Filters = nil, []model.Filter{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
+	broken := route(model.PathExact, "/broken")
+	broken.Unavailable, broken.Backends = "its Service is missing", nil
+
+	secure, addresses := true, []model.Peer{
+		{Address: netip.MustParseAddrPort("192.0.2.1:80"), Weight: 2}, {Address: netip.MustParseAddrPort("192.0.2.2:80"), Weight: 1, Down: true},
+		{Address: netip.MustParseAddrPort("192.0.2.3:80"), Weight: 1, Draining: true},
+	}
+	return &model.Model{
+		Settings: model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/.well-known/"}, DefaultCertificate: "shop/default"},
+		Hosts: []*model.Host{
+			{Name: "a.test", TLS: true, HSTS: true, Certificate: "shop/tls", Routes: []*model.Route{
+				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken,
+			}},
+		},
+		Upstreams: []*model.Upstream{
+			{
+				ID: "shop/new/80", Algorithm: model.ConsistentHash, Subset: 3, ClientIP: time.Hour,
+				Hash: []model.HashPart{{Kind: model.HashVariable, Name: "uri"}, {Kind: model.HashHeader, Name: "x-user"}, {Kind: model.HashLiteral, Name: "-"}},
+				Cookie: &model.Cookie{
+					Name: "route", Persistent: true, Key: "very secret", Path: "/shop", Domain: "a.test", Expires: time.Hour, MaxAge: time.Minute,
+					SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: &secure, ChangeOnFailure: true,
+				},
+				Limits:   model.Limits{PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30},
+				Ejection: model.Ejection{Failures: 5, Base: 6 * time.Second, Max: 70 * time.Second, Statuses: []uint16{502, 503}},
+				Budget:   model.RetryBudget{Percent: 10, MinPerSecond: 5}, SlowStart: 30 * time.Second, Peers: addresses, Reserve: true, Outside: true,
+			},
+			{ID: "shop/web/80", Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true}},
+		},
+		Certificates: []*model.Certificate{{ID: "shop/tls", Chain: [][]byte{certificate, certificate}, Key: model.Secret("very secret")}},
+		Clients:      []*model.Clients{clients},
+		Identities:   []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
+	}
+}
+
+func selfSigned(t *testing.T) []byte {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{SerialNumber: big.NewInt(7), DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(time.Hour)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return der
+}
+
+// pushed compares two models as Compare does with what it has built.
+func pushed(t *testing.T, before, after *model.Model) []Change {
+	t.Helper()
+	state := luastate.NewEncoder().Encode(before)
+	answer := Answer{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: configOf(before), Identities: Identities(before.Identities)}
+	for _, o := range state.Objects {
+		answer.Pointers[o.Pointer], answer.Bodies[o.Hash] = o.Hash, len(o.Body)
+	}
+	var report Report
+	c := comparison{answer: answer, daemon: &daemon{t: t, moment: Moment{State: state}}, report: &report}
+	desired := plan.Desired{Config: configOf(after), State: luastate.NewEncoder().Encode(after)}
+	c.pushes(t.Context(), plan.Diff(c.applied(), desired).Delta, desired.State, c.references(t.Context(), desired, after.Settings.DefaultProfile))
+	return report.Pushes
+}
+
+// configOf is as much of nginx.conf as gives words to what is pushed.
+func configOf(m *model.Model) nginxconf.Config {
+	c := nginxconf.Config{Identities: m.Identities, FastCGI: m.FastCGI}
+	for _, h := range m.Hosts {
+		for _, r := range h.Routes {
+			c.ProfileList = append(c.ProfileList, r.Profile)
+		}
+	}
+	return c
+}
+
+// editor changes the n-th of all values that a model holds.
+type editor struct {
+	n, at int
+	path  string // of what was changed
+}
+
+func (e *editor) visit(v reflect.Value, path string) {
+	switch v.Interface().(type) {
+	case netip.Addr, netip.AddrPort, time.Time, []byte, model.Secret:
+		e.change(v, path)
+		return
+	}
+	switch v.Kind() {
+	case reflect.Struct:
+		for i := range v.NumField() {
+			e.visit(v.Field(i), strings.TrimPrefix(path+"."+v.Type().Field(i).Name, "."))
+		}
+	case reflect.Slice:
+		for i := range v.Len() {
+			e.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
+		}
+		if v.Len() > 0 {
+			e.change(v, path)
+		}
+	case reflect.Pointer:
+		if !v.IsNil() {
+			e.visit(v.Elem(), path)
+		}
+	case reflect.Interface:
+		own := reflect.New(v.Elem().Type()).Elem()
+		own.Set(v.Elem())
+		e.visit(own, path)
+		v.Set(own)
+	default:
+		e.change(v, path)
+	}
+}
+
+func (e *editor) change(v reflect.Value, path string) {
+	if e.at++; e.at-1 != e.n {
+		return
+	}
+	e.path = path
+	switch old := v.Interface().(type) {
+	case netip.Addr:
+		v.Set(reflect.ValueOf(old.Next()))
+	case netip.AddrPort:
+		v.Set(reflect.ValueOf(netip.AddrPortFrom(old.Addr(), old.Port()+1)))
+	case time.Time:
+		v.Set(reflect.ValueOf(old.Add(time.Hour)))
+	case time.Duration:
+		v.Set(reflect.ValueOf(old + 2*time.Second))
+	case []byte:
+		v.Set(reflect.ValueOf(append(slices.Clone(old[:len(old)-1]), old[len(old)-1]^1)))
+	case model.Secret:
+		v.Set(reflect.ValueOf(append(slices.Clone(old[:len(old)-1]), old[len(old)-1]^1)))
+	case model.PathType:
+		v.SetString(map[model.PathType]string{model.PathExact: "prefix", model.PathPrefix: "exact", model.PathRegex: "prefix"}[old])
+	default:
+		switch {
+		case v.Kind() == reflect.Slice:
+			v.Set(v.Slice(0, v.Len()-1))
+		case v.Kind() == reflect.Bool:
+			v.SetBool(!v.Bool())
+		case v.Kind() == reflect.String:
+			v.SetString(v.String() + "x")
+		case v.CanInt():
+			v.SetInt(v.Int() + 1)
+		default:
+			v.SetUint(v.Uint() + 1)
+		}
+	}
+}
+
+// eachEdit calls check with the model as it was, and with each of its values changed.
+func eachEdit(t *testing.T, check func(path string, before, after *model.Model)) {
+	t.Helper()
+	certificate := selfSigned(t)
+	for n := 0; ; n++ {
+		e, before, after := editor{n: n}, everything(certificate), everything(certificate)
+		e.visit(reflect.ValueOf(after), "")
+		if e.path == "" {
+			return
+		}
+		check(e.path, before, after)
+	}
+}
+
+// notPushed are fields of the model that no worker needs, and why.
+func notPushed() map[string]string {
+	return map[string]string{
+		`Settings\..*`:             "what Lua does not need of the settings stands in nginx.conf",
+		`Identities.*|FastCGI.*`:   "stand in nginx.conf; a changed one has another ID",
+		`.*\.Retry\.NonIdempotent`: "part of the profile",
+		`.*\.Regex`:                "the type of each path tells",
+		`.*\.Under`:                "is for regexes beside other paths",
+		`.*\.Literal`:              "a group stands in its place",
+		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
+		`.*Routes\[6\]\.Clients`:   "the route is closed to everybody",
+		`.*Peers\[2\]\.Weight`:     "peers that are draining have none",
+		`Upstreams\[1\]\..*`:       "ejection and retry budget are off",
+		`.*\.NotAfter|.*\.Keep`:    "stand in the certificate; what is kept is not pushed",
+	}
+}
+
+// impliedBy are fields that never change alone: the words are those of what they follow from.
+func impliedBy() map[string]string {
+	return map[string]string{
+		`.*\.Profile\.BodyClass`:   "proxy-body-size",
+		`.*\.Profile\.PeerHost`:    "upstream-vhost",
+		`.*\.Profile\.BodyMinutes`: "proxy-read-timeout and proxy-send-timeout",
+		`.*\.Source\.Service`:      "the name of the upstream",
+		`.*\.Source\.Port`:         "the name of the upstream",
+	}
+}
+
+func listed(list map[string]string, path string) bool {
+	for pattern := range list {
+		if regexp.MustCompile("^(" + pattern + ")$").MatchString(path) {
+			return true
+		}
+	}
+	return false
+}
+
+// TestEveryEditHasWords: whatever field of whatever object changes, a detail says so, and none tells a secret.
+func TestEveryEditHasWords(t *testing.T) {
+	hash := sha256.Sum256([]byte("very secret"))
+	eachEdit(t, func(path string, before, after *model.Model) {
+		changes := pushed(t, before, after)
+		if len(changes) == 0 && !listed(notPushed(), path) {
+			t.Errorf("%s is not pushed: encode it in gateway/luastate, or say here why not", path)
+		}
+		for _, change := range changes {
+			text := strings.Join(change.Details, "\n")
+			if change.Action == Edit && (text == "" || text == unknownFields && !listed(impliedBy(), path)) {
+				t.Errorf("%s: no word about the %s %s: tell of it in gateway/luastate (Describe)", path, change.Kind, change.Name)
+			}
+			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(hash[:4])) {
+				t.Errorf("%s: tells a secret: %s", path, text)
+			}
+		}
+	})
+}
+
+// TestWordsAreThoseOfAnnotations: what looks like an annotation is one that can be written.
+func TestWordsAreThoseOfAnnotations(t *testing.T) {
+	known := map[string]bool{}
+	for _, a := range annotations.All() {
+		known[a.Name] = true
+	}
+	for _, a := range annotations.OfService() {
+		known[annotations.ServicePrefix+"/"+a.Name] = true
+	}
+	m := everything(selfSigned(t))
+	desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: configOf(m)}
+	references := (&comparison{}).references(t.Context(), desired, model.Profile{})
+	looksSo := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
+	for _, o := range desired.State.Objects {
+		for _, part := range luastate.Describe(o.Pointer, o.Body, references) {
+			for _, s := range part.Settings {
+				if looksSo.MatchString(s.Name) && !known[s.Name] {
+					t.Errorf("%s: there is no annotation %s", o.Pointer, s.Name)
+				}
+			}
+		}
+	}
+}
+
+// notRead are fields that Lua has no use for, and why they are pushed.
+func notRead() map[string]string { return map[string]string{} }
+
+// readers are what lua/headgate calls the objects in bodies, by the field that holds them ("" is the body itself).
+func readers() map[string]string {
+	return map[string]string{
+		"host": "decoded|host|paths", "host elder": "elder", "host routes": "pushed|decoded", "host routes guarded": "pushed|decoded",
+		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
+		"upstream": "decoded", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed", "upstream budget": "pushed",
+		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",
+	}
+}
+
+// TestLuaReadsEveryField: each field that is ever pushed is read somewhere in lua/headgate.
+func TestLuaReadsEveryField(t *testing.T) {
+	lua := luaSource(t)
+	requests := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
+	if requests == nil {
+		t.Fatal("router.lua has no list of the fields that requests read")
+	}
+	found := map[string]map[string]bool{}
+	eachEdit(t, func(_ string, _, after *model.Model) {
+		for _, o := range luastate.NewEncoder().Encode(after).Objects {
+			if o.Keep {
+				continue
+			}
+			kind, _, _ := strings.Cut(o.Pointer, "/")
+			var body any
+			if err := json.Unmarshal(o.Body, &body); err != nil {
+				t.Fatal(err)
+			}
+			collect(found, kind, body)
+		}
+	})
+	if len(found) < len(readers()) {
+		t.Errorf("only %d kinds of objects are pushed", len(found))
+	}
+	for holder, names := range found {
+		for name := range names {
+			read := regexp.MustCompile(`\b(` + readers()[holder] + `)\.` + name + `\b`).MatchString(lua)
+			if (holder == "host routes" || holder == "host routes guarded") && strings.Contains(requests[1], `"`+name+`"`) {
+				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(lua)
+			}
+			if _, excused := notRead()[holder+" "+name]; readers()[holder] == "" || read == excused {
+				t.Errorf("%s in %q: read by Lua %t, listed as not read %t", name, holder, read, excused)
+			}
+		}
+	}
+}
+
+// collect notes the names of all fields, by what holds them. The names in a map of paths are data.
+func collect(found map[string]map[string]bool, holder string, value any) {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			collect(found, holder, element)
+		}
+	case map[string]any:
+		if found[holder] == nil {
+			found[holder] = map[string]bool{}
+		}
+		for name, inner := range value {
+			found[holder][name] = true
+			if name != "exact" && name != "prefix" {
+				collect(found, holder+" "+name, inner)
+			}
+		}
+	}
+}
+
+// luaSource is all of lua/headgate without its comments.
+func luaSource(t *testing.T) string {
+	t.Helper()
+	var all strings.Builder
+	err := filepath.WalkDir(filepath.Join("..", "..", "..", "lua", "headgate"), func(path string, _ os.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".lua" {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		all.Write(regexp.MustCompile(`(?m)--.*$`).ReplaceAll(text, nil))
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all.String()
+}

@@ -1,0 +1,62 @@
+package assemble
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"headgate/gateway/nginxconf"
+	"headgate/sync/config"
+)
+
+// places makes the folders that PlaceBodies finds.
+func places(t *testing.T) Paths {
+	t.Helper()
+	dir := t.TempDir()
+	c := config.Default()
+	c.StateDir, c.RuntimeDir = dir+"/state", dir+"/run"
+	p := PathsOf(c)
+	for _, made := range []string{c.StateDir, p.Temp, p.ProxyDir} {
+		if err := os.MkdirAll(made, 0o750); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return p
+}
+
+// TestPlaceBodies: what nginx writes where nginx.conf says lies on disk, also where an earlier nginx had made the folders itself.
+func TestPlaceBodies(t *testing.T) {
+	p := places(t)
+	if err := os.Mkdir(filepath.Join(p.Temp, "client_body"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if err := PlaceBodies(p, Account{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, kind := range nginxconf.TempFolders() {
+		if err := os.WriteFile(filepath.Join(p.Temp, kind, "0000000001"), []byte("x"), 0o600); err != nil {
+			t.Error(err)
+		}
+		if _, err := os.Stat(filepath.Join(p.Bodies, kind, "0000000001")); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// TestPlaceBodiesOutOfReach: workers who cannot pass through to the disk keep the folders that they can write.
+func TestPlaceBodiesOutOfReach(t *testing.T) {
+	p := places(t)
+	if err := os.Chmod(filepath.Dir(filepath.Dir(p.Bodies)), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	err := PlaceBodies(p, Account{User: "stranger", UID: 4711, GID: os.Getegid()})
+	if os.Geteuid() == 0 && !errors.Is(err, ErrBodies) {
+		t.Errorf("%v", err)
+	}
+	if links, _ := filepath.Glob(p.Temp + "/*"); len(links) != 0 {
+		t.Errorf("%v", links)
+	}
+}

@@ -1,0 +1,31 @@
+package daemon
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/google/renameio/v2"
+
+	"headgate/sync/config"
+)
+
+// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. A host that boots with a mistake in
+// its configuration uses the copy to serve what it served before.
+func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
+
+// The mode of the copy: the proxy's user reads it by the group of the folder.
+const acceptedMode = 0o640
+
+// keepAccepted copies the file that is in force now. Without it a mistake costs more at the next boot, and nothing before.
+func (d *daemon) keepAccepted() {
+	if d.file == "" || d.config.Proxy.Mode != config.External {
+		return
+	}
+	text, err := os.ReadFile(d.file)
+	if err == nil {
+		err = renameio.WriteFile(AcceptedFile(d.config.StateDir), text, acceptedMode, renameio.WithTempDir(d.config.StateDir))
+	}
+	if err != nil {
+		d.log.Warn("no copy of the configuration is kept: should there be a mistake in it at the next boot, the proxy does not serve", "err", err)
+	}
+}
