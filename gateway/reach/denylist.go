@@ -1,6 +1,6 @@
 // Package reach decides which addresses requests may be sent to. Whoever may write an EndpointSlice or an
 // ExternalName must not be able to point the edge at itself, at the machine's neighbours on the link or at
-// the API server. The package is pure: gateway/build asks it for every upstream address.
+// the API server. The package is pure: gateway/compose asks it for every upstream address.
 package reach
 
 import (

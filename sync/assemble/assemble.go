@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/annotations"
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -99,8 +99,8 @@ func profile(u config.Upstreams) model.Profile {
 
 // defaults are what the configuration says for upstreams and routes; what is the model's default is left zero, so that
 // it takes no room in the state.
-func defaults(u config.Upstreams) build.Defaults {
-	d := build.Defaults{
+func defaults(u config.Upstreams) compose.Defaults {
+	d := compose.Defaults{
 		Algorithm:       model.Algorithm(u.LoadBalance),
 		ServiceUpstream: u.ServiceUpstream,
 		Timeouts: model.Timeouts{
@@ -203,8 +203,8 @@ func Secrets(c config.Config) []snapshot.Key {
 
 // Build gives the options of the translation. The addresses that are refused because they are the host's own
 // or the API server's change, and are not among them: Builder.RefuseAddresses.
-func Build(c config.Config) build.Options {
-	return build.Options{
+func Build(c config.Config) compose.Options {
+	return compose.Options{
 		IngressClass:        c.IngressClass,
 		ControllerNames:     c.ControllerNames,
 		TakeOver:            c.TakeOverIngressNginx,

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/annotations"
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -233,7 +233,7 @@ func TestOpenFiles(t *testing.T) {
 // TestUpstreamDefaults: what the configuration says by default is what the model means by zero.
 func TestUpstreamDefaults(t *testing.T) {
 	c := configured(t)
-	usual := build.Defaults{
+	usual := compose.Defaults{
 		Algorithm: model.RoundRobin,
 		Timeouts:  model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 3},
 	}
@@ -248,7 +248,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	u.EjectFailures, u.EjectTime = 9, config.Duration(time.Second)
 	u.NextUpstream, u.NextUpstreamTries, u.NextUpstreamTimeout = "error http_503 non_idempotent", 0, config.Duration(4*time.Second)
 	u.ReadTimeout = config.Duration(time.Hour)
-	want := build.Defaults{
+	want := compose.Defaults{
 		Algorithm: model.PowerOfTwo, ServiceUpstream: true, Budget: model.RetryBudget{Percent: 5},
 		Ejection: model.Ejection{Failures: 9, Base: time.Second, Max: 5 * time.Minute},
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},

@@ -3,8 +3,9 @@ package assemble
 import (
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/sync/admin"
 	"headgate/sync/health"
 	"headgate/sync/lastgood"
@@ -68,7 +69,7 @@ func checks(h health.Stats) admin.Health {
 }
 
 // allDown names the upstreams of which every peer that could get new requests is down.
-func allDown(list []build.Check) []string {
+func allDown(list []compose.Check) []string {
 	var ids []string
 	for _, c := range list {
 		candidates, down := 0, 0
@@ -140,7 +141,7 @@ func worker(w luapush.Worker) admin.Worker {
 	return admin.Worker{PID: w.PID, Generation: w.Generation, Revision: w.Revision, SeenMs: w.SeenMs, Errors: w.Errors}
 }
 
-func problems(list []build.Problem) []admin.Problem {
+func problems(list []problem.Problem) []admin.Problem {
 	out := make([]admin.Problem, 0, len(list))
 	for _, p := range list {
 		out = append(out, Problem(p))
@@ -149,7 +150,7 @@ func problems(list []build.Problem) []admin.Problem {
 }
 
 // Problem is one for people.
-func Problem(p build.Problem) admin.Problem {
+func Problem(p problem.Problem) admin.Problem {
 	return admin.Problem{
 		Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name, Origin: p.Object.Origin,
 		Field: p.Field, Reason: string(p.Reason), Message: p.Message, Warning: p.Warning,

@@ -8,10 +8,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 	"headgate/sync/admin"
 	"headgate/sync/lastgood"
 	"headgate/sync/luapush"
@@ -25,21 +26,21 @@ func TestStatus(t *testing.T) {
 	base.Proxy.Mode = "managed"
 	base.Source = admin.Source{Kind: "manifests", Detail: "/m", Healthy: true}
 	base.Certificates = []admin.Certificate{{ID: "default", NotAfter: at}}
-	problem := build.Problem{
-		Object: build.Object{Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1"},
-		Field:  "spec", Reason: build.HostConflict, Message: "m", Warning: true,
+	conflict := problem.Problem{
+		Object: problem.Object{Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1"},
+		Field:  "spec", Reason: problem.HostConflict, Message: "m", Warning: true,
 	}
 	got := Status(base, Told{
 		Loop: reconcile.Status{
 			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), Rival: "r", TooLarge: []string{"host/x"},
-			Result: &build.Result{Model: &model.Model{
+			Result: &compose.Result{Model: &model.Model{
 				Hosts:     []*model.Host{{Routes: []*model.Route{{}, {}}}, {Routes: []*model.Route{{}}}},
 				Upstreams: []*model.Upstream{{Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80")}}}},
 				Certificates: []*model.Certificate{
 					{ID: "a/b", NotAfter: at.Add(time.Hour), Key: model.Secret("secret")}, {ID: "a/kept", Keep: true},
 				},
 			}},
-			Problems: []build.Problem{problem},
+			Problems: []problem.Problem{conflict},
 			Proxy: luapush.State{
 				Boot: "b", MasterPID: 9, NginxVersion: "1.22.1", LuaBuild: "l", Generation: "g",
 				Workers: []luapush.Worker{{PID: 10, Generation: "g", Revision: 6, SeenMs: 5, Errors: []string{"e"}}},

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/sync/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -171,7 +171,7 @@ func (d *daemon) buildLoop(binary string) {
 	d.inForce.Store(f)
 	d.proxy = nginxproc.New(d.processConfig(binary, f.layout.Sockets()))
 	builder := &loopBuilder{
-		Builder: build.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: process.PathsOf(d.config).Socket},
+		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: process.PathsOf(d.config).Socket},
 		observe: d.metrics.ObserveBuild, log: d.log,
 	}
 	kept := d.lastGood.Load()

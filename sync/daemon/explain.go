@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -21,7 +21,7 @@ type explainService struct {
 	luapush.Explainer
 	control *luapush.Client
 	inForce func() *inForce
-	result  func() *build.Result
+	result  func() *compose.Result
 	built   atomic.Pointer[snapshot.Snapshot] // what the result was built from; nil before the first
 }
 
@@ -29,7 +29,7 @@ func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
 		control:   d.control, inForce: d.inForce.Load,
-		result: func() *build.Result { return d.loop.Status().Result },
+		result: func() *compose.Result { return d.loop.Status().Result },
 	}
 }
 

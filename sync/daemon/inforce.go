@@ -3,7 +3,7 @@ package daemon
 import (
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -14,7 +14,7 @@ import (
 // inForce is a configuration and what the loop builds and renders by it. It is never changed once it is made.
 type inForce struct {
 	config  config.Config
-	options build.Options
+	options compose.Options
 	layout  nginxconf.Layout
 }
 

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/luapush"
@@ -16,7 +16,7 @@ import (
 // API server's, tells the metrics how long the build took, and remembers what was built from for the status
 // writer. It belongs to the loop's goroutine.
 type loopBuilder struct {
-	*build.Builder
+	*compose.Builder
 	apiServers func() []netip.Addr
 	edge       *edgeHosts
 	observe    func(time.Duration)
@@ -25,14 +25,14 @@ type loopBuilder struct {
 }
 
 // renew makes one that builds by other options and remembers the same.
-func (b *loopBuilder) renew(o build.Options) *loopBuilder {
+func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
 	next := *b
 	next.Builder = b.Renew(o)
 	return &next
 }
 
 // Build implements the loop's Builder.
-func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *build.Result {
+func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	if own, err := assemble.OwnAddresses(); err != nil {
 		b.log.Warn("addresses of this host not read: those known before are refused as upstreams", "err", err)
 	} else {

@@ -1,6 +1,6 @@
 // Package externalname keeps the addresses of ExternalName services equal to what the DNS says: given the names that are
 // wanted, it asks for A and AAAA, asks again when the TTL is over, and keeps the last good answer when
-// an attempt fails. It judges no address (that is gateway/build) and touches no service.
+// an attempt fails. It judges no address (that is gateway/compose) and touches no service.
 //
 // The resolver is run by cmd; the loop calls Want after a build and puts Resolutions into the next snapshot.
 package externalname

@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -56,7 +56,7 @@ type Checker struct {
 	stats     atomic.Pointer[Stats]
 
 	mu     sync.Mutex // guards wanted
-	wanted []build.Check
+	wanted []compose.Check
 }
 
 // Stats are the numbers of a Checker.
@@ -92,7 +92,7 @@ func New(config Config) *Checker {
 
 // Want sets the checks to be run, replacing the former set; the state of what stays is kept. It never blocks. The
 // caller does not change checks afterwards.
-func (c *Checker) Want(checks []build.Check) {
+func (c *Checker) Want(checks []compose.Check) {
 	c.mu.Lock()
 	c.wanted = checks
 	c.mu.Unlock()
@@ -135,7 +135,7 @@ type work struct {
 
 // watch is one upstream that is checked.
 type watch struct {
-	check  build.Check
+	check  compose.Check
 	policy *policy // nil: it cannot be run
 	probes []*probe
 }
@@ -333,7 +333,7 @@ func (w *work) adopt(beat *time.Ticker) {
 }
 
 // adoptOne brings one upstream up to date. What did not change is known by the model's own pointers.
-func (w *work) adoptOne(check build.Check) {
+func (w *work) adoptOne(check compose.Check) {
 	old := w.watched[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
 		old.check = check
@@ -359,7 +359,7 @@ func (w *work) adoptOne(check build.Check) {
 
 // hold gives the probes of the peers, in their order. A peer whose check is another one now keeps the verdict until that
 // one has found out.
-func (w *work) hold(check build.Check, p *policy, old *watch) []*probe {
+func (w *work) hold(check compose.Check, p *policy, old *watch) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
 	for i := range check.Peers {

@@ -17,13 +17,13 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 )
 
 // impatient is a check of which one is always on its way, and of which one failure is enough.
-func impatient(address string) []build.Check {
-	return []build.Check{check("n/s/80", model.HealthCheck{
+func impatient(address string) []compose.Check {
+	return []compose.Check{check("n/s/80", model.HealthCheck{
 		Protocol: model.ProtocolHTTP, Interval: 300 * time.Millisecond, Timeout: 300 * time.Millisecond, Fall: 1, Rise: 1,
 	}, address)}
 }
@@ -175,7 +175,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	ctx, cancel := context.WithCancel(b.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(ctx) }()
-	c.Want([]build.Check{one})
+	c.Want([]compose.Check{one})
 	for c.Stats().Unknown != 0 || c.Stats().Up == 0 {
 		<-time.After(pulse)
 	}

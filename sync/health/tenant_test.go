@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/sync/script"
 )
 
@@ -25,7 +25,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		s.Slow(8 * time.Second)
 		often := tcp()
 		often.Interval = 10 * time.Second
-		c.Want([]build.Check{
+		c.Want([]compose.Check{
 			check("aaa/s/80", often, append(manyPeers(1, 400), "10.9.0.1:80")...), check("aab/s/80", often, manyPeers(2, 400)...),
 			check("shop/s/80", often, "10.9.0.1:80"),
 		})
@@ -44,7 +44,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 func TestWaitingChecksAreForgotten(t *testing.T) {
 	inBubble(t, Config{Concurrency: 2}, func(c *Checker, s peersInPlay) {
 		s.Slow(20 * time.Second)
-		c.Want([]build.Check{check("n/s/80", tcp(), manyPeers(1, 30)...)})
+		c.Want([]compose.Check{check("n/s/80", tcp(), manyPeers(1, 30)...)})
 		script.After(15 * time.Second)
 		if late := c.Stats().Late; late == 0 {
 			t.Error("nothing is late")

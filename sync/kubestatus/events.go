@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -21,7 +21,7 @@ const (
 	reportingController = "headgate.io/gateway"
 	action              = "Serve"
 	// resolved is the Reason of the Normal Event for a Problem that is over.
-	resolved build.Reason = "Resolved"
+	resolved problem.Reason = "Resolved"
 
 	// noteLimit and instanceLimit are the API server's (events.k8s.io/v1, in bytes).
 	noteLimit     = 1024
@@ -35,14 +35,14 @@ const (
 // noteKey is what makes a Problem the same Problem.
 type noteKey struct {
 	uid     string
-	reason  build.Reason
+	reason  problem.Reason
 	message string
 }
 
 // note is one Problem, present or lately gone, or the end of one.
 type note struct {
 	key    noteKey
-	object build.Object
+	object problem.Object
 	kind   string    // corev1.EventTypeNormal or EventTypeWarning
 	times  int       // how often it began, as far as we know
 	told   int       // the value of times that an Event tells
@@ -141,7 +141,7 @@ func endText(one *note) string {
 	return fmt.Sprintf("%s is over: %s", one.key.reason, one.key.message)
 }
 
-func text(p build.Problem) string {
+func text(p problem.Problem) string {
 	if p.Field == "" {
 		return p.Message
 	}
@@ -201,7 +201,7 @@ func (n *note) eventName() string {
 	return strings.TrimRight(object[:min(len(object), 200)], ".-") + ".headgate." + hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
-func regarding(o build.Object) corev1.ObjectReference {
+func regarding(o problem.Object) corev1.ObjectReference {
 	version := map[string]string{
 		"Ingress": "networking.k8s.io/v1", "IngressClass": "networking.k8s.io/v1",
 		"EndpointSlice": "discovery.k8s.io/v1",

@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -148,7 +148,7 @@ func (a *apiServer) written() (all, most int) {
 }
 
 // host runs a Writer of one edge host until stop is called.
-func (a *apiServer) host(t *testing.T, name string, problems ...build.Problem) (w *Writer, stop func()) {
+func (a *apiServer) host(t *testing.T, name string, problems ...problem.Problem) (w *Writer, stop func()) {
 	t.Helper()
 	client, err := kubernetes.NewForConfig(&rest.Config{
 		Host: "http://api.test", Transport: a, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
@@ -175,7 +175,7 @@ func (a *apiServer) host(t *testing.T, name string, problems ...build.Problem) (
 // pass lets time go by, of which a synctest bubble has any amount.
 func pass(d time.Duration) { <-time.After(d) }
 
-func having(problems ...build.Problem) Desired {
+func having(problems ...problem.Problem) Desired {
 	return Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}, Problems: problems}
 }
 
@@ -193,7 +193,7 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a := newAPIServer(c.ttl)
 				a.noPatch = c.noPatch
-				_, stop := a.host(t, "host-1", problem("1", build.BackendNotFound, "no web"))
+				_, stop := a.host(t, "host-1", problemWith("1", problem.BackendNotFound, "no web"))
 				defer stop()
 				pass(time.Minute)
 				hidden := 0
@@ -219,7 +219,7 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 func TestEventsOverRestartsAndLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPIServer(time.Hour)
-		p := problem("1", build.BackendNotFound, "no web")
+		p := problemWith("1", problem.BackendNotFound, "no web")
 		_, stopOne := a.host(t, "host-1", p)
 		pass(time.Minute)
 		_, stopTwo := a.host(t, "host-2", p)
@@ -258,9 +258,9 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	const many = 1500
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPIServer(time.Hour)
-		problems := make([]build.Problem, many)
+		problems := make([]problem.Problem, many)
 		for i := range problems {
-			problems[i] = problem("1", build.BackendNotFound, fmt.Sprintf("no web-%d", i))
+			problems[i] = problemWith("1", problem.BackendNotFound, fmt.Sprintf("no web-%d", i))
 		}
 		w, stop := a.host(t, "host-1", problems...)
 		pass(20 * time.Minute)
@@ -274,7 +274,7 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 			pass(time.Hour)
 		}
 		// A new one need not wait for those that are repeated.
-		w.Update(having(append(problems, problem("1", build.BackendNotFound, "news"))...))
+		w.Update(having(append(problems, problemWith("1", problem.BackendNotFound, "news"))...))
 		pass(time.Minute)
 		if a.shown()["news"] != 1 {
 			t.Error("a new Problem is not visible after a minute")

@@ -19,7 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -111,14 +111,14 @@ func TestNoAddressesTouchNoStatus(t *testing.T) {
 	}
 }
 
-func problem(uid string, reason build.Reason, message string) build.Problem {
-	return build.Problem{Object: build.Object{Kind: "Ingress", Namespace: "shop", Name: "a", UID: uid}, Reason: reason, Message: message}
+func problemWith(uid string, reason problem.Reason, message string) problem.Problem {
+	return problem.Problem{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "a", UID: uid}, Reason: reason, Message: message}
 }
 
 func TestEventJobsFollowTransitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, tries := newWriter(t), newTries()
-		d := func(problems ...build.Problem) Desired {
+		d := func(problems ...problem.Problem) Desired {
 			d := of(nil, ingress("a", "1", "5"))
 			d.Problems = problems
 			return d
@@ -138,13 +138,13 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 				t.Errorf("%s: got %q, want %d", name, got, want)
 			}
 		}
-		p := problem("1", build.HostConflict, "m")
+		p := problemWith("1", problem.HostConflict, "m")
 		count("begins", 1, d(p))
 		count("still unwritten", 1, d(p))
 		written()
 		count("written", 0, d(p))
-		count("of a manifest", 0, d(p, problem("", build.HostConflict, "m")))
-		count("another field is another message", 1, d(p, build.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
+		count("of a manifest", 0, d(p, problemWith("", problem.HostConflict, "m")))
+		count("another field is another message", 1, d(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
 		written()
 		count("one of two of a kind ends", 0, d(p))
 		count("all end", 1, d())
@@ -172,7 +172,7 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	n := newNotes()
 	there := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}}
 	gone := there
-	there.Problems = []build.Problem{problem("1", build.BackendNotFound, "no web")}
+	there.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
 	n.update(&there, time.Unix(1, 0))
 	var one *note
 	for _, one = range n.current {
@@ -190,9 +190,9 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 
 	// Another Problem of the kind is still there: nothing is over.
 	n = newNotes()
-	there.Problems = append(there.Problems, problem("1", build.BackendNotFound, "no api"))
+	there.Problems = append(there.Problems, problemWith("1", problem.BackendNotFound, "no api"))
 	n.update(&there, time.Unix(1, 0))
-	one = n.current[noteKey{"1", build.BackendNotFound, "no web"}]
+	one = n.current[noteKey{"1", problem.BackendNotFound, "no web"}]
 	there.Problems = there.Problems[1:]
 	n.update(&there, time.Unix(2, 0))
 	if n.tell(one, 1) || len(n.ends) != 0 {
@@ -205,12 +205,12 @@ func TestEventsFitTheAPI(t *testing.T) {
 	w.config.Identity = strings.Repeat("h", 300)
 	long := strings.Repeat("ü", 2000)
 	seen := map[string]bool{}
-	for _, o := range []build.Object{
+	for _, o := range []problem.Object{
 		{Kind: "Ingress", Namespace: "shop", Name: strings.Repeat("a.", 126) + "b", UID: "1"},
 		{Kind: "IngressClass", Name: "headgate", UID: "2"},
 		{Kind: "Secret", Namespace: "shop", Name: "tls", UID: "3"},
 	} {
-		e := w.event(&note{key: noteKey{o.UID, build.HostConflict, long}, object: o, kind: "Warning"})
+		e := w.event(&note{key: noteKey{o.UID, problem.HostConflict, long}, object: o, kind: "Warning"})
 		if errs := validation.IsDNS1123Subdomain(e.Name); len(errs) > 0 || seen[e.Name] {
 			t.Errorf("name %q: %v", e.Name, errs)
 		}
@@ -222,7 +222,7 @@ func TestEventsFitTheAPI(t *testing.T) {
 			t.Errorf("event %+v", e)
 		}
 	}
-	if got := w.event(&note{key: noteKey{"2", "R", "m"}, object: build.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).Namespace; got != "default" {
+	if got := w.event(&note{key: noteKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).Namespace; got != "default" {
 		t.Errorf("namespace %s", got)
 	}
 	for in, want := range map[string]string{"": "", "abc": "abc", "äöüä": "äöüä", "äöüäö": "äö…"} {
@@ -318,12 +318,12 @@ func TestRunWaitsForAClientAndEnds(t *testing.T) {
 func TestProblemLog(t *testing.T) {
 	var out bytes.Buffer
 	l := NewProblemLog(slog.New(slog.NewTextHandler(&out, nil)))
-	observe := func(problems ...build.Problem) string {
+	observe := func(problems ...problem.Problem) string {
 		out.Reset()
 		l.Observe(problems)
 		return out.String()
 	}
-	file := build.Problem{Object: build.Object{Kind: "File", Origin: "shop.yaml:3"}, Reason: build.UnreadableInput, Message: "broken"}
+	file := problem.Problem{Object: problem.Object{Kind: "File", Origin: "shop.yaml:3"}, Reason: problem.UnreadableInput, Message: "broken"}
 	if got := observe(file); !strings.Contains(got, "shop.yaml:3") || !strings.Contains(got, "reason=UnreadableInput") || !strings.Contains(got, "level=WARN") {
 		t.Errorf("begins: %s", got)
 	}
@@ -333,7 +333,7 @@ func TestProblemLog(t *testing.T) {
 	if got := observe(); !strings.Contains(got, "problem is over") {
 		t.Errorf("ends: %s", got)
 	}
-	conflict := problem("1", build.HostConflict, "with a")
+	conflict := problemWith("1", problem.HostConflict, "with a")
 	reworded := conflict
 	reworded.Message = "with b"
 	observe(conflict)
@@ -348,9 +348,9 @@ func TestProblemLog(t *testing.T) {
 	if got := observe(); strings.Count(got, "problem is over") != 1 {
 		t.Errorf("ends after other words: %s", got)
 	}
-	var many []build.Problem
+	var many []problem.Problem
 	for i := range 3 * maxLines {
-		many = append(many, problem("1", build.HostConflict, fmt.Sprint(i)))
+		many = append(many, problemWith("1", problem.HostConflict, fmt.Sprint(i)))
 	}
 	if got := observe(many...); strings.Count(got, "\n") != maxLines+1 || !strings.Contains(got, "unsaid=200") {
 		t.Errorf("%d lines", strings.Count(got, "\n"))

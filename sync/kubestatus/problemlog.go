@@ -3,7 +3,7 @@ package kubestatus
 import (
 	"log/slog"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 )
 
 // maxLines bounds what one pass writes to the log: ten thousand Problems at once are one mistake of somebody's.
@@ -13,7 +13,7 @@ const maxLines = 100
 // goroutine-safe: the loop owns it.
 type ProblemLog struct {
 	log  *slog.Logger
-	seen map[build.Problem]struct{}
+	seen map[problem.Problem]struct{}
 }
 
 // NewProblemLog makes an empty one; nil discards.
@@ -21,18 +21,18 @@ func NewProblemLog(log *slog.Logger) *ProblemLog {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &ProblemLog{log: log, seen: map[build.Problem]struct{}{}}
+	return &ProblemLog{log: log, seen: map[problem.Problem]struct{}{}}
 }
 
 // concern is what a Problem is about, whatever it says.
 type concern struct {
-	object build.Object
+	object problem.Object
 	field  string
-	reason build.Reason
+	reason problem.Reason
 }
 
 // concernOf leaves out where an object is written, which moves with every edit above it.
-func concernOf(p build.Problem) concern {
+func concernOf(p problem.Problem) concern {
 	c := concern{p.Object, p.Field, p.Reason}
 	if c.object.Name != "" {
 		c.object.Origin = ""
@@ -41,8 +41,8 @@ func concernOf(p build.Problem) concern {
 }
 
 // Observe takes the Problems of a pass in: all there are, not only new ones.
-func (l *ProblemLog) Observe(problems []build.Problem) {
-	now := make(map[build.Problem]struct{}, len(problems))
+func (l *ProblemLog) Observe(problems []problem.Problem) {
+	now := make(map[problem.Problem]struct{}, len(problems))
 	concerns := make(map[concern]struct{}, len(problems))
 	lines, unsaid := 0, 0
 	for _, p := range problems {

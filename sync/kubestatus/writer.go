@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -59,7 +59,7 @@ type Config struct {
 type Desired struct {
 	Snapshot *snapshot.Snapshot
 	Served   []snapshot.Key // sorted; Ingresses whose status is ours
-	Problems []build.Problem
+	Problems []problem.Problem
 	// Classless are Ingresses without a class that are served, sorted. They are noted on the Lease for hosts that join.
 	Classless []snapshot.Key
 }

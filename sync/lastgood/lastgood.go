@@ -1,5 +1,5 @@
 // Package lastgood keeps, over a restart of the daemon, the versions of objects that are served in place of
-// a newer, broken one (gateway/build holds them while it runs). It turns them into a file and back; it judges
+// a newer, broken one (gateway/compose holds them while it runs). It turns them into a file and back; it judges
 // none of them. The loop hands them over after a pass, a goroutine of sync/daemon writes. The file holds the private keys that
 // are shown to peers, as applied.json does: only its mode protects it.
 package lastgood
@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 )
 
 // Keeper writes the newest that it was given.
@@ -25,8 +25,8 @@ type Keeper struct {
 	path string
 	log  *slog.Logger
 	// newest has room for one: a newer one takes the place of one that waits.
-	newest chan build.Kept
-	last   build.Kept // belongs to the goroutine that calls Keep
+	newest chan compose.Kept
+	last   compose.Kept // belongs to the goroutine that calls Keep
 }
 
 // New makes a Keeper of the file; its folder exists. A nil log discards.
@@ -34,12 +34,12 @@ func New(path string, log *slog.Logger) *Keeper {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Keeper{path: path, log: log, newest: make(chan build.Kept, 1)}
+	return &Keeper{path: path, log: log, newest: make(chan compose.Kept, 1)}
 }
 
 // Load reads what was kept. A file that cannot be read is set aside, told, and counts as none: it only matters for
 // objects that are broken.
-func (k *Keeper) Load() build.Kept {
+func (k *Keeper) Load() compose.Kept {
 	kept, err := Read(k.path)
 	if err != nil {
 		aside := k.path + ".refused"
@@ -53,17 +53,17 @@ func (k *Keeper) Load() build.Kept {
 }
 
 // Read gives what a Keeper wrote to the file, and changes nothing. No file means none.
-func Read(path string) (build.Kept, error) {
+func Read(path string) (compose.Kept, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return build.Kept{}, nil
+		return compose.Kept{}, nil
 	}
 	if err != nil {
-		return build.Kept{}, fmt.Errorf("read last good versions: %w", err)
+		return compose.Kept{}, fmt.Errorf("read last good versions: %w", err)
 	}
-	var kept build.Kept
+	var kept compose.Kept
 	if err := json.Unmarshal(text, &kept); err != nil {
-		return build.Kept{}, fmt.Errorf("read last good versions from %s: %w", path, err)
+		return compose.Kept{}, fmt.Errorf("read last good versions from %s: %w", path, err)
 	}
 	kept.Ingresses = without(kept.Ingresses)
 	kept.Services = without(kept.Services)
@@ -78,7 +78,7 @@ func without[T any](list []*T) []*T {
 
 // Keep hands over what is to be kept. It never blocks and does nothing when that is the same as last time. Only one goroutine
 // may call it.
-func (k *Keeper) Keep(kept build.Kept) {
+func (k *Keeper) Keep(kept compose.Kept) {
 	if k.last.Equal(kept) {
 		return
 	}
@@ -107,7 +107,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-func (k *Keeper) write(kept build.Kept) {
+func (k *Keeper) write(kept compose.Kept) {
 	text, err := json.Marshal(kept)
 	if err == nil {
 		err = renameio.WriteFile(k.path, text, 0o640, renameio.WithTempDir(filepath.Dir(k.path)))

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 )
 
@@ -34,7 +34,7 @@ func ingress(name string) *snapshot.Ingress {
 }
 
 // keep runs a Keeper over all of them.
-func keep(t *testing.T, path string, all ...build.Kept) {
+func keep(t *testing.T, path string, all ...compose.Kept) {
 	t.Helper()
 	k := New(path, nil)
 	for _, kept := range all {
@@ -48,26 +48,26 @@ func keep(t *testing.T, path string, all ...build.Kept) {
 }
 
 // some is something of each kind.
-func some() build.Kept {
+func some() compose.Kept {
 	key := snapshot.Key{Namespace: "shop", Name: "peers"}
-	return build.Kept{
+	return compose.Kept{
 		Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")},
-		Services:  []*build.KeptService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
-		PeerSecrets: []*build.KeptSecret{{
-			Key: key, Certificate: []byte("c"), PrivateKey: build.KeptData("k"), Verified: &build.KeptSecret{Key: key, CA: []byte("ca")},
+		Services:  []*compose.KeptService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
+		PeerSecrets: []*compose.KeptSecret{{
+			Key: key, Certificate: []byte("c"), PrivateKey: compose.KeptData("k"), Verified: &compose.KeptSecret{Key: key, CA: []byte("ca")},
 		}},
 	}
 }
 
 func TestKeptOverARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
-	if got := New(path, nil).Load(); !got.Equal(build.Kept{}) {
+	if got := New(path, nil).Load(); !got.Equal(compose.Kept{}) {
 		t.Errorf("without a file: %v", got)
 	}
 	want := some()
-	keep(t, path, build.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}, want)
+	keep(t, path, compose.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}, want)
 	got := New(path, nil).Load()
-	parts := func(k build.Kept) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
+	parts := func(k compose.Kept) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
 	if diff := cmp.Diff(parts(want), parts(got)); diff != "" {
 		t.Errorf("read again (-want +got):\n%s", diff)
 	}
@@ -87,7 +87,7 @@ func TestTheSameIsNotWrittenAgain(t *testing.T) {
 	if len(k.newest) != 0 {
 		t.Error("what was loaded is to be written")
 	}
-	k.Keep(build.Kept{})
+	k.Keep(compose.Kept{})
 	if len(k.newest) != 1 {
 		t.Error("the end of the last good versions is not written")
 	}
@@ -99,7 +99,7 @@ func TestABrokenFileCountsAsNone(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := New(path, nil).Load(); !got.Equal(build.Kept{}) {
+		if got := New(path, nil).Load(); !got.Equal(compose.Kept{}) {
 			t.Errorf("%s: %v", text, got)
 		}
 	}
@@ -118,7 +118,7 @@ func TestABrokenFileIsSetAside(t *testing.T) {
 			t.Errorf("%q: Read changed something: %v", text, err)
 		}
 		var log strings.Builder
-		if got := New(path, slog.New(slog.NewTextHandler(&log, nil))).Load(); !got.Equal(build.Kept{}) {
+		if got := New(path, slog.New(slog.NewTextHandler(&log, nil))).Load(); !got.Equal(compose.Kept{}) {
 			t.Errorf("%q: %v", text, got)
 		}
 		if aside, err := os.ReadFile(path + ".refused"); err != nil || string(aside) != text {
@@ -138,7 +138,7 @@ func FuzzLoad(f *testing.F) {
 			t.Fatal(err)
 		}
 		kept := New(path, nil).Load()
-		build.New(build.Options{}).Remember(kept) // it comes to terms with anything
+		compose.New(compose.Options{}).Remember(kept) // it comes to terms with anything
 		for _, i := range kept.Ingresses {
 			if i == nil {
 				t.Error("a nil Ingress")

@@ -87,7 +87,7 @@ func readIngress(raw []byte) (any, []finding) {
 	return snapshot.FromIngress(&in), checkIngress(&in)
 }
 
-// checkIngress refuses what the API server refuses and gateway/build could not make sense of. Hosts are build's.
+// checkIngress refuses what the API server refuses and gateway/compose could not make sense of. Hosts are build's.
 func checkIngress(in *networkingv1.Ingress) []finding {
 	var findings []finding
 	if in.Spec.DefaultBackend != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -14,13 +14,13 @@ import (
 type fakeChecker struct {
 	changed chan struct{}
 	mu      sync.Mutex
-	wanted  []build.Check
+	wanted  []compose.Check
 	known   []snapshot.Verdict
 }
 
 func (c *fakeChecker) Changed() <-chan struct{} { return c.changed }
 
-func (c *fakeChecker) Want(checks []build.Check) {
+func (c *fakeChecker) Want(checks []compose.Check) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = checks
@@ -35,10 +35,10 @@ func (c *fakeChecker) Verdicts() []snapshot.Verdict {
 // checkedBuilder asks for a check of each host, and makes another host of each verdict.
 type checkedBuilder struct{ *fakeBuilder }
 
-func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *build.Result {
+func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
 	for _, h := range r.Model.Hosts {
-		r.Checks = append(r.Checks, build.Check{Upstream: model.UpstreamID(h.Name)})
+		r.Checks = append(r.Checks, compose.Check{Upstream: model.UpstreamID(h.Name)})
 	}
 	for _, v := range s.Verdicts {
 		r.Model.Hosts = append(r.Model.Hosts, &model.Host{Name: model.HostName("z-down-" + v.Upstream)})

@@ -17,7 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -357,9 +357,9 @@ func special(body model.BodyClass, buffering bool) model.Profile {
 	return model.Profile{BodyClass: body, Buffering: buffering}
 }
 
-func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *build.Result {
+func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	b.builds++
-	r := &build.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners}, ExternalNames: b.names}
+	r := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners}, ExternalNames: b.names}
 	for _, i := range s.Ingresses {
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/" + strings.Repeat("x", int(i.Generation))}},

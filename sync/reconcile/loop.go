@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -39,7 +39,7 @@ type Resolver interface {
 // Checker runs active health checks; *health.Checker does.
 type Checker interface {
 	Changed() <-chan struct{}
-	Want(checks []build.Check)
+	Want(checks []compose.Check)
 	Verdicts() []snapshot.Verdict
 }
 
@@ -50,9 +50,9 @@ type Secrets interface {
 	Want([]snapshot.Key) bool
 }
 
-// Builder turns snapshots into models; *build.Builder does.
+// Builder turns snapshots into models; *compose.Builder does.
 type Builder interface {
-	Build(*snapshot.Snapshot, time.Time) *build.Result
+	Build(*snapshot.Snapshot, time.Time) *compose.Result
 	LearnRegexes(map[string]string)
 	RejectProfile(name, why string)
 }
@@ -123,7 +123,7 @@ type Config struct {
 
 // Pass is a pass that went all the way.
 type Pass struct {
-	Result *build.Result
+	Result *compose.Result
 	// Revision is the one that the proxy committed.
 	Revision uint64
 	// Changed tells that this pass pushed or reloaded.
@@ -170,7 +170,7 @@ type Loop struct {
 	parts    parts           // what served names
 	revision uint64          // the last one that was used
 	logged   bool            // the log holds what the proxy holds
-	result   *build.Result
+	result   *compose.Result
 	memory   memory
 	rejected map[string]bool
 	failed   failedLoad

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"maps"
 
-	"headgate/gateway/build"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -22,7 +22,7 @@ type Moment struct {
 	// Identities are those that the applied configuration names, with their secrets.
 	Identities []*model.Identity
 	// Problems are those of the last build.
-	Problems []build.Problem
+	Problems []problem.Problem
 	// Resolutions are the addresses of external names.
 	Resolutions []*snapshot.Resolution
 	// Verdicts are those of the active health checks.

@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -41,18 +42,18 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 }
 
 // told adds to the result of a snapshot what waits for a reload.
-func (p *pace) told(r *build.Result, s *snapshot.Snapshot) *build.Result {
+func (p *pace) told(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if len(p.waiting) == 0 {
 		return r
 	}
-	var problems []build.Problem
+	var problems []problem.Problem
 	for _, w := range p.waiting {
 		meanwhile := "the path keeps its former settings"
 		if !w.Served {
 			meanwhile = "the path answers 503"
 		}
-		problems = append(problems, build.Problem{
-			Object: objectOf(w.Source, s), Reason: build.SettingsWait, Warning: w.Served,
+		problems = append(problems, problem.Problem{
+			Object: objectOf(w.Source, s), Reason: problem.SettingsWait, Warning: w.Served,
 			Message: fmt.Sprintf("the new settings of host %q need a reload of nginx, and namespace %s has caused many within the last hour: they come into force "+
 				"with the next reload, in %v at the latest; until then %s", w.Host, w.Source.Namespace, plan.Turn, meanwhile),
 		})
@@ -60,8 +61,8 @@ func (p *pace) told(r *build.Result, s *snapshot.Snapshot) *build.Result {
 	return r.With(problems)
 }
 
-func objectOf(source model.Source, s *snapshot.Snapshot) build.Object {
-	o := build.Object{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name}
+func objectOf(source model.Source, s *snapshot.Snapshot) problem.Object {
+	o := problem.Object{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name}
 	for _, i := range s.Ingresses {
 		if i.Namespace == source.Namespace && i.Name == source.Name {
 			o.UID, o.Origin = i.UID, i.Origin

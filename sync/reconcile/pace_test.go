@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 )
 
 // TestNewSettingsWaitTheirTurn: who changes settings again and again that nginx must reload for does not use up the loads whose connections
@@ -24,7 +24,7 @@ func TestNewSettingsWaitTheirTurn(t *testing.T) {
 			w.follow("a b", "reload", "push")
 		}
 		waits := func() int {
-			return strings.Count(fmt.Sprint(w.loop.Status().Problems), string(build.SettingsWait))
+			return strings.Count(fmt.Sprint(w.loop.Status().Problems), string(problem.SettingsWait))
 		}
 		if waits() != 0 {
 			t.Error("something waits too early")

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
@@ -100,7 +100,7 @@ func (l *Loop) finish(p Pass) {
 
 // build makes the result of snap, with every regular expression checked by the proxy. A nil result
 // without an error means: not yet.
-func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*build.Result, error) {
+func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
 	s := l.completed(snap)
 	r := l.cfg.Builder.Build(s, time.Now())
 	if l.cfg.Resolver != nil {
@@ -134,7 +134,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*build.Resul
 	return l.cfg.Builder.Build(s, time.Now()), nil
 }
 
-func (l *Loop) startWithout(ctx context.Context, r *build.Result) error {
+func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
 	err := l.reload(ctx, r.Model, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: l.stateBytes(r.Model)})
 	if err != nil && !errors.Is(err, errRebuild) {
 		return err
@@ -241,7 +241,7 @@ func (l *Loop) look(ctx context.Context) error {
 
 // apply brings the proxy to what r wants. changed tells that something was pushed or reloaded. A
 // reload that fails does not hold up the push of what needs none.
-func (l *Loop) apply(ctx context.Context, r *build.Result) (changed bool, err error) {
+func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err error) {
 	l.handOver(ctx)
 	if err := l.look(ctx); err != nil {
 		return false, err

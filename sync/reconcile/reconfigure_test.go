@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/sync/nginxproc"
 )
 
@@ -117,4 +117,4 @@ func TestReconfigureOfALoopThatDoesNotRun(t *testing.T) {
 	})
 }
 
-var _ Builder = (*build.Builder)(nil) // what Renew makes can be handed in
+var _ Builder = (*compose.Builder)(nil) // what Renew makes can be handed in

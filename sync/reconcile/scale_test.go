@@ -18,7 +18,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -50,7 +50,7 @@ func BenchmarkOneIngress(b *testing.B) {
 	w := newWorld(b)
 	w.nginx.capacity = 1 << 30
 	settings := model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 30}
-	w.cfg.Builder = build.New(build.Options{
+	w.cfg.Builder = compose.New(compose.Options{
 		IngressClass: "headgate", Settings: settings, Listeners: w.cfg.Listeners, DefaultMaxBodyBytes: 1 << 20,
 		ProfileName: nginxconf.ProfileName,
 	})

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 )
 
@@ -35,7 +35,7 @@ func (s *fakeSecrets) learn(names ...string) {
 // secretBuilder wants a Secret of the name of each Ingress.
 type secretBuilder struct{ *fakeBuilder }
 
-func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *build.Result {
+func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
 	for _, i := range s.Ingresses {
 		r.PeerSecrets = append(r.PeerSecrets, i.Key)

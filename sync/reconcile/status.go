@@ -5,8 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 	"headgate/sync/luapush"
 )
 
@@ -22,9 +23,9 @@ type Status struct {
 	// Desired is the newest revision that was made, Applied the one that the proxy committed.
 	Desired, Applied uint64
 	// Result of the last build; nil before the first. Problems are in it.
-	Result *build.Result
+	Result *compose.Result
 	// Problems are those of Result, and what the loop found beside (none of an object).
-	Problems []build.Problem
+	Problems []problem.Problem
 
 	// Proxy is what the proxy said when it last answered; ProxyErr why it does not answer now.
 	Proxy    luapush.State

@@ -39,8 +39,9 @@ func rooms() []room {
 		{path: "gateway/spelling", closed: impure()},
 		{path: "gateway/shell", closed: impure()},
 		{path: "gateway/fairshare", closed: impure()},
-		{path: "gateway/build", uses: []string{"gateway/fairshare", "gateway/luastate", "gateway/snapshot", "gateway/annotations", "gateway/model", "gateway/reach", apis, quanta, hash}, closed: impure()},
-		{path: "gateway/build/buildtest", uses: []string{"gateway", apis, quanta, yaml, "github.com/rogpeppe/go-internal"}},
+		{path: "gateway/problem", uses: []string{"gateway/snapshot"}, closed: impure()},
+		{path: "gateway/compose", uses: []string{"gateway/problem", "gateway/fairshare", "gateway/luastate", "gateway/snapshot", "gateway/annotations", "gateway/model", "gateway/reach", apis, quanta, hash}, closed: impure()},
+		{path: "gateway/compose/composetest", uses: []string{"gateway", apis, quanta, yaml, "github.com/rogpeppe/go-internal"}},
 		{path: "gateway/nginxconf", uses: []string{"gateway/model", hash}, closed: impure()},
 		{path: "gateway/luastate", uses: []string{"gateway/model", hash}, closed: impure()},
 		{path: "gateway/reach", uses: []string{"gateway/snapshot", "gateway/model"}, closed: impure()},
@@ -51,7 +52,7 @@ func rooms() []room {
 		{path: "sync/folderwatch", uses: []string{"github.com/fsnotify/fsnotify"}},
 		{path: "sync/kubewatch", uses: []string{"gateway/fairshare", "gateway/snapshot", "sync/folderwatch", "k8s.io"}},
 		{path: "sync/manifests", uses: []string{"gateway/snapshot", "sync/folderwatch", "k8s.io", yaml, "go.yaml.in/yaml/v3", "sigs.k8s.io/json", "github.com/google/renameio/v2"}},
-		{path: "sync/kubestatus", uses: []string{"gateway/build", "gateway/snapshot", "k8s.io"}},
+		{path: "sync/kubestatus", uses: []string{"gateway/compose", "gateway/problem", "gateway/snapshot", "k8s.io"}},
 		{path: "sync/nginxproc", uses: []string{"sync/luapush", "golang.org/x/sys", "github.com/google/renameio/v2", "github.com/coreos/go-systemd/v22", "github.com/vishvananda/netlink/nl"}},
 		{path: "sync/luapush", uses: []string{"gateway/luastate", "gateway/plan", "sync/socket"}},
 		{path: "sync/statelog", uses: []string{"gateway/luastate", "gateway/plan", "github.com/google/renameio/v2", "golang.org/x/sys"}},
@@ -60,7 +61,7 @@ func rooms() []room {
 		// Types and errors of the rooms it drives; what they do stays behind its own interfaces.
 		{path: "sync/reconcile", uses: []string{"gateway", "sync/luapush", "sync/nginxproc", "github.com/google/renameio/v2"}},
 		{path: "sync/externalname", uses: []string{"gateway/snapshot", "github.com/miekg/dns"}},
-		{path: "sync/health", uses: []string{"gateway/build", "gateway/model", "gateway/snapshot"}},
+		{path: "sync/health", uses: []string{"gateway/compose", "gateway/problem", "gateway/model", "gateway/snapshot"}},
 		{path: "sync/lossguard", uses: []string{"gateway/snapshot", "github.com/google/renameio/v2"}},
 		{path: "sync/admin", uses: []string{"gateway", "sync/socket", "github.com/prometheus/client_golang", "github.com/prometheus/client_model", "github.com/prometheus/common"}},
 
@@ -188,12 +189,12 @@ func TestRefuses(t *testing.T) {
 		from, to string
 		refused  bool
 	}{
-		{"gateway/build/ingress", module + "/gateway/snapshot", false},
-		{"gateway/build", module + "/gateway/build/ingress", false},
-		{"gateway/build", "k8s.io/api/networking/v1", false},
-		{"gateway/build", "k8s.io/client-go/kubernetes", true},
-		{"gateway/build", "log/slog", true},
-		{"gateway/build", "net/netip", false},
+		{"gateway/compose/ingress", module + "/gateway/snapshot", false},
+		{"gateway/compose", module + "/gateway/compose/ingress", false},
+		{"gateway/compose", "k8s.io/api/networking/v1", false},
+		{"gateway/compose", "k8s.io/client-go/kubernetes", true},
+		{"gateway/compose", "log/slog", true},
+		{"gateway/compose", "net/netip", false},
 		{"gateway/model", "k8s.io/api/core/v1", true},
 		{"gateway/model", module + "/gateway/snapshot", true},
 		{"sync/luapush", module + "/sync/nginxproc", true},

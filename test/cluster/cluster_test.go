@@ -14,7 +14,7 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/kubestatus"
 	"headgate/sync/kubewatch"
@@ -203,7 +203,7 @@ type edge struct {
 	stop   func() // of the writer
 
 	mu        sync.Mutex
-	problems  []build.Problem
+	problems  []problem.Problem
 	classless []snapshot.Key
 	kick      chan struct{}
 }
@@ -261,7 +261,7 @@ func (e *edge) loop(ctx context.Context) error {
 	}
 }
 
-func (e *edge) setProblems(list ...build.Problem) {
+func (e *edge) setProblems(list ...problem.Problem) {
 	e.set(func() { e.problems = list })
 }
 

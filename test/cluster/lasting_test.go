@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/test/cluster/harness"
 )
 
@@ -23,7 +23,7 @@ func TestALastingProblemIsSeenAgain(t *testing.T) {
 	e := newEdge(t, kubeconfig, "host-1", nil)
 	e.leads(t)
 	i := findIngress(complete(t, e.source), shop, "a")
-	old, young := problemOf(i, build.BackendNotFound, "Service web does not exist"), problemOf(i, build.Unsupported, "annotation x is not served yet")
+	old, young := problemOf(i, problem.BackendNotFound, "Service web does not exist"), problemOf(i, problem.Unsupported, "annotation x is not served yet")
 	e.setProblems(old, young)
 	hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: "+old.Message, "Warning Unsupported 1: "+young.Message)
 
@@ -48,7 +48,7 @@ func TestALastingProblemIsSeenAgain(t *testing.T) {
 		e = newEdge(t, kubeconfig, name, nil)
 		e.setProblems(old, young)
 		e.leads(t)
-		third := problemOf(i, build.HostConflict, "seen by "+name)
+		third := problemOf(i, problem.HostConflict, "seen by "+name)
 		e.setProblems(old, young, third)
 		harness.Eventually(t, soon, func() error { // the last one is told
 			for _, line := range events(t, c, shop, i.UID) {

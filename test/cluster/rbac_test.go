@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
@@ -93,7 +93,7 @@ func TestNamespacedRoles(t *testing.T) {
 			t.Errorf("secrets %v, want %v", secrets, want)
 		}
 		i := findIngress(s, shop, "a")
-		e.setProblems(problemOf(i, build.BackendNotFound, "Service web does not exist"))
+		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
 		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist")
 		e.stop()
 		hasAddresses(t, c, shop, "a")
@@ -341,7 +341,7 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 		e.leads(t)
 		i := findIngress(complete(t, e.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano)
-		e.setProblems(problemOf(i, build.BackendNotFound, message))
+		e.setProblems(problemOf(i, problem.BackendNotFound, message))
 		if !slices.Contains(without, "create") {
 			harness.Eventually(t, soon, func() error {
 				if got := events(t, c, shop, i.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
@@ -356,7 +356,7 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 				}
 				return nil
 			})
-			e.setProblems(problemOf(i, build.BackendNotFound, message)) // counted by a patch
+			e.setProblems(problemOf(i, problem.BackendNotFound, message)) // counted by a patch
 		}
 		says(e.log, "resources: [events], verbs: [create, patch]")
 	default:

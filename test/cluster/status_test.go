@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/gateway/build"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/kubestatus"
 	"headgate/test/cluster/harness"
@@ -87,9 +87,9 @@ func hasEvents(t *testing.T, c *harness.Cluster, namespace, uid string, want ...
 	})
 }
 
-func problemOf(i *snapshot.Ingress, reason build.Reason, message string) build.Problem {
-	return build.Problem{
-		Object: build.Object{Kind: "Ingress", Namespace: i.Namespace, Name: i.Name, UID: i.UID},
+func problemOf(i *snapshot.Ingress, reason problem.Reason, message string) problem.Problem {
+	return problem.Problem{
+		Object: problem.Object{Kind: "Ingress", Namespace: i.Namespace, Name: i.Name, UID: i.UID},
 		Reason: reason, Message: message,
 	}
 }
@@ -106,12 +106,12 @@ func TestTheShippedRoles(t *testing.T) {
 		hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 		s := complete(t, e.source)
 		i := findIngress(s, shop, "a")
-		e.setProblems(problemOf(i, build.BackendNotFound, "Service web does not exist"))
+		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
 		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist")
 		e.setProblems()
 		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
-		e.setProblems(problemOf(i, build.BackendNotFound, "Service web does not exist"))
+		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
 		// The return is counted by a patch.
 		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 2: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
@@ -196,9 +196,9 @@ func TestTwoHosts(t *testing.T) {
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 	s := complete(t, one.source)
 	i := findIngress(s, shop, "a")
-	problem := problemOf(i, build.HostConflict, "a.test belongs to another Ingress")
-	one.setProblems(problem)
-	two.setProblems(problem)
+	conflict := problemOf(i, problem.HostConflict, "a.test belongs to another Ingress")
+	one.setProblems(conflict)
+	two.setProblems(conflict)
 	hasEvents(t, c, shop, i.UID, "Warning HostConflict 1: a.test belongs to another Ingress")
 
 	// Another hand in the status is put right.
@@ -286,10 +286,10 @@ func TestEventsOncePerTransition(t *testing.T) {
 	e.leads(t)
 	i := findIngress(complete(t, e.source), shop, "a")
 	long := strings.Repeat("ü", 1000)
-	problems := []build.Problem{
-		problemOf(i, build.Unsupported, "annotation x is not served yet"),
-		{Object: build.Object{Kind: "Ingress", Namespace: shop, Name: "a", UID: i.UID}, Field: "spec.tls[0]", Reason: build.SecretNotFound, Message: long},
-		{Object: build.Object{Kind: "File", Origin: "shop.yaml:1"}, Reason: build.UnreadableInput, Message: "no UID, no Event"},
+	problems := []problem.Problem{
+		problemOf(i, problem.Unsupported, "annotation x is not served yet"),
+		{Object: problem.Object{Kind: "Ingress", Namespace: shop, Name: "a", UID: i.UID}, Field: "spec.tls[0]", Reason: problem.SecretNotFound, Message: long},
+		{Object: problem.Object{Kind: "File", Origin: "shop.yaml:1"}, Reason: problem.UnreadableInput, Message: "no UID, no Event"},
 	}
 	for range 5 {
 		e.setProblems(problems...)
@@ -306,7 +306,7 @@ func TestEventsOncePerTransition(t *testing.T) {
 		return nil
 	})
 	// The same kind of Problem with other words is another Problem, and not the end of the first.
-	e.setProblems(problemOf(i, build.Unsupported, "annotation y is not served yet"), problems[1])
+	e.setProblems(problemOf(i, problem.Unsupported, "annotation y is not served yet"), problems[1])
 	harness.Eventually(t, soon, func() error {
 		got := events(t, c, shop, i.UID)
 		if len(got) != 3 || !slices.Contains(got, "Warning Unsupported 1: annotation y is not served yet") {

@@ -1,4 +1,4 @@
-// Package golden carries the cases of gateway/build on to what nginx and Lua get: the objects of each case stand
+// Package golden carries the cases of gateway/compose on to what nginx and Lua get: the objects of each case stand
 // in its file as lua.json; the nginx.conf is one for all of them, and the few that differ have files of their own
 // in testdata. The cases of testdata/folders start one room earlier, at a folder of manifests.
 package golden
@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"headgate/gateway/build"
-	"headgate/gateway/build/buildtest"
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -49,17 +49,17 @@ func listeners(http, https string) []model.Listener {
 	}
 }
 
-// cases runs every case of gateway/build and hands each step's model on.
-func cases(t *testing.T, visit func(t *testing.T, c *buildtest.Case, dir string, m *model.Model)) {
+// cases runs every case of gateway/compose and hands each step's model on.
+func cases(t *testing.T, visit func(t *testing.T, c *composetest.Case, dir string, m *model.Model)) {
 	t.Helper()
-	root := os.DirFS("../../gateway/build")
-	names, err := filepath.Glob("../../gateway/build/testdata/*.txtar")
+	root := os.DirFS("../../gateway/compose")
+	names, err := filepath.Glob("../../gateway/compose/testdata/*.txtar")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no cases: %v", err)
 	}
 	for _, name := range names {
 		t.Run(filepath.Base(name), func(t *testing.T) {
-			c, err := buildtest.Load(root, "testdata/"+filepath.Base(name))
+			c, err := composetest.Load(root, "testdata/"+filepath.Base(name))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -77,7 +77,7 @@ func cases(t *testing.T, visit func(t *testing.T, c *buildtest.Case, dir string,
 }
 
 func TestObjects(t *testing.T) {
-	cases(t, func(t *testing.T, c *buildtest.Case, dir string, m *model.Model) {
+	cases(t, func(t *testing.T, c *composetest.Case, dir string, m *model.Model) {
 		got := luastate.Redacted(luastate.NewEncoder().Encode(m))
 		if *update {
 			c.SetFile(dir+"lua.json", got)
@@ -92,7 +92,7 @@ func TestObjects(t *testing.T) {
 // settings are the usual ones, and whose routes have the usual profile, gets the usual file to the byte. Of a case of
 // several steps the first stands in a file of its own where it needs one.
 func TestConfigurations(t *testing.T) {
-	cases(t, func(t *testing.T, c *buildtest.Case, dir string, m *model.Model) {
+	cases(t, func(t *testing.T, c *composetest.Case, dir string, m *model.Model) {
 		config, err := nginxconf.Render(m, layout())
 		if err != nil {
 			t.Fatal(err)
@@ -101,7 +101,7 @@ func TestConfigurations(t *testing.T) {
 			t.Errorf("profiles that build should not have made: %v", config.Refused)
 		}
 		file := "testdata/nginx.conf"
-		usual := buildtest.Defaults()
+		usual := composetest.Defaults()
 		if !cmp.Equal(c.Options.Settings, usual.Settings) || c.Options.DefaultMaxBodyBytes != usual.DefaultMaxBodyBytes ||
 			len(config.ProfileList) > 0 {
 			file = "testdata/" + c.Name + ".conf"
@@ -138,7 +138,7 @@ func TestNginxAccepts(t *testing.T) {
 		t.Fatal(err)
 	}
 	judged := map[string]bool{}
-	cases(t, func(t *testing.T, _ *buildtest.Case, _ string, m *model.Model) {
+	cases(t, func(t *testing.T, _ *composetest.Case, _ string, m *model.Model) {
 		config, err := nginxconf.Render(m, layout())
 		if err != nil {
 			t.Fatal(err)
@@ -230,12 +230,12 @@ func TestFolders(t *testing.T) {
 				}
 				want[f.Name] = f.Data
 			}
-			objects, err := manifests.Read(manifests.Config{Folders: []string{dir}}, buildtest.Now())
+			objects, err := manifests.Read(manifests.Config{Folders: []string{dir}}, composetest.Now())
 			if err != nil {
 				t.Fatal(err)
 			}
-			result := build.New(buildtest.Defaults()).Build(objects, buildtest.Now())
-			got := []txtar.File{{Name: "model", Data: buildtest.Dump(result)}, {Name: "problems", Data: buildtest.Problems(result)}}
+			result := compose.New(composetest.Defaults()).Build(objects, composetest.Now())
+			got := []txtar.File{{Name: "model", Data: composetest.Dump(result)}, {Name: "problems", Data: composetest.Problems(result)}}
 			if *update {
 				archive.Files = append(inputs, got...)
 				if err := os.WriteFile(name, txtar.Format(archive), 0o644); err != nil {

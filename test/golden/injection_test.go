@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"headgate/gateway/annotations"
-	"headgate/gateway/build"
-	"headgate/gateway/build/buildtest"
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
 	"headgate/gateway/nginxconf"
 )
 
@@ -33,7 +33,7 @@ spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, back
 		for _, hostile := range []string{
 			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", a.Example + ";evil", a.Example + "\nevil", a.Example + " evil;",
 		} {
-			s, err := buildtest.Snapshot([]byte(objects))
+			s, err := composetest.Snapshot([]byte(objects))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -48,7 +48,7 @@ spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, back
 				next := *s
 				next.Ingresses = next.Ingresses[:0:0]
 				next.Ingresses = append(next.Ingresses, &in)
-				config, err := nginxconf.Render(build.New(buildtest.Defaults()).Build(&next, buildtest.Now()).Model, layout())
+				config, err := nginxconf.Render(compose.New(composetest.Defaults()).Build(&next, composetest.Now()).Model, layout())
 				if err != nil {
 					t.Fatal(err)
 				}

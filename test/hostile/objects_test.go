@@ -10,7 +10,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -77,9 +77,9 @@ func insert[T any](list []T, one T, key func(T) snapshot.Key) []T {
 	return list
 }
 
-func options() build.Options {
+func options() compose.Options {
 	s := settings()
-	return build.Options{
+	return compose.Options{
 		IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true,
 		Settings: s, DefaultMaxBodyBytes: 1 << 20, ProfileName: nginxconf.ProfileName,
 	}
@@ -93,14 +93,14 @@ func FuzzObjects(f *testing.F) {
 	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
 	f.Add([]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
 	l, _ := layout(f, f.TempDir())
-	empty := render(f, build.New(options()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, l)
+	empty := render(f, compose.New(options()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, l)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var o objects
 		if json.Unmarshal(text, &o) != nil {
 			return
 		}
 		s := o.snapshot()
-		b := build.New(options())
+		b := compose.New(options())
 		result := b.Build(s, time.Unix(1e9, 0))
 		verdicts := map[string]string{}
 		for i, pattern := range result.UnknownRegexes {

@@ -10,7 +10,7 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -46,9 +46,9 @@ type Answer struct {
 	Problems []admin.Problem `json:"problems"`
 }
 
-// Options are build.Options that can be sent: the function in them is the same on both sides.
+// Options are compose.Options that can be sent: the function in them is the same on both sides.
 type Options struct {
-	build.Options
+	compose.Options
 	// ProfileName hides the function of that name.
 	ProfileName *struct{} `json:"ProfileName,omitempty"`
 }

@@ -10,10 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/admin"
 	"headgate/sync/assemble"
@@ -127,10 +128,10 @@ func (c *comparison) note(format string, args ...any) {
 	c.report.Notes = append(c.report.Notes, fmt.Sprintf(format, args...))
 }
 
-func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *build.Result {
+func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
 	options := c.answer.Options.Options
 	options.ProfileName = nginxconf.ProfileName
-	builder := build.New(options)
+	builder := compose.New(options)
 	switch kept, err := lastgood.Read(c.answer.LastGood); {
 	case err == nil:
 		builder.Remember(kept)
@@ -162,7 +163,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	return result
 }
 
-func (c *comparison) desired(result *build.Result) (plan.Desired, error) {
+func (c *comparison) desired(result *compose.Result) (plan.Desired, error) {
 	size := max(result.Model.Settings.StateMemoryBytes, c.answer.StateBytes)
 	sized := *result.Model
 	sized.Settings.StateMemoryBytes = size
@@ -277,7 +278,7 @@ func redact(p plan.Pointer, body []byte) *object {
 	return parseObject(luastate.Redacted(luastate.State{Objects: []*luastate.Object{{Pointer: p.Name, Hash: p.Hash, Body: body}}}), p.Name)
 }
 
-func (c *comparison) problems(now []build.Problem) {
+func (c *comparison) problems(now []problem.Problem) {
 	have := map[admin.Problem]admin.Problem{}
 	for _, p := range c.answer.Problems {
 		have[identity(p)] = p

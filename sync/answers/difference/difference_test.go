@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -81,7 +81,7 @@ func serves(t *testing.T, folder string) *daemon {
 	if err != nil {
 		t.Fatal(err)
 	}
-	result := build.New(options).Build(s, now)
+	result := compose.New(options).Build(s, now)
 	layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{
 		LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"},
 	})

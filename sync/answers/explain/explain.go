@@ -12,8 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/admin"
 	"headgate/sync/assemble"
@@ -163,7 +164,7 @@ type Knowledge struct {
 	Listeners []model.Listener
 	// Settings hold the default profile.
 	Settings model.Settings
-	Result   *build.Result
+	Result   *compose.Result
 	Snapshot *snapshot.Snapshot
 	Now      time.Time
 }
@@ -435,9 +436,9 @@ func (e *explainer) problems() {
 		o := object{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		switch {
 		case met[o]:
-		case named[o] && (e.Source == nil || p.Reason == build.HostConflict || p.Reason == build.PathConflict):
+		case named[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
 			// It would have liked to serve this request.
-		case e.Source == nil && p.Reason == build.UnreadableInput:
+		case e.Source == nil && p.Reason == problem.UnreadableInput:
 			// A file that cannot be read may hold anything, also what is missing here.
 		default:
 			continue

@@ -19,8 +19,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/luapush"
 )
@@ -70,14 +71,14 @@ func knowledge() Knowledge {
 	meta := func(namespace, name, origin string) snapshot.Meta {
 		return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Origin: origin}
 	}
-	problem := func(kind, name string, reason build.Reason, warning bool) build.Problem {
-		return build.Problem{
-			Object: build.Object{Kind: kind, Namespace: "shop", Name: name}, Reason: reason, Message: "mend " + name, Warning: warning,
+	problemWith := func(kind, name string, reason problem.Reason, warning bool) problem.Problem {
+		return problem.Problem{
+			Object: problem.Object{Kind: kind, Namespace: "shop", Name: name}, Reason: reason, Message: "mend " + name, Warning: warning,
 		}
 	}
 	return Knowledge{
 		Listeners: listeners(), Now: noon(),
-		Result: &build.Result{
+		Result: &compose.Result{
 			Model: &model.Model{
 				Hosts: []*model.Host{
 					{Name: "*.wild.test"},
@@ -89,15 +90,15 @@ func knowledge() Knowledge {
 				},
 				Certificates: []*model.Certificate{{ID: "shop/kept", Keep: true}, {ID: "shop/tls", Chain: [][]byte{[]byte("leaf")}}},
 			},
-			Problems: []build.Problem{
-				problem("EndpointSlice", "empty-1", build.AddressRefused, false),
-				problem("File", "", build.UnreadableInput, false),
-				problem("Ingress", "late", build.PathConflict, true),
-				problem("Ingress", "late", build.Unsupported, true),
-				problem("Ingress", "web", build.UnknownAnnotation, true),
-				problem("Ingress", "web", build.BackendNotFound, false),
-				problem("Secret", "tls", build.CertificateExpired, true),
-				problem("Service", "other", build.PortNotFound, false),
+			Problems: []problem.Problem{
+				problemWith("EndpointSlice", "empty-1", problem.AddressRefused, false),
+				problemWith("File", "", problem.UnreadableInput, false),
+				problemWith("Ingress", "late", problem.PathConflict, true),
+				problemWith("Ingress", "late", problem.Unsupported, true),
+				problemWith("Ingress", "web", problem.UnknownAnnotation, true),
+				problemWith("Ingress", "web", problem.BackendNotFound, false),
+				problemWith("Secret", "tls", problem.CertificateExpired, true),
+				problemWith("Service", "other", problem.PortNotFound, false),
 			},
 			Served: []snapshot.Key{{Namespace: "shop", Name: "late"}, {Namespace: "shop", Name: "web"}},
 		},

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"headgate/gateway/build"
+	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
@@ -81,7 +81,7 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	builder := build.New(assemble.Build(c))
+	builder := compose.New(assemble.Build(c))
 	result := builder.Build(snapshot, time.Now())
 	unknown := result.UnknownRegexes
 	if len(unknown) > 0 {

@@ -1,0 +1,51 @@
+package compose
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// TestCertificatesOfTheWholeHost: in ingress-nginx auth-tls-secret holds for all of a host, whoever wrote its paths. What was served to
+// clients with a certificate alone is closed, and nothing else.
+func TestCertificatesOfTheWholeHost(t *testing.T) {
+	withTLS := func(in *snapshot.Ingress) *snapshot.Ingress {
+		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
+		return in
+	}
+	options := Options{IngressClass: "us", SSLRedirect: true, Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}}}
+	for name, c := range map[string]struct {
+		annotations []string
+		site        string
+	}{
+		"certificates": {[]string{"auth-tls-secret", "a/ca"}, "503"},
+		"who has none": {[]string{"auth-tls-secret", "a/ca", "auth-tls-verify-client", "optional"}, "a/site"},
+		"a login":      {[]string{"auth-url", "https://auth.example/"}, "a/site"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := buildIngresses(New(options),
+				anIngress("b/older", 9, prefixPath, "/older"), withTLS(anIngress("a/site", 5, prefixPath, "/")),
+				anIngress("a/clear", 5, prefixPath, "/clear", "ssl-redirect", "false"), anIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
+				anIngress("a/api", 3, prefixPath, "/api", c.annotations...))
+			for path, want := range map[string]string{
+				"/api": "503", "/": c.site, "/clear": "a/clear", "/.well-known/acme-challenge/x": "a/solver", "/older": "b/older",
+			} {
+				if got := answers(r, path); got != want {
+					t.Errorf("GET %s: %s, want %s", path, got, want)
+				}
+			}
+			told := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
+				return p.Object.Name == "site" && p.Reason == problem.Unsupported && strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
+			})
+			if told != (c.site == "503") {
+				t.Errorf("the author of the site is told: %t; %v", told, r.Problems)
+			}
+		})
+	}
+}

@@ -1,0 +1,241 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"headgate/gateway/fairshare"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+const noRoomInHost = "its namespace has too many or too long paths on the host"
+
+// maxSlowRegexes is how many regular expressions of a host the proxy may have to run one by one for a request: those that it cannot
+// join with others (model.Joins). Each takes some microseconds, in which a worker serves nobody.
+const maxSlowRegexes = 256
+
+// hostShare divides the room of a host among namespaces.
+type hostShare struct {
+	*hostBuild
+	claims []claim
+	routes []*model.Route // of the claims
+	order  []int          // places of the claims, those of the oldest Ingress first
+	sizes  []int64        // bytes of each route
+	level  int64          // the most bytes of a namespace
+	// slow are the routes that are dropped because of what they cost each request.
+	slow map[int]struct{}
+}
+
+// shareHost has the routes of a host fit into one record of the proxy, which would else take no change of the host any more, whoever
+// makes it. Of a namespace that asks for more than its share, the paths of the youngest Ingresses answer 503.
+func (h *hostBuild) shareHost(host *model.Host, claims []claim) {
+	s := &hostShare{hostBuild: h, claims: claims, routes: host.Routes, level: fairshare.Unlimited}
+	s.dropSlow()
+	if len(s.slow) == 0 && atMost(host) <= fairshare.Most(h.hostRoom) {
+		return
+	}
+	s.order = oldestFirst(claims)
+	s.measure()
+	if s.level == fairshare.Unlimited && len(s.slow) == 0 {
+		return
+	}
+	host.Routes = s.fit()
+	h.keepUpstreams(host)
+}
+
+// measure finds out what each route takes and what each namespace may take. What several routes of an Ingress have in common counts for
+// the oldest of them.
+func (s *hostShare) measure() {
+	sorted := &model.Host{}
+	for _, i := range s.order {
+		sorted.Routes = append(sorted.Routes, s.routes[i])
+	}
+	paths, rests := luastate.RouteSizes(sorted, s.profile)
+	s.sizes = make([]int64, len(s.order))
+	sums := map[string]int64{}
+	for n, i := range s.order {
+		s.sizes[i] = paths[n] + rests[n]
+		sums[s.owner(i)] += s.sizes[i]
+	}
+	asked := make([]int64, 0, len(sums))
+	for _, sum := range sums {
+		asked = append(asked, sum)
+	}
+	s.level = fairshare.Level(asked, s.hostRoom)
+}
+
+func (s *hostShare) owner(i int) string { return s.claims[i].in.src.Namespace }
+
+// attempts are ways to divide a share, the best first: how many sixteenths of it are for what is served, and how exactly the rest is
+// closed (closing.keep). Beginnings of a few letters also close what others have below "/".
+func attempts() [][2]int {
+	return [][2]int{{15, 48}, {15, 12}, {12, 48}, {12, 12}, {15, 6}, {15, 3}, {12, 3}, {8, 1}, {0, 1}}
+}
+
+// fit gives the routes that there is room for, and those that close what is dropped.
+func (s *hostShare) fit() []*model.Route {
+	const parts = 16
+	var c *closing
+	for _, a := range attempts() {
+		c = newClosing(s, s.drop(s.level/parts*int64(a[0])), a[1])
+		if c.atLeast() > s.hostRoom {
+			continue
+		}
+		if routes := c.all(); bytesOf(routes, s.profile) <= s.hostRoom {
+			s.tellDropped(c.dropped)
+			return routes
+		}
+	}
+	// So many namespaces ask for so much that not even the first letters fit.
+	s.tellDropped(c.dropped)
+	return c.all()
+}
+
+// drop tells which routes of those who ask for more than their share do not fit into the part of it that is for served ones.
+func (s *hostShare) drop(served int64) []bool {
+	dropped := make([]bool, len(s.routes))
+	for i := range s.slow {
+		dropped[i] = true
+	}
+	if s.level == fairshare.Unlimited {
+		return dropped
+	}
+	sums, given := map[string]int64{}, map[string]int64{}
+	for i, size := range s.sizes {
+		sums[s.owner(i)] += size
+	}
+	for _, i := range s.order {
+		owner := s.owner(i)
+		if sums[owner] <= s.level || dropped[i] {
+			continue
+		}
+		if given[owner]+s.sizes[i] > served {
+			dropped[i] = true
+			continue
+		}
+		given[owner] += s.sizes[i]
+	}
+	return dropped
+}
+
+// dropSlow finds the regular expressions that are too many to be run one by one.
+func (s *hostShare) dropSlow() {
+	if !s.regex {
+		return
+	}
+	var slow []int
+	for i, r := range s.routes {
+		if r.Match.Path.Type == model.PathRegex && !model.Joins(r.Match.Path.Value) {
+			slow = append(slow, i)
+		}
+	}
+	if int64(len(slow)) <= fairshare.Most(s.slowRoom) {
+		return
+	}
+	slices.SortFunc(slow, func(i, k int) int { return compareClaims(&s.claims[i], &s.claims[k]) })
+	items := make([]fairshare.Item, len(slow))
+	for n, i := range slow {
+		items[n] = fairshare.Item{Owner: s.owner(i), Size: 1}
+	}
+	s.slow = map[int]struct{}{}
+	for n, v := range fairshare.Divide(items, s.slowRoom) {
+		if v != fairshare.Served {
+			s.slow[slow[n]] = struct{}{}
+		}
+	}
+}
+
+// oldestFirst gives the places of the claims by the age of their Ingresses.
+func oldestFirst(claims []claim) []int {
+	order := make([]int, len(claims))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(i, k int) int { return compareClaims(&claims[i], &claims[k]) })
+	return order
+}
+
+// compareClaims puts the paths of the oldest Ingress first, and those of one in the order in which they stand there; the default backend
+// comes last.
+func compareClaims(a, b *claim) int {
+	return cmp.Or(
+		compareAge(a.entry, b.entry),
+		falseFirst(a.path.rule < 0, b.path.rule < 0),
+		cmp.Compare(a.path.rule, b.path.rule), cmp.Compare(a.path.index, b.path.index))
+}
+
+// bytesOf is what routes take of the record of their host.
+func bytesOf(routes []*model.Route, inlined model.Profile) int64 {
+	paths, rests := luastate.RouteSizes(&model.Host{Routes: routes}, inlined)
+	var sum int64
+	for i := range paths {
+		sum += paths[i] + rests[i]
+	}
+	return sum
+}
+
+// atMost is a bound of bytesOf that costs next to nothing: nearly every host is far below the limit.
+func atMost(h *model.Host) int64 {
+	const (
+		numbersAndNames = 400
+		escaped         = 6 // bytes that a byte may become in JSON
+	)
+	sum := 0
+	for _, r := range h.Routes {
+		s := &r.Source
+		text := len(r.Match.Path.Value) + len(r.Match.Path.Under) + len(r.CookiePath) + len(r.PeerHost) + len(s.Namespace) + len(s.Name) + len(s.Service) + len(s.Port)
+		for _, b := range r.Backends {
+			text += len(b.Upstream)
+		}
+		for _, f := range r.Filters {
+			if rewrite, ok := f.(model.RewritePath); ok {
+				for _, part := range rewrite.Parts {
+					text += len(part.Literal) + 2
+				}
+			}
+		}
+		sum += numbersAndNames + escaped*text
+	}
+	return int64(sum)
+}
+
+// tellDropped tells each Ingress how many of its paths are not served. What answered 503 anyway has been told.
+func (s *hostShare) tellDropped(dropped []bool) {
+	first, counts := map[*entry]*claim{}, map[*entry]int{}
+	var short []*entry
+	for _, i := range s.order {
+		if !dropped[i] || s.routes[i].Unavailable != "" {
+			continue
+		}
+		e := s.claims[i].entry
+		if counts[e] == 0 {
+			first[e] = &s.claims[i]
+			short = append(short, e)
+		}
+		counts[e]++
+	}
+	for _, e := range short {
+		c := first[e]
+		s.problems = append(s.problems, c.in.problem(c.path.field(), problem.TooManyPaths, fmt.Sprintf(
+			"namespace %s has more paths or regular expressions on host %q than its share: write fewer or shorter ones, or use another host; "+
+				"%d paths of this Ingress answer 503, and so may what begins like them, such as %s",
+			c.in.src.Namespace, s.name, counts[e], shown(c.path.value))))
+	}
+}
+
+// keepUpstreams forgets those that no route of the host has in the end.
+func (h *hostBuild) keepUpstreams(host *model.Host) {
+	kept := map[model.UpstreamID]struct{}{}
+	for _, r := range host.Routes {
+		for _, b := range r.Backends {
+			kept[b.Upstream] = struct{}{}
+		}
+	}
+	h.usedUpstreams = slices.DeleteFunc(h.usedUpstreams, func(ref upstreamRef) bool {
+		_, keep := kept[ref.id()]
+		return !keep
+	})
+}

@@ -1,0 +1,351 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"pgregory.net/rapid"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// served gives the route that the router of the proxy chooses for a path (lua/headgate/router.lua), or nil.
+func served(h *model.Host, path string) *model.Route {
+	var elder *model.Route
+	length := -1
+	for _, r := range h.Routes {
+		value := r.Match.Path.Value
+		trimmed := strings.TrimRight(value, "/")
+		switch r.Match.Path.Type {
+		case model.PathExact:
+			if path == value {
+				return r
+			}
+		case model.PathPrefix:
+			if (path == trimmed || strings.HasPrefix(path, trimmed+"/")) && len(trimmed) > length {
+				elder, length = r, len(trimmed)
+			}
+		case model.PathRegex:
+		}
+	}
+	for _, r := range h.Routes {
+		under := r.Match.Path.Under
+		before := elder == nil || (len(strings.TrimSuffix(under, "/")) > length && strings.HasPrefix(model.Lower(path)+"/", under))
+		if r.Match.Path.Type == model.PathRegex && before && regexp.MustCompile(`^(?i:`+r.Match.Path.Value+`)`).MatchString(path) {
+			return r
+		}
+	}
+	return elder
+}
+
+// anIngress is of our class and has one path for h.example.
+func anIngress(name string, age int, pathType networkingv1.PathType, path string, annotations ...string) *snapshot.Ingress {
+	namespace, short, _ := strings.Cut(name, "/")
+	in := &snapshot.Ingress{
+		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, Created: testNow.Add(-time.Duration(age) * time.Hour)},
+		Annotations: map[string]string{"kubernetes.io/ingress.class": "us"},
+	}
+	for i := 0; i+1 < len(annotations); i += 2 {
+		in.Annotations["nginx.ingress.kubernetes.io/"+annotations[i]] = annotations[i+1]
+	}
+	in.Spec.Rules = []networkingv1.IngressRule{{Host: "h.example", IngressRuleValue: networkingv1.IngressRuleValue{
+		HTTP: &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{
+			Path: path, PathType: &pathType,
+			Backend: networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
+				Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80},
+			}},
+		}}},
+	}}}
+	return in
+}
+
+// buildIngresses builds a cluster in which every namespace has the Service; the proxy rejects what Go's regexp does.
+func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
+	s := &snapshot.Snapshot{Ingresses: slices.SortedFunc(slices.Values(list), func(x, y *snapshot.Ingress) int { return x.Compare(y.Key) })}
+	for _, namespace := range []string{"a", "b", "c"} {
+		s.Services = append(s.Services, &snapshot.Service{
+			Meta:  snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "s"}},
+			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
+		})
+	}
+	r := b.Build(s, testNow)
+	if len(r.UnknownRegexes) == 0 {
+		return r
+	}
+	verdicts := map[string]string{}
+	for _, pattern := range r.UnknownRegexes {
+		verdicts[pattern] = ""
+		if _, err := regexp.Compile(pattern); err != nil {
+			verdicts[pattern] = err.Error()
+		}
+	}
+	b.LearnRegexes(verdicts)
+	return b.Build(s, testNow)
+}
+
+// answers tells "503" or the namespace and name of the Ingress that serves a path.
+func answers(r *Result, path string) string {
+	for _, h := range r.Model.Hosts {
+		if h.Name != "h.example" {
+			continue
+		}
+		route := served(h, path)
+		switch {
+		case route == nil:
+			return "404"
+		case route.Unavailable != "":
+			return "503"
+		}
+		return route.Source.Namespace + "/" + route.Source.Name
+	}
+	return "no host"
+}
+
+const (
+	exactPath  = networkingv1.PathTypeExact
+	prefixPath = networkingv1.PathTypePrefix
+)
+
+// TestClosedRegexStaysClosed: what a path that answers 503 would match reaches no route that comes after it.
+func TestClosedRegexStaysClosed(t *testing.T) {
+	const guard, list = "auth-url", "https://auth.example/"
+	site := anIngress("a/site", 9, prefixPath, "/")
+	for name, c := range map[string]struct {
+		ingresses []*snapshot.Ingress
+		want      map[string]string
+	}{
+		"access control that is not served": {
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", guard, list)},
+			map[string]string{"/admin/users": "503", "/ADMIN": "503", "/internal": "503", "/other": "a/site", "/administrator": "a/site"},
+		},
+		"a regex by rewrite-target": {
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "rewrite-target", "/$2", guard, list)},
+			map[string]string{"/admin/users": "503", "/": "a/site"},
+		},
+		"an annotation that cannot be read": {
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "ssl-redirect", "2")},
+			map[string]string{"/admin/users": "503", "/": "a/site"},
+		},
+		"another Ingress turns the host": {
+			[]*snapshot.Ingress{
+				site, anIngress("a/admin", 8, prefixPath, "/admin", guard, list), anIngress("a/exact", 8, exactPath, "/secret", guard, list),
+				anIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
+			},
+			map[string]string{"/admin/x": "503", "/ADMIN": "503", "/administrator": "503", "/secret/x": "503", "/api/x": "a/api"},
+		},
+		"special characters beside the regex of another Ingress": {
+			[]*snapshot.Ingress{
+				anIngress("a/site", 9, prefixPath, "/", "use-regex", "true"), anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", guard, list),
+				anIngress("a/data", 1, prefixPath, "/data/$batch"), anIngress("a/c", 1, prefixPath, "/c(++"), anIngress("a/v", 1, prefixPath, "/v[0-9]+/x"),
+			},
+			map[string]string{
+				"/admin/users": "503", "/ADMIN": "503", "/administrator": "a/site", "/data/$batch": "a/data", "/c(++/x": "a/c", "/v1/x": "a/v", "/": "a/site",
+			},
+		},
+		"a list beside the rewrite of another Ingress": {
+			[]*snapshot.Ingress{anIngress("a/site", 9, prefixPath, "/(.*)", "rewrite-target", "/$1"), anIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8")},
+			map[string]string{"/admin/users": "a/admin", "/x": "a/site"},
+		},
+		"a path that is too long": {
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin/("+strings.Repeat("x|", 3000)+"y)", "use-regex", "true", guard, list)},
+			map[string]string{"/admin/x": "503", "/other": "a/site"},
+		},
+		"a path with a line feed": {
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin\n", "allowlist-source-range", "10.0.0.0/8"), anIngress("a/open", 1, prefixPath, "/open\n")},
+			map[string]string{"/admin/x": "503", "/admin": "503", "/other": "a/site", "/open": "a/site"},
+		},
+		"an Exact path beside the closed Prefix": {
+			[]*snapshot.Ingress{
+				site, anIngress("a/login", 8, exactPath, "/admin"), anIngress("a/admin", 7, prefixPath, "/admin", guard, list),
+				anIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
+			},
+			map[string]string{"/admin": "a/login", "/admin/x": "503"},
+		},
+		"a pattern that does not compile": {
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin/(x|y", "use-regex", "true", guard, list)},
+			map[string]string{"/admin/x": "503", "/Admin/": "503", "/": "a/site", "/adm": "a/site"},
+		},
+		"garbage of a stranger": {
+			[]*snapshot.Ingress{site, anIngress("a/shop", 8, prefixPath, "/shop"), anIngress("b/x", 1, prefixPath, "/(", "use-regex", "true"),
+				anIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true")},
+			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
+		},
+		"garbage of a stranger among regexes": {
+			[]*snapshot.Ingress{anIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), anIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
+				anIngress("a/site", 0, prefixPath, "/")},
+			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := buildIngresses(New(Options{IngressClass: "us"}), c.ingresses...)
+			for path, want := range c.want {
+				if got := answers(r, path); got != want {
+					t.Errorf("GET %s: %s, want %s", path, got, want)
+				}
+			}
+		})
+	}
+}
+
+// TestSpecialCharactersWaitForTheProxy: what may be a regular expression for some addresses alone opens nothing before the proxy has judged it.
+func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
+	b := New(Options{IngressClass: "us"})
+	b.LearnRegexes(map[string]string{"/(.*)": ""})
+	r := b.Build(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{
+		anIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"), anIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
+	}, Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "a", Name: "s"}}, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}}}}, testNow)
+	if got := answers(r, "/admin/x") + " " + answers(r, "/x"); got != "503 a/site" || !slices.Contains(r.UnknownRegexes, "/admin.*") {
+		t.Errorf("GET /admin/x and /x: %s, want 503 a/site; the proxy is asked about %q", got, r.UnknownRegexes)
+	}
+}
+
+// TestClosedRegexOutlivesGarbage: a mistake in the pattern opens nothing that was closed, also when the daemon starts anew.
+func TestClosedRegexOutlivesGarbage(t *testing.T) {
+	site := anIngress("a/site", 9, prefixPath, "/")
+	admin := func(path string, annotations ...string) *snapshot.Ingress {
+		return anIngress("a/admin", 1, prefixPath, path, append(annotations, "use-regex", "true")...)
+	}
+	const good, broken = "/(admin|internal)(/|$)", "/(admin|internal(/|$)"
+	for name, before := range map[string]*snapshot.Ingress{
+		"closed before": admin(good, "auth-url", "https://auth.example/"),
+		"open before":   admin(good),
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := New(Options{IngressClass: "us"})
+			buildIngresses(b, site, before)
+			now := admin(broken, "auth-url", "https://auth.example/")
+			check := func(b *Builder) {
+				t.Helper()
+				for range 2 {
+					r := buildIngresses(b, site, now)
+					if got := answers(r, "/admin/x") + " " + answers(r, "/x"); got != "503 a/site" {
+						t.Errorf("GET /admin/x and /x: %s, want 503 a/site", got)
+					}
+				}
+			}
+			check(b)
+			restarted := New(Options{IngressClass: "us"})
+			restarted.Remember(b.LastGood())
+			check(restarted)
+			// What was kept to close paths opens none.
+			r := buildIngresses(restarted, site, admin(good, "ssl-redirect", "2"))
+			if got := answers(r, "/admin/x"); got != "503" {
+				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
+			}
+		})
+	}
+}
+
+// TestStrangersRegexChangesNothing: a younger Ingress of another namespace with regular expressions serves what it names more
+// exactly, and older paths keep the rest.
+func TestStrangersRegexChangesNothing(t *testing.T) {
+	r := buildIngresses(New(Options{IngressClass: "us"}),
+		anIngress("a/site", 9, prefixPath, "/"), anIngress("a/shop", 9, prefixPath, "/shop"), anIngress("a/about", 9, exactPath, "/about"),
+		anIngress("b/api", 2, prefixPath, "/api/v[0-9]+/(.*)", "rewrite-target", "/$1"),
+		anIngress("b/all", 2, prefixPath, "/.{1,1000}", "use-regex", "true"),
+		anIngress("b/root", 2, prefixPath, "/(.*)", "use-regex", "true"),
+		anIngress("b/about", 2, prefixPath, "/about.*", "use-regex", "true"),
+		anIngress("c/api", 1, prefixPath, "/apart"),
+		anIngress("a/admin", 9, prefixPath, "/admin", "auth-url", "https://auth.example/"))
+	for path, want := range map[string]string{
+		"/": "a/site", "/x": "a/site", "/SHOP": "a/site", "/shop/x": "a/shop", "/shopping": "a/site", "/about": "a/about", "/about/us": "b/about",
+		"/api/v1/x": "b/api", "/api/x": "a/site", "/apart/x": "c/api", "/apartment": "a/site",
+		"/admin/x": "503", "/ADMIN/x": "503", "/administrator": "a/site",
+	} {
+		if got := answers(r, path); got != want {
+			t.Errorf("GET %s: %s, want %s", path, got, want)
+		}
+	}
+	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Object.Name == "root" && p.Reason == problem.PathConflict }) {
+		t.Errorf("nobody tells b/root that its path belongs to a/site: %v", r.Problems)
+	}
+}
+
+// TestClosedIsNeverOpen compares random hosts with what the closed path alone would match: nobody serves it, or a route that
+// goes before it does.
+func TestClosedIsNeverOpen(t *testing.T) {
+	paths := []string{"/", "/a", "/a/", "/A/b", "/a/b", "/b", "/ab", "/a(/|$)(.*)", "/(a|b)(/|$)(.*)", "/a/[a-z]+", "/.*", "/(", "/a/(", "/a/b(x"}
+	requests := []string{"/", "/a", "/A", "/a/", "/a/b", "/A/B", "/a/b/c", "/ab", "/b", "/b/c", "/x"}
+	rapid.Check(t, func(t *rapid.T) {
+		var list []*snapshot.Ingress
+		for i := range rapid.IntRange(1, 5).Draw(t, "ingresses") {
+			annotations := rapid.SampledFrom([][]string{
+				nil, nil, {"use-regex", "true"}, {"use-regex", "true"}, {"auth-url", "https://x.example/"},
+				{"use-regex", "true", "auth-url", "https://x.example/"}, {"rewrite-target", "/$1", "ssl-redirect", "2"},
+			}).Draw(t, "annotations")
+			list = append(list, anIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
+				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))
+		}
+		all := buildIngresses(New(Options{IngressClass: "us"}), list...)
+		for _, closed := range list {
+			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool { return p.Object.Name == closed.Name && p.Reason == problem.PathConflict }) {
+				continue // an older Ingress has the very path
+			}
+			alone := buildIngresses(New(Options{IngressClass: "us"}), closed)
+			for _, path := range requests {
+				if answers(alone, path) != "503" {
+					continue
+				}
+				got := answers(all, path)
+				if got == "503" || got == "404" {
+					continue
+				}
+				if slices.ContainsFunc(list, func(in *snapshot.Ingress) bool { return keeps(in, closed, path) }) {
+					continue
+				}
+				at := slices.IndexFunc(list, func(in *snapshot.Ingress) bool { return in.String() == got })
+				if at < 0 || !goesBefore(list[at], closed, path) {
+					t.Fatalf("GET %s: %s answers, and %s is closed:\n%s", path, got, closed, told(list))
+				}
+			}
+		}
+	})
+}
+
+// goesBefore is the documented order: the same path belongs to the oldest; Exact is before Prefix, and beside it only itself; the longer is before the shorter; what an
+// older Ingress of another namespace has is not taken by a regular expression.
+func goesBefore(open, closed *snapshot.Ingress, path string) bool {
+	a, b := open.Spec.Rules[0].HTTP.Paths[0], closed.Spec.Rules[0].HTTP.Paths[0]
+	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
+	return (*a.PathType == exactPath && strings.EqualFold(a.Path, path)) || len(a.Path) > len(b.Path) || (len(a.Path) == len(b.Path) && a.Path > b.Path) ||
+		(withoutSlash(a.Path) == withoutSlash(b.Path) && (older || *b.PathType == exactPath && !strings.EqualFold(b.Path, path))) || (older && open.Namespace != closed.Namespace) ||
+		len(a.Path) >= len(literalBeginning(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
+}
+
+// keeps tells whether an older Ingress of another namespace has the path: no regular expression takes it from there.
+func keeps(older, closed *snapshot.Ingress, path string) bool {
+	prefix := withoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
+	return older.Namespace != closed.Namespace && compareSources(older, closed) < 0 &&
+		(prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/"))
+}
+
+func told(list []*snapshot.Ingress) string {
+	var text strings.Builder
+	for _, in := range list {
+		p := in.Spec.Rules[0].HTTP.Paths[0]
+		fmt.Fprintf(&text, "%s of %s: %s %s %v\n", in, in.Created.Format(time.TimeOnly), *p.PathType, p.Path, in.Annotations)
+	}
+	return text.String()
+}
+
+// TestClosedRegexBesideThePrefix: with use-regex an Exact path is a beginning, too. The older of the two has what both match.
+func TestClosedRegexBesideThePrefix(t *testing.T) {
+	admin := func(age int) *snapshot.Ingress {
+		return anIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "https://auth.example/")
+	}
+	site := anIngress("a/site", 5, prefixPath, "/")
+	for age, want := range map[int]string{9: "503 503", 1: "503 a/site"} {
+		r := buildIngresses(New(Options{IngressClass: "us"}), admin(age), site)
+		if got := answers(r, "/") + " " + answers(r, "/b"); got != want {
+			t.Errorf("admin of age %d: GET / and /b: %s, want %s", age, got, want)
+		}
+	}
+}

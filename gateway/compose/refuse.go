@@ -1,0 +1,31 @@
+package compose
+
+import (
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/reach"
+)
+
+// refuse makes the list of the addresses that no request is sent to.
+func (o Options) refuse() *reach.List {
+	return reach.New(reach.Config{
+		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, Own: o.OwnAddresses, APIServers: o.APIServers,
+		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts,
+	})
+}
+
+// RefuseAddresses replaces Options.OwnAddresses, APIServers and EdgeAddresses, which change while a daemon runs: an
+// interface gets an address, the name of the API server resolves to another one, an edge host joins. The next Build looks at the
+// peers of every upstream again. Equal lists, in equal order, cost nothing.
+func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
+	o := &b.options
+	if slices.Equal(own, o.OwnAddresses) && slices.Equal(apiServers, o.APIServers) && slices.Equal(edge, o.EdgeAddresses) {
+		return
+	}
+	o.OwnAddresses, o.APIServers, o.EdgeAddresses = slices.Clone(own), slices.Clone(apiServers), slices.Clone(edge)
+	b.refuse = o.refuse()
+	for id := range b.upstreams {
+		b.dirtyUpstreams[id] = struct{}{}
+	}
+}

@@ -1,0 +1,326 @@
+package compose
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// onHost gives an Ingress other paths, all on one host.
+func onHost(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
+	template := in.Spec.Rules[0].HTTP.Paths[0]
+	in.Spec.Rules[0].Host = host
+	in.Spec.Rules[0].HTTP.Paths = nil
+	for _, p := range paths {
+		template.Path = p
+		in.Spec.Rules[0].HTTP.Paths = append(in.Spec.Rules[0].HTTP.Paths, template)
+	}
+	return in
+}
+
+// longPaths are so many paths of a length.
+func longPaths(prefix string, count, length int) []string {
+	var paths []string
+	for i := range count {
+		paths = append(paths, fmt.Sprintf("%s%05d/%s", prefix, i, strings.Repeat("x", length-len(prefix)-6)))
+	}
+	return paths
+}
+
+// hostRecord is the body that the proxy gets for a host.
+func hostRecord(t *testing.T, r *Result, name string) string {
+	t.Helper()
+	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
+		if o.Pointer == "host/"+name {
+			if len(o.Body) > luastate.MaxValueBytes {
+				t.Errorf("the record of %s has %d bytes: the proxy takes none of its changes any more", name, len(o.Body))
+			}
+			return string(o.Body)
+		}
+	}
+	t.Errorf("there is no host %s", name)
+	return ""
+}
+
+func toldOf(r *Result, reason problem.Reason) string {
+	var names []string
+	for _, p := range r.Problems {
+		if p.Reason == reason {
+			names = append(names, p.Object.Namespace+"/"+p.Object.Name)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+// opened tells what a request reaches that was meant for a path of namespace n: "" when that is the path itself, or 503.
+func opened(h *model.Host, path string) string {
+	route := served(h, path)
+	switch {
+	case route == nil:
+		return "nothing"
+	case route.Unavailable != "" || model.Lower(strings.TrimSuffix(route.Match.Path.Value, "(?:/|\\z)")) == path:
+		return ""
+	}
+	return route.Source.Namespace + "/" + route.Source.Name
+}
+
+func countServed(h *model.Host, namespace string) int {
+	count := 0
+	for _, r := range h.Routes {
+		if r.Source.Namespace == namespace && r.Unavailable == "" {
+			count++
+		}
+	}
+	return count
+}
+
+// TestAHostNeverGrowsTooLarge: whatever one namespace adds to a shared host, its record fits, and others are served as before. Of the
+// greedy, the oldest paths are served, and requests for the rest reach nothing. A path that its owner closes is closed.
+func TestAHostNeverGrowsTooLarge(t *testing.T) {
+	const host = "shared.example"
+	shop := onHost(tuned("m", "shop", 2026), host, "/shop", "/admin")
+	site := onHost(tuned("m", "site", 2027), host, "/")
+	for name, c := range map[string]struct {
+		others []*snapshot.Ingress
+		paths  []string
+		least  int // of the greedy that are served
+	}{
+		"long paths": {
+			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020), host, "/old"), onHost(tuned("n", "young", 2021), host, longPaths("/a", 900, 1400)...)},
+			longPaths("/a", 900, 1400), 400,
+		},
+		"many paths": {
+			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020), host, "/old"), onHost(tuned("n", "young", 2021), host, longPaths("/a", 30_000, 40)...)},
+			longPaths("/a", 30_000, 40), 10_000,
+		},
+		"regular expressions": {
+			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...)}, longPaths("/a", 900, 1800), 100,
+		},
+		"long targets of rewriting": {
+			[]*snapshot.Ingress{onHost(tuned("n", "young", 2021, "rewrite-target", "/"+strings.Repeat(`"`, 2000)), host, longPaths("/a", 1200, 1200)...)},
+			longPaths("/a", 1200, 1200), 200,
+		},
+		"paths of cookies": {
+			[]*snapshot.Ingress{onHost(tuned("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...)}, longPaths("/a", 400, 3000), 50,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			builder := New(Options{ControllerNames: []string{"us"}})
+			build := func(shop *snapshot.Ingress) (*Result, *model.Host) {
+				r := builder.Build(tunedWorld(append(slices.Clone(c.others), shop, site)...), testNow)
+				if len(r.UnknownRegexes) > 0 {
+					t.Fatalf("unknown: %q", r.UnknownRegexes[0])
+				}
+				hostRecord(t, r, host)
+				return r, r.Model.Hosts[0]
+			}
+			r, h := build(shop)
+			for _, path := range []string{"/shop", "/admin/x", "/else"} {
+				if route := served(h, path); route == nil || route.Unavailable != "" || route.Source.Namespace != "m" {
+					t.Errorf("%s is not served: %+v", path, route)
+				}
+			}
+			for i := 0; i < len(c.paths); i += len(c.paths) / 3 {
+				if by := opened(h, c.paths[i]); by != "" {
+					t.Errorf("%.20s… reaches %s", c.paths[i], by)
+				}
+			}
+			if first := served(h, c.paths[0]); first == nil || first.Unavailable != "" {
+				t.Errorf("the oldest path is not served: %+v", first)
+			}
+			if got := countServed(h, "n"); got < c.least {
+				t.Errorf("%d paths of the greedy are served, want %d or more", got, c.least)
+			}
+			if told := toldOf(r, problem.TooManyPaths); !strings.HasPrefix(told, "n/") || strings.Contains(told, "m/") {
+				t.Errorf("told %q", told)
+			}
+			_, h = build(onHost(tuned("m", "shop", 2026, "auth-url", "https://x"), host, "/shop", "/admin"))
+			if route := served(h, "/admin/x"); route == nil || route.Unavailable == "" {
+				t.Errorf("its owner closed /admin, and it is served: %+v", route)
+			}
+		})
+	}
+}
+
+// buildAccepted builds a world of which the proxy accepts every regular expression.
+func buildAccepted(b *Builder, s *snapshot.Snapshot) *Result {
+	r := b.Build(s, testNow)
+	if len(r.UnknownRegexes) == 0 {
+		return r
+	}
+	verdicts := map[string]string{}
+	for _, pattern := range r.UnknownRegexes {
+		verdicts[pattern] = ""
+	}
+	b.LearnRegexes(verdicts)
+	return b.Build(s, testNow)
+}
+
+// TestPropertyWhatIsDroppedOpensNothing: however little room a host has, a request reaches what it reaches with enough of it, or 503.
+func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
+	plain := []string{"/a", "/b", "/ab", "/secret", "/aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"}
+	element := rapid.SampledFrom(plain)
+	pattern := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
+	rapid.Check(t, func(t *rapid.T) {
+		path := func(of *rapid.Generator[string]) string {
+			return "/" + strings.TrimPrefix(strings.Join(rapid.SliceOfN(of, 1, 4).Draw(t, "path"), ""), "/")
+		}
+		regexes := rapid.Bool().Draw(t, "regexes")
+		var all []*snapshot.Ingress
+		paths := []string{"/"}
+		for i := range rapid.IntRange(2, 6).Draw(t, "ingresses") {
+			var annotations []string
+			elements := element
+			if regexes && rapid.Bool().Draw(t, "regex") {
+				annotations, elements = []string{"use-regex", "true"}, pattern
+			}
+			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 {
+				annotations = append(annotations, "auth-url", "https://x")
+			}
+			own := []string{"/"}
+			for range rapid.IntRange(0, 12).Draw(t, "paths") {
+				own = append(own, path(elements))
+				paths = append(paths, path(element))
+			}
+			all = append(all, onHost(tuned("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", own...))
+		}
+		enough, little := New(Options{ControllerNames: []string{"us"}}), New(Options{ControllerNames: []string{"us"}})
+		little.hostRoom = rapid.Int64Range(300, 4000).Draw(t, "room")
+		little.slowRoom = rapid.SampledFrom([]int64{little.slowRoom, 2}).Draw(t, "slow")
+		whole := buildAccepted(enough, tunedWorld(all...)).Model.Hosts[0]
+		part := buildAccepted(little, tunedWorld(all...)).Model.Hosts[0]
+		for range 30 {
+			request := rapid.SampledFrom(paths).Draw(t, "request") + rapid.SampledFrom([]string{"", "/x", "x"}).Draw(t, "rest")
+			want, got := served(whole, request), served(part, request)
+			if got == nil || got.Unavailable != "" {
+				continue
+			}
+			if want.Unavailable != "" || want.Match != got.Match || want.Source != got.Source {
+				t.Fatalf("%s reaches %+v %s, and with enough room %+v %s", request, got.Match.Path, got.Source.Name, want.Match.Path, want.Source.Name)
+			}
+		}
+	})
+}
+
+// TestSlowRegexesAreFew: those that the proxy must run one by one for a request are shared out; the others are not limited.
+func TestSlowRegexesAreFew(t *testing.T) {
+	var greedy, quick []string
+	for i := range 1000 {
+		greedy = append(greedy, fmt.Sprintf(`/(.)\1/x%04d`, i))
+		quick = append(quick, fmt.Sprintf(`/q[a-z]+/x%04d`, i))
+	}
+	builder := New(Options{ControllerNames: []string{"us"}})
+	world := tunedWorld(
+		onHost(tuned("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...), onHost(tuned("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
+		onHost(tuned("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
+	)
+	r := buildAccepted(builder, world)
+	slow, shop := 0, false
+	for _, route := range r.Model.Hosts[0].Routes {
+		if !model.Joins(route.Match.Path.Value) {
+			slow++
+			shop = shop || route.Source.Namespace == "m" && route.Unavailable == ""
+		}
+	}
+	if slow > maxSlowRegexes || slow < maxSlowRegexes/2 || !shop || toldOf(r, problem.TooManyPaths) == "" {
+		t.Errorf("%d are run one by one, the other namespace's is served: %v, told %q", slow, shop, toldOf(r, problem.TooManyPaths))
+	}
+}
+
+// TestOneNamespaceAloneGetsNearlyAll: a large installation of one namespace loses nothing, on many hosts or on one.
+func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
+	var all []*snapshot.Ingress
+	for i := range 10_000 {
+		name := fmt.Sprintf("i%05d", i)
+		all = append(all, onHost(tuned("n", name, 2001), name+".example", "/", "/api", "/static", "/admin", "/login"))
+	}
+	all = append(all, onHost(tuned("n", "large", 2001), "large.example", longPaths("/a", 15_000, 40)...))
+	r := New(Options{ControllerNames: []string{"us"}}).Build(tunedWorld(all...), testNow)
+	served := 0
+	for _, h := range r.Model.Hosts {
+		served += countServed(h, "n")
+	}
+	if served != 65_000 || len(r.Problems) != 0 {
+		t.Errorf("%d paths are served, and %d problems told", served, len(r.Problems))
+	}
+	hostRecord(t, r, "large.example")
+}
+
+// TestTheStateIsShared: a namespace that asks for more memory than there is has its youngest Ingresses closed, and nobody else's.
+func TestTheStateIsShared(t *testing.T) {
+	all := []*snapshot.Ingress{tuned("m", "shop", 2026)}
+	for i := range 40 {
+		all = append(all, tuned("n", fmt.Sprintf("i%02d", i), 2001+i/2))
+	}
+	builder := New(Options{ControllerNames: []string{"us"}})
+	builder.stateRoom = 60_000
+	r := builder.Build(tunedWorld(all...), testNow)
+	served, _ := servedAndTold(r)
+	told := toldOf(r, problem.TooManyPaths)
+	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") || strings.Contains(served, "i39") || !strings.Contains(told, "n/i39") ||
+		len(strings.Fields(served))+len(strings.Fields(told)) != len(all) {
+		t.Errorf("served %q, told %q", served, told)
+	}
+	r = builder.Build(tunedWorld(all[:20]...), testNow)
+	if served, _ := servedAndTold(r); len(strings.Fields(served)) != 20 || toldOf(r, problem.TooManyPaths) != "" {
+		t.Errorf("there is room again: served %q, told %q", served, toldOf(r, problem.TooManyPaths))
+	}
+}
+
+// TestPeersAreShared: an upstream more for each balancing multiplies endpoints. There is a bound on all of them, each upstream keeps some,
+// and one of too many endpoints fits into its record.
+func TestPeersAreShared(t *testing.T) {
+	world := func(endpoints int, hashes ...string) *snapshot.Snapshot {
+		all := []*snapshot.Ingress{tuned("m", "shop", 2026)}
+		for i, hash := range hashes {
+			all = append(all, tuned("n", fmt.Sprintf("i%02d", i), 2001, "upstream-hash-by", hash))
+		}
+		s := tunedWorld(all...)
+		slice := func(namespace string, count int) *snapshot.EndpointSlice {
+			out := &snapshot.EndpointSlice{
+				Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "e"}}, Service: snapshot.Key{Namespace: namespace, Name: "s"},
+				Ports: []snapshot.EndpointPort{{Number: 8080, Protocol: "TCP"}},
+			}
+			for i := range count {
+				bytes := netip.MustParseAddr("fd11:2222:3333:4444:5555:6666:7777:8888").As16()
+				bytes[13], bytes[14], bytes[15] = byte(0x10+i>>16), byte(i>>8), byte(i)
+				out.Endpoints = append(out.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{netip.AddrFrom16(bytes)}, Ready: true, Serving: true})
+			}
+			return out
+		}
+		s.EndpointSlices = []*snapshot.EndpointSlice{slice("m", 3), slice("n", endpoints)}
+		return s
+	}
+	peers := func(r *Result) string {
+		var counts []string
+		for _, u := range r.Model.Upstreams {
+			counts = append(counts, fmt.Sprint(len(u.Peers)))
+		}
+		return strings.Join(counts, " ")
+	}
+	builder := New(Options{ControllerNames: []string{"us"}})
+	builder.peerRoom = 106
+	r := builder.Build(world(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
+	if got, told := peers(r), toldOf(r, problem.TooManyEndpoints); got != "3 25 25 25 25" || told != "n/s" && told != "n/s n/s n/s n/s" {
+		t.Errorf("peers %s, told %q", got, told)
+	}
+	if r = builder.Build(world(50, "$host", "$request_uri"), testNow); peers(r) != "3 50 50" || toldOf(r, problem.TooManyEndpoints) != "" {
+		t.Errorf("there is room again: peers %s, told %q", peers(r), toldOf(r, problem.TooManyEndpoints))
+	}
+	builder = New(Options{ControllerNames: []string{"us"}})
+	r = builder.Build(world(40_000, "$host"), testNow)
+	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
+		if len(o.Body) > luastate.MaxValueBytes || strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
+			t.Errorf("%s has %d bytes", o.Pointer, len(o.Body))
+		}
+	}
+}

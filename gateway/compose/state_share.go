@@ -1,0 +1,136 @@
+package compose
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/fairshare"
+	"headgate/gateway/luastate"
+	"headgate/gateway/problem"
+)
+
+// rooms are how much there is of what namespaces share.
+type rooms struct {
+	hostRoom    int64 // bytes of the routes of one host
+	stateRoom   int64 // bytes of all that Ingresses ask for
+	peerRoom    int64 // peers of all upstreams
+	slowRoom    int64 // regular expressions of one host that are run one by one
+	profileRoom int64 // profiles in nginx.conf
+}
+
+const (
+	// leastStateRoom is fifteen times what 10,000 hosts with 50,000 routes are counted as.
+	leastStateRoom = 512 << 20
+	// stateGrowth is how many times the configured memory the state may take, where that is more.
+	stateGrowth = 16
+)
+
+func roomsFor(stateMemory int64) rooms {
+	return rooms{hostRoom: luastate.HostRoom, stateRoom: max(leastStateRoom, stateGrowth*stateMemory), peerRoom: maxPeers, slowRoom: maxSlowRegexes, profileRoom: maxProfilesOfAll}
+}
+
+// stateSize is what an Ingress takes of the proxy's memory when it is served, and when its paths answer 503. Both are bounds that depend on nothing but
+// the Ingress: what others do, or what it gets in the end, does not change what it asks for.
+type stateSize struct{ served, closed int64 }
+
+func sizeOf(in *ingress) stateSize {
+	const (
+		perHost  = 1024 // the records of a host without routes, as nginx lays them out
+		perRoute = 512
+		closed   = 256
+	)
+	var size stateSize
+	if in == nil {
+		return size
+	}
+	for i := range in.hosts {
+		size.served += perHost
+		size.closed += perHost
+		for k := range in.hosts[i].paths {
+			path := int64(len(in.hosts[i].paths[k].value))
+			// It may stand there in quotes and again as the path of a cookie.
+			size.served += perRoute + 4*path + 2*int64(len(in.values.RewriteTarget.Text))
+			size.closed += closed + 2*path
+		}
+	}
+	return size
+}
+
+// stateShares are what all Ingresses ask for.
+type stateShares struct {
+	stateSum int64
+	short    int  // Ingresses that do not get it
+	moved    bool // since shares were given
+}
+
+// count replaces what an Ingress asks for.
+func (in *inputs) count(e *entry, size stateSize) {
+	if size == e.state {
+		return
+	}
+	in.stateSum += size.served - e.state.served
+	in.moved = true
+	e.state = size
+}
+
+const noRoomInState = "the memory of the proxy has no room for it"
+
+// keepShare closes an entry again that has been settled anew.
+func (e *entry) keepShare() {
+	if e.share == fairshare.Closed && e.closed == "" {
+		e.closed = noRoomInState
+	}
+}
+
+// shareState has all Ingresses fit into the memory of the proxy, which would else take no change any more, whoever makes it. Of a namespace that
+// asks for more than a fair share, the paths of the youngest Ingresses answer 503.
+func (b *Builder) shareState() {
+	in := &b.inputs
+	if !in.moved || in.stateSum <= fairshare.Most(b.stateRoom) && in.short == 0 {
+		return
+	}
+	in.moved = false
+	entries := make([]*entry, 0, len(in.entries))
+	for _, e := range in.entries {
+		if e.state.served > 0 {
+			entries = append(entries, e)
+		}
+	}
+	slices.SortFunc(entries, compareAge)
+	items := make([]fairshare.Item, len(entries))
+	for n, e := range entries {
+		items[n] = fairshare.Item{Owner: e.src.Namespace, Size: e.state.served, Closed: e.state.closed}
+	}
+	verdicts := fairshare.Divide(items, b.stateRoom)
+	in.short = 0
+	for n, e := range entries {
+		share := fairshare.Served
+		if verdicts != nil {
+			share = verdicts[n]
+		}
+		if share != fairshare.Served {
+			in.short++
+		}
+		b.giveShare(e, share)
+	}
+}
+
+func (b *Builder) giveShare(e *entry, share fairshare.Verdict) {
+	if share == e.share {
+		return
+	}
+	b.inputs.unlink(e)
+	e.share = share
+	if e.closed == noRoomInState {
+		e.closed = ""
+	}
+	e.keepShare()
+	b.inputs.link(e)
+	var problems []problem.Problem
+	if share != fairshare.Served {
+		problems = []problem.Problem{e.parsed.problem("spec.rules", problem.TooManyPaths, fmt.Sprintf(
+			"the Ingresses of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
+				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.src.Namespace))}
+	}
+	b.notes.set("state", e.src.String(), problems)
+}

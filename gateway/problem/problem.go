@@ -1,0 +1,75 @@
+// Package problem describes what is wrong with an object and what its author should write instead. Sources and gateway/compose
+// find problems; sync/kubestatus publishes them. The package holds data only.
+package problem
+
+import (
+	"cmp"
+	"fmt"
+
+	"headgate/gateway/snapshot"
+)
+
+// Problem says what is wrong with an object. It becomes an Event, a line of
+// "headgate status" and a metric.
+type Problem struct {
+	Object Object
+	// Field is the place within the object, such as "spec.rules[0].http.paths[1].path", or "" for the
+	// object as a whole.
+	Field  string
+	Reason Reason
+	// Message says what is wrong, what is served meanwhile and what to write instead. It holds no
+	// secret and no time that passes: equal inputs give equal messages.
+	Message string
+	// Warning is true when the object is served all the same.
+	Warning bool
+}
+
+// Object names the object that a Problem is about.
+type Object struct {
+	Kind      string // "Ingress", "Service", "EndpointSlice", "Secret", …
+	Namespace string
+	Name      string
+	UID       string // "" for objects from manifests, and for objects that do not exist
+	Origin    string // "shop.yaml:12" for objects from manifests
+}
+
+// String gives the problem on one line, as logs and "headgate status" show it.
+func (p Problem) String() string {
+	level := "error"
+	if p.Warning {
+		level = "warning"
+	}
+	at := p.Object.String()
+	if p.Field != "" {
+		at += " " + p.Field
+	}
+	return fmt.Sprintf("%s %s: %s: %s", level, at, p.Reason, p.Message)
+}
+
+// String gives "Kind namespace/name", and the origin where there is one.
+func (o Object) String() string {
+	s := o.Kind + " " + snapshot.Key{Namespace: o.Namespace, Name: o.Name}.String()
+	if o.Origin != "" {
+		s += " (" + o.Origin + ")"
+	}
+	return s
+}
+
+// ObjectOf names an object of the snapshot.
+func ObjectOf(kind string, m *snapshot.Meta) Object {
+	return Object{Kind: kind, Namespace: m.Namespace, Name: m.Name, UID: m.UID, Origin: m.Origin}
+}
+
+// Compare orders problems by object, then by field; it fits slices.SortFunc.
+func Compare(a, b Problem) int {
+	return cmp.Or(
+		cmp.Compare(a.Object.Kind, b.Object.Kind),
+		cmp.Compare(a.Object.Namespace, b.Object.Namespace),
+		cmp.Compare(a.Object.Name, b.Object.Name),
+		cmp.Compare(a.Object.UID, b.Object.UID),
+		cmp.Compare(a.Object.Origin, b.Object.Origin),
+		cmp.Compare(a.Field, b.Field),
+		cmp.Compare(a.Reason, b.Reason),
+		cmp.Compare(a.Message, b.Message),
+	)
+}
