@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/text"
 	"headgate/sync/answers/check"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -71,7 +72,7 @@ func runCheck(cmd *cobra.Command, look func(context.Context, check.Subject) chec
 }
 
 func showReport(cmd *cobra.Command, report check.Report, as output) error {
-	if err := printAs(cmd.OutOrStdout(), as, report, report.WriteText); err != nil {
+	if err := printAnswer(cmd.OutOrStdout(), as, report, text.Checks); err != nil {
 		return err
 	}
 	if report.Count(check.Fail) > 0 {

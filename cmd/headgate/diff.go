@@ -1,19 +1,13 @@
 package main
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/admin"
+	"headgate/cmd/text"
 	"headgate/sync/answers/difference"
-	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/luapush"
 )
 
 func newDiff() *cobra.Command {
@@ -46,9 +40,13 @@ Exit codes:
 			if len(c.Manifests) == 0 {
 				return usageError(errors.New("nothing to compare with: give --manifests DIR"))
 			}
-			report, err := diff(cmd.Context(), c)
+			applied, err := difference.Ask(cmd.Context(), c.RuntimeDir)
 			if err != nil {
-				return err
+				return &exitError{exitUnreachable, err}
+			}
+			report, err := difference.CompareRunning(cmd.Context(), applied, c, version)
+			if err != nil {
+				return usageError(err)
 			}
 			return showDiff(cmd, report, output)
 		},
@@ -58,40 +56,8 @@ Exit codes:
 	return cmd
 }
 
-func diff(ctx context.Context, c config.Config) (difference.Report, error) {
-	text, err := admin.AskApplied(ctx, c.RuntimeDir, "")
-	if err != nil {
-		return difference.Report{}, &exitError{exitUnreachable, err}
-	}
-	var answer difference.Answer
-	if err := json.Unmarshal(text, &answer); err != nil {
-		return difference.Report{}, &exitError{exitUnreachable, fmt.Errorf("decode the daemon's answer: %w", err)}
-	}
-	control := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket})
-	defer control.Close()
-	report, err := difference.Compare(ctx, answer, c.Manifests, running{control, c.RuntimeDir}, time.Now())
-	if err != nil {
-		return report, usageError(err)
-	}
-	if answer.Version != version {
-		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: what differs between them is shown, too", answer.Version, version))
-	}
-	return report, nil
-}
-
-// running is the daemon and its proxy.
-type running struct {
-	*luapush.Client
-	runtimeDir string
-}
-
-// Object implements difference.Daemon.
-func (r running) Object(ctx context.Context, pointer string) ([]byte, error) {
-	return admin.AskApplied(ctx, r.runtimeDir, pointer)
-}
-
 func showDiff(cmd *cobra.Command, report difference.Report, as output) error {
-	if err := printAs(cmd.OutOrStdout(), as, report, report.WriteText); err != nil {
+	if err := printAnswer(cmd.OutOrStdout(), as, report, text.Difference); err != nil {
 		return err
 	}
 	if !report.Empty() {

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/setup"
+	"headgate/cmd/text"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
 	"headgate/vip/process"
@@ -76,8 +75,8 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
 	defer cancel()
-	p := process.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
-	left, err := p.Wait(ctx, func() (int, error) { return check.Established(toVIPs(c)) })
+	p := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
+	left, err := p.Wait(ctx, func() (int, error) { return check.VIPConnections(c) })
 	switch {
 	case err != nil:
 		return &exitError{exitFailed, err}
@@ -92,23 +91,6 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 		return &exitError{exitFailed, err}
 	}
 	return nil
-}
-
-// toVIPs tells whether a connection is one of a client to a VIP.
-func toVIPs(c config.Config) func(netip.AddrPort) bool {
-	ports := map[uint16]bool{}
-	for _, a := range slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS) {
-		ports[a.Port()] = true
-	}
-	vips := map[netip.Addr]bool{}
-	for _, g := range c.VIP.All() {
-		for _, text := range g.Addresses {
-			if p, err := config.ParseVIP(text); err == nil {
-				vips[p.Addr()] = true
-			}
-		}
-	}
-	return func(local netip.AddrPort) bool { return ports[local.Port()] && vips[local.Addr()] }
 }
 
 func newUndrain() *cobra.Command {

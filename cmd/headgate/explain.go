@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/text"
 	"headgate/sync/admin"
 	"headgate/sync/answers/explain"
 	"headgate/sync/config"
@@ -79,7 +80,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return explainError(err)
 	}
-	if err := printAs(cmd.OutOrStdout(), f.output, e, e.WriteText); err != nil {
+	if err := printAnswer(cmd.OutOrStdout(), f.output, e, text.Explanation); err != nil {
 		return err
 	}
 	if e.Outcome == explain.Failure {

@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/text"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/vip/process"
 )
 
 func newGossip() *cobra.Command {
@@ -85,7 +86,7 @@ Exit codes:
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			if err := printAs(cmd.OutOrStdout(), output, status, status.WriteText); err != nil {
+			if err := printAnswer(cmd.OutOrStdout(), output, status, text.GossipStatus); err != nil {
 				return err
 			}
 			if status.Degraded() {
@@ -148,7 +149,7 @@ func rotate(cmd *cobra.Command, socket string, ask func(context.Context, string)
 	if errors.Is(err, gossip.ErrUnreachable) {
 		return &exitError{exitUnreachable, err}
 	}
-	if printing := printAs(cmd.OutOrStdout(), as, r, r.WriteText); printing != nil {
+	if printing := printAnswer(cmd.OutOrStdout(), as, r, text.Rotation); printing != nil {
 		return printing
 	}
 	if err != nil {
@@ -166,5 +167,5 @@ func gossipSocket(cmd *cobra.Command) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return filepath.Join(c.RuntimeDir, "vip", "vip.sock"), nil
+	return process.PathsOf(c).Socket, nil
 }

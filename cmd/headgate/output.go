@@ -58,6 +58,11 @@ func printAs(w io.Writer, as output, what any, text func(io.Writer) error) error
 	return nil
 }
 
+// printAnswer is printAs with a function of cmd/text.
+func printAnswer[T any](w io.Writer, as output, answer T, text func(io.Writer, T) error) error {
+	return printAs(w, as, answer, func(w io.Writer) error { return text(w, answer) })
+}
+
 // sentence is a text of one line for printAs.
 func sentence(format string, args ...any) func(io.Writer) error {
 	return func(w io.Writer) error {

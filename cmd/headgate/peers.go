@@ -1,17 +1,14 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/text"
 	"headgate/sync/admin"
 	"headgate/sync/answers/peers"
 	"headgate/sync/config"
-	"headgate/sync/luapush"
 )
 
 func newPeers() *cobra.Command {
@@ -45,17 +42,21 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			name := ""
-			if len(args) == 1 {
-				if name = args[0]; name == "" {
-					return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
+			if len(args) == 0 {
+				list, err := peers.AskList(cmd.Context(), c.RuntimeDir)
+				if err != nil {
+					return asked(err)
 				}
+				return printAnswer(cmd.OutOrStdout(), output, list, text.Upstreams)
 			}
-			body, err := admin.AskPeers(cmd.Context(), c.RuntimeDir, name)
+			if args[0] == "" {
+				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
+			}
+			upstream, err := peers.AskUpstream(cmd.Context(), c.RuntimeDir, args[0])
 			if err != nil {
 				return asked(err)
 			}
-			return showPeers(cmd, body, name != "", output)
+			return printAnswer(cmd.OutOrStdout(), output, upstream, text.Peers)
 		},
 	}
 	configFlags(cmd, "runtime-dir")
@@ -69,17 +70,4 @@ func asked(err error) error {
 		return &exitError{exitFailed, err}
 	}
 	return &exitError{exitUnreachable, err}
-}
-
-func showPeers(cmd *cobra.Command, body []byte, single bool, as output) error { //nolint:revive // two kinds of answer
-	var list peers.List
-	var one luapush.UpstreamPeers
-	answer, text := any(&list), func(w io.Writer) error { return peers.WriteList(w, list) }
-	if single {
-		answer, text = &one, func(w io.Writer) error { return peers.WriteUpstream(w, one) }
-	}
-	if err := json.Unmarshal(body, answer); err != nil {
-		return &exitError{exitUnreachable, fmt.Errorf("decode the daemon's answer: %w", err)}
-	}
-	return printAs(cmd.OutOrStdout(), as, answer, text)
 }

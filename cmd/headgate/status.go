@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/text"
 	"headgate/sync/admin"
 	"headgate/sync/config"
 )
@@ -52,7 +53,7 @@ Exit codes:
 }
 
 func showStatus(cmd *cobra.Command, status admin.Status, as output) error {
-	if err := printAs(cmd.OutOrStdout(), as, status, status.WriteText); err != nil {
+	if err := printAnswer(cmd.OutOrStdout(), as, status, text.Status); err != nil {
 		return err
 	}
 	if len(status.Degraded()) > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/text"
 	"headgate/sync/config"
 	"headgate/sync/loglevel"
 	"headgate/vip/process"
@@ -124,7 +125,7 @@ Exit codes:
 }
 
 func showVIP(cmd *cobra.Command, s process.Status, as output) error {
-	err := printAs(cmd.OutOrStdout(), as, s, s.WriteText)
+	err := printAnswer(cmd.OutOrStdout(), as, s, text.VIPStatus)
 	if err == nil && len(s.Degraded) > 0 {
 		return &exitError{code: exitFailed}
 	}
@@ -147,7 +148,7 @@ func watchVIP(cmd *cobra.Command, paths process.Paths, as output) error {
 		}
 		s, err := process.Ask(cmd.Context(), paths)
 		if err == nil {
-			err = printAs(w, as, s, s.WriteText)
+			err = printAnswer(w, as, s, text.VIPStatus)
 		} else if cmd.Context().Err() == nil {
 			_, err = fmt.Fprintln(w, err) // it may come back: that is what one watches for
 		}

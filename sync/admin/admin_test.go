@@ -112,14 +112,16 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-func TestText(t *testing.T) {
+// The tests of cmd/text print the same files.
+func TestJSON(t *testing.T) {
 	for name, s := range cases() {
 		t.Run(name, func(t *testing.T) {
-			var out bytes.Buffer
-			if err := s.normal().WriteText(&out); err != nil {
+			out, err := json.MarshalIndent(s.normal(), "", "  ")
+			if err != nil {
 				t.Fatal(err)
 			}
-			golden(t, name+".txt", out.Bytes())
+			out = append(out, '\n')
+			golden(t, name+".json", out)
 		})
 	}
 }
@@ -157,15 +159,9 @@ func TestDegraded(t *testing.T) {
 func TestWhateverIsSaidStaysOnItsLine(t *testing.T) {
 	s := healthy()
 	s.Error = "first\nMAINPID=1\x1b[31m" + strings.Repeat("é", 1000)
-	s.LastReload.Error = s.Error
-	s.Problems[0].Message = s.Error
 	why := s.Degraded()[0]
 	if strings.ContainsAny(why, "\n\x1b") || len([]rune(why)) > 500 || !strings.Contains(why, "first; MAINPID=1 [31m") {
 		t.Errorf("degraded for %q", why)
-	}
-	var out bytes.Buffer
-	if err := s.WriteText(&out); err != nil || strings.Contains(out.String(), "\nMAINPID") || strings.Contains(out.String(), "\x1b") {
-		t.Errorf("%v\n%s", err, out.String())
 	}
 }
 

@@ -110,7 +110,7 @@ func askReload(ctx context.Context, runtimeDir, method string) (Reconfiguration,
 func printable(text string) string {
 	lines := slices.Collect(strings.SplitSeq(text, "\n"))
 	for i := range lines {
-		lines[i] = oneLine(lines[i])
+		lines[i] = OneLine(lines[i])
 	}
 	return strings.Join(lines, "\n")
 }

@@ -154,7 +154,7 @@ func ask(ctx context.Context, runtimeDir string, q socket.Question, lack string)
 	case status == http.StatusNotFound:
 		return nil, fmt.Errorf("%w: it is of a version that %s; restart it with this one", ErrRefused, lack)
 	case status != http.StatusOK:
-		return nil, fmt.Errorf("%w: %s", ErrRefused, oneLine(strings.TrimSpace(string(body))))
+		return nil, fmt.Errorf("%w: %s", ErrRefused, OneLine(strings.TrimSpace(string(body))))
 	}
 	return body, nil
 }

@@ -226,7 +226,7 @@ func (s Status) Degraded() []string {
 	var why []string
 	add := func(bad bool, format string, args ...any) {
 		if bad {
-			why = append(why, oneLine(fmt.Sprintf(format, args...)))
+			why = append(why, OneLine(fmt.Sprintf(format, args...)))
 		}
 	}
 	unread := "the source has not been read completely yet"
@@ -254,9 +254,9 @@ func (s Status) Degraded() []string {
 	return why
 }
 
-// oneLine makes a text fit a line of a terminal's page, and a line of sd_notify, where a line feed would begin
+// OneLine makes a text fit a line of a terminal's page, and a line of sd_notify, where a line feed would begin
 // another assignment. The whole text is in the JSON.
-func oneLine(text string) string {
+func OneLine(text string) string {
 	const most = 400
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -306,4 +306,17 @@ func (s Status) normal() Status {
 	}
 	s.Certificates = slices.SortedStableFunc(slices.Values(s.Certificates), func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 	return s
+}
+
+// Line gives the problem on one line: severity, object, field, reason, message.
+func (p Problem) Line() string {
+	where := p.Object()
+	if p.Field != "" {
+		where += " " + p.Field
+	}
+	severity := "problem"
+	if p.Warning {
+		severity = "warning"
+	}
+	return OneLine(fmt.Sprintf("%s %s: %s: %s", severity, where, p.Reason, p.Message))
 }

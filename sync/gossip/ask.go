@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"time"
 
 	"headgate/sync/socket"
 )
@@ -74,55 +73,5 @@ func call(ctx context.Context, path, method, question string, into any) error {
 	return nil
 }
 
-// WriteText prints the status for a person: what is wrong first. It ends at the first error of w.
-func (s Status) WriteText(w io.Writer) error {
-	var b strings.Builder
-	line := func(label, format string, args ...any) {
-		fmt.Fprintf(&b, "%-11s %s\n", label, fmt.Sprintf(format, args...))
-	}
-	if s.Clash != "" {
-		line("REFUSED", "%s", s.Clash)
-	}
-	for _, c := range s.Conditions {
-		line("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
-	}
-	line("host", "%s at %s, cluster %s", s.Host, s.Address, s.Cluster)
-	for _, m := range s.Members {
-		line("member", "%s at %s", m.Name, m.Address)
-	}
-	for i, id := range s.Keys {
-		if i == 0 {
-			line("key", "%s in use", id)
-			continue
-		}
-		line("key", "%s accepted: the rotation is not finished", id)
-	}
-	for _, r := range s.Retired {
-		line("key", "%s retired at %s", r.ID, r.At.UTC().Format(time.RFC3339))
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
-}
-
 // Degraded says whether something is wrong.
 func (s Status) Degraded() bool { return s.Clash != "" || len(s.Conditions) > 0 }
-
-// WriteText prints the rotation for a person. It ends at the first error of w.
-func (r Rotation) WriteText(w io.Writer) error {
-	var b strings.Builder
-	for _, o := range r.Hosts {
-		word := "ok"
-		if !o.OK {
-			word = "MISSING"
-		}
-		fmt.Fprintf(&b, "%-8s %s: %s\n", word, o.Host, o.Message)
-	}
-	switch {
-	case r.Finished:
-		fmt.Fprintf(&b, "the key %s is in use, and no other is accepted\n", r.New)
-	case r.Used:
-		fmt.Fprintf(&b, "the key %s is in use, and %s is still accepted: when every host has the new one, run 'headgate gossip rotate-key --finish'\n", r.New, r.Old)
-	}
-	_, err := io.WriteString(w, b.String())
-	return err
-}

@@ -85,7 +85,7 @@ func files(t *testing.T, match func(path string) bool) []file {
 		}
 		name := filepath.ToSlash(strings.TrimPrefix(path, root+string(filepath.Separator)))
 		if entry.IsDir() {
-			if slices.Contains([]string{".git", "bin", "build", "dist", "node_modules"}, entry.Name()) {
+			if slices.Contains([]string{".git", "bin", "build", "dist"}, name) || entry.Name() == "node_modules" {
 				return filepath.SkipDir
 			}
 			return nil

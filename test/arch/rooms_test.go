@@ -31,6 +31,7 @@ func rooms() []room {
 	)
 	return []room{
 		{path: "cmd", uses: []string{"*"}},
+		{path: "cmd/text", uses: []string{"gateway", "sync", "vip"}, closed: impure()},
 		{path: "cmd/keepalived", uses: []string{"sync/config"}, closed: impure()},
 
 		{path: "gateway/snapshot", uses: []string{apis, quanta}, closed: impure()},

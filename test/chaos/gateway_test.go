@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/cmd/text"
 	"headgate/sync/admin"
 	"headgate/sync/luapush"
 	"headgate/test/cluster/harness"
@@ -237,9 +238,9 @@ func (g *gateway) awaitStatus(what string, ok func(admin.Status) bool) admin.Sta
 			return err
 		}
 		if !ok(s) {
-			var text bytes.Buffer
-			_ = s.WriteText(&text)
-			return fmt.Errorf("%s; the status is\n%s", what, text.String())
+			var out bytes.Buffer
+			_ = text.Status(&out, s)
+			return fmt.Errorf("%s; the status is\n%s", what, out.String())
 		}
 		return nil
 	})

@@ -3,6 +3,7 @@ package process
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -85,16 +86,18 @@ func broken() Status {
 	return s
 }
 
-func TestText(t *testing.T) {
+// The tests of cmd/text print the same files.
+func TestJSON(t *testing.T) {
 	for name, s := range map[string]Status{"healthy": healthy(), "broken": broken()} {
 		t.Run(name, func(t *testing.T) {
-			var out bytes.Buffer
-			if err := s.WriteText(&out); err != nil {
+			out, err := json.MarshalIndent(s, "", "  ")
+			if err != nil {
 				t.Fatal(err)
 			}
-			file := filepath.Join("testdata", name+".txt")
+			out = append(out, '\n')
+			file := filepath.Join("testdata", name+".json")
 			if *update {
-				if err := os.WriteFile(file, out.Bytes(), 0o600); err != nil {
+				if err := os.WriteFile(file, out, 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -102,7 +105,7 @@ func TestText(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(string(want), out.String()); diff != "" {
+			if diff := cmp.Diff(string(want), string(out)); diff != "" {
 				t.Errorf("%s (-want +got; -update rewrites):\n%s", file, diff)
 			}
 		})

@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"net/netip"
@@ -186,24 +185,4 @@ func oneLine(text string) string {
 		}
 		return c
 	}, strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "))
-}
-
-// WriteText prints the report for people. What must be mended is in capitals.
-func (r Report) WriteText(w io.Writer) error {
-	var b strings.Builder
-	for _, l := range r.Lines {
-		word := string(l.Verdict)
-		if l.Verdict == Fail {
-			word = "FAIL"
-		}
-		fmt.Fprintf(&b, "%-4s  %-10s  %s\n", word, l.Area, l.Message)
-		if l.Fix != "" {
-			fmt.Fprintf(&b, "%-4s  %-10s  -> %s\n", "", "", l.Fix)
-		}
-	}
-	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", r.Count(OK), r.Count(Warn), r.Count(Fail))
-	if _, err := io.WriteString(w, b.String()); err != nil {
-		return fmt.Errorf("write the report: %w", err)
-	}
-	return nil
 }

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"bytes"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -571,26 +570,19 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestWriteText(t *testing.T) {
+func TestEachFindingIsOneLine(t *testing.T) {
 	var r run
 	r.area = "proxy"
 	r.ok("fine")
 	r.fail("apt-get install x", "first\nsecond \x1b[31m")
 	r.area = "listeners"
 	r.warn("look", "hm")
-	var out bytes.Buffer
-	if err := (Report{Lines: r.lines}).WriteText(&out); err != nil {
-		t.Fatal(err)
+	want := []Line{
+		{Area: "proxy", Verdict: OK, Message: "fine"},
+		{Area: "proxy", Verdict: Fail, Message: "first; second  [31m", Fix: "apt-get install x"},
+		{Area: "listeners", Verdict: Warn, Message: "hm", Fix: "look"},
 	}
-	const want = `ok    proxy       fine
-FAIL  proxy       first; second  [31m
-                  -> apt-get install x
-warn  listeners   hm
-                  -> look
-
-ok: 1, warnings: 1, failed: 1
-`
-	if diff := cmp.Diff(want, out.String()); diff != "" {
+	if diff := cmp.Diff(want, r.lines); diff != "" {
 		t.Error(diff)
 	}
 }

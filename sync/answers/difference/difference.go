@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -326,53 +325,4 @@ func changes(before, after []string) []string {
 		}
 	}
 	return lines
-}
-
-// WriteText prints the report for people: reloads first, for they are what one wants to know before.
-func (r Report) WriteText(w io.Writer) error {
-	var b strings.Builder
-	sign := map[Action]string{Add: "+", Edit: "~", Remove: "-"}
-	for _, reload := range r.Reloads {
-		fmt.Fprintf(&b, "reload for %s", reload.Reason)
-		if reload.Detail != "" {
-			fmt.Fprintf(&b, ": %s", reload.Detail)
-		}
-		b.WriteString("\n")
-	}
-	for _, change := range r.Pushes {
-		fmt.Fprintf(&b, "%s %s %s\n", sign[change.Action], change.Kind, change.Name)
-		for _, detail := range change.Details {
-			fmt.Fprintf(&b, "    %s\n", detail)
-		}
-	}
-	for _, p := range r.Problems.New {
-		fmt.Fprintf(&b, "new %s\n", p.Line())
-	}
-	for _, p := range r.Problems.Gone {
-		fmt.Fprintf(&b, "gone %s\n", p.Line())
-	}
-	for _, note := range r.Notes {
-		fmt.Fprintf(&b, "note: %s\n", note)
-	}
-	b.WriteString(r.summary() + "\n")
-	if _, err := io.WriteString(w, b.String()); err != nil {
-		return fmt.Errorf("write the difference: %w", err)
-	}
-	return nil
-}
-
-func (r Report) summary() string {
-	if r.Empty() {
-		return fmt.Sprintf("nothing would change at revision %d", r.Revision)
-	}
-	count := map[Action]int{}
-	for _, change := range r.Pushes {
-		count[change.Action]++
-	}
-	reload := "no reload"
-	if len(r.Reloads) > 0 {
-		reload = "one reload"
-	}
-	return fmt.Sprintf("objects: %d to add, %d to change, %d to remove; %s; problems: %d new, %d gone",
-		count[Add], count[Edit], count[Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
 }

@@ -1,7 +1,6 @@
 package difference
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -148,12 +147,27 @@ func compare(t *testing.T, d *daemon, text string) Report {
 	return report
 }
 
+// outline lists the changes and problems of a report, so that a case can name several in one string.
+func outline(r Report) string {
+	var lines []string
+	for _, c := range r.Pushes {
+		head := map[Action]string{Add: "+ ", Edit: "~ ", Remove: "- "}[c.Action] + c.Kind + " " + c.Name
+		lines = append(lines, strings.Join(append([]string{head}, c.Details...), "\n    "))
+	}
+	for _, p := range r.Problems.New {
+		lines = append(lines, "new "+p.Line())
+	}
+	for _, p := range r.Problems.Gone {
+		lines = append(lines, "gone "+p.Line())
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
+
 // TestTheSameIsNothing also proves that all that matters crosses the wire.
 func TestTheSameIsNothing(t *testing.T) {
 	report := compare(t, serves(t, folder(t, site)), site)
-	var out bytes.Buffer
-	if err := report.WriteText(&out); err != nil || !report.Empty() || out.String() != "nothing would change at revision 7\n" {
-		t.Errorf("%v\n%s", err, out.String())
+	if !report.Empty() || report.Revision != 7 || len(report.Notes) > 0 {
+		t.Errorf("%+v", report)
 	}
 }
 
@@ -202,9 +216,8 @@ func TestWords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			report := compare(t, serves(t, folder(t, site)), c.edit(site))
-			var out bytes.Buffer
-			if err := report.WriteText(&out); err != nil || !strings.Contains(out.String(), c.want) {
-				t.Errorf("%v, want\n%s\ngot\n%s", err, c.want, out.String())
+			if got := outline(report); !strings.Contains(got, c.want) {
+				t.Errorf("want\n%s\ngot\n%s", c.want, got)
 			}
 			if len(report.Reloads) > 0 || report.Empty() {
 				t.Errorf("reloads %+v", report.Reloads)
@@ -234,9 +247,8 @@ func TestWordsOfAuthors(t *testing.T) {
 		if strings.HasPrefix(annotation, "headgate.io/") {
 			text = strings.Replace(site, "kind: Service\nmetadata: {name: web, namespace: shop", "kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
 		}
-		var out bytes.Buffer
-		if err := compare(t, serves(t, folder(t, site)), text).WriteText(&out); err != nil || !strings.Contains(out.String(), want) {
-			t.Errorf("%s: %v, want\n%s\ngot\n%s", annotation, err, want, out.String())
+		if got := outline(compare(t, serves(t, folder(t, site)), text)); !strings.Contains(got, want) {
+			t.Errorf("%s: want\n%s\ngot\n%s", annotation, want, got)
 		}
 	}
 }
@@ -266,10 +278,6 @@ func TestReloads(t *testing.T) {
 		report := compare(t, d, site)
 		if len(report.Reloads) != 1 || report.Reloads[0].Reason != reason || !strings.HasPrefix(report.Reloads[0].Detail, c.detail) {
 			t.Errorf("%s: %+v", reason, report.Reloads)
-		}
-		var out bytes.Buffer
-		if err := report.WriteText(&out); err != nil || !strings.HasPrefix(out.String(), "reload for "+string(reason)) {
-			t.Errorf("%v\n%s", err, out.String())
 		}
 	}
 }

@@ -236,7 +236,8 @@ func manyPeers() string {
 	return `{"peers":[` + strings.Join(list, ",") + `]}`
 }
 
-func TestText(t *testing.T) {
+// The tests of cmd/text print the same files.
+func TestJSON(t *testing.T) {
 	for _, c := range textCases() {
 		t.Run(c.name, func(t *testing.T) {
 			k := knowledge()
@@ -250,13 +251,14 @@ func TestText(t *testing.T) {
 			if e.Outcome != c.expect || (e.Reason != "") != (c.expect == Failure) {
 				t.Errorf("outcome %s (%s), want %s", e.Outcome, e.Reason, c.expect)
 			}
-			var out strings.Builder
-			if err := e.WriteText(&out); err != nil {
+			out, err := json.MarshalIndent(e, "", "  ")
+			if err != nil {
 				t.Fatal(err)
 			}
-			file := filepath.Join("testdata", c.name+".txt")
+			out = append(out, '\n')
+			file := filepath.Join("testdata", c.name+".json")
 			if *update {
-				if err := os.WriteFile(file, []byte(out.String()), 0o644); err != nil {
+				if err := os.WriteFile(file, out, 0o644); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -264,7 +266,7 @@ func TestText(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(string(want), out.String()); diff != "" {
+			if diff := cmp.Diff(string(want), string(out)); diff != "" {
 				t.Errorf("-want +got (rewrite with -update):\n%s", diff)
 			}
 		})

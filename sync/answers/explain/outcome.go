@@ -169,18 +169,6 @@ func (e *explainer) noEndpoints() {
 	}
 }
 
-// filters names what happens to the request on its way, for people.
-func (e Explanation) filters() []string {
-	var list []string
-	if e.Location != "" {
-		list = append(list, fmt.Sprintf("redirect %d to %s", e.Status, e.Location))
-	}
-	if e.Sent != nil && e.Sent.Rewritten {
-		list = append(list, "rewrite")
-	}
-	return list
-}
-
 func (m Match) String() string {
 	if m.Type == string(model.PathRegex) {
 		return "regular expression " + m.Path

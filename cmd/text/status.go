@@ -1,4 +1,4 @@
-package admin
+package text
 
 import (
 	"fmt"
@@ -7,12 +7,13 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"headgate/sync/admin"
 )
 
-// WriteText prints s for somebody who was woken up: what is wrong first, then what is so. It ends at the
-// first error of w.
-func (s Status) WriteText(w io.Writer) error {
-	t := &page{now: s.Time}
+// Status prints the daemon's status, starting with what is wrong.
+func Status(w io.Writer, s admin.Status) error {
+	t := &statusPage{now: s.Time}
 	t.verdict(s)
 	t.source(s)
 	t.revision(s)
@@ -27,31 +28,31 @@ func (s Status) WriteText(w io.Writer) error {
 	return nil
 }
 
-// page collects lines; durations are told relative to now.
-type page struct {
+// statusPage collects lines; durations are relative to now.
+type statusPage struct {
 	text strings.Builder
 	now  time.Time
 }
 
-func (p *page) line(label, format string, args ...any) {
+func (p *statusPage) line(label, format string, args ...any) {
 	fmt.Fprintf(&p.text, "%-13s %s\n", label, fmt.Sprintf(format, args...))
 }
 
-func (p *page) ago(t time.Time) string {
+func (p *statusPage) ago(t time.Time) string {
 	if t.IsZero() {
 		return "never"
 	}
 	return p.now.Sub(t).Round(time.Second).String() + " ago"
 }
 
-func (p *page) since(t time.Time) string {
+func (p *statusPage) since(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
 	return " for " + p.now.Sub(t).Round(time.Second).String()
 }
 
-func (p *page) verdict(s Status) {
+func (p *statusPage) verdict(s admin.Status) {
 	why := s.Degraded()
 	if len(why) == 0 {
 		p.line("headgate", "ok")
@@ -64,7 +65,7 @@ func (p *page) verdict(s Status) {
 	p.line("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
 }
 
-func (p *page) source(s Status) {
+func (p *statusPage) source(s admin.Status) {
 	p.line("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
 		word(s.Source.Synced, "synced", "NOT SYNCED"), word(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
 }
@@ -72,9 +73,9 @@ func (p *page) source(s Status) {
 // word picks one of two words.
 func word(yes bool, ifSo, ifNot string) string { return map[bool]string{true: ifSo, false: ifNot}[yes] }
 
-func (p *page) revision(s Status) {
+func (p *statusPage) revision(s admin.Status) {
 	p.line("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
-	if s.LastKnownGood && s.Counts == (Counts{}) {
+	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
 		p.line("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
 		p.line("serves", "%d hosts, %d routes, %d upstreams, %d peers, %d certificates",
@@ -93,7 +94,7 @@ func (p *page) revision(s Status) {
 	}
 }
 
-func (p *page) proxy(s Status) {
+func (p *statusPage) proxy(s admin.Status) {
 	x := s.Proxy
 	if !x.Reachable {
 		p.line("proxy", "%s, DOES NOT ANSWER", x.Mode)
@@ -108,7 +109,7 @@ func (p *page) proxy(s Status) {
 		p.line("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, short(w.Generation),
 			(time.Duration(w.SeenMs) * time.Millisecond).String())
 		for _, e := range w.Errors {
-			p.line("", "ERROR %s", oneLine(e))
+			p.line("", "ERROR %s", admin.OneLine(e))
 		}
 	}
 }
@@ -129,7 +130,7 @@ func short(hash string) string {
 }
 
 // health is left out where nothing is checked.
-func (p *page) health(h Health) {
+func (p *statusPage) health(h admin.Health) {
 	if h.Up+h.Down+h.Unknown == 0 {
 		return
 	}
@@ -139,7 +140,7 @@ func (p *page) health(h Health) {
 	}
 }
 
-func (p *page) activity(s Status) {
+func (p *statusPage) activity(s admin.Status) {
 	p.line("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
 	var reloads []string
 	for _, reason := range slices.Sorted(maps.Keys(s.Reloads)) {
@@ -152,13 +153,13 @@ func (p *page) activity(s Status) {
 	if r := s.LastReload; r != nil {
 		p.line("", "last %s for %s", p.ago(r.Time), strings.Join(r.Reasons, ", "))
 		if r.Error != "" {
-			p.line("", "it FAILED: %s", oneLine(r.Error))
+			p.line("", "it FAILED: %s", admin.OneLine(r.Error))
 		}
 	}
 	p.line("state log", "revision %d, %s, %s", s.StateLog.Revision, size(s.StateLog.SizeBytes), word(s.StateLog.Error == "", "healthy", "FAILING"))
 }
 
-func (p *page) problems(problems []Problem) {
+func (p *statusPage) problems(problems []admin.Problem) {
 	if len(problems) == 0 {
 		p.line("problems", "none")
 		return
@@ -167,13 +168,4 @@ func (p *page) problems(problems []Problem) {
 	for _, problem := range problems {
 		p.line("", "%s", problem.Line())
 	}
-}
-
-// Line gives the problem on one line: severity, object, field, reason, message.
-func (p Problem) Line() string {
-	where := p.Object()
-	if p.Field != "" {
-		where += " " + p.Field
-	}
-	return oneLine(fmt.Sprintf("%s %s: %s: %s", word(p.Warning, "warning", "problem"), where, p.Reason, p.Message))
 }

@@ -1,4 +1,4 @@
-package process
+package text
 
 import (
 	"fmt"
@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"headgate/vip/detect"
+	"headgate/vip/process"
 	"headgate/vip/speaker"
 )
 
-// WriteText prints the status for somebody who was woken up: what is wrong first, then who owns what and why, then how
-// the hosts see each other.
-func (s Status) WriteText(w io.Writer) error {
-	p := &page{now: s.Time}
+// VIPStatus prints what is wrong first, then who owns which VIP and why, then how the hosts see each other.
+func VIPStatus(w io.Writer, s process.Status) error {
+	p := &vipPage{now: s.Time}
 	p.verdict(s)
 	for _, v := range s.VIPs {
 		p.vip(v)
@@ -27,13 +27,13 @@ func (s Status) WriteText(w io.Writer) error {
 	return nil
 }
 
-// page collects lines; times are told relative to now.
-type page struct {
+// vipPage collects lines; times are relative to now.
+type vipPage struct {
 	text strings.Builder
 	now  time.Time
 }
 
-func (p *page) line(label, format string, args ...any) {
+func (p *vipPage) line(label, format string, args ...any) {
 	// Nothing that others said may begin a line of its own or steer the terminal.
 	text := strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
@@ -44,22 +44,22 @@ func (p *page) line(label, format string, args ...any) {
 	fmt.Fprintf(&p.text, "%-13s %s\n", label, text)
 }
 
-func (p *page) ago(t time.Time) string {
+func (p *vipPage) ago(t time.Time) string {
 	if t.IsZero() {
 		return "never"
 	}
 	return p.age(t) + " ago"
 }
 
-// lasting tells how long something has been so; "" when that is unknown.
-func (p *page) lasting(t time.Time) string {
+// lasting says how long something has been so; "" when that is unknown.
+func (p *vipPage) lasting(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
 	return " for " + p.age(t)
 }
 
-func (p *page) age(t time.Time) string {
+func (p *vipPage) age(t time.Time) string {
 	d := p.now.Sub(t)
 	if d < time.Second {
 		return d.Round(time.Millisecond).String()
@@ -67,7 +67,7 @@ func (p *page) age(t time.Time) string {
 	return d.Round(time.Second).String()
 }
 
-func (p *page) verdict(s Status) {
+func (p *vipPage) verdict(s process.Status) {
 	if len(s.Degraded) == 0 {
 		p.line("vip", "ok")
 	} else {
@@ -84,7 +84,7 @@ func (p *page) verdict(s Status) {
 	p.line("host", "%s: %s: %s%s", s.Host, ready, s.Health, also(s))
 }
 
-func also(s Status) string {
+func also(s process.Status) string {
 	var words []string
 	if s.Draining {
 		words = append(words, "drained")
@@ -101,7 +101,7 @@ func also(s Status) string {
 	return "; " + strings.Join(words, "; ")
 }
 
-func (p *page) vip(v speaker.VIPStatus) {
+func (p *vipPage) vip(v speaker.VIPStatus) {
 	owner := string(v.Owner)
 	if owner == "" {
 		owner = "NOBODY"
@@ -135,7 +135,7 @@ func more(n int) string {
 	return fmt.Sprintf(" and %d more", n)
 }
 
-func (p *page) hosts(s Status) {
+func (p *vipPage) hosts(s process.Status) {
 	detectors := map[string]detect.PeerStatus{}
 	for _, d := range s.Detectors {
 		detectors[d.Host] = d
@@ -154,7 +154,7 @@ func (p *page) hosts(s Status) {
 	}
 }
 
-func (p *page) peer(peer speaker.PeerStatus, d detect.PeerStatus) {
+func (p *vipPage) peer(peer speaker.PeerStatus, d detect.PeerStatus) {
 	state := "alive"
 	if !peer.Alive {
 		state = "NOT ALIVE (" + peer.Reason + ")"
@@ -183,7 +183,7 @@ func (p *page) peer(peer speaker.PeerStatus, d detect.PeerStatus) {
 	}
 }
 
-func (p *page) flows(list []Flow) {
+func (p *vipPage) flows(list []process.Flow) {
 	for _, f := range list {
 		to := ""
 		if f.To != "" {
@@ -194,7 +194,7 @@ func (p *page) flows(list []Flow) {
 }
 
 // recent shows the last transitions, the newest first.
-func (p *page) recent(list []speaker.Transition) {
+func (p *vipPage) recent(list []speaker.Transition) {
 	const most = 10
 	for i := len(list) - 1; i >= max(0, len(list)-most); i-- {
 		t := list[i]

@@ -1,4 +1,4 @@
-package peers
+package text
 
 import (
 	"fmt"
@@ -7,17 +7,18 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"headgate/sync/answers/peers"
 	"headgate/sync/luapush"
 )
 
 const columnGap = 2
 
-// WriteList prints a list for people.
-func WriteList(w io.Writer, l List) error {
+// Upstreams prints a table of all upstreams.
+func Upstreams(w io.Writer, l peers.List) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(t, "UPSTREAM\tPEERS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
 	for _, u := range l.Upstreams {
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%d\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, u.InFlight, note(u))
+		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%d\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, u.InFlight, upstreamNote(u))
 	}
 	if err := t.Flush(); err != nil {
 		return fmt.Errorf("write the upstreams: %w", err)
@@ -25,7 +26,7 @@ func WriteList(w io.Writer, l List) error {
 	return nil
 }
 
-func note(u Upstream) string {
+func upstreamNote(u peers.Upstream) string {
 	switch {
 	case u.Peers == 0:
 		return "no peers: 503"
@@ -37,15 +38,15 @@ func note(u Upstream) string {
 	return "-"
 }
 
-// WriteUpstream prints one upstream for people.
-func WriteUpstream(w io.Writer, u luapush.UpstreamPeers) error {
+// Peers prints a table of the peers of one upstream.
+func Peers(w io.Writer, u luapush.UpstreamPeers) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintf(w, "%s: %s, %d peers, revision %d%s\n", u.Upstream, u.Algorithm, len(u.Peers), u.Revision, state(u))
+	fmt.Fprintf(w, "%s: %s, %d peers, revision %d%s\n", u.Upstream, u.Algorithm, len(u.Peers), u.Revision, upstreamState(u))
 	if len(u.Peers) > 0 {
 		fmt.Fprintln(t, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE")
 	}
 	for _, p := range u.Peers {
-		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%d\t%.0f%%\n", p.Address, p.Weight, State(p), p.InFlight, p.Failures, 100*p.Share)
+		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%d\t%.0f%%\n", p.Address, p.Weight, peerState(p), p.InFlight, p.Failures, 100*p.Share)
 	}
 	if err := t.Flush(); err != nil {
 		return fmt.Errorf("write the peers: %w", err)
@@ -53,7 +54,7 @@ func WriteUpstream(w io.Writer, u luapush.UpstreamPeers) error {
 	return nil
 }
 
-func state(u luapush.UpstreamPeers) string {
+func upstreamState(u luapush.UpstreamPeers) string {
 	text := ""
 	if u.Panic {
 		text += "; PANIC: too many are out, all are used"
@@ -64,8 +65,8 @@ func state(u luapush.UpstreamPeers) string {
 	return text
 }
 
-// State names the state of a peer: "up", or all that keeps it from being picked.
-func State(p luapush.PeerView) string {
+// peerState names the state of a peer: "up", or all that keeps it from being picked.
+func peerState(p luapush.PeerView) string {
 	var words []string
 	if p.Draining {
 		words = append(words, "draining")

@@ -1,4 +1,4 @@
-package process
+package text
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 // Progress shows how many connections are still open. The zero value but for W is ready.
 type Progress struct {
 	W io.Writer
-	// Overwrite tells that W is a terminal: one line is written over and over. Elsewhere each change is a line.
+	// Overwrite says that W is a terminal: one line is written over and over. Elsewhere each change is a line.
 	Overwrite bool
 
 	last int // what was shown last; 0: nothing
@@ -19,7 +19,7 @@ type Progress struct {
 const (
 	// countPeriod is the time between two counts.
 	countPeriod = 500 * time.Millisecond
-	// eraseLine is ECMA-48: to the begin of the line, and erase it.
+	// eraseLine is ECMA-48: to the start of the line, and erase it.
 	eraseLine = "\r\x1b[K"
 )
 
@@ -50,7 +50,7 @@ func (p *Progress) show(open int) {
 	if p.Overwrite {
 		begin, end = eraseLine, ""
 	}
-	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", begin, connections(open), end) // End tells of a broken W
+	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", begin, connections(open), end) // End reports a broken W
 }
 
 func connections(n int) string {

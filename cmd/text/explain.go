@@ -1,4 +1,4 @@
-package explain
+package text
 
 import (
 	"fmt"
@@ -6,11 +6,13 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"headgate/sync/answers/explain"
 )
 
-// WriteText prints e for somebody who was woken up: what happens and why, then the way there, a fact a line.
-func (e Explanation) WriteText(w io.Writer) error {
-	p := &page{}
+// Explanation prints the outcome of a request and its reason, then how it is routed, one fact per line.
+func Explanation(w io.Writer, e explain.Explanation) error {
+	p := &explainPage{}
 	p.verdict(e)
 	p.way(e)
 	p.peers(e)
@@ -24,10 +26,10 @@ func (e Explanation) WriteText(w io.Writer) error {
 	return nil
 }
 
-type page struct{ text strings.Builder }
+type explainPage struct{ text strings.Builder }
 
 // line writes a fact. What a client or an object named may hold anything: it stays on its line.
-func (p *page) line(label, format string, args ...any) {
+func (p *explainPage) line(label, format string, args ...any) {
 	text := strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return '�'
@@ -44,13 +46,13 @@ func onlyFirst(i int, label string) string {
 	return label
 }
 
-func (p *page) verdict(e Explanation) {
+func (p *explainPage) verdict(e explain.Explanation) {
 	switch e.Outcome {
-	case Backend:
+	case explain.Backend:
 		p.line("BACKEND", "%s answers", e.Upstream.ID)
-	case Redirect:
+	case explain.Redirect:
 		p.line(fmt.Sprint(e.Status), "redirect to %s", e.Location)
-	case Failure:
+	case explain.Failure:
 		label := "ERROR"
 		if e.Status != 0 {
 			label = fmt.Sprint(e.Status)
@@ -62,7 +64,7 @@ func (p *page) verdict(e Explanation) {
 	}
 }
 
-func (p *page) way(e Explanation) {
+func (p *explainPage) way(e explain.Explanation) {
 	p.line("request", "%s %s", e.Request.Method, e.Request.URL)
 	if e.Listener != "" {
 		p.line("listener", "%s", e.Listener)
@@ -93,7 +95,7 @@ func (p *page) way(e Explanation) {
 			p.line("service", "%s", strings.TrimSuffix(s.Namespace+"/"+s.Service+" port "+s.Port, " port "))
 		}
 	}
-	for i, f := range e.filters() {
+	for i, f := range filters(e) {
 		p.line(onlyFirst(i, "filters"), "%s", f)
 	}
 	if s := e.Sent; s != nil {
@@ -102,7 +104,7 @@ func (p *page) way(e Explanation) {
 	p.profile(e.Profile)
 }
 
-func (p *page) profile(x *Profile) {
+func (p *explainPage) profile(x *explain.Profile) {
 	if x == nil {
 		return
 	}
@@ -122,7 +124,7 @@ func (p *page) profile(x *Profile) {
 	p.line("profile", "%s", text)
 }
 
-func (p *page) peers(e Explanation) {
+func (p *explainPage) peers(e explain.Explanation) {
 	u := e.Upstream
 	if u == nil {
 		return
@@ -151,7 +153,7 @@ func (p *page) peers(e Explanation) {
 	}
 }
 
-func (p *page) certificate(c *Certificate) {
+func (p *explainPage) certificate(c *explain.Certificate) {
 	if c == nil {
 		return
 	}
@@ -163,4 +165,16 @@ func (p *page) certificate(c *Certificate) {
 	if len(c.Names) > 0 {
 		p.line("", "for %s", strings.Join(c.Names, ", "))
 	}
+}
+
+// filters names what happens to the request on its way, for people.
+func filters(e explain.Explanation) []string {
+	var list []string
+	if e.Location != "" {
+		list = append(list, fmt.Sprintf("redirect %d to %s", e.Status, e.Location))
+	}
+	if e.Sent != nil && e.Sent.Rewritten {
+		list = append(list, "rewrite")
+	}
+	return list
 }

@@ -1,0 +1,29 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"headgate/sync/answers/check"
+)
+
+// Checks prints the report of check or doctor. Failures are in capitals.
+func Checks(w io.Writer, r check.Report) error {
+	var b strings.Builder
+	for _, l := range r.Lines {
+		word := string(l.Verdict)
+		if l.Verdict == check.Fail {
+			word = "FAIL"
+		}
+		fmt.Fprintf(&b, "%-4s  %-10s  %s\n", word, l.Area, l.Message)
+		if l.Fix != "" {
+			fmt.Fprintf(&b, "%-4s  %-10s  -> %s\n", "", "", l.Fix)
+		}
+	}
+	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", r.Count(check.OK), r.Count(check.Warn), r.Count(check.Fail))
+	if _, err := io.WriteString(w, b.String()); err != nil {
+		return fmt.Errorf("write the report: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package text
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/sync/answers/check"
+)
+
+func TestChecks(t *testing.T) {
+	lines := []check.Line{
+		{Area: "proxy", Verdict: check.OK, Message: "fine"},
+		{Area: "proxy", Verdict: check.Fail, Message: "first; second  [31m", Fix: "apt-get install x"},
+		{Area: "listeners", Verdict: check.Warn, Message: "hm", Fix: "look"},
+	}
+	var out bytes.Buffer
+	if err := Checks(&out, check.Report{Lines: lines}); err != nil {
+		t.Fatal(err)
+	}
+	const want = `ok    proxy       fine
+FAIL  proxy       first; second  [31m
+                  -> apt-get install x
+warn  listeners   hm
+                  -> look
+
+ok: 1, warnings: 1, failed: 1
+`
+	if diff := cmp.Diff(want, out.String()); diff != "" {
+		t.Error(diff)
+	}
+}

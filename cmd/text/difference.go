@@ -1,0 +1,58 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"headgate/sync/answers/difference"
+)
+
+// Difference prints what would change. Reloads come first, because they matter most.
+func Difference(w io.Writer, r difference.Report) error {
+	var b strings.Builder
+	sign := map[difference.Action]string{difference.Add: "+", difference.Edit: "~", difference.Remove: "-"}
+	for _, reload := range r.Reloads {
+		fmt.Fprintf(&b, "reload for %s", reload.Reason)
+		if reload.Detail != "" {
+			fmt.Fprintf(&b, ": %s", reload.Detail)
+		}
+		b.WriteString("\n")
+	}
+	for _, change := range r.Pushes {
+		fmt.Fprintf(&b, "%s %s %s\n", sign[change.Action], change.Kind, change.Name)
+		for _, detail := range change.Details {
+			fmt.Fprintf(&b, "    %s\n", detail)
+		}
+	}
+	for _, p := range r.Problems.New {
+		fmt.Fprintf(&b, "new %s\n", p.Line())
+	}
+	for _, p := range r.Problems.Gone {
+		fmt.Fprintf(&b, "gone %s\n", p.Line())
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintf(&b, "note: %s\n", note)
+	}
+	b.WriteString(differenceSummary(r) + "\n")
+	if _, err := io.WriteString(w, b.String()); err != nil {
+		return fmt.Errorf("write the difference: %w", err)
+	}
+	return nil
+}
+
+func differenceSummary(r difference.Report) string {
+	if r.Empty() {
+		return fmt.Sprintf("nothing would change at revision %d", r.Revision)
+	}
+	count := map[difference.Action]int{}
+	for _, change := range r.Pushes {
+		count[change.Action]++
+	}
+	reload := "no reload"
+	if len(r.Reloads) > 0 {
+		reload = "one reload"
+	}
+	return fmt.Sprintf("objects: %d to add, %d to change, %d to remove; %s; problems: %d new, %d gone",
+		count[difference.Add], count[difference.Edit], count[difference.Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
+}

@@ -1,0 +1,26 @@
+package text
+
+import (
+	"testing"
+
+	"headgate/gateway/plan"
+	"headgate/sync/admin"
+	"headgate/sync/answers/difference"
+)
+
+func TestDifference(t *testing.T) {
+	r := difference.Report{Revision: 7}
+	if got := printed(t, Difference, r); got != "nothing would change at revision 7\n" {
+		t.Errorf("without changes: %q", got)
+	}
+	r.Reloads = []difference.Reload{{Reason: plan.FirstStart}, {Reason: plan.Listener, Detail: "+ http 127.0.0.1:81"}}
+	r.Pushes = []difference.Change{
+		{Action: difference.Add, Kind: "host", Name: "store.test"},
+		{Action: difference.Remove, Kind: "host", Name: "shop.test"},
+		{Action: difference.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ peer 192.0.2.11:8080", "- peer 192.0.2.10:8080"}},
+	}
+	r.Problems.New = []admin.Problem{{Origin: "site.yaml:1", Reason: "Unreadable", Message: "not YAML"}}
+	r.Problems.Gone = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: "web", Reason: "BackendNotFound", Message: "no Service"}}
+	r.Notes = []string{"regular expressions were not checked"}
+	golden(t, "difference.txt", printed(t, Difference, r))
+}

@@ -1,0 +1,42 @@
+package text
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/gossip"
+)
+
+func TestGossipStatus(t *testing.T) { synctest.Test(t, gossipStatus) } // the clock stands still
+
+func gossipStatus(t *testing.T) {
+	s := gossip.Status{Host: "a", Keys: []string{"11111111", "22222222"}, Retired: []gossip.RetiredKeyID{{ID: "33333333", At: time.Unix(0, 0)}},
+		Members: []gossip.Member{{Name: "b", Address: netip.MustParseAddrPort("10.0.0.2:7946")}},
+		Clash:   "an older one", Conditions: []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.3", Message: "another key", Since: time.Now()}}}
+	var out strings.Builder
+	if err := GossipStatus(&out, s); err != nil {
+		t.Fatal(err)
+	}
+	want := `REFUSED     an older one
+problem     WrongKey 10.0.0.3 for 0s: another key
+host        a at , cluster 
+member      b at 10.0.0.2:7946
+key         11111111 in use
+key         22222222 accepted: the rotation is not finished
+key         33333333 retired at 1970-01-01T00:00:00Z
+`
+	if out.String() != want || !s.Degraded() {
+		t.Errorf("printed\n%s\nwant\n%s", out.String(), want)
+	}
+}
+
+func TestRotation(t *testing.T) {
+	r := gossip.Rotation{Old: "1", New: "2", Used: true, Hosts: []gossip.Outcome{{Host: "a", OK: true, Message: "done"}, {Host: "b", Message: "add: write the keyring"}}}
+	want := "ok       a: done\nMISSING  b: add: write the keyring\nthe key 2 is in use, and 1 is still accepted"
+	if got := printed(t, Rotation, r); !strings.HasPrefix(got, want) {
+		t.Errorf("printed\n%s\nwant\n%s", got, want)
+	}
+}

@@ -1,0 +1,77 @@
+package text
+
+import (
+	"encoding/json"
+	"flag"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/sync/admin"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+func TestStatus(t *testing.T)      { printAll(t, "sync/admin", "status", Status) }
+func TestVIPStatus(t *testing.T)   { printAll(t, "vip/process", "vip", VIPStatus) }
+func TestExplanation(t *testing.T) { printAll(t, "sync/answers/explain", "explain", Explanation) }
+
+func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
+	const message = "first\nMAINPID=1\x1b[31m"
+	s := admin.Status{Error: message, LastReload: &admin.Reload{Error: message}, Problems: []admin.Problem{{Message: message}}}
+	if got := printed(t, Status, s); strings.Count(got, "first; MAINPID=1 [31m") != 3 || strings.Contains(got, "\x1b") {
+		t.Error(got)
+	}
+}
+
+// printAll prints the golden answers of a room. They are JSON, as a command gets them from the socket.
+func printAll[T any](t *testing.T, room, folder string, write func(io.Writer, T) error) {
+	files, err := filepath.Glob(filepath.Join("..", "..", room, "testdata", "*.json"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no answers in %s: %v", room, err)
+	}
+	for _, file := range files {
+		name := strings.TrimSuffix(filepath.Base(file), ".json")
+		t.Run(name, func(t *testing.T) {
+			body, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var answer T
+			if err := json.Unmarshal(body, &answer); err != nil {
+				t.Fatal(err)
+			}
+			golden(t, filepath.Join(folder, name+".txt"), printed(t, write, answer))
+		})
+	}
+}
+
+func printed[T any](t *testing.T, write func(io.Writer, T) error, answer T) string {
+	t.Helper()
+	var out strings.Builder
+	if err := write(&out, answer); err != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}
+
+func golden(t *testing.T, name, got string) {
+	t.Helper()
+	file := filepath.Join("testdata", name)
+	if *update {
+		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(string(want), got); diff != "" {
+		t.Errorf("%s (-want +got; -update rewrites):\n%s", file, diff)
+	}
+}

@@ -1,0 +1,49 @@
+package difference
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"headgate/sync/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/luapush"
+)
+
+// Ask gets what the daemon that owns runtimeDir has applied.
+func Ask(ctx context.Context, runtimeDir string) (Answer, error) {
+	var answer Answer
+	body, err := admin.AskApplied(ctx, runtimeDir, "")
+	if err != nil {
+		return answer, err
+	}
+	if err := json.Unmarshal(body, &answer); err != nil {
+		return answer, fmt.Errorf("decode the daemon's answer: %w", err)
+	}
+	return answer, nil
+}
+
+// CompareRunning is Compare for the manifests of c, with the daemon and the proxy that run on this host. version is that of
+// this binary.
+func CompareRunning(ctx context.Context, a Answer, c config.Config, version string) (Report, error) {
+	control := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket})
+	defer control.Close()
+	report, err := Compare(ctx, a, c.Manifests, running{control, c.RuntimeDir}, time.Now())
+	if err == nil && a.Version != version {
+		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: what differs between them is shown, too", a.Version, version))
+	}
+	return report, err
+}
+
+// running is the daemon and its proxy.
+type running struct {
+	*luapush.Client
+	runtimeDir string
+}
+
+// Object implements Daemon.
+func (r running) Object(ctx context.Context, pointer string) ([]byte, error) {
+	return admin.AskApplied(ctx, r.runtimeDir, pointer)
+}

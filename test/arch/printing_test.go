@@ -1,0 +1,62 @@
+package arch
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Answers are data, so that commands, an API and a dashboard can show the same. Only cmd/ lays them out for a terminal.
+func TestOnlyCommandsPrint(t *testing.T) {
+	allowed := map[string]string{
+		"sync/answers/bundle/bundle.go": "Write", // an archive
+		"sync/account/again.go":         "Again", // passes on the output of a child process
+	}
+	inRoom := func(path string) bool {
+		return isGo(path) && !strings.HasSuffix(path, "_test.go") && (within(path, "gateway") || within(path, "sync") || within(path, "vip"))
+	}
+	for _, f := range files(t, inRoom) {
+		for _, name := range printers(t, f.text) {
+			if allowed[f.path] != name {
+				t.Errorf("%s: %s prints: return data, and print it in cmd/text", f.path, name)
+			}
+		}
+	}
+}
+
+// printers finds uses of standard output and of tables, and exported functions that take an io.Writer.
+func printers(t *testing.T, source string) []string {
+	t.Helper()
+	parsed, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	isWriter := func(p *ast.Field) bool { return selector(p.Type) == "io.Writer" }
+	var found []string
+	for n := range ast.Preorder(parsed) {
+		switch n := n.(type) {
+		case *ast.FuncDecl:
+			if n.Name.IsExported() && slices.ContainsFunc(n.Type.Params.List, isWriter) {
+				found = append(found, n.Name.Name)
+			}
+		case *ast.SelectorExpr:
+			if name := selector(n); name == "os.Stdout" || name == "tabwriter.NewWriter" || strings.HasPrefix(name, "fmt.Print") {
+				found = append(found, name)
+			}
+		}
+	}
+	return found
+}
+
+func TestPrinters(t *testing.T) {
+	got := printers(t, `package x
+func (r Report) WriteText(w io.Writer) {}
+func writeFrame(w io.Writer) { fmt.Fprintln(w) }
+func show() { fmt.Println(); tabwriter.NewWriter(os.Stdout) }`)
+	if want := []string{"WriteText", "fmt.Println", "tabwriter.NewWriter", "os.Stdout"}; !slices.Equal(got, want) {
+		t.Errorf("found %q, want %q", got, want)
+	}
+}
