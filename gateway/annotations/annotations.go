@@ -3,7 +3,7 @@
 // All and OfService are the only lists. The names and meanings of All are those of ingress-nginx. No string
 // leaves this package unparsed.
 //
-// It is pure: gateway/compose runs it, the reference page is made from the lists.
+// It is pure: gateway/ingress and gateway/compose run it, the reference page is made from the lists.
 package annotations
 
 import (
@@ -11,9 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
-	"headgate/gateway/model"
+	"headgate/gateway/claim"
 )
 
 // DefaultPrefix stands before "/" in the names of ingress-nginx's annotations.
@@ -156,88 +155,27 @@ func OfService() []Annotation {
 // Values are the parsed annotations of one object. The zero value means that none is set.
 type Values struct {
 	// RewriteTarget is empty when it is not set.
-	RewriteTarget RewriteTarget
+	RewriteTarget claim.Rewrite
 	UseRegex      bool
 	// SSLRedirect is nil when it is not set: the configuration decides.
 	SSLRedirect           *bool
 	ForceSSLRedirect      bool
 	PreserveTrailingSlash bool
-	NoAccessLog           bool
-	// PeerHost is empty when it is not set.
-	PeerHost PeerHost
-	// FastCGIIndex is "" when it is not set.
-	FastCGIIndex string
-	// Each of these is nil when none of its annotations is set: most objects have none, and 10,000 are kept.
-	Proxying  *Proxying
-	Balancing *Balancing
-	PeerTLS   *PeerTLS
+	claim.Settings
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges
 }
 
-// Proxying is how one request is sent to a peer. The zero value of a field, or nil, means that it is not set.
-type Proxying struct {
-	Protocol            model.Protocol
-	Connect, Send, Read time.Duration
-	RetryOn             model.RetryOn
-	NonIdempotent       bool // said together with RetryOn
-	Tries               int  // UnlimitedTries for "0"
-	RetryTotal          *time.Duration
-	Buffering           *bool
-	RequestBuffering    *bool
-	HTTP10              *bool
-	BufferSize          uint16 // KiB
-	Buffers             uint16
-	BusyBuffers         uint16 // KiB
-	MaxTempFile         int32  // MiB; -1 for none at all
-	MaxBody             *int64 // bytes; 0 for no limit
-	BodyBuffer          uint16 // KiB
-}
-
-// Balancing is how requests are shared among the peers of a service, and how these are watched. The zero value of
-// a field, or nil, means that it is not set. An Ingress sets the first block, a Service all but Hash and Cookie.
-type Balancing struct {
-	Algorithm       model.Algorithm  `json:",omitzero"`
-	Hash            []model.HashPart `json:",omitzero"`
-	HashSubset      bool             `json:",omitzero"`
-	HashSubsetSize  int              `json:",omitzero"`
-	Affinity        bool             `json:",omitzero"`
-	Cookie          model.Cookie     `json:",omitzero"`
-	ServiceUpstream *bool            `json:",omitzero"`
-
-	Limits        model.Limits       `json:",omitzero"`
-	Eject         *bool              `json:",omitzero"`
-	EjectFailures uint16             `json:",omitzero"`
-	EjectStatuses []uint16           `json:",omitzero"`
-	EjectTime     time.Duration      `json:",omitzero"`
-	EjectMaxTime  time.Duration      `json:",omitzero"`
-	RetryBudget   model.RetryBudget  `json:",omitzero"`
-	SlowStart     time.Duration      `json:",omitzero"`
-	Check         *model.HealthCheck `json:",omitzero"`
-}
-
-// PeerTLS is how the proxy speaks TLS to peers. It counts only with a Secret, as in ingress-nginx.
-type PeerTLS struct {
-	SecretNamespace string // "" for the namespace of the Ingress
-	Secret          string
-	Verify          bool
-	Depth           uint8          // 0: not set
-	Name            model.HostName // "": not set
-	ServerName      bool
-	Protocols       []string
-	Ciphers         string // passed model.ParseCiphers; "": not set
-}
-
-func (v *Values) proxying() *Proxying {
+func (v *Values) proxying() *claim.Proxying {
 	if v.Proxying == nil {
-		v.Proxying = &Proxying{}
+		v.Proxying = &claim.Proxying{}
 	}
 	return v.Proxying
 }
 
-func (v *Values) balancing() *Balancing {
+func (v *Values) balancing() *claim.Balancing {
 	if v.Balancing == nil {
-		v.Balancing = &Balancing{}
+		v.Balancing = &claim.Balancing{}
 	}
 	return v.Balancing
 }
@@ -249,42 +187,11 @@ func (v *Values) sourceRanges() *SourceRanges {
 	return v.SourceRanges
 }
 
-func (v *Values) peerTLS() *PeerTLS {
+func (v *Values) peerTLS() *claim.PeerTLS {
 	if v.PeerTLS == nil {
-		v.PeerTLS = &PeerTLS{}
+		v.PeerTLS = &claim.PeerTLS{}
 	}
 	return v.PeerTLS
-}
-
-// FaultKind says what is wrong with an annotation.
-type FaultKind string
-
-// The kinds of faults. Only Invalid keeps the new version of the object from being served.
-const (
-	Invalid     FaultKind = "invalid"     // the value does not parse, or cannot go with the others
-	Unsupported FaultKind = "unsupported" // ingress-nginx knows it, headgate does not serve it yet
-	Unknown     FaultKind = "unknown"     // nobody knows the name
-	Idle        FaultKind = "idle"        // it does nothing beside the others
-)
-
-// Meanwhile says how an Ingress is served while one of its annotations is not.
-type Meanwhile string
-
-// The ways to serve it. Withhold closes its paths (503): without the annotation they would be open to those whom it
-// keeps out. LeaveOut takes it for absent: without the annotation it would claim another Ingress's paths.
-const (
-	ServeWithout Meanwhile = ""
-	Withhold     Meanwhile = "withhold"
-	LeaveOut     Meanwhile = "leave-out"
-)
-
-// Fault is one annotation that cannot be served as it is written.
-type Fault struct {
-	Name    string // with the prefix, as written
-	Kind    FaultKind
-	Message string // what is wrong and what to write instead
-	// Meanwhile is set for Unsupported, and for an Invalid one that says who may come in: that one is Withhold.
-	Meanwhile Meanwhile
 }
 
 // Reader reads the annotations of one kind of object under one prefix.
@@ -420,13 +327,4 @@ func (l later) unsupported(full, value string) Fault {
 		f.Message += ": TLS ends at the gateway; if the port of the Service speaks TLS, write the annotation backend-protocol with HTTPS, or GRPCS for gRPC"
 	}
 	return f
-}
-
-// shown cuts a value for a message: annotations may be 256 KiB long.
-func shown(value string) string {
-	const most = 80
-	if len(value) <= most {
-		return fmt.Sprintf("%q", value)
-	}
-	return fmt.Sprintf("%q…", value[:most])
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 )
 
@@ -76,7 +77,7 @@ func TestRead(t *testing.T) {
 	})
 	off := false
 	want := annotations.Values{
-		RewriteTarget: annotations.RewriteTarget{Text: "/$1", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}},
+		RewriteTarget: claim.Rewrite{Text: "/$1", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}},
 		UseRegex:      true, SSLRedirect: &off, ForceSSLRedirect: true, PreserveTrailingSlash: true,
 	}
 	if diff := cmp.Diff(want, values); diff != "" || faults != nil {

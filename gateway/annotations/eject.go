@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"headgate/gateway/problem"
 )
 
 // The limits of ejection.
@@ -83,7 +85,7 @@ func parseStatuses(value string) ([]uint16, error) {
 	for _, w := range words {
 		n, err := strconv.ParseUint(w, 10, 16)
 		if err != nil || n < 400 || n > 599 {
-			return nil, fmt.Errorf("%s is not a status of a failure; write numbers from 400 to 599", shown(w))
+			return nil, fmt.Errorf("%s is not a status of a failure; write numbers from 400 to 599", problem.Quote(w))
 		}
 		statuses = append(statuses, uint16(n))
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // The limits of active health checks, and the defaults that the zero values of model.HealthCheck mean.
@@ -85,14 +86,14 @@ func healthCheckPath() Annotation {
 // checkRequestTarget accepts what may stand in a request line (RFC 9112 section 3.2.1).
 func checkRequestTarget(value string) error {
 	if !strings.HasPrefix(value, "/") {
-		return fmt.Errorf("%s is not a path; begin it with \"/\"", shown(value))
+		return fmt.Errorf("%s is not a path; begin it with \"/\"", problem.Quote(value))
 	}
 	if len(value) > maxCheckPathBytes {
 		return fmt.Errorf("the path has %d bytes; write at most %d", len(value), maxCheckPathBytes)
 	}
 	for i := range len(value) {
 		if c := value[i]; c <= ' ' || c > '~' || c == '#' {
-			return fmt.Errorf("%s holds %q, which a request cannot; write it percent-encoded", shown(value), value[i:i+1])
+			return fmt.Errorf("%s holds %q, which a request cannot; write it percent-encoded", problem.Quote(value), value[i:i+1])
 		}
 	}
 	return nil
@@ -226,7 +227,7 @@ func parseStatusRanges(value string) ([]model.StatusRange, error) {
 		from, errFrom := parseStatus(first)
 		to, errTo := parseStatus(last)
 		if errFrom != nil || errTo != nil || from > to {
-			return nil, fmt.Errorf("%s is not a range of statuses; write numbers from 100 to 599 such as \"200-299\" or \"404\"", shown(w))
+			return nil, fmt.Errorf("%s is not a range of statuses; write numbers from 100 to 599 such as \"200-299\" or \"404\"", problem.Quote(w))
 		}
 		ranges = append(ranges, model.StatusRange{From: from, To: to})
 	}

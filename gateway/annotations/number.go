@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+
+	"headgate/gateway/problem"
 )
 
 // inNumbers makes a parse function for a whole number within low and high, both not below 0. A sign is refused: "-0"
@@ -14,12 +16,12 @@ func inNumbers(low, high int, set func(*Values, int)) func(string, *Values) erro
 		switch {
 		case errors.Is(err, strconv.ErrRange):
 		case err != nil:
-			return fmt.Errorf("%s is not a whole number; write one from %d to %d", shown(value), low, high)
+			return fmt.Errorf("%s is not a whole number; write one from %d to %d", problem.Quote(value), low, high)
 		case n >= uint64(low) && n <= uint64(high): //nolint:gosec // not below 0
 			set(into, int(n)) //nolint:gosec // at most high
 			return nil
 		}
-		return fmt.Errorf("%s is out of range; write a whole number from %d to %d", shown(value), low, high)
+		return fmt.Errorf("%s is out of range; write a whole number from %d to %d", problem.Quote(value), low, high)
 	}
 }
 

@@ -3,6 +3,7 @@ package annotations
 import (
 	"fmt"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 )
 
@@ -61,7 +62,7 @@ func proxyBufferSize() Annotation {
 			v.proxying().BufferSize = uint16(roundUp(n, kib)) //nolint:gosec // at most 1024
 		}),
 		clash: func(v *Values) error {
-			size, number := v.Proxying.buffers()
+			size, number := buffersOf(v.Proxying)
 			if held := int64(size) * kib * int64(number); held > maxHeldBytes {
 				return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
 					number, size, maxHeldBytes/mib)
@@ -71,8 +72,8 @@ func proxyBufferSize() Annotation {
 	}
 }
 
-// buffers gives size (in KiB) and number, the defaults where they are not set.
-func (p *Proxying) buffers() (size, number uint16) {
+// buffersOf gives size (in KiB) and number, the defaults where they are not set.
+func buffersOf(p *claim.Proxying) (size, number uint16) {
 	size, number = p.BufferSize, p.Buffers
 	if size == 0 {
 		size = defaultBuffer
@@ -112,7 +113,7 @@ func proxyBusyBuffersSize() Annotation {
 			v.proxying().BusyBuffers = uint16(roundUp(n, kib)) //nolint:gosec // at most 16384
 		}),
 		clash: func(v *Values) error {
-			size, number := v.Proxying.buffers()
+			size, number := buffersOf(v.Proxying)
 			busy, most := int(v.Proxying.BusyBuffers), int(size)*(int(number)-1)
 			if busy < int(size) || busy > most {
 				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, size, size, most)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // UnlimitedTries is how many attempts "0" of proxy-next-upstream-tries allows: more than any upstream has peers
@@ -96,7 +97,7 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 		case word == "off":
 			return 0, false, errors.New(`"off" stands beside other conditions; write it alone, or leave it out`)
 		case bit == 0:
-			return 0, false, fmt.Errorf("%s is not a valid condition; write words such as \"error timeout http_502\", or \"off\"", shown(word))
+			return 0, false, fmt.Errorf("%s is not a valid condition; write words such as \"error timeout http_502\", or \"off\"", problem.Quote(word))
 		}
 		on |= bit
 	}

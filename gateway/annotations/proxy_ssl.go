@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 const (
@@ -47,7 +48,7 @@ func proxySSLSecret() Annotation {
 				namespace, name = "", value
 			}
 			if !objectName(name) || (found && !objectName(namespace)) {
-				return fmt.Errorf("%s names no Secret; write namespace/name", shown(value))
+				return fmt.Errorf("%s names no Secret; write namespace/name", problem.Quote(value))
 			}
 			into.peerTLS().SecretNamespace, into.peerTLS().Secret = namespace, name
 			return nil
@@ -164,7 +165,7 @@ func parseTLSVersions(value string) ([]string, error) {
 	words := strings.Fields(value)
 	for _, w := range words {
 		if !slices.Contains(tlsVersions(), w) {
-			return nil, fmt.Errorf("%s is not a TLS version; write some of %s", shown(w), strings.Join(tlsVersions(), ", "))
+			return nil, fmt.Errorf("%s is not a TLS version; write some of %s", problem.Quote(w), strings.Join(tlsVersions(), ", "))
 		}
 	}
 	if len(words) == 0 {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 func retryBudget() Annotation {
@@ -34,7 +35,7 @@ func ParseRetryBudget(value string) (model.RetryBudget, error) {
 	}
 	n, err := strconv.ParseUint(strings.TrimSuffix(value, "%"), 10, 8)
 	if err != nil || n < 1 || n > 100 {
-		return model.RetryBudget{}, fmt.Errorf("%s is not a valid budget; write a percentage from \"1%%\" to \"100%%\", or \"off\"", shown(value))
+		return model.RetryBudget{}, fmt.Errorf("%s is not a valid budget; write a percentage from \"1%%\" to \"100%%\", or \"off\"", problem.Quote(value))
 	}
 	return model.RetryBudget{Percent: uint8(n)}, nil
 }

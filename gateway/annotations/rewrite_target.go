@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // The limits of rewrite-target. Nobody writes so much by hand; they bound what a request can cost.
@@ -13,14 +15,6 @@ const (
 	maxRewriteBytes = 2048
 	maxRewriteParts = 32
 )
-
-// RewriteTarget is the parsed rewrite-target. The zero value means that it is not set.
-type RewriteTarget struct {
-	Text string // as written, to be compared with the path
-	// Origin is set for a URL, which clients are redirected to: "https://shop.example:8443". Parts are the rest of it.
-	Origin string
-	Parts  []model.RewritePart
-}
 
 func rewriteTarget() Annotation {
 	return Annotation{
@@ -42,7 +36,7 @@ func rewriteTarget() Annotation {
 			}
 			parts, err := ParseRewriteTarget(path)
 			if err == nil {
-				into.RewriteTarget = RewriteTarget{Text: value, Origin: origin, Parts: parts}
+				into.RewriteTarget = claim.Rewrite{Text: value, Origin: origin, Parts: parts}
 			}
 			return err
 		},
@@ -59,7 +53,7 @@ func cutOrigin(value string) (origin, path string, err error) {
 	host, path, found := strings.Cut(rest, "/")
 	if _, err := model.ParsePeerHost(host); err != nil {
 		return "", "", fmt.Errorf("%s names no host that clients can be sent to; write a URL with a name or an IPv4 address, "+
-			"such as https://shop.example.com/$1", shown(value))
+			"such as https://shop.example.com/$1", problem.Quote(value))
 	}
 	if !found {
 		return value, "/", nil
@@ -77,7 +71,7 @@ func ParseRewriteTarget(s string) ([]model.RewritePart, error) {
 		return nil, fmt.Errorf("the value has %d bytes; write at most %d", len(s), maxRewriteBytes)
 	}
 	if i := strings.IndexFunc(s, isControl); i >= 0 {
-		return nil, fmt.Errorf("%s holds the control byte %q; write the path without it", shown(s), s[i:i+1])
+		return nil, fmt.Errorf("%s holds the control byte %q; write the path without it", problem.Quote(s), s[i:i+1])
 	}
 	parts, err := splitGroups(s)
 	if err != nil {
@@ -87,7 +81,7 @@ func ParseRewriteTarget(s string) ([]model.RewritePart, error) {
 		return nil, fmt.Errorf("the value has %d parts; write at most %d", len(parts), maxRewriteParts)
 	}
 	if parts[0].Group == 0 && parts[0].Literal[0] != '/' {
-		return nil, fmt.Errorf("%s is not a path; begin it with \"/\" or a capture group, or write a URL that begins with https:// and a host", shown(s))
+		return nil, fmt.Errorf("%s is not a path; begin it with \"/\" or a capture group, or write a URL that begins with https:// and a host", problem.Quote(s))
 	}
 	return parts, nil
 }
@@ -104,7 +98,7 @@ func splitGroups(s string) ([]model.RewritePart, error) {
 		}
 		if rest == "" || rest[0] < '1' || rest[0] > '9' {
 			return nil, fmt.Errorf("%s: after \"$\" only a capture group 1 to 9 may follow; nginx variables are not served",
-				shown("$"+rest))
+				problem.Quote("$"+rest))
 		}
 		parts = append(parts, model.RewritePart{Group: int(rest[0] - '0')})
 		s = rest[1:]

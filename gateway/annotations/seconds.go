@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"headgate/gateway/problem"
 )
 
 // inSeconds makes a parse function for a time within low and high.
@@ -24,10 +26,10 @@ func inSeconds(low, high time.Duration, set func(*Values, time.Duration)) func(s
 func parseSeconds(value string, low, high time.Duration) (time.Duration, error) {
 	d, err := parseTime(value)
 	if errors.Is(err, strconv.ErrSyntax) {
-		return 0, fmt.Errorf("%s is not a time; write a number of seconds, or a number with its unit such as \"500ms\"", shown(value))
+		return 0, fmt.Errorf("%s is not a time; write a number of seconds, or a number with its unit such as \"500ms\"", problem.Quote(value))
 	}
 	if err != nil || d < low || d > high {
-		return 0, fmt.Errorf("%s is out of range; write a time from %s to %s", shown(value), duration(low), duration(high))
+		return 0, fmt.Errorf("%s is out of range; write a time from %s to %s", problem.Quote(value), duration(low), duration(high))
 	}
 	return d, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // The limits of the sticky cookie. Browsers keep 4096 bytes of a cookie with its attributes.
@@ -49,7 +50,7 @@ func checkCookieName(value string) error {
 		c := value[i]
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
 		if !letter && (c < '0' || c > '9') && !strings.ContainsRune("!#%&'*+-.^_`~", rune(c)) {
-			return fmt.Errorf("%s holds %q; write letters, digits, \"-\" and \"_\"", shown(value), value[i:i+1])
+			return fmt.Errorf("%s holds %q; write letters, digits, \"-\" and \"_\"", problem.Quote(value), value[i:i+1])
 		}
 	}
 	return nil
@@ -78,14 +79,14 @@ func sessionCookiePath() Annotation {
 // checkCookiePath accepts a path-value (RFC 6265 section 4.1.1) that begins with "/".
 func checkCookiePath(value string) error {
 	if !strings.HasPrefix(value, "/") {
-		return fmt.Errorf("%s is not a path; begin it with \"/\"", shown(value))
+		return fmt.Errorf("%s is not a path; begin it with \"/\"", problem.Quote(value))
 	}
 	if len(value) > maxCookiePathBytes {
 		return fmt.Errorf("the path has %d bytes; write at most %d", len(value), maxCookiePathBytes)
 	}
 	for i := range len(value) {
 		if c := value[i]; c <= ' ' || c > '~' || c == ';' || c == ',' {
-			return fmt.Errorf("%s holds %q, which a cookie cannot; write it percent-encoded", shown(value), value[i:i+1])
+			return fmt.Errorf("%s holds %q, which a cookie cannot; write it percent-encoded", problem.Quote(value), value[i:i+1])
 		}
 	}
 	return nil
@@ -118,7 +119,7 @@ func parseSingleName(value string) (model.HostName, error) {
 	}
 	name, err := model.ParseHostName(value)
 	if err == nil && name.Wildcard() {
-		return "", fmt.Errorf("%w: %s is a wildcard; write the name of one host", model.ErrHostName, shown(value))
+		return "", fmt.Errorf("%w: %s is a wildcard; write the name of one host", model.ErrHostName, problem.Quote(value))
 	}
 	return name, err
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+
+	"headgate/gateway/problem"
 )
 
 // The units of sizes.
@@ -19,10 +21,10 @@ func inSizes(low, high int64, set func(*Values, int64)) func(string, *Values) er
 	return func(value string, into *Values) error {
 		n, err := parseSize(value)
 		if errors.Is(err, strconv.ErrSyntax) {
-			return fmt.Errorf("%s is not a size; write a whole number of bytes, or one with k, m or g such as \"8m\"", shown(value))
+			return fmt.Errorf("%s is not a size; write a whole number of bytes, or one with k, m or g such as \"8m\"", problem.Quote(value))
 		}
 		if err != nil || n < low || n > high {
-			return fmt.Errorf("%s is out of range; write a size from %s to %s", shown(value), size(low), size(high))
+			return fmt.Errorf("%s is out of range; write a size from %s to %s", problem.Quote(value), size(low), size(high))
 		}
 		set(into, n)
 		return nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // maxNetworks bounds a list. With two such lists of IPv6 addresses what is pushed stays below 1 MiB, the most that an object may have.
@@ -103,7 +104,7 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	}
 	a, err := netip.ParseAddr(text)
 	if err != nil || a.Zone() != "" {
-		return netip.Prefix{}, fmt.Errorf("%s is neither a network nor an address; write such as 10.0.0.0/8 or 192.0.2.7, with commas between them", shown(text))
+		return netip.Prefix{}, fmt.Errorf("%s is neither a network nor an address; write such as 10.0.0.0/8 or 192.0.2.7, with commas between them", problem.Quote(text))
 	}
 	return netip.PrefixFrom(a, a.BitLen()), nil
 }

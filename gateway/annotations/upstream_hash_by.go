@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // The limits of upstream-hash-by. They bound what a request can cost.
@@ -15,8 +17,7 @@ const (
 	maxHashParts = 8
 	minSubset    = 1
 	maxSubset    = 1000
-	// defaultSubset is ingress-nginx's.
-	defaultSubset = 3
+	// claim.DefaultSubset is ingress-nginx's.
 )
 
 // hashVariables are the variables of nginx that may be hashed, besides $http_…, $cookie_… and $arg_…. A variable
@@ -70,7 +71,7 @@ func upstreamHashBySubsetSize() Annotation {
 		Name:    "upstream-hash-by-subset-size",
 		Doc:     "Number of peers in a group of upstream-hash-by-subset.",
 		Values:  numberValues(minSubset, maxSubset),
-		Default: fmt.Sprint(defaultSubset),
+		Default: fmt.Sprint(claim.DefaultSubset),
 		Example: "3",
 		Risk:    Low,
 		Scope:   Paths,
@@ -94,17 +95,6 @@ func withoutHash(v *Values) string {
 	return ""
 }
 
-// Subset is the size of the groups of upstream-hash-by-subset, or 0 without it.
-func (b *Balancing) Subset() int {
-	switch {
-	case !b.HashSubset || len(b.Hash) == 0:
-		return 0
-	case b.HashSubsetSize > 0:
-		return b.HashSubsetSize
-	}
-	return defaultSubset
-}
-
 // ParseHashBy splits a value of upstream-hash-by into literals and values of the request. At least one part is
 // no literal, no literal is empty, two never follow each other.
 func ParseHashBy(s string) ([]model.HashPart, error) {
@@ -115,7 +105,7 @@ func ParseHashBy(s string) ([]model.HashPart, error) {
 		return nil, fmt.Errorf("the value has %d bytes; write at most %d", len(s), maxHashBytes)
 	}
 	if i := strings.IndexFunc(s, isControl); i >= 0 {
-		return nil, fmt.Errorf("%s holds the control byte %q; write the value without it", shown(s), s[i:i+1])
+		return nil, fmt.Errorf("%s holds the control byte %q; write the value without it", problem.Quote(s), s[i:i+1])
 	}
 	var parts []model.HashPart
 	for s != "" {
@@ -148,10 +138,10 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	if braced, ok := strings.CutPrefix(s, "{"); ok {
 		var closed bool
 		if name, rest, closed = strings.Cut(braced, "}"); !closed {
-			return model.HashPart{}, "", fmt.Errorf("%s lacks the closing brace; write ${name}", shown("$"+s))
+			return model.HashPart{}, "", fmt.Errorf("%s lacks the closing brace; write ${name}", problem.Quote("$"+s))
 		}
 		if strings.IndexFunc(name, notOfName) >= 0 {
-			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces", shown("${"+name+"}"))
+			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces", problem.Quote("${"+name+"}"))
 		}
 	} else if i := strings.IndexFunc(s, notOfName); i >= 0 {
 		name, rest = s[:i], s[i:]
@@ -159,7 +149,7 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	part, ok := hashPart(name)
 	if !ok {
 		return model.HashPart{}, "", fmt.Errorf("%s cannot be hashed; write one of $%s, $http_NAME, $cookie_NAME or $arg_NAME",
-			shown("$"+name), strings.Join(hashVariables(), ", $"))
+			problem.Quote("$"+name), strings.Join(hashVariables(), ", $"))
 	}
 	return part, rest, nil
 }

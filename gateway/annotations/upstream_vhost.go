@@ -6,34 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/model"
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
 )
 
-// PeerHost is the parsed upstream-vhost. Empty means that it is not set.
-type PeerHost []PeerHostPart
-
-// PeerHostPart is a literal, or what stands in its place for each route.
-type PeerHostPart struct {
-	Literal string
-	Field   PeerHostField // "": Literal
-}
-
-// PeerHostField is a variable of ingress-nginx that may stand in upstream-vhost.
-type PeerHostField string
-
-// RequestHost is the Host of the request, in lower case and without its port.
-const RequestHost PeerHostField = "host"
-
-// The other fields are the same for every request of a route.
-const (
-	RouteNamespace PeerHostField = "namespace"
-	RouteIngress   PeerHostField = "ingress_name"
-	RouteService   PeerHostField = "service_name"
-	RoutePort      PeerHostField = "service_port"
-)
-
-func peerHostFields() []PeerHostField {
-	return []PeerHostField{RequestHost, RouteIngress, RouteNamespace, RouteService, RoutePort}
+func peerHostFields() []claim.PeerHostField {
+	return []claim.PeerHostField{claim.RequestHost, claim.RouteName, claim.RouteNamespace, claim.RouteService, claim.RoutePort}
 }
 
 func upstreamVhost() Annotation {
@@ -63,18 +41,18 @@ func upstreamVhost() Annotation {
 }
 
 // parsePeerHost splits a value and looks at what would come of it.
-func parsePeerHost(value string) (PeerHost, error) {
+func parsePeerHost(value string) (claim.PeerHost, error) {
 	switch value {
 	case "":
 		return nil, errors.New("the value is empty; write a host or remove the annotation")
 	case "$http_host", "$best_http_host": // what ingress-nginx sends without the annotation
 		return nil, nil
 	}
-	var host PeerHost
+	var host claim.PeerHost
 	for rest := value; rest != ""; {
 		literal, after, found := strings.Cut(rest, "$")
 		if literal != "" {
-			host = append(host, PeerHostPart{Literal: literal})
+			host = append(host, claim.PeerHostPart{Literal: literal})
 		}
 		if !found {
 			break
@@ -82,13 +60,13 @@ func parsePeerHost(value string) (PeerHost, error) {
 		field, left, ok := cutPeerHostField(after)
 		if !ok {
 			return nil, fmt.Errorf("%s is not a variable that may stand here; write a name, or one of $%s, $%s, $%s, $%s and $%s",
-				shown("$"+after), RequestHost, RouteNamespace, RouteIngress, RouteService, RoutePort)
+				problem.Quote("$"+after), claim.RequestHost, claim.RouteNamespace, claim.RouteName, claim.RouteService, claim.RoutePort)
 		}
-		host = append(host, PeerHostPart{Field: field})
+		host = append(host, claim.PeerHostPart{Field: field})
 		rest = left
 	}
-	_, err := host.Of(func(f PeerHostField) string {
-		if f == RoutePort {
+	_, err := host.Of(func(f claim.PeerHostField) string {
+		if f == claim.RoutePort {
 			return "80"
 		}
 		return "name"
@@ -97,7 +75,7 @@ func parsePeerHost(value string) (PeerHost, error) {
 }
 
 // cutPeerHostField reads the name of a variable at the start of s: name or {name}.
-func cutPeerHostField(s string) (field PeerHostField, rest string, ok bool) {
+func cutPeerHostField(s string) (field claim.PeerHostField, rest string, ok bool) {
 	name := s
 	if braced, ok := strings.CutPrefix(s, "{"); ok {
 		if name, rest, ok = strings.Cut(braced, "}"); !ok {
@@ -106,24 +84,6 @@ func cutPeerHostField(s string) (field PeerHostField, rest string, ok bool) {
 	} else if i := strings.IndexFunc(s, notOfName); i >= 0 {
 		name, rest = s[:i], s[i:]
 	}
-	field = PeerHostField(name)
+	field = claim.PeerHostField(name)
 	return field, rest, slices.Contains(peerHostFields(), field)
-}
-
-// Of gives the host of a route, whose fields value tells. The error says why it can be none.
-func (h PeerHost) Of(value func(PeerHostField) string) (string, error) {
-	return model.ParsePeerHost(h.Text(value))
-}
-
-// Text is what Of looks at.
-func (h PeerHost) Text(value func(PeerHostField) string) string {
-	var b strings.Builder
-	for _, part := range h {
-		if part.Field == "" {
-			b.WriteString(part.Literal)
-		} else {
-			b.WriteString(value(part.Field))
-		}
-	}
-	return b.String()
 }

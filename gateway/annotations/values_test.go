@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 )
 
@@ -279,7 +280,7 @@ func TestServiceReader(t *testing.T) {
 		"nginx.ingress.kubernetes.io/load-balance": "wrong",
 	})
 	off := false
-	want := annotations.Values{Balancing: &annotations.Balancing{Algorithm: model.PowerOfTwo, Eject: &off, SlowStart: 30 * time.Second}}
+	want := annotations.Values{Settings: claim.Settings{Balancing: &claim.Balancing{Algorithm: model.PowerOfTwo, Eject: &off, SlowStart: 30 * time.Second}}}
 	if diff := cmp.Diff(want, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}

@@ -3,6 +3,8 @@ package annotations
 import (
 	"fmt"
 	"strings"
+
+	"headgate/gateway/problem"
 )
 
 // inWords makes a parse function for one of some words.
@@ -14,7 +16,7 @@ func inWords(words []string, set func(*Values, string)) func(string, *Values) er
 				return nil
 			}
 		}
-		return fmt.Errorf("%s is not known; write %s", shown(value), wordValues(words))
+		return fmt.Errorf("%s is not known; write %s", problem.Quote(value), wordValues(words))
 	}
 }
 
@@ -28,7 +30,7 @@ func inWordsOfAnyCase(words []string, set func(*Values, string)) func(string, *V
 				return nil
 			}
 		}
-		return fmt.Errorf("%s is not known; write %s", shown(value), wordValues(words))
+		return fmt.Errorf("%s is not known; write %s", problem.Quote(value), wordValues(words))
 	}
 }
 

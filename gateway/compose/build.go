@@ -1,5 +1,8 @@
-// Package compose turns a snapshot of Kubernetes objects into the model that headgate serves, and a list
-// of problems. It never fails as a whole: a bad object costs itself. It does no I/O, reads no clock and
+// Package compose turns the claims of all sources, and the Services and Secrets that they name, into the model
+// that headgate serves and a list of problems. It settles conflicts and keeps last good versions, whatever
+// the kind of object behind a claim.
+//
+// It never fails as a whole: a bad object costs itself. It does no I/O, reads no clock and
 // logs nothing; the one reconcile loop runs it.
 //
 // What did not change from one build to the next is not computed again: inputs are compared by pointer,
@@ -12,6 +15,7 @@ import (
 	"time"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
@@ -20,22 +24,8 @@ import (
 
 // Options are what the administrator's configuration says about the translation.
 type Options struct {
-	// IngressClass is the value of the annotation kubernetes.io/ingress.class that means us.
-	// The zero value matches no annotation.
-	IngressClass string
-	// ControllerNames are the values of an IngressClass's spec.controller that mean us. The zero value
-	// matches none.
-	ControllerNames []string
-	// TakeOver also serves what belongs to ingress-nginx: controller "k8s.io/ingress-nginx" and the
-	// annotation value "nginx".
-	TakeOver bool
-	// WatchWithoutClass also serves Ingresses that name no class at all.
-	WatchWithoutClass bool
-	// AnnotationPrefix stands before "/" in the names of our annotations; "" means
-	// annotations.DefaultPrefix.
-	AnnotationPrefix string
-	// SSLRedirect is the default of the annotation ssl-redirect.
-	SSLRedirect bool
+	// Sources are the kinds of objects whose claims are served.
+	Sources []claim.Source
 	// AllowLoopback accepts loopback addresses as upstream addresses.
 	AllowLoopback bool
 	// Deny refuses more networks as upstream addresses; Allow makes exceptions (see reach.Config).
@@ -53,7 +43,7 @@ type Options struct {
 	Listeners []model.Listener
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
 	DefaultMaxBodyBytes int64
-	// Defaults hold where neither Ingress nor Service says anything.
+	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
 	// ProfileName is nginxconf.ProfileName; RejectProfile needs it to know a profile by its name.
 	ProfileName func(model.Profile) string
@@ -64,17 +54,17 @@ type Result struct {
 	Model *model.Model
 	// Problems are sorted and hold nothing twice.
 	Problems []problem.Problem
-	// Served are the Ingresses of our class, sorted: their status is ours.
-	Served []snapshot.Key
+	// Served are the objects that are meant for this gateway, by kind and sorted: their status is ours.
+	Served map[string][]snapshot.Key
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
 	ExternalNames []string
 	// Checks are the active health checks to be run, sorted by upstream; the answers belong into Snapshot.Verdicts.
 	Checks []Check
-	// PeerSecrets are the Secrets that Ingresses name for TLS to their peers, sorted. A source that does not read all Secrets
+	// PeerSecrets are the Secrets that objects name for TLS to their peers, sorted. A source that does not read all Secrets
 	// reads these.
 	PeerSecrets []snapshot.Key
 	// UnknownRegexes are to be checked by the proxy, sorted; until LearnRegexes their routes are held back:
-	// the last good version of the Ingress is served, else 503.
+	// the last good version of the object is served, else 503.
 	UnknownRegexes []string
 }
 
@@ -82,7 +72,7 @@ type Result struct {
 // versions, the proxy's verdicts. It is not safe for concurrent use.
 type Builder struct {
 	options Options
-	reader  *annotations.Reader // of Ingresses
+	readers map[string]claim.Reader // by kind
 	// serviceReader reads the annotations of Services.
 	serviceReader *annotations.Reader
 	refuse        *reach.List
@@ -98,28 +88,25 @@ type Builder struct {
 
 // memory is the history that a build depends on.
 type memory struct {
-	lastGood     map[string]*ingress           // by identity of the Ingress
-	regexes      map[string]*ingress           // likewise: the newest version with regexes that were all accepted, open or closed
+	lastGood     map[objectID]*version         // the newest version that could be served
+	regexes      map[objectID]*version         // the newest version with regexes that were all accepted, open or closed
 	certificates map[snapshot.Key]*certificate // by Secret: the newest that was good
 	verdicts     map[string]string             // by regex: "" or the proxy's error
 	rejected     map[string]string             // by profile name: why
 	peers        map[snapshot.Key]*peerSecret  // by Secret: the newest that was good
 	// services are the last good annotations by Service.
 	services map[snapshot.Key]*servicePolicy
-	// classless are the Ingresses without a class that are ours because they were before.
-	classless *classless
 }
 
 func newMemory() memory {
 	return memory{
-		lastGood:     map[string]*ingress{},
-		regexes:      map[string]*ingress{},
+		lastGood:     map[objectID]*version{},
+		regexes:      map[objectID]*version{},
 		certificates: map[snapshot.Key]*certificate{},
 		verdicts:     map[string]string{},
 		rejected:     map[string]string{},
 		peers:        map[snapshot.Key]*peerSecret{},
 		services:     map[snapshot.Key]*servicePolicy{},
-		classless:    &classless{keys: map[snapshot.Key]struct{}{}},
 	}
 }
 
@@ -127,12 +114,15 @@ func newMemory() memory {
 func New(o Options) *Builder {
 	b := &Builder{
 		options:       o,
-		reader:        annotations.NewReader(o.AnnotationPrefix),
+		readers:       map[string]claim.Reader{},
 		serviceReader: annotations.NewServiceReader(),
 		refuse:        o.refuse(),
 		memory:        newMemory(),
 		mostProfiles:  maxProfiles,
 		rooms:         roomsFor(o.Settings.StateMemoryBytes),
+	}
+	for _, source := range o.Sources {
+		b.readers[source.Kind()] = source.NewReader()
 	}
 	b.options.Listeners = sortedListeners(o.Listeners)
 	b.profile = o.Settings.DefaultProfile
@@ -155,7 +145,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.checkCertificates(now)
 	b.forget()
 	r := b.result(s)
-	if len(r.UnknownRegexes) == 0 { // else an Ingress is held back that may name a Secret
+	if len(r.UnknownRegexes) == 0 { // else an object is held back that may name a Secret
 		b.forgetPeers()
 	}
 	return r
@@ -195,14 +185,6 @@ func (b *Builder) RejectProfile(profileName, why string) {
 	for name := range b.inputs.byHost {
 		b.inputs.dirtyHosts[name] = struct{}{}
 	}
-}
-
-// identity tells an Ingress from its successor of the same name, where there are UIDs.
-func identity(in *snapshot.Ingress) string {
-	if in.UID != "" {
-		return in.UID
-	}
-	return in.String()
 }
 
 func sortedListeners(in []model.Listener) []model.Listener {

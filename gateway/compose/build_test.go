@@ -157,7 +157,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	s := cluster(3)
 	b := compose.New(composetest.Defaults())
 	b.Build(s, composetest.Now())
-	if kept := b.LastGood(); !kept.Equal(compose.Kept{Classless: []snapshot.Key{}}) {
+	if kept := b.LastGood(); !kept.Equal(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
@@ -166,7 +166,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	next.Ingresses = changed(s.Ingresses, 1, broken)
 	before := b.Build(&next, composetest.Now())
 	kept := b.LastGood()
-	if !kept.Equal(compose.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}) {
+	if !kept.Equal(compose.Kept{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
 		t.Fatalf("last good versions %v", kept)
 	}
 

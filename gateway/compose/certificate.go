@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -180,7 +181,7 @@ func checkFit(chain []*x509.Certificate, key crypto.Signer) error {
 	return errors.New("tls.key does not belong to the certificate in tls.crt; write the key that the certificate was made for")
 }
 
-// covers tells whether the certificate is made for a host. The common name counts only where there are no
+// covers reports whether the certificate is made for a host. The common name counts only where there are no
 // alternative names, as in ingress-nginx.
 func (c *certificate) covers(name model.HostName) bool {
 	if name == model.AnyHost || c.unnamed {
@@ -205,5 +206,5 @@ func (c *certificate) shownNames() string {
 	if len(c.names) > most {
 		text += ", …"
 	}
-	return shown(text)
+	return problem.Quote(text)
 }

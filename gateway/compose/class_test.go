@@ -11,6 +11,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/ingress"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -37,7 +38,7 @@ func standardClass(name, controller string) *snapshot.IngressClass {
 
 func servedNames(r *compose.Result) string {
 	var names []string
-	for _, key := range r.Served {
+	for _, key := range r.Served[ingress.Kind] {
 		names = append(names, key.Name)
 	}
 	return strings.Join(names, " ")
@@ -71,9 +72,11 @@ func TestTheDefaultClass(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := composetest.Defaults()
-			o.WatchWithoutClass = c.always
+			source := o.Sources[0].(ingress.Source)
+			source.WatchWithoutClass = c.always
+			o.Sources[0] = source
 			b := compose.New(o)
-			b.Remember(compose.Kept{Classless: c.kept})
+			b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: c.kept}})
 			r := b.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.noted}, composetest.Now())
 			if got := servedNames(r); got != c.want {
 				t.Errorf("served %q, want %q", got, c.want)
@@ -96,7 +99,7 @@ func TestTheDefaultClass(t *testing.T) {
 func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
-	b.Remember(compose.Kept{Classless: []snapshot.Key{old.Key}})
+	b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
 	with := []*snapshot.IngressClass{standardClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"}}
 	expect := func(step, want string, classes []*snapshot.IngressClass, ingresses ...*snapshot.Ingress) {
 		t.Helper()

@@ -7,6 +7,8 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/gateway/claim"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -19,7 +21,7 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
 		return in
 	}
-	options := Options{IngressClass: "us", SSLRedirect: true, Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}}}
+	options := Options{Sources: []claim.Source{ingress.Source{IngressClass: "us", SSLRedirect: true}}, Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}}}
 	for name, c := range map[string]struct {
 		annotations []string
 		site        string

@@ -90,7 +90,7 @@ func (c *closing) closeRegex(i int, p model.PathMatch) {
 	}
 	text = text[:min(len(text), longestBeginning)]
 	b := c.loose[c.owner(i)]
-	if !c.dropped[i] && !b.before(text, len(c.claims[i].text)) {
+	if !c.dropped[i] && !b.before(text, len(c.candidates[i].text)) {
 		return
 	}
 	c.dropped[i] = true
@@ -113,7 +113,7 @@ func (c *closing) coverText(i int, text string) {
 }
 
 func (c *closing) cover(i int, p model.PathMatch) {
-	if oldest, known := c.covers[p]; !known || compareClaims(&c.claims[i], &c.claims[oldest]) < 0 {
+	if oldest, known := c.covers[p]; !known || compareCandidates(&c.candidates[i], &c.candidates[oldest]) < 0 {
 		c.covers[p] = i
 	}
 }
@@ -130,7 +130,7 @@ func (b *beginnings) add(text string) {
 	}
 }
 
-// before tells whether a regular expression could take requests that were meant for one that is closed by its beginning: it begins alike, and
+// before reports whether a regular expression could take requests that were meant for one that is closed by its beginning: it begins alike, and
 // is long enough to go before that.
 func (b *beginnings) before(text string, length int) bool {
 	if b == nil {
@@ -173,7 +173,7 @@ func (c *closing) all() []*model.Route {
 	})
 	list := make([]*model.Route, 0, len(c.routes))
 	for i, r := range c.routes {
-		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(c.claims[i].text) {
+		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(c.candidates[i].text) {
 			list = append(list, c.closed(c.covers[covers[0]], covers[0]))
 			covers = covers[1:]
 		}
@@ -190,7 +190,7 @@ func (c *closing) all() []*model.Route {
 	return list
 }
 
-// closed gives the route that answers 503 in place of that of a claim.
+// closed gives the route that answers 503 in place of that of a candidate.
 func (c *closing) closed(i int, p model.PathMatch) *model.Route {
 	r := c.routes[i]
 	return &model.Route{

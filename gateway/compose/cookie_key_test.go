@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/gateway/claim"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -17,7 +19,7 @@ func TestCookieKey(t *testing.T) {
 		t.Helper()
 		s := oneService(nil, map[string]map[string]string{"a": {"affinity": "cookie", "affinity-mode": mode}})
 		s.Services[0].UID = uid
-		_, u := routeOf(t, New(Options{ControllerNames: []string{"us"}, AnnotationPrefix: "nginx.ingress.kubernetes.io"}).Build(s, time.Unix(0, 0)).Model, "a")
+		_, u := routeOf(t, New(Options{Sources: []claim.Source{ingress.Source{ControllerNames: []string{"us"}, AnnotationPrefix: "nginx.ingress.kubernetes.io"}}}).Build(s, time.Unix(0, 0)).Model, "a")
 		if u.Cookie == nil {
 			t.Fatalf("%s: no cookie", mode)
 		}

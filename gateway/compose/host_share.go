@@ -20,24 +20,24 @@ const maxSlowRegexes = 256
 // hostShare divides the room of a host among namespaces.
 type hostShare struct {
 	*hostBuild
-	claims []claim
-	routes []*model.Route // of the claims
-	order  []int          // places of the claims, those of the oldest Ingress first
-	sizes  []int64        // bytes of each route
-	level  int64          // the most bytes of a namespace
+	candidates []candidate
+	routes     []*model.Route // of the candidates
+	order      []int          // places of the candidates, those of the oldest object first
+	sizes      []int64        // bytes of each route
+	level      int64          // the most bytes of a namespace
 	// slow are the routes that are dropped because of what they cost each request.
 	slow map[int]struct{}
 }
 
 // shareHost has the routes of a host fit into one record of the proxy, which would else take no change of the host any more, whoever
-// makes it. Of a namespace that asks for more than its share, the paths of the youngest Ingresses answer 503.
-func (h *hostBuild) shareHost(host *model.Host, claims []claim) {
-	s := &hostShare{hostBuild: h, claims: claims, routes: host.Routes, level: fairshare.Unlimited}
+// makes it. Of a namespace that asks for more than its share, the paths of the youngest objects answer 503.
+func (h *hostBuild) shareHost(host *model.Host, candidates []candidate) {
+	s := &hostShare{hostBuild: h, candidates: candidates, routes: host.Routes, level: fairshare.Unlimited}
 	s.dropSlow()
 	if len(s.slow) == 0 && atMost(host) <= fairshare.Most(h.hostRoom) {
 		return
 	}
-	s.order = oldestFirst(claims)
+	s.order = oldestFirst(candidates)
 	s.measure()
 	if s.level == fairshare.Unlimited && len(s.slow) == 0 {
 		return
@@ -46,7 +46,7 @@ func (h *hostBuild) shareHost(host *model.Host, claims []claim) {
 	h.keepUpstreams(host)
 }
 
-// measure finds out what each route takes and what each namespace may take. What several routes of an Ingress have in common counts for
+// measure finds out what each route takes and what each namespace may take. What several routes of an object have in common counts for
 // the oldest of them.
 func (s *hostShare) measure() {
 	sorted := &model.Host{}
@@ -67,7 +67,7 @@ func (s *hostShare) measure() {
 	s.level = fairshare.Level(asked, s.hostRoom)
 }
 
-func (s *hostShare) owner(i int) string { return s.claims[i].in.src.Namespace }
+func (s *hostShare) owner(i int) string { return s.candidates[i].version.Meta.Namespace }
 
 // attempts are ways to divide a share, the best first: how many sixteenths of it are for what is served, and how exactly the rest is
 // closed (closing.keep). Beginnings of a few letters also close what others have below "/".
@@ -85,16 +85,16 @@ func (s *hostShare) fit() []*model.Route {
 			continue
 		}
 		if routes := c.all(); bytesOf(routes, s.profile) <= s.hostRoom {
-			s.tellDropped(c.dropped)
+			s.reportDropped(c.dropped)
 			return routes
 		}
 	}
 	// So many namespaces ask for so much that not even the first letters fit.
-	s.tellDropped(c.dropped)
+	s.reportDropped(c.dropped)
 	return c.all()
 }
 
-// drop tells which routes of those who ask for more than their share do not fit into the part of it that is for served ones.
+// drop reports which routes of those who ask for more than their share do not fit into the part of it that is for served ones.
 func (s *hostShare) drop(served int64) []bool {
 	dropped := make([]bool, len(s.routes))
 	for i := range s.slow {
@@ -135,7 +135,7 @@ func (s *hostShare) dropSlow() {
 	if int64(len(slow)) <= fairshare.Most(s.slowRoom) {
 		return
 	}
-	slices.SortFunc(slow, func(i, k int) int { return compareClaims(&s.claims[i], &s.claims[k]) })
+	slices.SortFunc(slow, func(i, k int) int { return compareCandidates(&s.candidates[i], &s.candidates[k]) })
 	items := make([]fairshare.Item, len(slow))
 	for n, i := range slow {
 		items[n] = fairshare.Item{Owner: s.owner(i), Size: 1}
@@ -148,23 +148,23 @@ func (s *hostShare) dropSlow() {
 	}
 }
 
-// oldestFirst gives the places of the claims by the age of their Ingresses.
-func oldestFirst(claims []claim) []int {
-	order := make([]int, len(claims))
+// oldestFirst gives the places of the candidates by the age of their objects.
+func oldestFirst(candidates []candidate) []int {
+	order := make([]int, len(candidates))
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortFunc(order, func(i, k int) int { return compareClaims(&claims[i], &claims[k]) })
+	slices.SortFunc(order, func(i, k int) int { return compareCandidates(&candidates[i], &candidates[k]) })
 	return order
 }
 
-// compareClaims puts the paths of the oldest Ingress first, and those of one in the order in which they stand there; the default backend
+// compareCandidates puts the paths of the oldest object first, and those of one in the order in which they stand there; the default backend
 // comes last.
-func compareClaims(a, b *claim) int {
+func compareCandidates(a, b *candidate) int {
 	return cmp.Or(
 		compareAge(a.entry, b.entry),
-		falseFirst(a.path.rule < 0, b.path.rule < 0),
-		cmp.Compare(a.path.rule, b.path.rule), cmp.Compare(a.path.index, b.path.index))
+		falseFirst(a.path.IsFallback(), b.path.IsFallback()),
+		cmp.Compare(a.path.Rule, b.path.Rule), cmp.Compare(a.path.Index, b.path.Index))
 }
 
 // bytesOf is what routes take of the record of their host.
@@ -202,27 +202,27 @@ func atMost(h *model.Host) int64 {
 	return int64(sum)
 }
 
-// tellDropped tells each Ingress how many of its paths are not served. What answered 503 anyway has been told.
-func (s *hostShare) tellDropped(dropped []bool) {
-	first, counts := map[*entry]*claim{}, map[*entry]int{}
+// reportDropped tells each object how many of its paths are not served. What answered 503 anyway has been told.
+func (s *hostShare) reportDropped(dropped []bool) {
+	first, counts := map[*entry]*candidate{}, map[*entry]int{}
 	var short []*entry
 	for _, i := range s.order {
 		if !dropped[i] || s.routes[i].Unavailable != "" {
 			continue
 		}
-		e := s.claims[i].entry
+		e := s.candidates[i].entry
 		if counts[e] == 0 {
-			first[e] = &s.claims[i]
+			first[e] = &s.candidates[i]
 			short = append(short, e)
 		}
 		counts[e]++
 	}
 	for _, e := range short {
 		c := first[e]
-		s.problems = append(s.problems, c.in.problem(c.path.field(), problem.TooManyPaths, fmt.Sprintf(
+		s.problems = append(s.problems, c.version.Problem(c.fields().Whole, problem.TooManyPaths, fmt.Sprintf(
 			"namespace %s has more paths or regular expressions on host %q than its share: write fewer or shorter ones, or use another host; "+
-				"%d paths of this Ingress answer 503, and so may what begins like them, such as %s",
-			c.in.src.Namespace, s.name, counts[e], shown(c.path.value))))
+				"%d paths of this %s answer 503, and so may what begins like them, such as %s",
+			c.version.Meta.Namespace, s.name, counts[e], c.version.Kind, problem.Quote(c.path.Value))))
 	}
 }
 

@@ -13,14 +13,11 @@ import (
 	"maps"
 	"slices"
 
-	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
-
-// proxySSLSecret is the name of the annotation that identities come from.
-const proxySSLSecret = "proxy-ssl-secret" //nolint:gosec // a name
 
 // maxCAs bounds ca.crt: a bundle of a whole operating system holds about 150.
 const maxCAs = 300
@@ -157,35 +154,35 @@ func (b *Builder) readPeerSecret(key snapshot.Key) (*peerSecret, error) {
 var errNoSecret = errors.New("there is no such Secret")
 
 // identify sets the identity of a route that speaks TLS to its peers, or says why that cannot be.
-func (h *hostBuild) identify(c *claim, r *model.Route, ref upstreamRef) string {
-	t := c.in.values.PeerTLS
+func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) string {
+	t := c.path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
 	if t == nil || t.Secret == "" || !speaksTLS {
 		return ""
 	}
-	key := snapshot.Key{Namespace: c.in.src.Namespace, Name: t.Secret}
+	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: t.Secret}
 	h.seenSecrets = append(h.seenSecrets, key)
 	h.peerSecretKeys = append(h.peerSecretKeys, key)
 	secret, err := h.readPeerSecret(key)
 	if t.Verify && secret != secret.withCA() {
 		secret = secret.withCA()
 		if err == nil {
-			err = errors.New("it has no ca.crt, which proxy-ssl-verify needs; write the authorities in PEM there")
+			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there", c.version.Object.Setting(claim.SettingPeerVerify).Name)
 		}
 	}
 	if err != nil {
 		h.notePeerSecret(c, key, secret, err)
 	}
 	if secret == nil {
-		return fmt.Sprintf("Secret %s of proxy-ssl-secret cannot be used", key)
+		return fmt.Sprintf("Secret %s of %s cannot be used", key, c.version.Object.Setting(claim.SettingPeerSecret).Name)
 	}
 	identity := h.identity(t, secret, ref)
 	r.Profile.Identity = identity.ID
 	return ""
 }
 
-func (h *hostBuild) notePeerSecret(c *claim, key snapshot.Key, last *peerSecret, err error) {
-	field := annotationField(h.reader.Prefix() + proxySSLSecret)
+func (h *hostBuild) notePeerSecret(c *candidate, key snapshot.Key, last *peerSecret, err error) {
+	field := c.version.Object.Setting(claim.SettingPeerSecret).Field
 	reason, message := problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err)
 	if errors.Is(err, errNoSecret) {
 		reason = problem.SecretNotFound
@@ -193,14 +190,14 @@ func (h *hostBuild) notePeerSecret(c *claim, key snapshot.Key, last *peerSecret,
 			key, tlsSecretType)
 	}
 	if last != nil {
-		h.problems = append(h.problems, c.in.warning(field, reason, message+"; until then its last good version is used"))
+		h.problems = append(h.problems, c.version.Warning(field, reason, message+"; until then its last good version is used"))
 		return
 	}
-	h.problems = append(h.problems, c.in.problem(field, reason, message+"; until then the paths that need it answer 503"))
+	h.problems = append(h.problems, c.version.Problem(field, reason, message+"; until then the paths that need it answer 503"))
 }
 
 // identity makes the identity of a route, once for each host.
-func (h *hostBuild) identity(t *annotations.PeerTLS, secret *peerSecret, ref upstreamRef) *model.Identity {
+func (h *hostBuild) identity(t *claim.PeerTLS, secret *peerSecret, ref upstreamRef) *model.Identity {
 	i := &model.Identity{
 		Certificate: secret.certificate, Key: secret.key, Verify: t.Verify, Depth: usualAsZero(t.Depth, 1),
 		Name: t.Name, ServerName: t.ServerName, Protocols: t.Protocols, Ciphers: t.Ciphers,
@@ -244,7 +241,7 @@ func identityID(i *model.Identity) model.IdentityID {
 }
 
 // fastCGI makes the parameters of a route, once for each host.
-func (h *hostBuild) fastCGI(v *annotations.Values, r *model.Route) {
+func (h *hostBuild) fastCGI(v *claim.Settings, r *model.Route) {
 	if r.Profile.Protocol != model.ProtocolFastCGI || v.FastCGIIndex == "" {
 		return
 	}

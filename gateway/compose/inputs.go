@@ -1,32 +1,29 @@
 package compose
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/fairshare"
 	"headgate/gateway/model"
-	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
 // inputs are the newest snapshot, indexed, and what of the last outputs it has made stale.
 type inputs struct {
 	last     *snapshot.Snapshot
-	entries  map[snapshot.Key]*entry
-	classes  classes
+	entries  map[claim.Key]*entry
 	services map[snapshot.Key]*snapshot.Service
 	slices   map[snapshot.Key][]*snapshot.EndpointSlice // by service, sorted by key
 	secrets  map[snapshot.Key]*snapshot.Secret
 	answers  map[string]*snapshot.Resolution
 	ill      map[model.UpstreamID][]netip.AddrPort // peers that are down, sorted
 
-	// byHost lists the Ingresses that are served for a host, the oldest first.
+	// byHost lists the objects that are served for a host, the oldest first.
 	byHost map[model.HostName][]*entry
 	stateShares
-	// served is nil when an Ingress became or ceased to be ours.
-	served []snapshot.Key
+	served servedKeys
 
 	// withPatterns are the entries with regexes, and standIns those of which an older version is served.
 	withPatterns, standIns map[*entry]struct{}
@@ -38,13 +35,13 @@ type inputs struct {
 	dirtySecrets  map[snapshot.Key]struct{}
 }
 
-// entry is one Ingress of the snapshot.
+// entry is one object of the snapshot.
 type entry struct {
-	src    *snapshot.Ingress
-	parsed *ingress
+	// parsed is the newest version.
+	parsed *version
 	ours   bool
-	// served is the version that is served: parsed, or the last good one, or nil when the Ingress is not ours.
-	served *ingress
+	// served is the version that is served: parsed, or the last good one, or nil when the object is not ours.
+	served *version
 	// closed says why all paths answer 503, or is "".
 	closed string
 	// clients are the only addresses that may come in; nil: all.
@@ -57,7 +54,7 @@ type entry struct {
 func newInputs() inputs {
 	return inputs{
 		last:          &snapshot.Snapshot{},
-		entries:       map[snapshot.Key]*entry{},
+		entries:       map[claim.Key]*entry{},
 		services:      map[snapshot.Key]*snapshot.Service{},
 		slices:        map[snapshot.Key][]*snapshot.EndpointSlice{},
 		secrets:       map[snapshot.Key]*snapshot.Secret{},
@@ -77,16 +74,9 @@ func newInputs() inputs {
 // takeIn compares a snapshot with the last one, object by object, and marks what changed.
 func (b *Builder) takeIn(s *snapshot.Snapshot) {
 	in := &b.inputs
-	newClasses := !slices.Equal(in.last.IngressClasses, s.IngressClasses) || in.classes.ours == nil
-	if newClasses {
-		in.classes = b.readClasses(s.IngressClasses)
+	for kind, reader := range b.readers {
+		b.takeClaims(kind, reader, s)
 	}
-	if newClasses || !in.last.Classless.Equal(s.Classless) {
-		for _, e := range in.entries {
-			in.unsettled[e] = struct{}{}
-		}
-	}
-	snapshot.EachChange(in.last.Ingresses, s.Ingresses, keyOfIngress, b.takeIngress)
 	snapshot.EachChange(in.last.Services, s.Services, keyOfService, func(key snapshot.Key, _, service *snapshot.Service) {
 		put(in.services, key, service)
 		b.takeServicePolicy(key, service)
@@ -111,29 +101,44 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 	in.last = s
 }
 
-func (b *Builder) takeIngress(key snapshot.Key, old, src *snapshot.Ingress) {
-	in := &b.inputs
-	before := in.entries[key]
-	if before != nil {
-		in.forget(before)
-		delete(in.entries, key)
-		b.notes.set("state", key.String(), nil)
-	}
-	if old != nil && (src == nil || identity(old) != identity(src)) {
-		delete(b.memory.lastGood, identity(old))
-		delete(b.memory.regexes, identity(old))
-	}
-	if src == nil {
-		b.notes.set("ingress", key.String(), nil)
-		if before != nil && before.ours {
-			in.served = nil
-		}
+// takeClaims takes in what has changed for one source.
+func (b *Builder) takeClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
+	ownersChanged := reader.Read(s, func(key snapshot.Key, c *claim.Claim) { b.takeClaim(claim.Key{Kind: kind, Key: key}, c) })
+	if !ownersChanged {
 		return
 	}
-	e := &entry{src: src, parsed: b.parse(src)}
-	e.ours = before != nil && before.ours // as the list of served Ingresses has it; settle decides
-	in.entries[key] = e
-	in.unsettled[e] = struct{}{}
+	for key, e := range b.inputs.entries {
+		if key.Kind == kind {
+			b.inputs.unsettled[e] = struct{}{}
+		}
+	}
+}
+
+// takeClaim replaces the claim of an object; c is nil if the object was deleted.
+func (b *Builder) takeClaim(key claim.Key, c *claim.Claim) {
+	in := &b.inputs
+	old := in.entries[key]
+	var next *entry
+	if c != nil {
+		next = &entry{parsed: newVersion(c), ours: old != nil && old.ours} // as inputs.served has it; settle decides
+		in.unsettled[next] = struct{}{}
+	}
+	put(in.entries, key, next)
+	if old == nil {
+		return
+	}
+	in.forget(old)
+	b.notes.set("state", key.String(), nil)
+	if id := old.parsed.id(); next == nil || next.parsed.id() != id {
+		delete(b.memory.lastGood, id)
+		delete(b.memory.regexes, id)
+	}
+	if next == nil {
+		b.notes.set("claim", key.String(), nil)
+		if old.ours {
+			in.served.set(key, false)
+		}
+	}
 }
 
 // forget takes an entry out of everything but the entries.
@@ -151,8 +156,6 @@ func (in *inputs) sort(e *entry) {
 	mark(in.standIns, e, standIn)
 	mark(in.withPatterns, e, e.parsed.hasPatterns() || (standIn && e.served.hasPatterns()))
 }
-
-func (in *ingress) hasPatterns() bool { return len(in.patterns)+len(in.lookalikes) > 0 }
 
 func mark[T comparable](set map[T]struct{}, one T, in bool) { //nolint:revive // flag-parameter: in or out
 	if in {
@@ -180,7 +183,7 @@ func (in *inputs) takeSlice(old, slice *snapshot.EndpointSlice) {
 	}
 }
 
-// settle decides for each Ingress that may have changed its mind whether it is ours and which version of
+// settle decides for each object that may have changed its mind whether it is ours and which version of
 // it is served.
 func (b *Builder) settle() {
 	in := &b.inputs
@@ -188,14 +191,14 @@ func (b *Builder) settle() {
 		in.unlink(e)
 		wasOurs := e.ours
 		problems := b.chooseVersion(e)
-		b.notes.set("ingress", e.src.String(), problems)
+		b.notes.set("claim", e.parsed.Key().String(), problems)
 		in.count(e, sizeOf(e.served))
 		e.keepShare()
 		if e.state.served == 0 {
 			b.giveShare(e, fairshare.Served)
 		}
 		if e.ours != wasOurs {
-			in.served = nil
+			in.served.set(e.parsed.Key(), e.ours)
 		}
 		in.link(e)
 		in.sort(e)
@@ -203,74 +206,13 @@ func (b *Builder) settle() {
 	clear(in.unsettled)
 }
 
-// chooseVersion sets ours, served and closed, and gives the problems that do not depend on a host.
-func (b *Builder) chooseVersion(e *entry) []problem.Problem {
-	var problems []problem.Problem
-	e.ours, problems = b.claims(e.parsed)
-	e.served, e.closed, e.clients = nil, "", e.parsed.clients
-	if !e.ours {
-		delete(b.memory.lastGood, identity(e.src))
-		delete(b.memory.regexes, identity(e.src))
-		return problems
-	}
-	problems = append(problems, e.parsed.problems...) // a copy: messages change below
-	problems = append(problems, b.regexProblems(e.parsed)...)
-	last := b.memory.lastGood[identity(e.src)]
-	switch {
-	case e.parsed.leftOut:
-		delete(b.memory.lastGood, identity(e.src))
-	case e.parsed.withheld != "":
-		// The last good version may let in whom this one keeps out: it is no substitute.
-		delete(b.memory.lastGood, identity(e.src))
-		e.served, e.closed = b.stillClosing(e.parsed), e.parsed.withheld
-	case e.parsed.invalid == "" && b.accepted(e.parsed):
-		e.served = e.parsed
-		b.memory.lastGood[identity(e.src)] = e.parsed
-		b.rememberRegexes(e.parsed)
-	case last != nil:
-		e.served, e.clients = last, last.clients.Within(e.parsed.clients)
-	default:
-		e.served, e.closed = e.parsed, e.parsed.invalid
-	}
-	for i := range problems {
-		problems[i].Message += e.meanwhile(problems[i].Reason)
-	}
-	return problems
-}
-
-// meanwhile says what is served while the version has a problem that keeps it from being served.
-func (e *entry) meanwhile(r problem.Reason) string {
-	if r != problem.InvalidAnnotation && r != problem.InvalidRegex {
-		return ""
-	}
-	switch {
-	case e.served == nil:
-		return ""
-	case e.served != e.parsed:
-		return "; until then the last good version of the Ingress is served"
-	case e.closed != "":
-		return "; until then its paths answer 503"
-	}
-	return "; until then 503 answers whatever begins as the path does before its first special character"
-}
-
-// accepted tells whether the proxy has accepted every regex of the version.
-func (b *Builder) accepted(in *ingress) bool {
-	for _, pattern := range in.patterns {
-		if verdict, known := b.memory.verdicts[pattern]; !known || verdict != "" {
-			return false
-		}
-	}
-	return true
-}
-
-// link puts a served Ingress into its hosts, in the order of age.
+// link puts a served object into its hosts, in the order of age.
 func (in *inputs) link(e *entry) {
 	if e.served == nil || e.share == fairshare.Left {
 		return
 	}
-	for i := range e.served.hosts {
-		name := e.served.hosts[i].name
+	for i := range e.served.Hosts {
+		name := e.served.Hosts[i].Name
 		list := in.byHost[name]
 		at, _ := slices.BinarySearchFunc(list, e, compareAge)
 		in.byHost[name] = slices.Insert(list, at, e)
@@ -282,8 +224,8 @@ func (in *inputs) unlink(e *entry) {
 	if e.served == nil {
 		return
 	}
-	for i := range e.served.hosts {
-		name := e.served.hosts[i].name
+	for i := range e.served.Hosts {
+		name := e.served.Hosts[i].Name
 		list := slices.DeleteFunc(in.byHost[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {
 			delete(in.byHost, name)
@@ -294,13 +236,8 @@ func (in *inputs) unlink(e *entry) {
 	}
 }
 
-// compareAge orders Ingresses that claim the same thing: the oldest first; of the same age the greater
-// key first, as ingress-nginx does.
-func compareAge(a, b *entry) int { return compareSources(a.src, b.src) }
-
-func compareSources(a, b *snapshot.Ingress) int {
-	return cmp.Or(a.Created.Compare(b.Created), b.Compare(a.Key))
-}
+// compareAge puts the oldest object first.
+func compareAge(a, b *entry) int { return claim.CompareAge(a.parsed.Claim, b.parsed.Claim) }
 
 func put[K comparable, T any](m map[K]*T, key K, value *T) {
 	if value == nil {
@@ -310,7 +247,6 @@ func put[K comparable, T any](m map[K]*T, key K, value *T) {
 	m[key] = value
 }
 
-func keyOfIngress(o *snapshot.Ingress) snapshot.Key        { return o.Key }
 func keyOfService(o *snapshot.Service) snapshot.Key        { return o.Key }
 func keyOfSlice(o *snapshot.EndpointSlice) snapshot.Key    { return o.Key }
 func keyOfSecret(o *snapshot.Secret) snapshot.Key          { return o.Key }

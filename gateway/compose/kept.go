@@ -3,21 +3,19 @@ package compose
 import (
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
 )
 
 // Kept is what a Builder remembers and could not compute again from a snapshot: it is to be kept over a restart of the daemon, lest
 // an object that is broken by then is served worse than before. Lists are sorted by key; the parts of one that did not change are the same pointers.
 type Kept struct {
-	// Ingresses are the versions that are served in place of a newer, broken one, or whose paths stay closed beside it.
-	Ingresses []*snapshot.Ingress
-	// Services are likewise the versions whose annotations hold.
+	snapshot.Kept
+	// Services are the versions whose annotations hold in place of newer, broken ones.
 	Services []*KeptService
 	// PeerSecrets are the good versions of all Secrets that are named for TLS to peers: one that cannot be read when the daemon
 	// starts is no reason to answer 503.
 	PeerSecrets []*KeptSecret
-	// Classless are the Ingresses without a class that are served because they were before; nil: nobody has noted them yet.
-	Classless []snapshot.Key
 }
 
 // KeptService is the last good version of a Service whose annotations are broken.
@@ -46,22 +44,22 @@ func (KeptData) String() string { return "[redacted]" }
 // GoString implements fmt.GoStringer.
 func (KeptData) GoString() string { return "[redacted]" }
 
-// Equal tells whether both hold the same pointers.
+// Equal reports whether both hold the same pointers.
 func (k Kept) Equal(o Kept) bool {
-	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) &&
-		slices.Equal(k.Ingresses, o.Ingresses) && slices.Equal(k.Services, o.Services) && slices.Equal(k.PeerSecrets, o.PeerSecrets)
+	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && slices.Equal(k.PeerSecrets, o.PeerSecrets)
 }
 
 // LastGood gives what is to be kept over a restart of the daemon.
 func (b *Builder) LastGood() Kept {
-	var k Kept
+	var versions []*version
 	for e := range b.inputs.standIns {
 		served := e.served
 		if e.closed != "" {
-			served = b.memory.regexes[identity(e.src)]
+			served = b.memory.regexes[e.parsed.id()]
 		}
-		k.Ingresses = append(k.Ingresses, served.src)
+		versions = append(versions, served)
 	}
+	k := Kept{Kept: b.keepVersions(versions)}
 	for key, last := range b.memory.services {
 		if last.of != b.inputs.services[key] {
 			k.Services = append(k.Services, last.kept)
@@ -70,8 +68,6 @@ func (b *Builder) LastGood() Kept {
 	for key, secret := range b.memory.peers {
 		k.PeerSecrets = append(k.PeerSecrets, secret.keep(key))
 	}
-	k.Classless = b.memory.classless.sorted()
-	slices.SortFunc(k.Ingresses, func(a, b *snapshot.Ingress) int { return a.Compare(b.Key) })
 	slices.SortFunc(k.Services, func(a, b *KeptService) int { return a.Compare(b.Key) })
 	slices.SortFunc(k.PeerSecrets, func(a, b *KeptSecret) int { return a.Compare(b.Key) })
 	return k
@@ -80,14 +76,10 @@ func (b *Builder) LastGood() Kept {
 // Remember gives back what LastGood gave before a restart. It is called before the first Build. What is no good by the
 // present options is forgotten.
 func (b *Builder) Remember(k Kept) {
-	for _, v := range k.Ingresses {
-		p := b.parse(v)
-		if p.invalid != "" {
-			continue
-		}
-		b.rememberRegexes(p)
-		if p.withheld == "" {
-			b.memory.lastGood[identity(v)] = p
+	for _, v := range b.restoreVersions(k.Kept) {
+		b.rememberRegexes(v)
+		if v.Withheld == "" {
+			b.memory.lastGood[v.id()] = v
 		}
 	}
 	for _, v := range k.Services {
@@ -95,14 +87,38 @@ func (b *Builder) Remember(k Kept) {
 			b.memory.services[v.Key] = &servicePolicy{kept: v, values: values}
 		}
 	}
-	for _, key := range k.Classless {
-		b.memory.classless.add(key)
-	}
 	for _, v := range k.PeerSecrets {
 		if secret := v.restore(); secret != nil {
 			b.memory.peers[v.Key] = secret
 		}
 	}
+}
+
+// keepVersions has each source store its versions, sorted by key, and its own memory.
+func (b *Builder) keepVersions(versions []*version) snapshot.Kept {
+	byKind := map[string][]*claim.Claim{}
+	for _, v := range versions {
+		byKind[v.Kind] = append(byKind[v.Kind], v.Claim)
+	}
+	var kept snapshot.Kept
+	for kind, reader := range b.readers {
+		slices.SortFunc(byKind[kind], func(x, y *claim.Claim) int { return x.Meta.Compare(y.Meta.Key) })
+		reader.Keep(byKind[kind], &kept)
+	}
+	return kept
+}
+
+// restoreVersions has each source read its versions again, and leaves out those that have become invalid.
+func (b *Builder) restoreVersions(kept snapshot.Kept) []*version {
+	var versions []*version
+	for _, reader := range b.readers {
+		for _, c := range reader.Restore(kept) {
+			if c.Invalid == "" {
+				versions = append(versions, newVersion(c))
+			}
+		}
+	}
+	return versions
 }
 
 // keep gives the same for the same version.
@@ -129,7 +145,7 @@ func (k *KeptSecret) restore() *peerSecret {
 	return secret
 }
 
-// standsFor tells whether a remembered version may stand for the present Service: not for another one of its name.
+// standsFor reports whether a remembered version may stand for the present Service: not for another one of its name.
 func (p *servicePolicy) standsFor(uid string) bool {
 	return p != nil && (p.kept.UID == "" || uid == "" || p.kept.UID == uid)
 }

@@ -185,7 +185,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := buildIngresses(New(Options{IngressClass: "us"}), c.ingresses...)
+			r := buildIngresses(New(Options{Sources: ourIngresses()}), c.ingresses...)
 			for path, want := range c.want {
 				if got := answers(r, path); got != want {
 					t.Errorf("GET %s: %s, want %s", path, got, want)
@@ -197,7 +197,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 
 // TestSpecialCharactersWaitForTheProxy: what may be a regular expression for some addresses alone opens nothing before the proxy has judged it.
 func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
-	b := New(Options{IngressClass: "us"})
+	b := New(Options{Sources: ourIngresses()})
 	b.LearnRegexes(map[string]string{"/(.*)": ""})
 	r := b.Build(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{
 		anIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"), anIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
@@ -219,7 +219,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 		"open before":   admin(good),
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := New(Options{IngressClass: "us"})
+			b := New(Options{Sources: ourIngresses()})
 			buildIngresses(b, site, before)
 			now := admin(broken, "auth-url", "https://auth.example/")
 			check := func(b *Builder) {
@@ -232,7 +232,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 				}
 			}
 			check(b)
-			restarted := New(Options{IngressClass: "us"})
+			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Remember(b.LastGood())
 			check(restarted)
 			// What was kept to close paths opens none.
@@ -247,7 +247,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 // TestStrangersRegexChangesNothing: a younger Ingress of another namespace with regular expressions serves what it names more
 // exactly, and older paths keep the rest.
 func TestStrangersRegexChangesNothing(t *testing.T) {
-	r := buildIngresses(New(Options{IngressClass: "us"}),
+	r := buildIngresses(New(Options{Sources: ourIngresses()}),
 		anIngress("a/site", 9, prefixPath, "/"), anIngress("a/shop", 9, prefixPath, "/shop"), anIngress("a/about", 9, exactPath, "/about"),
 		anIngress("b/api", 2, prefixPath, "/api/v[0-9]+/(.*)", "rewrite-target", "/$1"),
 		anIngress("b/all", 2, prefixPath, "/.{1,1000}", "use-regex", "true"),
@@ -284,12 +284,12 @@ func TestClosedIsNeverOpen(t *testing.T) {
 			list = append(list, anIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
 				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))
 		}
-		all := buildIngresses(New(Options{IngressClass: "us"}), list...)
+		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
 		for _, closed := range list {
 			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool { return p.Object.Name == closed.Name && p.Reason == problem.PathConflict }) {
 				continue // an older Ingress has the very path
 			}
-			alone := buildIngresses(New(Options{IngressClass: "us"}), closed)
+			alone := buildIngresses(New(Options{Sources: ourIngresses()}), closed)
 			for _, path := range requests {
 				if answers(alone, path) != "503" {
 					continue
@@ -323,7 +323,7 @@ func goesBefore(open, closed *snapshot.Ingress, path string) bool {
 // keeps tells whether an older Ingress of another namespace has the path: no regular expression takes it from there.
 func keeps(older, closed *snapshot.Ingress, path string) bool {
 	prefix := withoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
-	return older.Namespace != closed.Namespace && compareSources(older, closed) < 0 &&
+	return older.Namespace != closed.Namespace && claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0 &&
 		(prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/"))
 }
 
@@ -343,7 +343,7 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 	}
 	site := anIngress("a/site", 5, prefixPath, "/")
 	for age, want := range map[int]string{9: "503 503", 1: "503 a/site"} {
-		r := buildIngresses(New(Options{IngressClass: "us"}), admin(age), site)
+		r := buildIngresses(New(Options{Sources: ourIngresses()}), admin(age), site)
 		if got := answers(r, "/") + " " + answers(r, "/b"); got != want {
 			t.Errorf("admin of age %d: GET / and /b: %s, want %s", age, got, want)
 		}

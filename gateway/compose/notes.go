@@ -26,7 +26,7 @@ type notes struct {
 
 // noteKey names what problems were found in.
 type noteKey struct {
-	room string // "ingress", "host", "upstream", "certificates", "faults"
+	room string // "claim", "host", "upstream", "certificates", "faults"
 	name string
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -29,7 +29,7 @@ type outputs struct {
 	upstreamsOfService index[snapshot.Key, model.UpstreamID]
 	upstreamsOfName    index[string, model.UpstreamID]
 
-	servicePolicies map[snapshot.Key]*annotations.Balancing // of Services that have annotations
+	servicePolicies map[snapshot.Key]*claim.Balancing // of Services that have annotations
 	peerSecrets     map[snapshot.Key]*peerState
 	peerSecretUsers map[snapshot.Key]int // hosts
 	identities      catalogue[model.IdentityID, model.Identity]
@@ -63,7 +63,7 @@ func newOutputs() outputs {
 		changedUpstreams:    map[model.UpstreamID]*model.Upstream{},
 		upstreamsOfService:  index[snapshot.Key, model.UpstreamID]{},
 		upstreamsOfName:     index[string, model.UpstreamID]{},
-		servicePolicies:     map[snapshot.Key]*annotations.Balancing{},
+		servicePolicies:     map[snapshot.Key]*claim.Balancing{},
 		peerSecrets:         map[snapshot.Key]*peerState{},
 		peerSecretUsers:     map[snapshot.Key]int{},
 		identities:          newCatalogue[model.IdentityID, model.Identity](),
@@ -98,25 +98,12 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			Profiles:     b.profiles.sorted(),
 		},
 		Problems:       b.notes.list(),
-		Served:         b.servedKeys(s),
+		Served:         b.inputs.served.sorted(),
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
 		Checks:         checksOf(b.upstreamList),
 		PeerSecrets:    slices.SortedFunc(maps.Keys(b.peerSecretUsers), snapshot.Key.Compare),
 		UnknownRegexes: b.unknownRegexes(),
 	}
-}
-
-func (b *Builder) servedKeys(s *snapshot.Snapshot) []snapshot.Key {
-	if b.inputs.served == nil {
-		keys := []snapshot.Key{}
-		for _, src := range snapshot.SortedBy(s.Ingresses, keyOfIngress) {
-			if b.inputs.entries[src.Key].ours {
-				keys = append(keys, src.Key)
-			}
-		}
-		b.inputs.served = keys
-	}
-	return b.inputs.served
 }
 
 // use notes what a host was made from.
@@ -246,15 +233,22 @@ func merge[K cmp.Ordered, T any](list []*T, changes map[K]*T, key func(*T) K) []
 	if len(changes) == 0 {
 		return list
 	}
-	out := make([]*T, 0, len(list)+len(changes))
-	for _, k := range slices.Sorted(maps.Keys(changes)) {
-		at, found := slices.BinarySearchFunc(list, k, func(v *T, k K) int { return cmp.Compare(key(v), k) })
+	return mergeSorted(list, slices.Sorted(maps.Keys(changes)),
+		func(v *T, k K) int { return cmp.Compare(key(v), k) },
+		func(k K) (*T, bool) { return changes[k], changes[k] != nil })
+}
+
+// mergeSorted copies a sorted list, and replaces or removes the value of each of the sorted keys, as next says.
+func mergeSorted[K, V any](list []V, keys []K, compare func(V, K) int, next func(K) (V, bool)) []V {
+	out := make([]V, 0, len(list)+len(keys))
+	for _, k := range keys {
+		at, found := slices.BinarySearchFunc(list, k, compare)
 		out = append(out, list[:at]...)
 		list = list[at:]
 		if found {
 			list = list[1:]
 		}
-		if v := changes[k]; v != nil {
+		if v, exists := next(k); exists {
 			out = append(out, v)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxPeers bounds the peers of all upstreams. An Ingress with a balancing of its own makes an upstream more of the same endpoints: a
+	// maxPeers bounds the peers of all upstreams. An object with a balancing of its own makes an upstream more of the same endpoints: a
 	// thousand of them would else make millions out of a few thousand.
 	maxPeers = 1_000_000
 	// fewPeers always fit into one record of the proxy.

@@ -5,12 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"reflect"
 	"slices"
 	"time"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -66,9 +66,9 @@ type policy struct {
 	service bool
 }
 
-// policyOf joins what the configuration, the Service and the Ingress say; the later wins. service may be nil, and so
+// policyOf joins what the configuration, the Service and the object say; the later wins. service may be nil, and so
 // may over.
-func (b *Builder) policyOf(service *snapshot.Service, over *annotations.Balancing) policy {
+func (b *Builder) policyOf(service *snapshot.Service, over *claim.Balancing) policy {
 	d := &b.options.Defaults
 	p := policy{
 		upstream: model.Upstream{Algorithm: d.Algorithm, Ejection: d.Ejection, Budget: d.Budget},
@@ -97,7 +97,7 @@ func cookieKey(m *snapshot.Meta) string {
 }
 
 // lay lays what annotations say over a policy.
-func (p *policy) lay(a *annotations.Balancing) {
+func (p *policy) lay(a *claim.Balancing) {
 	if a == nil {
 		return
 	}
@@ -149,7 +149,7 @@ func usefulLimits(l model.Limits) model.Limits {
 // defaultEjectMax is what a zero model.Ejection.Max means.
 const defaultEjectMax = 300 * time.Second
 
-func layEjection(e model.Ejection, a *annotations.Balancing) model.Ejection {
+func layEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
 	if a.Eject != nil {
 		e.Off = !*a.Eject
 	}
@@ -179,10 +179,10 @@ func layEjection(e model.Ejection, a *annotations.Balancing) model.Ejection {
 	return e
 }
 
-// policyName tells the policies of one service apart: "", or a hash of what the Ingress says where that changes
+// policyName tells the policies of one service apart: "", or a hash of what the object says where that changes
 // anything. What configuration and Service say is not part of it: the upstream keeps its name, and the proxy the
 // state of its peers, when that changes.
-func policyName(over *annotations.Balancing) string {
+func policyName(over *claim.Balancing) string {
 	text, err := json.Marshal(over)
 	if err != nil {
 		panic("compose: a policy cannot be written: " + err.Error()) // every field of it can
@@ -191,34 +191,34 @@ func policyName(over *annotations.Balancing) string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// choice is what the paths of one Ingress to one service have in common.
+// choice is what the paths of one object to one service have in common.
 type choice struct {
 	policy string // name, or ""
 	cookie bool   // a sticky cookie whose path is that of the rule
 }
 
 type choiceKey struct {
-	in      *ingress
+	over    *claim.Balancing
 	service snapshot.Key
 }
 
-// choosePolicy finds out whether the Ingress changes how the service is balanced.
-func (h *hostBuild) choosePolicy(in *ingress, service *snapshot.Service) choice {
-	if in.values.Balancing == nil {
+// choosePolicy finds out whether the object changes how the service is balanced.
+func (h *hostBuild) choosePolicy(over *claim.Balancing, service *snapshot.Service) choice {
+	if over == nil {
 		return choice{}
 	}
-	key := choiceKey{in, service.Key}
+	key := choiceKey{over, service.Key}
 	c, known := h.choices[key]
 	if known {
 		return c
 	}
-	own := h.policyOf(service, in.values.Balancing)
+	own := h.policyOf(service, over)
 	if !reflect.DeepEqual(own, h.policyOf(service, nil)) {
-		c.policy = in.policy
+		c.policy = policyName(over)
 		if h.overlays == nil {
-			h.overlays = map[string]*annotations.Balancing{}
+			h.overlays = map[string]*claim.Balancing{}
 		}
-		h.overlays[in.policy] = in.values.Balancing
+		h.overlays[c.policy] = over
 	}
 	c.cookie = own.upstream.Cookie != nil && own.upstream.Cookie.Path == ""
 	if h.choices == nil {
@@ -231,12 +231,12 @@ func (h *hostBuild) choosePolicy(in *ingress, service *snapshot.Service) choice 
 // servicePolicy are the last good annotations of a Service.
 type servicePolicy struct {
 	kept   *KeptService
-	values *annotations.Balancing
+	values *claim.Balancing
 	of     *snapshot.Service // nil: remembered
 }
 
 // readService reads annotations of a Service; readable is false when one of them is broken.
-func (b *Builder) readService(in map[string]string) (values *annotations.Balancing, readable bool, faults []annotations.Fault) {
+func (b *Builder) readService(in map[string]string) (values *claim.Balancing, readable bool, faults []annotations.Fault) {
 	all, faults := b.serviceReader.Read(in)
 	broken := slices.ContainsFunc(faults, func(f annotations.Fault) bool { return f.Kind == annotations.Invalid })
 	return all.Balancing, !broken, faults
@@ -269,8 +269,8 @@ func (b *Builder) takeServicePolicy(key snapshot.Key, service *snapshot.Service)
 	var problems []problem.Problem
 	for _, f := range faults {
 		p := problem.Problem{
-			Object: problem.ObjectOf("Service", &service.Meta), Field: annotationField(f.Name), Message: f.Message, Warning: true,
-			Reason: reasonOf(f.Kind),
+			Object: problem.ObjectOf("Service", &service.Meta), Field: annotations.Field(f.Name), Message: f.Message, Warning: true,
+			Reason: f.Kind.Reason(),
 		}
 		if f.Kind == annotations.Invalid {
 			p.Warning, p.Message = false, p.Message+meanwhile
@@ -278,20 +278,4 @@ func (b *Builder) takeServicePolicy(key snapshot.Key, service *snapshot.Service)
 		problems = append(problems, p)
 	}
 	b.notes.set("service", key.String(), problems)
-}
-
-func annotationField(name string) string { return fmt.Sprintf("metadata.annotations[%s]", name) }
-
-// reasonOf gives the reason of a fault.
-func reasonOf(k annotations.FaultKind) problem.Reason {
-	switch k {
-	case annotations.Invalid:
-		return problem.InvalidAnnotation
-	case annotations.Unsupported:
-		return problem.Unsupported
-	case annotations.Idle:
-		return problem.UnusedAnnotation
-	case annotations.Unknown:
-	}
-	return problem.UnknownAnnotation
 }

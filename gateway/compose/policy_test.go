@@ -11,6 +11,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -62,7 +63,7 @@ func routeOf(t *testing.T, m *model.Model, name string) (*model.Route, *model.Up
 
 func TestDefaultsOfTheConfiguration(t *testing.T) {
 	o := Options{
-		ControllerNames: []string{"us"},
+		Sources: ourIngresses(),
 		Defaults: Defaults{
 			Algorithm: model.EWMA, Budget: model.RetryBudget{Percent: 5}, Ejection: model.Ejection{Failures: 9, Base: time.Minute},
 			Timeouts: model.Timeouts{Read: time.Hour}, Retry: model.Retry{Tries: 7, Total: time.Second},
@@ -110,7 +111,7 @@ func TestEjectTimes(t *testing.T) {
 		"a first time above the configured": {map[string]string{"headgate.io/eject-time": "10m"}, 10 * time.Minute, 10 * time.Minute},
 		"both":                              {map[string]string{"headgate.io/eject-time": "1s", "headgate.io/eject-max-time": "1s"}, time.Second, time.Second},
 	} {
-		o := Options{ControllerNames: []string{"us"}, Defaults: Defaults{Ejection: model.Ejection{Base: configured, Max: most}}}
+		o := Options{Sources: ourIngresses(), Defaults: Defaults{Ejection: model.Ejection{Base: configured, Max: most}}}
 		_, u := routeOf(t, New(o).Build(oneService(c.service, map[string]map[string]string{"one": nil}), testNow).Model, "one")
 		if u.Ejection.Base != c.base || u.Ejection.Max != c.max {
 			t.Errorf("%s: %s, at most %s; want %s, at most %s", name, u.Ejection.Base, u.Ejection.Max, c.base, c.max)
@@ -125,7 +126,7 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		"usual": nil, "one": {"affinity": "cookie"}, "two": {"affinity": "cookie", "proxy-read-timeout": "9"}, "three": {"affinity": "cookie", "session-cookie-name": "x"},
 	}
 	names := func(service map[string]string, d Defaults) []model.UpstreamID {
-		m := New(Options{ControllerNames: []string{"us"}, Defaults: d}).Build(oneService(service, ingresses), testNow).Model
+		m := New(Options{Sources: ourIngresses(), Defaults: d}).Build(oneService(service, ingresses), testNow).Model
 		var ids []model.UpstreamID
 		for _, name := range []string{"usual", "one", "two", "three"} {
 			_, u := routeOf(t, m, name)
@@ -172,7 +173,7 @@ func TestIdentityID(t *testing.T) {
 // TestPolicyNameHoldsEveryField: a field that JSON leaves out would let two policies share an upstream.
 func TestPolicyNameHoldsEveryField(t *testing.T) {
 	on := true
-	full := annotations.Balancing{
+	full := claim.Balancing{
 		Algorithm: "x", Hash: []model.HashPart{{}}, HashSubset: true, HashSubsetSize: 1, Affinity: true, Cookie: model.Cookie{Name: "x"},
 		ServiceUpstream: &on, Limits: model.Limits{Queue: 1}, Eject: &on, EjectFailures: 1, EjectStatuses: []uint16{500}, EjectTime: 1,
 		EjectMaxTime: 1, RetryBudget: model.RetryBudget{Percent: 1}, SlowStart: 1, Check: &model.HealthCheck{},

@@ -6,23 +6,23 @@ import (
 	"maps"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/fairshare"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/snapshot"
 )
 
-// maxProfiles is how many profiles the Ingresses of one namespace may ask for. Each costs every reload about 2 ms and 100 KiB:
+// maxProfiles is how many profiles the objects of one namespace may ask for. Each costs every reload about 2 ms and 100 KiB:
 // without a limit, one namespace of a thousand values that are all valid would let no reload of anybody's come to an end.
 const maxProfiles = 500
 
 // maxProfilesOfAll is how many all namespaces may ask for together.
 const maxProfilesOfAll = 4000
 
-// wanted is a profile that an Ingress asks for.
+// wanted is a profile that an object asks for.
 type wanted struct {
 	profile model.Profile
-	by      *snapshot.Ingress // the oldest of the host that does
+	by      *claim.Claim // the oldest of the host that does
 }
 
 // wish names a profile of a namespace.
@@ -48,36 +48,36 @@ func newProfileWishes() profileWishes {
 
 func (p *profileWishes) use(all []wanted) {
 	for _, w := range all {
-		p.changed[w.by.Namespace] = struct{}{}
-		if p.hosts[w.by.Namespace] == nil {
-			p.hosts[w.by.Namespace] = map[model.Profile]int{}
+		p.changed[w.by.Meta.Namespace] = struct{}{}
+		if p.hosts[w.by.Meta.Namespace] == nil {
+			p.hosts[w.by.Meta.Namespace] = map[model.Profile]int{}
 		}
-		p.hosts[w.by.Namespace][w.profile]++
+		p.hosts[w.by.Meta.Namespace][w.profile]++
 	}
 }
 
 func (p *profileWishes) unuse(all []wanted) {
 	for _, w := range all {
-		p.changed[w.by.Namespace] = struct{}{}
-		of := p.hosts[w.by.Namespace]
+		p.changed[w.by.Meta.Namespace] = struct{}{}
+		of := p.hosts[w.by.Meta.Namespace]
 		if of[w.profile]--; of[w.profile] == 0 {
 			delete(of, w.profile)
 		}
 		if len(of) == 0 {
-			delete(p.hosts, w.by.Namespace)
+			delete(p.hosts, w.by.Meta.Namespace)
 		}
 	}
 }
 
-// wish notes that a route asks for a profile, and tells why it does not get it, or "". The caps of bodies alone are few, and
+// wish notes that a route asks for a profile, and says why it does not get it, or "". The caps of bodies alone are few, and
 // free.
-func (h *hostBuild) wish(c *claim, p model.Profile) string {
+func (h *hostBuild) wish(c *candidate, p model.Profile) string {
 	usual := p
 	usual.BodyClass = h.profile.BodyClass
 	if usual == h.profile {
 		return ""
 	}
-	namespace := c.in.src.Namespace
+	namespace := c.version.Meta.Namespace
 	key := wish{namespace, p}
 	at, known := h.wantedAt[key]
 	switch {
@@ -86,18 +86,18 @@ func (h *hostBuild) wish(c *claim, p model.Profile) string {
 			h.wantedAt = map[wish]int{}
 		}
 		h.wantedAt[key] = len(h.wanted)
-		h.wanted = append(h.wanted, wanted{p, c.in.src})
-	case compareSources(c.in.src, h.wanted[at].by) < 0:
-		h.wanted[at].by = c.in.src
+		h.wanted = append(h.wanted, wanted{p, c.version.Claim})
+	case claim.CompareAge(c.version.Claim, h.wanted[at].by) < 0:
+		h.wanted[at].by = c.version.Claim
 	}
 	if _, denied := h.wishes.denied[key]; !denied {
 		return ""
 	}
-	h.problems = append(h.problems, c.in.problem(c.path.field(), problem.TooManySettings, fmt.Sprintf(
+	h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.TooManySettings, fmt.Sprintf(
 		"the annotations of namespace %s ask nginx for too many different combinations of protocol, TLS, buffers and retries (at most %d, and fewer "+
-			"where many namespaces ask for many): those of the oldest Ingresses are served, and this path answers 503; write the values that other "+
-			"Ingresses of the namespace have",
-		namespace, h.mostProfiles)))
+			"where many namespaces ask for many): those of the oldest %[3]s are served, and this path answers 503; write the values that other "+
+			"%[3]s of the namespace have",
+		namespace, h.mostProfiles, c.version.Object.Plural())))
 	return "its namespace asks for too many different settings"
 }
 
@@ -134,25 +134,25 @@ func (b *Builder) profileShare() int {
 	return int(min(int64(b.mostProfiles), fairshare.Level(asked, b.profileRoom)))
 }
 
-// oldestWishes lists the profiles of a namespace, those of the oldest Ingresses first.
+// oldestWishes lists the profiles of a namespace, those of the oldest objects first.
 func (b *Builder) oldestWishes(namespace string) []model.Profile {
-	oldest := map[model.Profile]*snapshot.Ingress{}
+	oldest := map[model.Profile]*claim.Claim{}
 	for _, out := range b.hosts {
 		for _, w := range out.wanted {
-			if w.by.Namespace != namespace {
+			if w.by.Meta.Namespace != namespace {
 				continue
 			}
-			if before := oldest[w.profile]; before == nil || compareSources(w.by, before) < 0 {
+			if before := oldest[w.profile]; before == nil || claim.CompareAge(w.by, before) < 0 {
 				oldest[w.profile] = w.by
 			}
 		}
 	}
 	list := slices.Collect(maps.Keys(oldest))
 	slices.SortFunc(list, func(x, y model.Profile) int {
-		if order := compareSources(oldest[x], oldest[y]); order != 0 {
+		if order := claim.CompareAge(oldest[x], oldest[y]); order != 0 {
 			return order
 		}
-		return cmp.Compare(x.Name(), y.Name()) // of one Ingress: the names of its Services make TLS identities differ
+		return cmp.Compare(x.Name(), y.Name()) // of one object: the names of its Services make TLS identities differ
 	})
 	return list
 }
@@ -182,7 +182,7 @@ func (b *Builder) deny(namespace string, list []model.Profile) {
 	for name, out := range b.hosts {
 		if slices.ContainsFunc(out.wanted, func(w wanted) bool {
 			_, is := changed[w.profile]
-			return is && w.by.Namespace == namespace
+			return is && w.by.Meta.Namespace == namespace
 		}) {
 			b.inputs.dirtyHosts[name] = struct{}{}
 		}

@@ -73,7 +73,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	same, other := tuned("n", "d", 2023, size, "8k"), tuned("m", "e", 2023, size, "32k")
 	free, usual := tuned("n", "f", 2023, "proxy-body-size", "8m"), tuned("n", "g", 2023, "proxy-read-timeout", "9", size, "4k")
 	old := tuned("n", "z", 2010, size, "64k")
-	builder := New(Options{ControllerNames: []string{"us"}, DefaultMaxBodyBytes: 1 << 20})
+	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
 	builder.mostProfiles = 2
 	for _, step := range []struct {
 		what         string
@@ -95,7 +95,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 
 // TestProfilesOfAllAreShared: where namespaces ask for more than there is room for, the modest one gets all of it.
 func TestProfilesOfAllAreShared(t *testing.T) {
-	builder := New(Options{ControllerNames: []string{"us"}})
+	builder := New(Options{Sources: ourIngresses()})
 	builder.profileRoom = 4
 	all := []*snapshot.Ingress{tuned("m", "shop", 2026, "proxy-buffer-size", "8k")}
 	for i := range 5 {
@@ -127,7 +127,7 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	secret := *testCertificates()[0]
 	secret.Key = snapshot.Key{Namespace: "n", Name: "peers"}
 	s.Secrets = []*snapshot.Secret{&secret}
-	builder := New(Options{ControllerNames: []string{"us"}})
+	builder := New(Options{Sources: ourIngresses()})
 	builder.mostProfiles = 3
 	r := builder.Build(s, testNow)
 	served, told := servedAndTold(r)
@@ -144,7 +144,7 @@ func TestManyProfilesCostLittle(t *testing.T) {
 		all = append(all, tuned("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 5+i%1000), "proxy-buffers-number", fmt.Sprint(2+i/1000)))
 	}
 	good := tuned("m", "good", 2026, "proxy-buffering", "on")
-	builder := New(Options{ControllerNames: []string{"us"}})
+	builder := New(Options{Sources: ourIngresses()})
 	r := builder.Build(tunedWorld(append(all, good)...), testNow)
 	served, told := servedAndTold(r)
 	if n, m := len(strings.Fields(served)), len(strings.Fields(told)); n != maxProfiles+1 || m != len(all)-maxProfiles || !strings.Contains(served, "good") {

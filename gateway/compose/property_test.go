@@ -12,9 +12,16 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"pgregory.net/rapid"
 
+	"headgate/gateway/claim"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
+
+// ourIngresses serves the class and the controller "us".
+func ourIngresses() []claim.Source {
+	return []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}}}
+}
 
 // world is a small cluster that random edits change. Every edit makes new objects, as sources do.
 type world struct {
@@ -55,7 +62,7 @@ func (w *world) snapshot() *snapshot.Snapshot {
 func (m memory) clone() memory {
 	return memory{
 		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
-		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services), classless: m.classless.clone(),
+		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
 	}
 }
 
@@ -241,7 +248,7 @@ func someSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	certificates := testCertificates()
 	options := Options{
-		IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true, DefaultMaxBodyBytes: 1 << 20,
+		Sources: []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true}}, DefaultMaxBodyBytes: 1 << 20,
 		Settings: model.Settings{DefaultCertificate: "n/c"},
 		ProfileName: func(p model.Profile) string {
 			if p == (model.Profile{}) {
@@ -273,6 +280,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			s := w.snapshot()
 			scratch := New(options)
 			scratch.memory, scratch.mostProfiles, scratch.rooms = b.memory.clone(), b.mostProfiles, b.rooms
+			scratch.restoreVersions(b.keepVersions(nil)) // what the sources remember
 			got, want := b.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
 			w.judge(t, got.Checks)
@@ -303,7 +311,7 @@ func requireEqual(t *rapid.T, got, want *Result) {
 		return map[string]any{
 			"settings": r.Model.Settings, "hosts": slices.Concat(r.Model.Hosts), "upstreams": slices.Concat(r.Model.Upstreams),
 			"certificates": slices.Concat(r.Model.Certificates), "problems": slices.Concat(r.Problems),
-			"served": slices.Concat(r.Served), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
+			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
 			"checks": slices.Concat(r.Checks), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
 			"peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
 		}

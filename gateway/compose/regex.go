@@ -1,12 +1,11 @@
 package compose
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
-	"headgate/gateway/model"
+	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 )
 
@@ -14,33 +13,33 @@ import (
 // are swept.
 const maxIdleVerdicts = 10_000
 
-// regexProblems tells which regexes of the version the proxy has rejected.
-func (b *Builder) regexProblems(in *ingress) []problem.Problem {
-	if len(in.patterns) == 0 {
+// regexProblems reports which regexes of the version the proxy has rejected.
+func (b *Builder) regexProblems(v *version) []problem.Problem {
+	if len(v.patterns) == 0 {
 		return nil
 	}
 	var problems []problem.Problem
-	for i := range in.hosts {
-		for j := range in.hosts[i].paths {
-			p := &in.hosts[i].paths[j]
-			if verdict := b.memory.verdicts[p.value]; p.regex && verdict != "" {
-				problems = append(problems, in.problem(p.field()+".path", problem.InvalidRegex, fmt.Sprintf(
-					"the regular expression %s is not accepted: %s; write a PCRE", shown(p.value), verdict)))
+	for i := range v.Hosts {
+		for j := range v.Hosts[i].Paths {
+			p := &v.Hosts[i].Paths[j]
+			if verdict := b.memory.verdicts[p.Value]; p.Regex && verdict != "" {
+				problems = append(problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex, fmt.Sprintf(
+					"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(p.Value), verdict)))
 			}
 		}
 	}
 	return problems
 }
 
-// heldBack tells why a path cannot be matched as the regex that its Ingress wants, or "".
-func (b *Builder) heldBack(p *path) string {
-	if p.unreadable != "" {
-		return p.unreadable
+// heldBack says why a path cannot be matched as the regex that its object wants, or "".
+func (b *Builder) heldBack(p *claim.Path) string {
+	if p.Unreadable != "" {
+		return p.Unreadable
 	}
-	if !p.regex || plainPattern(p.value) {
+	if !p.Regex || p.Plain() {
 		return ""
 	}
-	switch verdict, known := b.memory.verdicts[p.value]; {
+	switch verdict, known := b.memory.verdicts[p.Value]; {
 	case !known:
 		return "the proxy has not yet checked the regular expression of the path"
 	case verdict != "":
@@ -50,50 +49,52 @@ func (b *Builder) heldBack(p *path) string {
 }
 
 // rememberRegexes keeps a version whose regexes the proxy has accepted.
-func (b *Builder) rememberRegexes(in *ingress) {
-	if len(in.patterns) > 0 {
-		b.memory.regexes[identity(in.src)] = in
+func (b *Builder) rememberRegexes(v *version) {
+	if len(v.patterns) > 0 {
+		b.memory.regexes[v.id()] = v
 	}
 }
 
 // stillClosing gives what is closed of a version with access control that is not served. Where one of its regexes cannot be run,
 // nobody knows what it would match: what the regexes of the version before matched stays closed, too.
-func (b *Builder) stillClosing(in *ingress) *ingress {
-	if b.accepted(in) {
-		b.rememberRegexes(in)
-		return in
+func (b *Builder) stillClosing(v *version) *version {
+	if b.accepted(v) {
+		b.rememberRegexes(v)
+		return v
 	}
-	before := b.memory.regexes[identity(in.src)]
+	before := b.memory.regexes[v.id()]
 	if before == nil {
-		return in
+		return v
 	}
-	out := *in
-	out.patterns = slices.Concat(in.patterns, before.patterns)
-	out.hosts = slices.Clone(in.hosts)
-	for i := range before.hosts {
-		out.addFormer(&before.hosts[i])
+	both := *v.Claim
+	both.Hosts = slices.Clone(v.Hosts)
+	for i := range before.Hosts {
+		carryOver(&both, &before.Hosts[i])
 	}
-	return &out
+	return newVersion(&both)
 }
 
-// addFormer adds the regexes that an earlier version had for a host.
-func (in *ingress) addFormer(before *hostRules) {
-	at, known := slices.BinarySearchFunc(in.hosts, before.name, func(r hostRules, n model.HostName) int { return cmp.Compare(r.name, n) })
+// carriedOver is the Backend.Invalid of a path that only an earlier version has.
+const carriedOver = "an earlier version of the object had the path"
+
+// carryOver adds the regexes that an earlier version had for a host.
+func carryOver(to *claim.Claim, before *claim.Host) {
+	at, known := claim.FindHost(to.Hosts, before.Name)
 	if !known {
-		in.hosts = slices.Insert(in.hosts, at, hostRules{name: before.name})
+		to.Hosts = slices.Insert(to.Hosts, at, claim.Host{Name: before.Name})
 	}
-	rules := &in.hosts[at]
-	rules.paths = slices.Clone(rules.paths)
-	for _, p := range before.paths {
-		same := func(other path) bool { return other.value == p.value && other.exact == p.exact }
-		if p.regex && !plainPattern(p.value) && !slices.ContainsFunc(rules.paths, same) {
-			p.former, p.backend = true, backend{invalid: "an earlier version of the Ingress had the path"}
-			rules.paths = append(rules.paths, p)
+	host := &to.Hosts[at]
+	host.Paths = slices.Clone(host.Paths)
+	for _, p := range before.Paths {
+		same := func(other claim.Path) bool { return other.Value == p.Value && other.Exact == p.Exact }
+		if p.Regex && !p.Plain() && !slices.ContainsFunc(host.Paths, same) {
+			p.Backend = claim.Backend{Invalid: carriedOver}
+			host.Paths = append(host.Paths, p)
 		}
 	}
 }
 
-// unknownRegexes lists the patterns of our Ingresses without a verdict, sorted.
+// unknownRegexes lists the patterns of our objects without a verdict, sorted.
 func (b *Builder) unknownRegexes() []string {
 	unknown := map[string]struct{}{}
 	b.eachPattern(func(pattern string) {
@@ -113,14 +114,6 @@ func (b *Builder) eachPattern(visit func(string)) {
 		e.parsed.eachPattern(visit)
 		if e.served != nil && e.served != e.parsed {
 			e.served.eachPattern(visit)
-		}
-	}
-}
-
-func (in *ingress) eachPattern(visit func(string)) {
-	for _, list := range [][]string{in.patterns, in.lookalikes} {
-		for _, pattern := range list {
-			visit(pattern)
 		}
 	}
 }

@@ -5,8 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 )
 
@@ -56,9 +58,9 @@ func TestRenew(t *testing.T) {
 		t.Error("a Builder that remembers nothing serves the last good version: the test shows nothing")
 	}
 
-	options.IngressClass = "another"
-	if r := old.Renew(options).Build(broken, composetest.Now()); len(r.Served) != 0 {
-		t.Errorf("served %v of another class", r.Served)
+	options.Sources = []claim.Source{ingress.Source{IngressClass: "another"}}
+	if r := old.Renew(options).Build(broken, composetest.Now()); len(r.Served[ingress.Kind]) != 0 {
+		t.Errorf("served %v of another class", r.Served[ingress.Kind])
 	}
 	again := old.Build(broken, composetest.Now())
 	same := func(a, b *model.Host) bool { return a == b }

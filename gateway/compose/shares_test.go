@@ -114,7 +114,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			builder := New(Options{ControllerNames: []string{"us"}})
+			builder := New(Options{Sources: ourIngresses()})
 			build := func(shop *snapshot.Ingress) (*Result, *model.Host) {
 				r := builder.Build(tunedWorld(append(slices.Clone(c.others), shop, site)...), testNow)
 				if len(r.UnknownRegexes) > 0 {
@@ -193,7 +193,7 @@ func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 			}
 			all = append(all, onHost(tuned("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", own...))
 		}
-		enough, little := New(Options{ControllerNames: []string{"us"}}), New(Options{ControllerNames: []string{"us"}})
+		enough, little := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
 		little.hostRoom = rapid.Int64Range(300, 4000).Draw(t, "room")
 		little.slowRoom = rapid.SampledFrom([]int64{little.slowRoom, 2}).Draw(t, "slow")
 		whole := buildAccepted(enough, tunedWorld(all...)).Model.Hosts[0]
@@ -218,7 +218,7 @@ func TestSlowRegexesAreFew(t *testing.T) {
 		greedy = append(greedy, fmt.Sprintf(`/(.)\1/x%04d`, i))
 		quick = append(quick, fmt.Sprintf(`/q[a-z]+/x%04d`, i))
 	}
-	builder := New(Options{ControllerNames: []string{"us"}})
+	builder := New(Options{Sources: ourIngresses()})
 	world := tunedWorld(
 		onHost(tuned("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...), onHost(tuned("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
 		onHost(tuned("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
@@ -244,7 +244,7 @@ func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
 		all = append(all, onHost(tuned("n", name, 2001), name+".example", "/", "/api", "/static", "/admin", "/login"))
 	}
 	all = append(all, onHost(tuned("n", "large", 2001), "large.example", longPaths("/a", 15_000, 40)...))
-	r := New(Options{ControllerNames: []string{"us"}}).Build(tunedWorld(all...), testNow)
+	r := New(Options{Sources: ourIngresses()}).Build(tunedWorld(all...), testNow)
 	served := 0
 	for _, h := range r.Model.Hosts {
 		served += countServed(h, "n")
@@ -261,7 +261,7 @@ func TestTheStateIsShared(t *testing.T) {
 	for i := range 40 {
 		all = append(all, tuned("n", fmt.Sprintf("i%02d", i), 2001+i/2))
 	}
-	builder := New(Options{ControllerNames: []string{"us"}})
+	builder := New(Options{Sources: ourIngresses()})
 	builder.stateRoom = 60_000
 	r := builder.Build(tunedWorld(all...), testNow)
 	served, _ := servedAndTold(r)
@@ -307,7 +307,7 @@ func TestPeersAreShared(t *testing.T) {
 		}
 		return strings.Join(counts, " ")
 	}
-	builder := New(Options{ControllerNames: []string{"us"}})
+	builder := New(Options{Sources: ourIngresses()})
 	builder.peerRoom = 106
 	r := builder.Build(world(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
 	if got, told := peers(r), toldOf(r, problem.TooManyEndpoints); got != "3 25 25 25 25" || told != "n/s" && told != "n/s n/s n/s n/s" {
@@ -316,7 +316,7 @@ func TestPeersAreShared(t *testing.T) {
 	if r = builder.Build(world(50, "$host", "$request_uri"), testNow); peers(r) != "3 50 50" || toldOf(r, problem.TooManyEndpoints) != "" {
 		t.Errorf("there is room again: peers %s, told %q", peers(r), toldOf(r, problem.TooManyEndpoints))
 	}
-	builder = New(Options{ControllerNames: []string{"us"}})
+	builder = New(Options{Sources: ourIngresses()})
 	r = builder.Build(world(40_000, "$host"), testNow)
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
 		if len(o.Body) > luastate.MaxValueBytes || strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {

@@ -12,7 +12,7 @@ import (
 // rooms are how much there is of what namespaces share.
 type rooms struct {
 	hostRoom    int64 // bytes of the routes of one host
-	stateRoom   int64 // bytes of all that Ingresses ask for
+	stateRoom   int64 // bytes of all that objects ask for
 	peerRoom    int64 // peers of all upstreams
 	slowRoom    int64 // regular expressions of one host that are run one by one
 	profileRoom int64 // profiles in nginx.conf
@@ -29,41 +29,41 @@ func roomsFor(stateMemory int64) rooms {
 	return rooms{hostRoom: luastate.HostRoom, stateRoom: max(leastStateRoom, stateGrowth*stateMemory), peerRoom: maxPeers, slowRoom: maxSlowRegexes, profileRoom: maxProfilesOfAll}
 }
 
-// stateSize is what an Ingress takes of the proxy's memory when it is served, and when its paths answer 503. Both are bounds that depend on nothing but
-// the Ingress: what others do, or what it gets in the end, does not change what it asks for.
+// stateSize is what an object takes of the proxy's memory when it is served, and when its paths answer 503. Both are bounds that depend on nothing but
+// the object: what others do, or what it gets in the end, does not change what it asks for.
 type stateSize struct{ served, closed int64 }
 
-func sizeOf(in *ingress) stateSize {
+func sizeOf(v *version) stateSize {
 	const (
 		perHost  = 1024 // the records of a host without routes, as nginx lays them out
 		perRoute = 512
 		closed   = 256
 	)
 	var size stateSize
-	if in == nil {
+	if v == nil {
 		return size
 	}
-	for i := range in.hosts {
+	for i := range v.Hosts {
 		size.served += perHost
 		size.closed += perHost
-		for k := range in.hosts[i].paths {
-			path := int64(len(in.hosts[i].paths[k].value))
+		for k := range v.Hosts[i].Paths {
+			path := int64(len(v.Hosts[i].Paths[k].Value))
 			// It may stand there in quotes and again as the path of a cookie.
-			size.served += perRoute + 4*path + 2*int64(len(in.values.RewriteTarget.Text))
+			size.served += perRoute + 4*path + 2*int64(len(v.Hosts[i].Paths[k].Filters.Rewrite.Text))
 			size.closed += closed + 2*path
 		}
 	}
 	return size
 }
 
-// stateShares are what all Ingresses ask for.
+// stateShares are what all objects ask for.
 type stateShares struct {
 	stateSum int64
-	short    int  // Ingresses that do not get it
+	short    int  // objects that do not get it
 	moved    bool // since shares were given
 }
 
-// count replaces what an Ingress asks for.
+// count replaces what an object asks for.
 func (in *inputs) count(e *entry, size stateSize) {
 	if size == e.state {
 		return
@@ -82,8 +82,8 @@ func (e *entry) keepShare() {
 	}
 }
 
-// shareState has all Ingresses fit into the memory of the proxy, which would else take no change any more, whoever makes it. Of a namespace that
-// asks for more than a fair share, the paths of the youngest Ingresses answer 503.
+// shareState has all objects fit into the memory of the proxy, which would else take no change any more, whoever makes it. Of a namespace that
+// asks for more than a fair share, the paths of the youngest objects answer 503.
 func (b *Builder) shareState() {
 	in := &b.inputs
 	if !in.moved || in.stateSum <= fairshare.Most(b.stateRoom) && in.short == 0 {
@@ -99,7 +99,7 @@ func (b *Builder) shareState() {
 	slices.SortFunc(entries, compareAge)
 	items := make([]fairshare.Item, len(entries))
 	for n, e := range entries {
-		items[n] = fairshare.Item{Owner: e.src.Namespace, Size: e.state.served, Closed: e.state.closed}
+		items[n] = fairshare.Item{Owner: e.parsed.Meta.Namespace, Size: e.state.served, Closed: e.state.closed}
 	}
 	verdicts := fairshare.Divide(items, b.stateRoom)
 	in.short = 0
@@ -128,9 +128,9 @@ func (b *Builder) giveShare(e *entry, share fairshare.Verdict) {
 	b.inputs.link(e)
 	var problems []problem.Problem
 	if share != fairshare.Served {
-		problems = []problem.Problem{e.parsed.problem("spec.rules", problem.TooManyPaths, fmt.Sprintf(
-			"the Ingresses of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
-				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.src.Namespace))}
+		problems = []problem.Problem{e.parsed.Problem(e.parsed.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
+			"the %s of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
+				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.parsed.Object.Plural(), e.parsed.Meta.Namespace))}
 	}
-	b.notes.set("state", e.src.String(), problems)
+	b.notes.set("state", e.parsed.Key().String(), problems)
 }

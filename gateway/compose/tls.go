@@ -8,23 +8,24 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
-// maxGuesses is how many sections of an Ingress are tried for a certificate that fits a host which no section
-// names. Without a limit one Ingress of thousands of hosts and sections could cost seconds.
+// maxGuesses is how many sections of an object are tried for a certificate that fits a host which no section
+// names. Without a limit one object of thousands of hosts and sections could cost seconds.
 const maxGuesses = 64
 
-// tlsClaim is what one Ingress says about TLS of a host.
+// tlsClaim is what one object says about TLS of a host.
 type tlsClaim struct {
-	in      *ingress
-	section *tlsSection
-	named   bool // the section names the host, or every host of its Ingress
+	version *version
+	section *claim.TLS
+	named   bool // the section names the host, or every host of its object
 }
 
-// chooseCertificate finds the oldest Ingress that configures TLS for the host. The second value tells
+// chooseCertificate finds the oldest object that configures TLS for the host. The second value tells
 // whether there is one; the certificate is "" when the default one is to be served.
 func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 	if h.name == model.AnyHost {
@@ -39,15 +40,15 @@ func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 		}
 		switch {
 		case !ok:
-		case winner.in == nil:
+		case winner.version == nil:
 			winner = c
 		case c.named && c.secret() != winner.secret():
-			h.problems = append(h.problems, c.in.warning(fmt.Sprintf("spec.tls[%d]", c.section.index), problem.HostConflict, fmt.Sprintf(
-				"TLS of host %q is configured by Ingress %s, the oldest that names it; use its Secret too, or remove the host here",
-				h.name, winner.in.key())))
+			h.problems = append(h.problems, c.version.Warning(c.version.Object.TLSFields(c.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
+				h.name, winner.version.Key())))
 		}
 	}
-	if winner.in == nil {
+	if winner.version == nil {
 		return "", false
 	}
 	return h.certificateOf(winner), true
@@ -57,49 +58,49 @@ func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 // nobody has, is the administrator's to say.
 func (h *hostBuild) refuseForAny() {
 	for _, e := range h.entries {
-		for i := range e.served.tls {
-			section := &e.served.tls[i]
-			if len(section.hosts) > 0 || section.secret == "" {
+		for i := range e.served.Listener.TLS {
+			section := &e.served.Listener.TLS[i]
+			if len(section.Hosts) > 0 || section.Secret == "" {
 				continue
 			}
-			h.problems = append(h.problems, e.served.warning(fmt.Sprintf("spec.tls[%d]", section.index), problem.TLSHostUnused, fmt.Sprintf(
+			h.problems = append(h.problems, e.served.Warning(e.served.Object.TLSFields(section.Index).Whole, problem.TLSHostUnused, fmt.Sprintf(
 				"the entry names no host: for the rule without a host, clients get the default certificate, not that in Secret %[1]s/%[2]s; "+
 					"write the names into hosts here and into the rules, or make it the default one (defaultCertificate: %[1]s/%[2]s in headgate.yaml)",
-				e.src.Namespace, section.secret)))
+				e.parsed.Meta.Namespace, section.Secret)))
 		}
 	}
 }
 
 func (c tlsClaim) secret() snapshot.Key {
-	if c.section.secret == "" {
+	if c.section.Secret == "" {
 		return snapshot.Key{}
 	}
-	return snapshot.Key{Namespace: c.in.src.Namespace, Name: c.section.secret}
+	return snapshot.Key{Namespace: c.version.Meta.Namespace, Name: c.section.Secret}
 }
 
 // tlsClaimOf looks for the section that names the host, else for one whose certificate fits it (as
 // ingress-nginx does), else for one that means the host with others.
-func (h *hostBuild) tlsClaimOf(in *ingress) (tlsClaim, bool) {
-	if section := in.sectionNaming(h.name); section != nil {
-		return tlsClaim{in, section, true}, true
+func (h *hostBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
+	if section := v.Listener.TLSNaming(h.name); section != nil {
+		return tlsClaim{v, section, true}, true
 	}
-	for i := range in.tls[:min(len(in.tls), maxGuesses)] {
-		c := tlsClaim{in, &in.tls[i], len(in.tls[i].hosts) == 0}
-		if c.section.secret == "" {
+	for i := range v.Listener.TLS[:min(len(v.Listener.TLS), maxGuesses)] {
+		c := tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}
+		if c.section.Secret == "" {
 			continue
 		}
 		if cert, _ := h.lookUp(c.secret()); cert != nil && cert.covers(h.name) {
 			return c, true
 		}
 	}
-	for i := range in.tls {
-		if len(in.tls[i].hosts) == 0 {
-			return tlsClaim{in, &in.tls[i], true}, true
+	for i := range v.Listener.TLS {
+		if len(v.Listener.TLS[i].Hosts) == 0 {
+			return tlsClaim{v, &v.Listener.TLS[i], true}, true
 		}
 	}
 	if _, rest, found := strings.Cut(string(h.name), "."); found && !h.name.Wildcard() {
-		if section := in.sectionNaming(model.HostName("*." + rest)); section != nil {
-			return tlsClaim{in, section, false}, true
+		if section := v.Listener.TLSNaming(model.HostName("*." + rest)); section != nil {
+			return tlsClaim{v, section, false}, true
 		}
 	}
 	return tlsClaim{}, false
@@ -107,25 +108,25 @@ func (h *hostBuild) tlsClaimOf(in *ingress) (tlsClaim, bool) {
 
 // certificateOf gives the certificate of a section, or "" for the default one.
 func (h *hostBuild) certificateOf(c tlsClaim) model.CertificateID {
-	if c.section.secret == "" {
+	if c.section.Secret == "" {
 		return ""
 	}
-	field := fmt.Sprintf("spec.tls[%d].secretName", c.section.index)
+	field := c.version.Object.TLSFields(c.section.Index).Secret
 	key := c.secret()
 	cert, err := h.lookUp(key)
 	switch {
 	case cert == nil && err == nil:
-		h.problems = append(h.problems, c.in.warning(field, problem.SecretNotFound, fmt.Sprintf(
+		h.problems = append(h.problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s; host %q is served with the default certificate; create the Secret with type %s",
 			key, h.name, tlsSecretType)))
 		return ""
 	case cert != nil && !cert.covers(h.name):
-		h.problems = append(h.problems, c.in.warning(field, problem.CertificateMismatch, fmt.Sprintf(
+		h.problems = append(h.problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
 			"the certificate in Secret %s is made for %s, not for host %q, which is served with the default certificate; write a certificate for the host",
 			key, cert.shownNames(), h.name)))
 		return ""
 	case err != nil:
-		h.problems = append(h.problems, c.in.warning(field, problem.InvalidCertificate, fmt.Sprintf(
+		h.problems = append(h.problems, c.version.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
 			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
 	}
 	return certificateID(key)
@@ -168,7 +169,7 @@ func (b *Builder) readSecret(key snapshot.Key) (*certificate, error) {
 	return state.good, nil
 }
 
-// checkCertificates collects the certificates that hosts use, and tells which are broken or out of time.
+// checkCertificates collects the certificates that hosts use, and reports which are broken or out of time.
 func (b *Builder) checkCertificates(now time.Time) {
 	b.chooseDefault()
 	for key := range b.inputs.dirtySecrets {

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 )
 
 // tune lays what the annotations say of single requests over a route.
-func (h *hostBuild) tune(r *model.Route, v *annotations.Values) {
+func (h *hostBuild) tune(r *model.Route, v *claim.Settings) {
 	r.NoAccessLog = v.NoAccessLog
 	p := v.Proxying
 	if p == nil {
@@ -55,7 +55,7 @@ func bodyMinutes(timeout time.Duration) uint16 {
 }
 
 // tuneProfile writes what is the default as zero, so that one profile has one name.
-func tuneProfile(to *model.Profile, p *annotations.Proxying) {
+func tuneProfile(to *model.Profile, p *claim.Proxying) {
 	switch p.Protocol {
 	case "":
 	case model.ProtocolHTTP:
@@ -92,7 +92,7 @@ const (
 	usualBodyBuffer = 8
 )
 
-func tuneBuffers(to *model.Profile, p *annotations.Proxying) {
+func tuneBuffers(to *model.Profile, p *claim.Proxying) {
 	if p.BufferSize > 0 {
 		to.BufferSize = usualAsZero(p.BufferSize, usualBuffer)
 	}

@@ -9,14 +9,14 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 )
 
-// upstreamRef names a port of a service and, where an Ingress wants it balanced in another way, that way.
+// upstreamRef names a port of a service and, where an object wants it balanced in another way, that way.
 type upstreamRef struct {
 	service snapshot.Key
 	port    uint16
@@ -38,8 +38,8 @@ func compareUpstreamRefs(a, b upstreamRef) int {
 // upstreamOutput is one upstream of the model, and what it was made from.
 type upstreamOutput struct {
 	ref      upstreamRef
-	over     *annotations.Balancing // what the Ingresses say, where ref.policy is set
-	users    int                    // hosts that send requests to it
+	over     *claim.Balancing // what the objects say, where ref.policy is set
+	users    int              // hosts that send requests to it
 	upstream *model.Upstream
 	external string // name to be resolved, or ""
 	peers    int    // that it asks for
@@ -276,18 +276,18 @@ func (u *upstreamBuild) sortedPeers() []model.Peer {
 }
 
 // findPort gives the port number of a service that a backend means, or says what to write instead.
-func findPort(service *snapshot.Service, b backend) (uint16, string) {
+func findPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
 	for i := range service.Ports {
 		p := &service.Ports[i]
-		if p.Protocol == "TCP" && p.Number != 0 && (p.Number == b.portNumber || (b.portName != "" && p.Name == b.portName)) {
+		if p.Protocol == "TCP" && p.Number != 0 && (p.Number == b.PortNumber || (b.PortName != "" && p.Name == b.PortName)) {
 			return p.Number, ""
 		}
 	}
 	// A Service of type ExternalName needs no ports: the number is the port of the named host.
-	if service.Type == snapshot.ServiceExternalName && b.portNumber != 0 {
-		return b.portNumber, ""
+	if service.Type == snapshot.ServiceExternalName && b.PortNumber != 0 {
+		return b.PortNumber, ""
 	}
-	return 0, fmt.Sprintf("Service %s has no TCP port %s; %s", service.Key, b.port(), portsToWrite(service))
+	return 0, fmt.Sprintf("Service %s has no TCP port %s; %s", service.Key, b.Port(), portsToWrite(service))
 }
 
 func portsToWrite(service *snapshot.Service) string {

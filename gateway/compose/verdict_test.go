@@ -46,7 +46,7 @@ func checkedCluster() *snapshot.Snapshot {
 }
 
 func TestVerdicts(t *testing.T) {
-	b := New(Options{ControllerNames: []string{"us"}})
+	b := New(Options{Sources: ourIngresses()})
 	s := checkedCluster()
 	first := b.Build(s, testNow)
 	if len(first.Checks) != 1 || len(first.Checks[0].Peers) != 3 || first.Checks[0].Check.Protocol != model.ProtocolTCP {

@@ -73,3 +73,12 @@ func Compare(a, b Problem) int {
 		cmp.Compare(a.Message, b.Message),
 	)
 }
+
+// Quote quotes a value for a message and cuts it short: an annotation may be 256 KiB long.
+func Quote(value string) string {
+	const most = 80
+	if len(value) <= most {
+		return fmt.Sprintf("%q", value)
+	}
+	return fmt.Sprintf("%q…", value[:most])
+}

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -205,12 +207,14 @@ func Secrets(c config.Config) []snapshot.Key {
 // or the API server's change, and are not among them: Builder.RefuseAddresses.
 func Build(c config.Config) compose.Options {
 	return compose.Options{
-		IngressClass:        c.IngressClass,
-		ControllerNames:     c.ControllerNames,
-		TakeOver:            c.TakeOverIngressNginx,
-		WatchWithoutClass:   c.WatchIngressWithoutClass,
-		AnnotationPrefix:    c.AnnotationsPrefix,
-		SSLRedirect:         c.SSLRedirect,
+		Sources: []claim.Source{ingress.Source{
+			IngressClass:      c.IngressClass,
+			ControllerNames:   c.ControllerNames,
+			TakeOver:          c.TakeOverIngressNginx,
+			WatchWithoutClass: c.WatchIngressWithoutClass,
+			AnnotationPrefix:  c.AnnotationsPrefix,
+			SSLRedirect:       c.SSLRedirect,
+		}},
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,
 		Allow:               c.Upstreams.Allow,

@@ -14,6 +14,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -87,9 +88,10 @@ func TestBuild(t *testing.T) {
 	c.TakeOverIngressNginx, c.WatchIngressWithoutClass, c.SSLRedirect = true, true, false
 	c.Upstreams.AllowLoopback, c.MaxBodySize = true, 8*config.MiB
 	o := Build(c)
-	if !o.TakeOver || !o.WatchWithoutClass || o.SSLRedirect || !o.AllowLoopback || o.DefaultMaxBodyBytes != 8<<20 ||
+	in := o.Sources[0].(ingress.Source)
+	if !in.TakeOver || !in.WatchWithoutClass || in.SSLRedirect || !o.AllowLoopback || o.DefaultMaxBodyBytes != 8<<20 ||
 		o.ProfileName == nil ||
-		o.IngressClass != "headgate" || !slices.Equal(o.ControllerNames, []string{"headgate.io/ingress"}) {
+		in.IngressClass != "headgate" || !slices.Equal(in.ControllerNames, []string{"headgate.io/ingress"}) {
 		t.Errorf("options %+v", o)
 	}
 	if len(o.Listeners) != 4 || o.Listeners[0].HTTP2 || !o.Listeners[3].HTTP2 {

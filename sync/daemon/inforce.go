@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -48,7 +49,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.lastGood.Keep(kept)
 		d.explain.built.Store(builder.built)
 		d.source.tell(kubestatus.Desired{
-			Snapshot: builder.built, Served: p.Result.Served, Problems: p.Result.Problems, Classless: kept.Classless,
+			Snapshot: builder.built, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
 		})
 	}
 }

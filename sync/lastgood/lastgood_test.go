@@ -51,8 +51,8 @@ func keep(t *testing.T, path string, all ...compose.Kept) {
 func some() compose.Kept {
 	key := snapshot.Key{Namespace: "shop", Name: "peers"}
 	return compose.Kept{
-		Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")},
-		Services:  []*compose.KeptService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
+		Kept:     snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")}},
+		Services: []*compose.KeptService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
 		PeerSecrets: []*compose.KeptSecret{{
 			Key: key, Certificate: []byte("c"), PrivateKey: compose.KeptData("k"), Verified: &compose.KeptSecret{Key: key, CA: []byte("ca")},
 		}},
@@ -65,7 +65,7 @@ func TestKeptOverARestart(t *testing.T) {
 		t.Errorf("without a file: %v", got)
 	}
 	want := some()
-	keep(t, path, compose.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}, want)
+	keep(t, path, compose.Kept{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}, want)
 	got := New(path, nil).Load()
 	parts := func(k compose.Kept) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
 	if diff := cmp.Diff(parts(want), parts(got)); diff != "" {

@@ -18,7 +18,9 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -51,7 +53,7 @@ func BenchmarkOneIngress(b *testing.B) {
 	w.nginx.capacity = 1 << 30
 	settings := model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 30}
 	w.cfg.Builder = compose.New(compose.Options{
-		IngressClass: "headgate", Settings: settings, Listeners: w.cfg.Listeners, DefaultMaxBodyBytes: 1 << 20,
+		Sources: []claim.Source{ingress.Source{IngressClass: "headgate"}}, Settings: settings, Listeners: w.cfg.Listeners, DefaultMaxBodyBytes: 1 << 20,
 		ProfileName: nginxconf.ProfileName,
 	})
 	w.cfg.Settings, w.cfg.Control, w.cfg.Log = settings, sink{session{w.nginx, "me"}}, nil

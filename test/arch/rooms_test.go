@@ -36,12 +36,15 @@ func rooms() []room {
 
 		{path: "gateway/snapshot", uses: []string{apis, quanta}, closed: impure()},
 		{path: "gateway/model", closed: impure()},
-		{path: "gateway/annotations", uses: []string{"gateway/model", "gateway/spelling"}, closed: impure()},
+		{path: "gateway/annotations", uses: []string{"gateway/claim", "gateway/model", "gateway/problem", "gateway/spelling"}, closed: impure()},
 		{path: "gateway/spelling", closed: impure()},
 		{path: "gateway/shell", closed: impure()},
 		{path: "gateway/fairshare", closed: impure()},
 		{path: "gateway/problem", uses: []string{"gateway/snapshot"}, closed: impure()},
-		{path: "gateway/compose", uses: []string{"gateway/problem", "gateway/fairshare", "gateway/luastate", "gateway/snapshot", "gateway/annotations", "gateway/model", "gateway/reach", apis, quanta, hash}, closed: impure()},
+		{path: "gateway/claim", uses: []string{"gateway/model", "gateway/problem", "gateway/snapshot"}, closed: impure()},
+		// Sources know neither one another nor compose, and compose knows no source.
+		{path: "gateway/ingress", uses: []string{"gateway/annotations", "gateway/claim", "gateway/model", "gateway/problem", "gateway/snapshot", apis}, closed: impure()},
+		{path: "gateway/compose", uses: []string{"gateway/claim", "gateway/problem", "gateway/fairshare", "gateway/luastate", "gateway/snapshot", "gateway/annotations", "gateway/model", "gateway/reach"}, closed: impure()},
 		{path: "gateway/compose/composetest", uses: []string{"gateway", apis, quanta, yaml, "github.com/rogpeppe/go-internal"}},
 		{path: "gateway/nginxconf", uses: []string{"gateway/model", hash}, closed: impure()},
 		{path: "gateway/luastate", uses: []string{"gateway/model", hash}, closed: impure()},
@@ -53,7 +56,7 @@ func rooms() []room {
 		{path: "sync/folderwatch", uses: []string{"github.com/fsnotify/fsnotify"}},
 		{path: "sync/kubewatch", uses: []string{"gateway/fairshare", "gateway/snapshot", "sync/folderwatch", "k8s.io"}},
 		{path: "sync/manifests", uses: []string{"gateway/snapshot", "sync/folderwatch", "k8s.io", yaml, "go.yaml.in/yaml/v3", "sigs.k8s.io/json", "github.com/google/renameio/v2"}},
-		{path: "sync/kubestatus", uses: []string{"gateway/compose", "gateway/problem", "gateway/snapshot", "k8s.io"}},
+		{path: "sync/kubestatus", uses: []string{"gateway/problem", "gateway/snapshot", "k8s.io"}},
 		{path: "sync/nginxproc", uses: []string{"sync/luapush", "golang.org/x/sys", "github.com/google/renameio/v2", "github.com/coreos/go-systemd/v22", "github.com/vishvananda/netlink/nl"}},
 		{path: "sync/luapush", uses: []string{"gateway/luastate", "gateway/plan", "sync/socket"}},
 		{path: "sync/statelog", uses: []string{"gateway/luastate", "gateway/plan", "github.com/google/renameio/v2", "golang.org/x/sys"}},
@@ -62,7 +65,7 @@ func rooms() []room {
 		// Types and errors of the rooms it drives; what they do stays behind its own interfaces.
 		{path: "sync/reconcile", uses: []string{"gateway", "sync/luapush", "sync/nginxproc", "github.com/google/renameio/v2"}},
 		{path: "sync/externalname", uses: []string{"gateway/snapshot", "github.com/miekg/dns"}},
-		{path: "sync/health", uses: []string{"gateway/compose", "gateway/problem", "gateway/model", "gateway/snapshot"}},
+		{path: "sync/health", uses: []string{"gateway/compose", "gateway/model", "gateway/snapshot"}},
 		{path: "sync/lossguard", uses: []string{"gateway/snapshot", "github.com/google/renameio/v2"}},
 		{path: "sync/admin", uses: []string{"gateway", "sync/socket", "github.com/prometheus/client_golang", "github.com/prometheus/client_model", "github.com/prometheus/common"}},
 
@@ -190,9 +193,11 @@ func TestRefuses(t *testing.T) {
 		from, to string
 		refused  bool
 	}{
-		{"gateway/compose/ingress", module + "/gateway/snapshot", false},
-		{"gateway/compose", module + "/gateway/compose/ingress", false},
-		{"gateway/compose", "k8s.io/api/networking/v1", false},
+		{"gateway/compose/part", module + "/gateway/snapshot", false},
+		{"gateway/compose", module + "/gateway/compose/part", false},
+		{"gateway/ingress", "k8s.io/api/networking/v1", false},
+		{"gateway/compose", "k8s.io/api/networking/v1", true},
+		{"gateway/compose", module + "/gateway/ingress", true},
 		{"gateway/compose", "k8s.io/client-go/kubernetes", true},
 		{"gateway/compose", "log/slog", true},
 		{"gateway/compose", "net/netip", false},

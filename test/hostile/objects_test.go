@@ -10,7 +10,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -80,7 +82,7 @@ func insert[T any](list []T, one T, key func(T) snapshot.Key) []T {
 func options() compose.Options {
 	s := settings()
 	return compose.Options{
-		IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true,
+		Sources:  []claim.Source{ingress.Source{IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true}},
 		Settings: s, DefaultMaxBodyBytes: 1 << 20, ProfileName: nginxconf.ProfileName,
 	}
 }

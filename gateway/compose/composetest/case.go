@@ -17,7 +17,9 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -104,12 +106,14 @@ func (s *settings) options() compose.Options {
 		maxBody = *s.MaxBodySize
 	}
 	return compose.Options{
-		IngressClass:        "headgate",
-		ControllerNames:     []string{"headgate.io/ingress"},
-		TakeOver:            s.TakeOver,
-		WatchWithoutClass:   s.WatchWithoutClass,
-		AnnotationPrefix:    s.AnnotationPrefix,
-		SSLRedirect:         !s.NoSSLRedirect,
+		Sources: []claim.Source{ingress.Source{
+			IngressClass:      "headgate",
+			ControllerNames:   []string{"headgate.io/ingress"},
+			TakeOver:          s.TakeOver,
+			WatchWithoutClass: s.WatchWithoutClass,
+			AnnotationPrefix:  s.AnnotationPrefix,
+			SSLRedirect:       !s.NoSSLRedirect,
+		}},
 		AllowLoopback:       s.AllowLoopback,
 		DefaultMaxBodyBytes: maxBody,
 		Defaults:            compose.Defaults{ServiceUpstream: s.ServiceUpstream},

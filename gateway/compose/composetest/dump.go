@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 )
 
@@ -40,7 +41,7 @@ func Dump(r *compose.Result) []byte {
 	if id := r.Model.Settings.DefaultCertificate; id != "" {
 		fmt.Fprintf(&w, "default certificate %s\n", id)
 	}
-	for _, key := range r.Served {
+	for _, key := range r.Served[ingress.Kind] {
 		fmt.Fprintf(&w, "served %s\n", key)
 	}
 	for _, name := range r.ExternalNames {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -123,7 +124,7 @@ func (e *explainer) unserved() {
 		return
 	}
 	for _, i := range e.ingressesOfHost() {
-		if slices.Contains(e.Result.Served, i.Key) {
+		if slices.Contains(e.Result.Served[ingress.Kind], i.Key) {
 			continue
 		}
 		class := i.Annotations["kubernetes.io/ingress.class"]

@@ -1,0 +1,82 @@
+// Package claim describes what one object asks of the gateway, in terms that belong to no kind of object: listeners, hosts,
+// matches, filters and backends, who asks, and since when. A Source turns its objects into claims; gateway/compose settles the
+// conflicts between them and builds the model. The package holds data only.
+package claim
+
+import (
+	"cmp"
+	"slices"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Key names the object behind a claim. Objects of different kinds may share a name.
+type Key struct {
+	Kind string
+	snapshot.Key
+}
+
+// String gives "Kind namespace/name".
+func (k Key) String() string { return k.Kind + " " + k.Key.String() }
+
+// Claim is what one version of an object asks for. It depends on nothing but that version and the configuration of its source,
+// and is never changed once it is made.
+type Claim struct {
+	// Kind and Meta say who asks, and since when.
+	Kind string
+	Meta *snapshot.Meta
+	// Object is the version that the claim was read from.
+	Object Object
+
+	Listener Listener
+	// Hosts are sorted by name and hold each name once.
+	Hosts []Host
+	// Clients are the only addresses that the paths are open to; nil means all.
+	Clients *model.Clients
+
+	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths answer 503.
+	Invalid string
+	// Withheld says why the paths answer 503 even if there is a last good version: their access control is broken or not supported.
+	Withheld string
+	// LeftOut is set if the object must be treated as absent.
+	LeftOut bool
+	// Problems are those that can be seen without looking at other objects.
+	Problems []problem.Problem
+}
+
+// Key names the object.
+func (c *Claim) Key() Key { return Key{c.Kind, c.Meta.Key} }
+
+// Host returns what the claim asks for a host, or nil.
+func (c *Claim) Host(name model.HostName) *Host {
+	at, found := FindHost(c.Hosts, name)
+	if !found {
+		return nil
+	}
+	return &c.Hosts[at]
+}
+
+// FindHost returns the index at which a sorted list has the host, or would have it.
+func FindHost(hosts []Host, name model.HostName) (at int, found bool) {
+	return slices.BinarySearchFunc(hosts, name, func(h Host, n model.HostName) int { return cmp.Compare(h.Name, n) })
+}
+
+// Problem makes a problem about a field of the object that is not served as written.
+func (c *Claim) Problem(field string, reason problem.Reason, message string) problem.Problem {
+	return problem.Problem{Object: problem.ObjectOf(c.Kind, c.Meta), Field: field, Reason: reason, Message: message}
+}
+
+// Warning makes a problem about a field of an object that is served nevertheless.
+func (c *Claim) Warning(field string, reason problem.Reason, message string) problem.Problem {
+	p := c.Problem(field, reason, message)
+	p.Warning = true
+	return p
+}
+
+// CompareAge puts the oldest claim first. Claims of the same age are ordered by kind, then by descending key, as ingress-nginx
+// orders Ingresses.
+func CompareAge(a, b *Claim) int {
+	return cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind), b.Meta.Compare(a.Meta.Key))
+}

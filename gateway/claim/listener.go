@@ -1,0 +1,51 @@
+package claim
+
+import (
+	"cmp"
+	"slices"
+
+	"headgate/gateway/model"
+)
+
+// Listener is what a claim asks of the listeners that serve its hosts. All configured listeners serve all hosts.
+type Listener struct {
+	// TLS is in the order of the object. SetTLS sets it.
+	TLS []TLS
+	// ClientCertificates is set if the hosts must refuse TLS clients that show no certificate.
+	ClientCertificates bool
+
+	names []tlsName // sorted by host, then by index
+}
+
+// TLS asks for a certificate.
+type TLS struct {
+	Index  int              // position in the object, for messages
+	Hosts  []model.HostName // empty means all hosts of the claim
+	Secret string           // in the namespace of the claim; "" means the default certificate
+}
+
+// tlsName leads from a host to an entry of Listener.TLS that names it.
+type tlsName struct {
+	host  model.HostName
+	index int
+}
+
+// SetTLS sets the entries and indexes them by host.
+func (l *Listener) SetTLS(entries []TLS) {
+	l.TLS, l.names = entries, nil
+	for i := range entries {
+		for _, host := range entries[i].Hosts {
+			l.names = append(l.names, tlsName{host, i})
+		}
+	}
+	slices.SortStableFunc(l.names, func(a, b tlsName) int { return cmp.Compare(a.host, b.host) })
+}
+
+// TLSNaming returns the first entry that names the host, or nil.
+func (l *Listener) TLSNaming(host model.HostName) *TLS {
+	at, found := slices.BinarySearchFunc(l.names, host, func(t tlsName, h model.HostName) int { return cmp.Compare(t.host, h) })
+	if !found {
+		return nil
+	}
+	return &l.TLS[l.names[at].index]
+}

@@ -1,0 +1,101 @@
+package claim
+
+import (
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// Host holds the paths that one claim has for a host name.
+type Host struct {
+	Name  model.HostName
+	Paths []Path
+	// Fallback serves what no path of the host matches, in any claim; may be nil.
+	Fallback *Path
+}
+
+// Path sends the requests that match through filters to a backend.
+type Path struct {
+	Position
+	Match
+	// Filters and Settings are never nil. Paths may share them.
+	Filters  *Filters
+	Settings *Settings
+	Backend  Backend
+}
+
+// Position says where a path stands in its object. It orders the paths of one claim, and Object turns it into a field name.
+type Position struct {
+	Rule, Index int
+}
+
+// FallbackRule is the Position.Rule of Host.Fallback.
+const FallbackRule = -1
+
+// IsFallback reports whether the position is that of Host.Fallback.
+func (p Position) IsFallback() bool { return p.Rule == FallbackRule }
+
+// Match is the condition on the path of a request. By default Value is a prefix of whole path elements.
+type Match struct {
+	Value string
+	// Unreadable says why the path cannot be compared. Value is then its beginning, and requests that begin with it get 503.
+	Unreadable string
+	Exact      bool
+	Regex      bool // Value is a PCRE
+}
+
+// Plain reports whether Value is certain to compile as a regular expression, so that the proxy need not check it.
+func (m *Match) Plain() bool {
+	for i := range len(m.Value) {
+		c := m.Value[i]
+		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
+		if !letter && (c < '0' || c > '9') && strings.IndexByte("/.-_~%,:;@&=!", c) < 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// Filters answer or change a request before it reaches the backend. The zero value does nothing.
+type Filters struct {
+	ToHTTPS           Redirect
+	KeepTrailingSlash bool // in the redirect to https
+	// Rewrite applies to matches by regular expression only.
+	Rewrite Rewrite
+}
+
+// Redirect says when a request over http is redirected to https.
+type Redirect uint8
+
+// The conditions of a redirect.
+const (
+	RedirectNever   Redirect = iota
+	RedirectWithTLS          // if TLS is configured for the host
+	RedirectAlways
+)
+
+// Rewrite replaces the path of a request. The zero value leaves it as it is.
+type Rewrite struct {
+	Text string // as written
+	// Origin is set for a URL, which clients are redirected to: "https://shop.example:8443". Parts are the rest of it.
+	Origin string
+	Parts  []model.RewritePart
+}
+
+// Backend is a port of a Service in the namespace of the claim.
+type Backend struct {
+	Service    string
+	PortName   string
+	PortNumber uint16
+	// Invalid says why there is no such backend; the path answers 503.
+	Invalid string
+}
+
+// Port gives the name or number of the port, as written.
+func (b Backend) Port() string {
+	if b.PortName != "" {
+		return b.PortName
+	}
+	return strconv.Itoa(int(b.PortNumber))
+}

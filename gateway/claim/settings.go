@@ -1,0 +1,87 @@
+package claim
+
+import (
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// Settings say how the requests of a path are sent to its backend. The zero value leaves everything to the configuration.
+type Settings struct {
+	NoAccessLog bool
+	// PeerHost is empty when it is not set.
+	PeerHost PeerHost
+	// FastCGIIndex is "" when it is not set.
+	FastCGIIndex string
+	// Each of these is nil when nothing of it is set: most objects set nothing, and 10,000 are kept.
+	Proxying  *Proxying
+	Balancing *Balancing
+	PeerTLS   *PeerTLS
+}
+
+// Proxying is how one request is sent to a peer. The zero value of a field, or nil, means that it is not set.
+type Proxying struct {
+	Protocol            model.Protocol
+	Connect, Send, Read time.Duration
+	RetryOn             model.RetryOn
+	NonIdempotent       bool // said together with RetryOn
+	Tries               int
+	RetryTotal          *time.Duration
+	Buffering           *bool
+	RequestBuffering    *bool
+	HTTP10              *bool
+	BufferSize          uint16 // KiB
+	Buffers             uint16
+	BusyBuffers         uint16 // KiB
+	MaxTempFile         int32  // MiB; -1 for none at all
+	MaxBody             *int64 // bytes; 0 for no limit
+	BodyBuffer          uint16 // KiB
+}
+
+// Balancing is how requests are shared among the peers of a service, and how these are watched. The zero value of
+// a field, or nil, means that it is not set. A path sets the first block, a Service all but Hash and Cookie.
+type Balancing struct {
+	Algorithm       model.Algorithm  `json:",omitzero"`
+	Hash            []model.HashPart `json:",omitzero"`
+	HashSubset      bool             `json:",omitzero"`
+	HashSubsetSize  int              `json:",omitzero"`
+	Affinity        bool             `json:",omitzero"`
+	Cookie          model.Cookie     `json:",omitzero"`
+	ServiceUpstream *bool            `json:",omitzero"`
+
+	Limits        model.Limits       `json:",omitzero"`
+	Eject         *bool              `json:",omitzero"`
+	EjectFailures uint16             `json:",omitzero"`
+	EjectStatuses []uint16           `json:",omitzero"`
+	EjectTime     time.Duration      `json:",omitzero"`
+	EjectMaxTime  time.Duration      `json:",omitzero"`
+	RetryBudget   model.RetryBudget  `json:",omitzero"`
+	SlowStart     time.Duration      `json:",omitzero"`
+	Check         *model.HealthCheck `json:",omitzero"`
+}
+
+// PeerTLS is how the proxy speaks TLS to peers. It counts only with a Secret, as in ingress-nginx.
+type PeerTLS struct {
+	SecretNamespace string // "" for the namespace of the claim
+	Secret          string
+	Verify          bool
+	Depth           uint8          // 0: not set
+	Name            model.HostName // "": not set
+	ServerName      bool
+	Protocols       []string
+	Ciphers         string // passed model.ParseCiphers; "": not set
+}
+
+// Subset is the size of the groups of peers that a hash selects, or 0 without HashSubset.
+func (b *Balancing) Subset() int {
+	switch {
+	case !b.HashSubset || len(b.Hash) == 0:
+		return 0
+	case b.HashSubsetSize > 0:
+		return b.HashSubsetSize
+	}
+	return DefaultSubset
+}
+
+// DefaultSubset is the size of a group where HashSubsetSize is not set.
+const DefaultSubset = 3

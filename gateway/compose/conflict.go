@@ -1,0 +1,118 @@
+package compose
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+)
+
+// candidate is one path of one claim that competes for a place in the host.
+type candidate struct {
+	entry   *entry
+	version *version
+	path    *claim.Path
+	value   string // path of the route; without the slash at the end for a prefix
+	// matching says how path is compared: see arrange, which also sets pattern and text in a host of regexes.
+	matching matching
+	pattern  string // the regex that is run
+	text     string // what its place in matching order is measured by
+	twin     bool   // it also stands among the elders
+}
+
+// fields names the fields behind the path, for a problem.
+func (c *candidate) fields() claim.PathFields { return c.version.Object.PathFields(c.path.Position) }
+
+// pathKey is what may exist once in a host.
+type pathKey struct {
+	exact bool
+	regex bool // value means something else than itself
+	value string
+}
+
+func (c *candidate) key() pathKey {
+	return pathKey{c.path.Exact, c.path.Regex && (c.path.Unreadable != "" || !c.path.Plain()), c.value}
+}
+
+// assignPaths lets the oldest object win each path; what a fallback serves comes after every
+// path that somebody wrote.
+func (h *hostBuild) assignPaths() []candidate {
+	var candidates []candidate
+	owners := map[pathKey]candidate{}
+	for _, e := range h.entries {
+		paths := e.served.Host(h.name).Paths
+		for i := range paths {
+			c := h.candidate(e, &paths[i])
+			key := c.key()
+			if owner, taken := owners[key]; taken {
+				h.lose(c, owner)
+				continue
+			}
+			owners[key] = c
+			candidates = append(candidates, c)
+		}
+	}
+	return h.assignRest(candidates, owners)
+}
+
+func (h *hostBuild) candidate(e *entry, p *claim.Path) candidate {
+	c := candidate{entry: e, version: e.served, path: p, value: p.Value}
+	if !p.Exact && !p.Regex {
+		c.value = withoutSlash(p.Value)
+	}
+	return c
+}
+
+// assignRest gives the rest of the host to the oldest default backend, unless a path "/" has it.
+func (h *hostBuild) assignRest(candidates []candidate, owners map[pathKey]candidate) []candidate {
+	root := pathKey{value: "/"}
+	for _, e := range h.entries {
+		fallback := e.served.Host(h.name).Fallback
+		if fallback == nil {
+			continue
+		}
+		c := h.candidate(e, fallback)
+		owner, taken := owners[root]
+		if taken {
+			if owner.path.IsFallback() {
+				h.lose(c, owner)
+			}
+			continue
+		}
+		owners[root] = c
+		candidates = append(candidates, c)
+	}
+	return candidates
+}
+
+func (h *hostBuild) lose(c, winner candidate) {
+	if c.path.Backend.Invalid == carriedOver {
+		return // its author wrote something else since
+	}
+	what := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(c.path.Value), typeName(c.path), h.name)
+	if c.path.IsFallback() {
+		what = fmt.Sprintf("the default backend of host %q", h.name)
+	}
+	message := fmt.Sprintf("%s belongs to %s, the oldest that names it; write another path or host, or remove one of the two",
+		what, winner.version.Key())
+	if c.entry == winner.entry {
+		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", what, c.version.Kind, winner.fields().Whole)
+	}
+	h.problems = append(h.problems, c.version.Problem(c.fields().Match, problem.PathConflict, message))
+}
+
+// withoutSlash cuts slashes off the end: Kubernetes ignores them in a prefix.
+func withoutSlash(p string) string {
+	if cut := strings.TrimRight(p, "/"); cut != "" {
+		return cut
+	}
+	return "/"
+}
+
+func typeName(p *claim.Path) string {
+	if p.Exact {
+		return "Exact"
+	}
+	return "Prefix"
+}

@@ -1,0 +1,160 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	// redirectToHTTPS is what ingress-nginx answers by default (http-redirect-code).
+	redirectToHTTPS  = 308
+	onlyBackendShare = 1
+)
+
+func (h *hostBuild) route(c *candidate) *model.Route {
+	r := &model.Route{
+		Match:        model.Match{Path: h.match(c)},
+		Filters:      h.filters(c),
+		Timeouts:     h.options.Defaults.Timeouts,
+		Retry:        h.options.Defaults.Retry,
+		MaxBodyBytes: h.options.DefaultMaxBodyBytes,
+		Profile:      h.profile,
+		Source: model.Source{
+			Kind: c.version.Kind, Namespace: c.version.Meta.Namespace, Name: c.version.Meta.Name,
+			Service: c.path.Backend.Service,
+		},
+	}
+	if c.path.Backend.Invalid == "" {
+		r.Source.Port = c.path.Backend.Port()
+	}
+	h.tune(r, c.path.Settings)
+	closed := cmp.Or(c.entry.closed, h.heldBack(c.path), h.withoutCertificate(c, r.Filters))
+	if r.Elsewhere() {
+		r.Unavailable = closed
+		r.Profile = h.profile // nothing is sent to a backend, nor is one looked for
+		if r.Unavailable == "" {
+			r.Clients = h.openTo(c.entry.clients)
+		}
+		return r
+	}
+	ref, cookie, why := h.resolve(c)
+	share := h.backendShare(ref)
+	if why == "" {
+		r.Source.Port = share.port
+	}
+	r.Unavailable = cmp.Or(closed, why)
+	if r.Unavailable == "" {
+		h.fastCGI(c.path.Settings, r)
+		r.Unavailable = cmp.Or(h.namePeerHost(c, r), h.identify(c, r, ref))
+	}
+	if r.Unavailable == "" {
+		r.Unavailable = h.wish(c, r.Profile)
+	}
+	if r.Unavailable == "" {
+		r.Unavailable = h.profileRejected(c, r.Profile)
+	}
+	if r.Unavailable != "" {
+		r.Profile, r.PeerHost = h.profile, "" // nobody needs the other profile in nginx.conf
+		return r
+	}
+	r.Clients = h.openTo(c.entry.clients)
+	r.Backends = share.backends
+	h.usedUpstreams = append(h.usedUpstreams, ref)
+	if cookie && c.matching != byPattern {
+		r.CookiePath = cookiePath(c.value)
+	}
+	return r
+}
+
+// shared is what all routes of a host to one upstream hold in common: at 50,000 routes copies would cost
+// several megabytes.
+type shared struct {
+	port     string
+	backends []model.Backend
+}
+
+func (h *hostBuild) backendShare(ref upstreamRef) shared {
+	s, known := h.shares[ref]
+	if !known {
+		s = shared{strconv.Itoa(int(ref.port)), []model.Backend{{Upstream: ref.id(), Weight: onlyBackendShare}}}
+		h.shares[ref] = s
+	}
+	return s
+}
+
+func (h *hostBuild) filters(c *candidate) []model.Filter {
+	var filters []model.Filter
+	asked := c.path.Filters
+	target := &asked.Rewrite
+	rewrites := c.matching == byPattern && c.entry.closed == "" && target.Text != ""
+	if rewrites && target.Origin != "" {
+		return []model.Filter{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
+	}
+	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.entry)) {
+		filters = append(filters, model.RedirectHTTPS{Status: redirectToHTTPS, KeepTrailingSlash: asked.KeepTrailingSlash})
+	}
+	if rewrites {
+		filters = append(filters, model.RewritePath{Parts: target.Parts})
+	}
+	return filters
+}
+
+// resolve finds the upstream of a path, or says why there is none, and notes the problem. The second value tells
+// whether the upstream sets a sticky cookie for the path.
+func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
+	ref := c.path.Backend
+	if ref.Invalid != "" {
+		return upstreamRef{}, false, ref.Invalid
+	}
+	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: ref.Service}
+	h.seenServices = append(h.seenServices, key)
+	service := h.inputs.services[key]
+	if service == nil {
+		why := fmt.Sprintf("there is no Service %s", key)
+		h.problems = append(h.problems, c.version.Problem(c.fields().Service, problem.BackendNotFound,
+			why+"; the path answers 503; create the Service or write the name of one that exists"))
+		return upstreamRef{}, false, why
+	}
+	port, why := findPort(service, ref)
+	if why != "" {
+		h.problems = append(h.problems, c.version.Problem(c.fields().Port, problem.PortNotFound,
+			why+"; the path answers 503"))
+		return upstreamRef{}, false, why
+	}
+	choice := h.choosePolicy(c.path.Settings.Balancing, service)
+	return upstreamRef{service: key, port: port, policy: choice.policy}, choice.cookie, ""
+}
+
+// profileRejected tells that nginx does not accept the profile of a route, or "".
+func (h *hostBuild) profileRejected(c *candidate, p model.Profile) string {
+	if len(h.memory.rejected) == 0 {
+		return ""
+	}
+	why, rejected := h.memory.rejected[h.options.ProfileName(p)]
+	if !rejected {
+		return ""
+	}
+	h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.ConfigRejected, fmt.Sprintf(
+		"nginx does not accept the settings of this path: %s; it answers 503; take back the last change of its annotations", why)))
+	return "nginx does not accept the settings of the path"
+}
+
+// bodyClass is the smallest class that is not below a limit in bytes.
+func bodyClass(maxBytes int64) model.BodyClass {
+	const mib = 1 << 20
+	switch {
+	case maxBytes <= 0 || maxBytes > 256*mib:
+		return model.BodyUnlimited
+	case maxBytes > 16*mib:
+		return model.Body256M
+	case maxBytes > mib:
+		return model.Body16M
+	}
+	return model.Body1M
+}

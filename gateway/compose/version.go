@@ -1,0 +1,117 @@
+package compose
+
+import (
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+)
+
+// version is a claim together with what is derived from it alone. It is never changed once it is made.
+type version struct {
+	*claim.Claim
+	// patterns are the regexes that only the proxy can judge.
+	patterns []string
+	// lookalikes are paths with special characters that the claim does not mean as regexes; those of a neighbour make them so.
+	lookalikes []string
+}
+
+func newVersion(c *claim.Claim) *version {
+	v := &version{Claim: c}
+	for i := range c.Hosts {
+		for j := range c.Hosts[i].Paths {
+			switch p := &c.Hosts[i].Paths[j]; {
+			case p.Unreadable != "" || p.Plain():
+			case p.Regex:
+				v.patterns = append(v.patterns, p.Value)
+			default:
+				v.lookalikes = append(v.lookalikes, p.Value)
+			}
+		}
+	}
+	return v
+}
+
+// objectID distinguishes an object from its successor of the same name, where there are UIDs.
+type objectID struct{ kind, id string }
+
+func (v *version) id() objectID {
+	if v.Meta.UID != "" {
+		return objectID{v.Kind, v.Meta.UID}
+	}
+	return objectID{v.Kind, v.Meta.String()}
+}
+
+func (v *version) hasPatterns() bool { return len(v.patterns)+len(v.lookalikes) > 0 }
+
+func (v *version) eachPattern(visit func(string)) {
+	for _, list := range [][]string{v.patterns, v.lookalikes} {
+		for _, pattern := range list {
+			visit(pattern)
+		}
+	}
+}
+
+// chooseVersion sets ours, served and closed, and gives the problems that do not depend on a host.
+func (b *Builder) chooseVersion(e *entry) []problem.Problem {
+	id := e.parsed.id()
+	last := b.memory.lastGood[id]
+	var lastClaim *claim.Claim
+	if last != nil {
+		lastClaim = last.Claim
+	}
+	var problems []problem.Problem
+	e.ours, problems = b.readers[e.parsed.Kind].Owns(e.parsed.Claim, lastClaim)
+	e.served, e.closed, e.clients = nil, "", e.parsed.Clients
+	if !e.ours {
+		delete(b.memory.lastGood, id)
+		delete(b.memory.regexes, id)
+		return problems
+	}
+	problems = append(problems, e.parsed.Problems...) // a copy: messages change below
+	problems = append(problems, b.regexProblems(e.parsed)...)
+	switch {
+	case e.parsed.LeftOut:
+		delete(b.memory.lastGood, id)
+	case e.parsed.Withheld != "":
+		// The last good version may let in whom this one keeps out: it is no substitute.
+		delete(b.memory.lastGood, id)
+		e.served, e.closed = b.stillClosing(e.parsed), e.parsed.Withheld
+	case e.parsed.Invalid == "" && b.accepted(e.parsed):
+		e.served = e.parsed
+		b.memory.lastGood[id] = e.parsed
+		b.rememberRegexes(e.parsed)
+	case last != nil:
+		e.served, e.clients = last, last.Clients.Within(e.parsed.Clients)
+	default:
+		e.served, e.closed = e.parsed, e.parsed.Invalid
+	}
+	for i := range problems {
+		problems[i].Message += e.meanwhile(problems[i].Reason)
+	}
+	return problems
+}
+
+// meanwhile says what is served while the version has a problem that keeps it from being served.
+func (e *entry) meanwhile(r problem.Reason) string {
+	if r != problem.InvalidAnnotation && r != problem.InvalidRegex {
+		return ""
+	}
+	switch {
+	case e.served == nil:
+		return ""
+	case e.served != e.parsed:
+		return "; until then the last good version of the " + e.parsed.Kind + " is served"
+	case e.closed != "":
+		return "; until then its paths answer 503"
+	}
+	return "; until then 503 answers whatever begins as the path does before its first special character"
+}
+
+// accepted reports whether the proxy has accepted every regex of the version.
+func (b *Builder) accepted(v *version) bool {
+	for _, pattern := range v.patterns {
+		if verdict, known := b.memory.verdicts[pattern]; !known || verdict != "" {
+			return false
+		}
+	}
+	return true
+}

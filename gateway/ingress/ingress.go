@@ -1,0 +1,92 @@
+// Package ingress is the source that turns Ingresses into claims, with the annotations and the behaviour of ingress-nginx. It decides
+// which Ingresses are ours. It looks at one Ingress at a time: conflicts, Services and Secrets are left to gateway/compose. It is pure.
+package ingress
+
+import (
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// Kind is the kind of the objects of this source.
+const Kind = "Ingress"
+
+// Source implements claim.Source. Its fields come from the administrator's configuration.
+type Source struct {
+	// IngressClass is the value of the annotation kubernetes.io/ingress.class that means us.
+	// The zero value matches no annotation.
+	IngressClass string
+	// ControllerNames are the values of an IngressClass's spec.controller that mean us. The zero value
+	// matches none.
+	ControllerNames []string
+	// TakeOver also serves what belongs to ingress-nginx: controller "k8s.io/ingress-nginx" and the
+	// annotation value "nginx".
+	TakeOver bool
+	// WatchWithoutClass also serves Ingresses that name no class at all.
+	WatchWithoutClass bool
+	// AnnotationPrefix stands before "/" in the names of our annotations; "" means
+	// annotations.DefaultPrefix.
+	AnnotationPrefix string
+	// SSLRedirect is the default of the annotation ssl-redirect.
+	SSLRedirect bool
+}
+
+// Kind implements claim.Source.
+func (Source) Kind() string { return Kind }
+
+// NewReader implements claim.Source.
+func (s Source) NewReader() claim.Reader {
+	return &reader{
+		Source:      s,
+		annotations: annotations.NewReader(s.AnnotationPrefix),
+		last:        &snapshot.Snapshot{},
+		classless:   classless{keys: map[snapshot.Key]struct{}{}},
+	}
+}
+
+// reader implements claim.Reader.
+type reader struct {
+	Source
+	annotations *annotations.Reader
+	last        *snapshot.Snapshot
+	classes     classes
+	classless   classless
+}
+
+func (r *reader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+	last := r.last
+	r.last = s
+	newClasses := !slices.Equal(last.IngressClasses, s.IngressClasses)
+	if newClasses {
+		r.classes = r.readClasses(s.IngressClasses)
+	}
+	keyOf := func(in *snapshot.Ingress) snapshot.Key { return in.Key }
+	snapshot.EachChange(last.Ingresses, s.Ingresses, keyOf, func(key snapshot.Key, _, next *snapshot.Ingress) {
+		if next == nil {
+			change(key, nil)
+		} else {
+			change(key, r.parse(next))
+		}
+	})
+	return newClasses || !last.Classless.Equal(s.Classless)
+}
+
+func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
+	for _, c := range versions {
+		into.Ingresses = append(into.Ingresses, ingressOf(c))
+	}
+	into.Classless = r.classless.sorted()
+}
+
+func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
+	for _, key := range kept.Classless {
+		r.classless.add(key)
+	}
+	var versions []*claim.Claim
+	for _, src := range kept.Ingresses {
+		versions = append(versions, r.parse(src))
+	}
+	return versions
+}

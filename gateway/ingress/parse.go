@@ -1,0 +1,108 @@
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// parser turns one version of an Ingress into a claim.
+type parser struct {
+	*claim.Claim
+	src    *snapshot.Ingress
+	values annotations.Values
+	// filters and settings are shared by the paths.
+	filters  *claim.Filters
+	settings *claim.Settings
+	// perhapsRegex is set if the annotation that says whether paths are regular expressions is invalid.
+	perhapsRegex bool
+}
+
+func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
+	in := parser{src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+	in.readAnnotations(r.annotations)
+	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive
+	in.filters, in.settings = r.filters(&in.values), &settings
+	in.readRules()
+	in.readDefaultBackend()
+	in.readTLS()
+	return in.Claim
+}
+
+func (r *reader) filters(v *annotations.Values) *claim.Filters {
+	f := &claim.Filters{KeepTrailingSlash: v.PreserveTrailingSlash, Rewrite: v.RewriteTarget}
+	switch {
+	case v.ForceSSLRedirect:
+		f.ToHTTPS = claim.RedirectAlways
+	case *cmp.Or(v.SSLRedirect, &r.SSLRedirect):
+		f.ToHTTPS = claim.RedirectWithTLS
+	}
+	return f
+}
+
+func (in *parser) note(p problem.Problem) { in.Problems = append(in.Problems, p) }
+
+func (in *parser) readAnnotations(reader *annotations.Reader) {
+	var faults []annotations.Fault
+	in.values, faults = reader.Read(in.src.Annotations)
+	for _, f := range faults {
+		field := annotations.Field(f.Name)
+		switch f.Kind {
+		case annotations.Invalid:
+			in.refuse(field, f.Message)
+			if f.Meanwhile == annotations.Withhold {
+				in.Withheld = cmp.Or(in.Withheld, f.Message)
+			}
+			name := strings.TrimPrefix(f.Name, reader.Prefix())
+			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
+		case annotations.Unsupported:
+			in.note(in.unsupported(field, f))
+		case annotations.Unknown, annotations.Idle:
+			in.note(in.Warning(field, f.Kind.Reason(), f.Message))
+		}
+	}
+	in.checkPeerSecret()
+	in.Listener.ClientCertificates = asksCertificates(in.src.Annotations, reader.Prefix())
+	in.Clients = in.values.SourceRanges.Clients()
+	if in.LeftOut {
+		// That it is served without some other annotation would be untrue.
+		in.Problems = slices.DeleteFunc(in.Problems, func(p problem.Problem) bool { return p.Warning && p.Reason == problem.Unsupported })
+	}
+}
+
+// refuse notes an annotation that keeps this version from being served.
+func (in *parser) refuse(field, message string) {
+	in.note(in.Problem(field, problem.InvalidAnnotation, message))
+	in.Invalid = cmp.Or(in.Invalid, message)
+}
+
+// checkPeerSecret keeps an Ingress from using the private key of another namespace.
+func (in *parser) checkPeerSecret() {
+	t := in.values.PeerTLS
+	if t == nil || t.SecretNamespace == "" || t.SecretNamespace == in.src.Namespace {
+		return
+	}
+	setting := in.Object.Setting(claim.SettingPeerSecret)
+	in.refuse(setting.Field, fmt.Sprintf(
+		"%s: Secret %s/%s is of another namespace; copy it into namespace %s and write its name here",
+		setting.Title, t.SecretNamespace, t.Secret, in.src.Namespace))
+}
+
+// unsupported closes or leaves out an Ingress whose annotation says who may come in, or that it is no Ingress of its own.
+func (in *parser) unsupported(field string, f annotations.Fault) problem.Problem {
+	switch f.Meanwhile {
+	case annotations.ServeWithout:
+		return in.Warning(field, problem.Unsupported, f.Message)
+	case annotations.Withhold:
+		in.Withheld = cmp.Or(in.Withheld, f.Message)
+	case annotations.LeaveOut:
+		in.LeftOut = true
+	}
+	return in.Problem(field, problem.Unsupported, f.Message)
+}

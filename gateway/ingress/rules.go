@@ -1,0 +1,186 @@
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// maxPathBytes bounds a path of a rule. nginx reads request lines up to 8 KiB by default.
+const maxPathBytes = 4096
+
+func (in *parser) readRules() {
+	places := make(map[model.HostName]int, len(in.src.Spec.Rules))
+	for i := range in.src.Spec.Rules {
+		rule := &in.src.Spec.Rules[i]
+		name, err := model.ParseHostName(rule.Host)
+		if err != nil {
+			in.note(in.Problem(fmt.Sprintf("spec.rules[%d].host", i), problem.InvalidHost,
+				err.Error()+"; the rule is not served"))
+			continue
+		}
+		place, known := places[name]
+		if !known {
+			place = len(in.Hosts)
+			places[name] = place
+			in.Hosts = append(in.Hosts, claim.Host{Name: name})
+		}
+		in.readPaths(i, rule.HTTP, &in.Hosts[place])
+	}
+	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, into *claim.Host) {
+	if src == nil {
+		return // all of the host goes to the default backend
+	}
+	into.Paths = slices.Grow(into.Paths, len(src.Paths))
+	for j := range src.Paths {
+		if p, ok := in.readPath(rule, j, &src.Paths[j]); ok {
+			into.Paths = append(into.Paths, p)
+		}
+	}
+}
+
+func (in *parser) newPath(at claim.Position, value string) claim.Path {
+	p := claim.Path{Position: at, Match: claim.Match{Value: value}, Filters: in.filters, Settings: in.settings}
+	if in.filters.Rewrite.Text == value { // see asksRegex
+		filters := *in.filters
+		filters.Rewrite = claim.Rewrite{}
+		p.Filters = &filters
+	}
+	return p
+}
+
+func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
+	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
+	if why := invalidPath(p.Value); why != "" {
+		if p.Value[0] != '/' || (in.Withheld == "" && in.Clients == nil) {
+			in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served"))
+			return claim.Path{}, false
+		}
+		in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
+		p.Value, p.Regex, p.Unreadable = readableBeginning(p.Value), true, why
+		p.Backend.Invalid = why
+		return p, true
+	}
+	p.Exact = src.PathType != nil && *src.PathType == networkingv1.PathTypeExact
+	if src.PathType != nil && !knownPathType(*src.PathType) {
+		p.Backend.Invalid = fmt.Sprintf("%q is not a path type; write Exact, Prefix or ImplementationSpecific", *src.PathType)
+		in.note(in.Problem(pathField(p.Position)+".pathType", problem.InvalidPath, p.Backend.Invalid+"; the path answers 503 as a Prefix"))
+	}
+	p.Regex = in.asksRegex(&p.Match)
+	if p.Backend.Invalid == "" {
+		in.readBackend(&p, &src.Backend)
+	}
+	return p, true
+}
+
+// asksRegex follows ingress-nginx: a rewrite-target that equals the path rewrites nothing. What looks like a regular expression
+// and may be meant as one is closed as one: letter by letter it would match nothing, and another path would serve its requests.
+func (in *parser) asksRegex(m *claim.Match) bool {
+	if in.perhapsRegex && !m.Plain() {
+		return true
+	}
+	target := in.values.RewriteTarget.Text
+	return in.values.UseRegex || (target != "" && target != m.Value)
+}
+
+func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {
+	p.Backend, p.Backend.Invalid = readBackend(src)
+	if p.Backend.Invalid != "" {
+		field := "service"
+		if src.Service == nil && src.Resource != nil {
+			field = "resource"
+		}
+		in.note(in.Problem(backendField(p.Position)+"."+field, problem.InvalidBackend, p.Backend.Invalid+"; the path answers 503"))
+	}
+}
+
+func readBackend(src *networkingv1.IngressBackend) (claim.Backend, string) {
+	if src.Service == nil {
+		if src.Resource != nil {
+			return claim.Backend{}, fmt.Sprintf("a backend of kind %q cannot be served; write a service and its port", src.Resource.Kind)
+		}
+		return claim.Backend{}, "the backend is empty; write a service and its port"
+	}
+	out := claim.Backend{Service: src.Service.Name, PortName: src.Service.Port.Name}
+	number := src.Service.Port.Number
+	switch {
+	case out.Service == "":
+		return out, "the service has no name; write the name of a Service in the namespace of the Ingress"
+	case out.PortName != "":
+		return out, ""
+	case number == 0:
+		return out, fmt.Sprintf("service %q has no port; write port.number or port.name", out.Service)
+	case number < 0 || number > 65535:
+		return out, fmt.Sprintf("port %d of service %q is out of range; write 1 to 65535", number, out.Service)
+	}
+	out.PortNumber = uint16(number)
+	return out, ""
+}
+
+// readDefaultBackend lets spec.defaultBackend serve the hosts of the Ingress, or every host that nobody
+// claims when the Ingress has no rules.
+func (in *parser) readDefaultBackend() {
+	src := in.src.Spec.DefaultBackend
+	bare := len(in.src.Spec.Rules) == 0
+	if bare {
+		if src == nil {
+			in.note(in.Problem("spec", problem.NoRules, "the Ingress serves nothing; write spec.rules or spec.defaultBackend"))
+			return
+		}
+		in.Hosts = append(in.Hosts, claim.Host{Name: model.AnyHost})
+	}
+	if src == nil {
+		return
+	}
+	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
+	if bare {
+		fallback.Filters = &claim.Filters{} // the catch-all is neither redirected nor rewritten
+	} else {
+		fallback.Regex = in.asksRegex(&fallback.Match)
+	}
+	in.readBackend(&fallback, src)
+	for i := range in.Hosts {
+		in.Hosts[i].Fallback = &fallback
+	}
+}
+
+func knownPathType(t networkingv1.PathType) bool {
+	switch t {
+	case networkingv1.PathTypeExact, networkingv1.PathTypePrefix, networkingv1.PathTypeImplementationSpecific, "":
+		return true
+	}
+	return false
+}
+
+// readableBeginning is what of an invalid path can be compared.
+func readableBeginning(p string) string {
+	if i := strings.IndexFunc(p, isControl); i >= 0 {
+		p = p[:i]
+	}
+	return p[:min(len(p), maxPathBytes)]
+}
+
+func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
+
+func invalidPath(p string) string {
+	switch {
+	case p[0] != '/':
+		return fmt.Sprintf("%s does not begin with \"/\"; write \"/\" in front of it", problem.Quote(p))
+	case len(p) > maxPathBytes:
+		return fmt.Sprintf("the path has %d bytes; write at most %d", len(p), maxPathBytes)
+	}
+	if i := strings.IndexFunc(p, isControl); i >= 0 {
+		return fmt.Sprintf("%s holds the control byte %q; write the path without it", problem.Quote(p), p[i:i+1])
+	}
+	return ""
+}

@@ -1,0 +1,56 @@
+package ingress
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+func (in *parser) readTLS() {
+	var sections []claim.TLS
+	for i := range in.src.Spec.TLS {
+		src := &in.src.Spec.TLS[i]
+		section := claim.TLS{Index: i, Secret: src.SecretName}
+		for j, h := range src.Hosts {
+			field := fmt.Sprintf("spec.tls[%d].hosts[%d]", i, j)
+			name, err := model.ParseHostName(h)
+			switch {
+			case err != nil:
+				in.note(in.Warning(field, problem.InvalidHost, err.Error()+"; the entry is ignored"))
+			case !in.servesCovered(name):
+				in.note(in.Warning(field, problem.TLSHostUnused, fmt.Sprintf(
+					"no rule of this Ingress is for host %q, so its TLS is not used; add a rule or remove the host", h)))
+			default:
+				section.Hosts = append(section.Hosts, name)
+			}
+		}
+		// An entry whose hosts are all unusable must not turn into one for every host.
+		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
+			continue
+		}
+		sections = append(sections, section)
+	}
+	in.Listener.SetTLS(sections)
+}
+
+// servesCovered reports whether the Ingress has a rule for the name, or for one under the wildcard.
+func (in *parser) servesCovered(name model.HostName) bool {
+	if in.Host(name) != nil {
+		return true
+	}
+	return name.Wildcard() && slices.ContainsFunc(in.Hosts, func(r claim.Host) bool { return name.Covers(string(r.Name)) })
+}
+
+// asksCertificates reports whether ingress-nginx lets nobody without a certificate into the hosts of an Ingress. There that holds for the
+// whole of each host.
+func asksCertificates(annotations map[string]string, prefix string) bool {
+	switch strings.TrimSpace(annotations[prefix+authTLSVerify]) {
+	case "off", "optional", "optional_no_ca":
+		return false
+	}
+	return strings.TrimSpace(annotations[prefix+authTLSSecret]) != ""
+}

@@ -1,0 +1,17 @@
+package snapshot
+
+import "slices"
+
+// Kept is what the sources of claims store over a restart of the daemon. Lists are sorted by key. The field names are part of the
+// format of last-good.json.
+type Kept struct {
+	// Ingresses are the versions that are served in place of a newer, broken one, or whose paths stay closed beside it.
+	Ingresses []*Ingress
+	// Classless are the Ingresses without a class that are served because they were before; nil: nobody has noted them yet.
+	Classless []Key
+}
+
+// Equal reports whether both hold the same keys and pointers.
+func (k Kept) Equal(o Kept) bool {
+	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) && slices.Equal(k.Ingresses, o.Ingresses)
+}
