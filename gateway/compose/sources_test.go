@@ -1,0 +1,81 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// routeSource is a second source. Its objects are claims that the test sets; nil deletes one.
+type routeSource map[snapshot.Key]*claim.Claim
+
+func (routeSource) Kind() string              { return "Route" }
+func (s routeSource) NewReader() claim.Reader { return s }
+
+func (s routeSource) Read(_ *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+	for key, c := range s {
+		change(key, c)
+	}
+	clear(s)
+	return false
+}
+
+func (routeSource) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return true, nil }
+func (routeSource) Keep([]*claim.Claim, *snapshot.Kept)              {}
+func (routeSource) Restore(snapshot.Kept) []*claim.Claim             { return nil }
+
+type routeObject struct{ claim.Object }
+
+func (routeObject) PathFields(at claim.Position) claim.PathFields {
+	return claim.PathFields{Match: fmt.Sprintf("spec.matches[%d]", at.Index)}
+}
+
+func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
+	host := claim.Host{Name: "h.example"}
+	for i, path := range paths {
+		host.Paths = append(host.Paths, claim.Path{
+			Position: claim.Position{Index: i}, Match: claim.Match{Value: path},
+			Filters: &claim.Filters{}, Settings: &claim.Settings{}, Backend: claim.Backend{Service: "s", PortNumber: 80},
+		})
+	}
+	return &claim.Claim{Kind: "Route", Meta: &snapshot.Meta{Key: key, Created: testNow}, Object: routeObject{}, Hosts: []claim.Host{host}}
+}
+
+// Objects of two kinds share a name and a host. Each has its own paths, problems and last good version.
+func TestObjectsOfTwoKindsShareAName(t *testing.T) {
+	web := anIngress("a/web", 1, networkingv1.PathTypePrefix, "/both")
+	routes := routeSource{web.Key: routeClaim(web.Key, "/own", "/both")}
+	b := New(Options{Sources: append(ourIngresses(), routes)})
+	expect := func(r *Result, want string) {
+		t.Helper()
+		got := fmt.Sprint(r.Served["Ingress"], r.Served["Route"])
+		for _, route := range r.Model.Hosts[0].Routes {
+			got += " " + route.Match.Path.Value + "=" + cmp.Or(route.Unavailable, route.Source.Kind)
+		}
+		if got != want {
+			t.Errorf("served %s, want %s", got, want)
+		}
+	}
+
+	r := buildIngresses(b, web)
+	expect(r, "[a/web] [a/web] /both=Ingress /own=Route")
+	const conflict = `error Route a/web spec.matches[1]: PathConflict: path "/both" (Prefix) of host "h.example" belongs to Ingress a/web`
+	if len(r.Problems) != 1 || !strings.HasPrefix(r.Problems[0].String(), conflict) {
+		t.Errorf("problems %v, want %s", r.Problems, conflict)
+	}
+
+	// The Ingress is deleted while the Route is broken: the Route keeps its last good version.
+	routes[web.Key] = routeClaim(web.Key, "/new")
+	routes[web.Key].Invalid = "broken"
+	expect(buildIngresses(b), "[] [a/web] /both=Route /own=Route")
+
+	routes[web.Key] = nil
+	expect(buildIngresses(b, web), "[a/web] [] /both=Ingress")
+}
