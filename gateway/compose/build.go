@@ -10,6 +10,7 @@
 package compose
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -107,6 +108,13 @@ func newMemory() memory {
 		rejected:     map[string]string{},
 		peers:        map[snapshot.Key]*peerSecret{},
 		services:     map[snapshot.Key]*servicePolicy{},
+	}
+}
+
+func (m memory) clone() memory {
+	return memory{
+		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
+		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
 	}
 }
 

@@ -233,6 +233,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 				}
 			}
 			check(b)
+			check(b.Renew(b.options))
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Remember(b.LastGood())
 			check(restarted)
@@ -348,5 +349,14 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 		if got := answers(r, "/") + " " + answers(r, "/b"); got != want {
 			t.Errorf("admin of age %d: GET / and /b: %s, want %s", age, got, want)
 		}
+	}
+}
+
+func TestRegexIsServedAfterRenew(t *testing.T) {
+	api := anIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
+	b := New(Options{Sources: ourIngresses()})
+	buildIngresses(b, api)
+	if got := answers(buildIngresses(b.Renew(b.options), api), "/v2"); got != "a/api" {
+		t.Errorf("GET /v2: %s, want a/api", got)
 	}
 }

@@ -59,13 +59,6 @@ func (w *world) snapshot() *snapshot.Snapshot {
 	}
 }
 
-func (m memory) clone() memory {
-	return memory{
-		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
-		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
-	}
-}
-
 func pick[T any](t *rapid.T, label string, from ...T) T {
 	return rapid.SampledFrom(from).Draw(t, label)
 }

@@ -13,14 +13,14 @@ import (
 func (b *Builder) Renew(o Options) *Builder {
 	o.OwnAddresses, o.APIServers, o.EdgeAddresses = b.options.OwnAddresses, b.options.APIServers, b.options.EdgeAddresses
 	next := New(o)
-	next.memory = memory{
-		lastGood:     map[objectID]*version{},
-		certificates: maps.Clone(b.memory.certificates),
-		verdicts:     maps.Clone(b.memory.verdicts),
-		rejected:     maps.Clone(b.memory.rejected),
-		peers:        maps.Clone(b.memory.peers),
-		services:     maps.Clone(b.memory.services),
+	next.memory = b.memory.clone()
+	for _, versions := range []map[objectID]*version{next.memory.lastGood, next.memory.regexes} {
+		kept := b.keepVersions(slices.Collect(maps.Values(versions)))
+		clear(versions)
+		for _, v := range next.restoreVersions(kept) {
+			versions[v.id()] = v
+		}
 	}
-	next.Remember(Kept{Kept: b.keepVersions(slices.Collect(maps.Values(b.memory.lastGood)))})
+	maps.DeleteFunc(next.memory.lastGood, func(_ objectID, v *version) bool { return v.Withheld != "" })
 	return next
 }
