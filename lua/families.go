@@ -14,7 +14,7 @@ type Family struct {
 }
 
 var (
-	familyEntry = regexp.MustCompile(`\{ "([^"]+)", "([^"]+)", "([^"]*)",\s+((?:"[^"]*"(?:\s*\.\.\s*)?)+) \}`)
+	familyEntry = regexp.MustCompile(`\{ "([^"]+)", "([^"]+)",\s+"([^"]*)",\s+((?:"[^"]*"(?:\s*\.\.\s*)?)+) \}`)
 	familyPiece = regexp.MustCompile(`"([^"]*)"`)
 )
 

@@ -32,8 +32,13 @@ local function labels_of(label)
     if upstream then
         return 'upstream="' .. escape(upstream) .. '"', true
     end
-    local host, ingress, service, port = match(label, "^([^\n]*)\n([^\n]*)\n([^\n]*)\n([^\n]*)$")
-    return 'host="' .. escape(host or "") .. '",ingress="' .. escape(ingress or "")
+    local host, name, service, port, kind =
+        match(label, "^([^\n]*)\n([^\n]*)\n([^\n]*)\n([^\n]*)\n?([^\n]*)$")
+    if kind == "" and name ~= "" then
+        kind = "Ingress"
+    end
+    return 'host="' .. escape(host or "") .. '",kind="' .. escape(kind or "")
+        .. '",ingress="' .. escape(name or "")
         .. '",service="' .. escape(service or "") .. '",port="' .. escape(port or "") .. '"', false
 end
 

@@ -1,18 +1,19 @@
 --- The metrics of the data plane, in the order of the answer: { name, type, labels, help }.
 -- The one list: exposition.lua renders it, and lua.Families of Go reads it for the reference.
 return {
-    { "headgate_proxy_requests_total", "counter", "host, ingress, service, port, method, status",
+    { "headgate_proxy_requests_total", "counter",
+        "host, kind, ingress, service, port, method, status",
         "Answered requests, by the route that they matched; the labels are empty if they matched "
         .. "none." },
-    { "headgate_proxy_request_duration_seconds", "histogram", "host, ingress, service, port",
+    { "headgate_proxy_request_duration_seconds", "histogram", "host, kind, ingress, service, port",
         "Time from the first byte of a request to the last byte of its answer, without tunnels "
         .. "(101)." },
-    { "headgate_proxy_upstream_duration_seconds", "histogram", "host, ingress, service, port",
+    { "headgate_proxy_upstream_duration_seconds", "histogram", "host, kind, ingress, service, port",
         "Time from the connection to the last peer that was tried to the last byte of its answer, "
         .. "without tunnels (101)." },
-    { "headgate_proxy_received_bytes_total", "counter", "host, ingress, service, port",
+    { "headgate_proxy_received_bytes_total", "counter", "host, kind, ingress, service, port",
         "Bytes of requests, with their headers." },
-    { "headgate_proxy_sent_bytes_total", "counter", "host, ingress, service, port",
+    { "headgate_proxy_sent_bytes_total", "counter", "host, kind, ingress, service, port",
         "Bytes of answers, with their headers." },
     { "headgate_proxy_retries_total", "counter", "upstream",
         "Further attempts at another peer after one failed." },

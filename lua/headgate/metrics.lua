@@ -102,9 +102,14 @@ function _M.label(host, source)
     if not source then
         return plain(host) .. "\n\n\n"
     end
-    local ingress = source[3] and source[3] ~= "" and source[2] .. "/" .. source[3] or ""
-    return format("%s\n%s\n%s\n%s", plain(host), plain(ingress), plain(source[4]),
+    local name = source[3] and source[3] ~= "" and source[2] .. "/" .. source[3] or ""
+    local label = format("%s\n%s\n%s\n%s", plain(host), plain(name), plain(source[4]),
         plain(source[5]))
+    -- The kind Ingress is implied, so that counters of releases without kinds carry on.
+    if name == "" or source[1] == "Ingress" then
+        return label
+    end
+    return label .. "\n" .. plain(source[1])
 end
 
 --- The worker sets pid when it starts.

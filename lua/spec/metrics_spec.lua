@@ -70,7 +70,7 @@ describe("metrics", function()
         return lines
     end
 
-    local LABELS = 'host="a.test",ingress="shop/web",service="cart",port="80"'
+    local LABELS = 'host="a.test",kind="Ingress",ingress="shop/web",service="cart",port="80"'
 
     it("never go backwards, whatever the clock of the day does", function()
         request(one, metrics.label("a.test", SOURCE), { seconds = -7200 })
@@ -173,7 +173,7 @@ describe("metrics", function()
         request(one, nil, { status = 400 })
         one:tick(false)
         local t = told()
-        local empty = 'host="",ingress="",service="",port="",method="GET",status="'
+        local empty = 'host="",kind="",ingress="",service="",port="",method="GET",status="'
         assert.equal(2, t["headgate_proxy_requests_total{" .. empty .. '404"}'])
         assert.equal(1, t["headgate_proxy_requests_total{" .. empty .. '400"}'])
     end)
@@ -200,8 +200,19 @@ describe("metrics", function()
         local label = metrics.label('a"\\b', { "Ingress", "n\n", 'x"', "s", "p" })
         request(one, label)
         one:tick(false)
-        assert.equal(1, told()['headgate_proxy_requests_total{host="a\\"\\\\b",ingress="n /x\\"",'
-            .. 'service="s",port="p",method="GET",status="200"}'])
+        assert.equal(1, told()['headgate_proxy_requests_total{host="a\\"\\\\b",kind="Ingress",'
+            .. 'ingress="n /x\\"",service="s",port="p",method="GET",status="200"}'])
+    end)
+
+    it("counts objects of different kinds and the same name apart", function()
+        for _, kind in ipairs({ "Ingress", "HTTPRoute", "HTTPRoute" }) do
+            request(one, metrics.label("a.test", { kind, "n", "x", "s", "p" }))
+        end
+        one:tick(false)
+        local series = 'headgate_proxy_requests_total{host="a.test",kind="%s",ingress="n/x",'
+            .. 'service="s",port="p",method="GET",status="200"}'
+        assert.equal(1, told()[series:format("Ingress")])
+        assert.equal(2, told()[series:format("HTTPRoute")])
     end)
 
     it("tells the host alone where no route matched, and no Ingress where there is none", function()
@@ -212,7 +223,7 @@ describe("metrics", function()
             local found
             for name in pairs(told()) do
                 found = found or name:find('host="' .. host
-                    .. 'ingress="",service="",port="",method', 1, true)
+                    .. 'kind="",ingress="",service="",port="",method', 1, true)
             end
             assert.truthy(found, host)
         end

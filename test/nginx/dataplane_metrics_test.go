@@ -127,7 +127,11 @@ func TestMetrics(t *testing.T) {
 	families := p.counted(n)
 	of := func(host, ingress, service string) string {
 		port := map[string]string{"a": "80"}[service]
-		return fmt.Sprintf("host=%s,ingress=%s,method=%%s,port=%s,service=%s,status=%%d", host, ingress, port, service)
+		kind := "Ingress"
+		if ingress == "" {
+			kind = ""
+		}
+		return fmt.Sprintf("host=%s,ingress=%s,kind=%s,method=%%s,port=%s,service=%s,status=%%d", host, ingress, kind, port, service)
 	}
 	want := map[string]float64{
 		fmt.Sprintf(of("a.test", "d/one", "a"), "GET", 200):       3,
@@ -141,7 +145,7 @@ func TestMetrics(t *testing.T) {
 	if got := dpSeries(families[dpRequestsTotal]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
-	two := "host=a.test,ingress=d/two,port=80,service=a"
+	two := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
 	for name, least := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
 		"headgate_proxy_request_duration_seconds": 4, "headgate_proxy_upstream_duration_seconds": 4,
@@ -305,7 +309,7 @@ func TestWebSocketsAreTold(t *testing.T) {
 	_ = conns[2].Close()
 	open(0)
 	families := p.counted(4)
-	if got := dpSeries(families[dpRequestsTotal])["host=a.test,ingress=d/one,method=GET,port=80,service=a,status=101"]; got != 3 {
+	if got := dpSeries(families[dpRequestsTotal])["host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"]; got != 3 {
 		t.Errorf("%v requests of status 101", got)
 	}
 	if got := dpSum(families["headgate_proxy_request_duration_seconds"]); got != 1 {

@@ -82,9 +82,9 @@ func TestSlowClientsAreTold(t *testing.T) {
 		}
 	}
 	want := map[string]float64{
-		"host=,ingress=,method=GET,port=,service=,status=408":                each,
-		"host=a.test,ingress=d/one,method=POST,port=80,service=a,status=408": each,
-		"host=,ingress=,method=OTHER,port=,service=,status=408":              each,
+		"host=,ingress=,kind=,method=GET,port=,service=,status=408":                       each,
+		"host=a.test,ingress=d/one,kind=Ingress,method=POST,port=80,service=a,status=408": each,
+		"host=,ingress=,kind=,method=OTHER,port=,service=,status=408":                     each,
 	}
 	p.eventually("each is counted", func() error {
 		got := dpSeries(p.metrics()[dpRequestsTotal])

@@ -286,7 +286,7 @@ func TestStrictAnswers(t *testing.T) {
 			}
 			first, _, _ := strings.Cut(got, "\r\n")
 			count := func() float64 {
-				return dpSeries(p.metrics()[dpRequestsTotal])["host="+hosts[name]+",ingress=,method=GET,port=,service=,status=502"]
+				return dpSeries(p.metrics()[dpRequestsTotal])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
 			}
 			switch _, refused := dpUnframed()[name]; {
 			case !refused:
