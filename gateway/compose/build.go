@@ -146,6 +146,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.takeIn(s)
 	b.settle()
 	b.shareState()
+	b.preparseSecrets()
 	b.buildHosts()
 	b.limitProfiles()
 	b.buildUpstreams()

@@ -38,7 +38,7 @@ func (c *candidate) key() pathKey {
 // assignPaths lets the oldest object win each path; what a fallback serves comes after every
 // path that somebody wrote.
 func (h *hostBuild) assignPaths() []candidate {
-	var candidates []candidate
+	candidates := make([]candidate, 0, len(h.entries[0].served.Host(h.name).Paths)) // most hosts have one claim
 	owners := map[pathKey]candidate{}
 	for _, e := range h.entries {
 		paths := e.served.Host(h.name).Paths

@@ -66,6 +66,7 @@ func (b *Builder) buildHosts() {
 	for key := range b.inputs.dirtySecrets {
 		b.hostsOfSecret.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })
 	}
+	shares := map[upstreamRef]shared{}
 	for name := range b.inputs.dirtyHosts {
 		entries := b.inputs.byHost[name]
 		if len(entries) == 0 {
@@ -73,7 +74,7 @@ func (b *Builder) buildHosts() {
 			b.notes.set("host", string(name), nil)
 			continue
 		}
-		h := &hostBuild{Builder: b, name: name, entries: entries, shares: map[upstreamRef]shared{}}
+		h := &hostBuild{Builder: b, name: name, entries: entries, shares: shares}
 		out := h.build()
 		b.replaceHost(name, &out)
 		b.notes.set("host", string(name), h.problems)
@@ -160,4 +161,12 @@ func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 func sortedUnique[T comparable](list []T, compare func(a, b T) int) []T {
 	slices.SortFunc(list, compare)
 	return slices.Clone(slices.Compact(list)) // comparable values that compare as equal are equal
+}
+
+// appendChanged appends a value unless the list ends with it: neighbouring paths mostly have the same backend.
+func appendChanged[T comparable](list []T, value T) []T {
+	if len(list) > 0 && list[len(list)-1] == value {
+		return list
+	}
+	return append(list, value)
 }

@@ -65,14 +65,14 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 	}
 	r.Clients = h.openTo(c.entry.clients)
 	r.Backends = share.backends
-	h.usedUpstreams = append(h.usedUpstreams, ref)
+	h.usedUpstreams = appendChanged(h.usedUpstreams, ref)
 	if cookie && c.matching != byPattern {
 		r.CookiePath = cookiePath(c.value)
 	}
 	return r
 }
 
-// shared is what all routes of a host to one upstream hold in common: at 50,000 routes copies would cost
+// shared is what all routes of a build to one upstream hold in common: at 50,000 routes copies would cost
 // several megabytes.
 type shared struct {
 	port     string
@@ -113,7 +113,7 @@ func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
 		return upstreamRef{}, false, ref.Invalid
 	}
 	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: ref.Service}
-	h.seenServices = append(h.seenServices, key)
+	h.seenServices = appendChanged(h.seenServices, key)
 	service := h.inputs.services[key]
 	if service == nil {
 		why := fmt.Sprintf("there is no Service %s", key)

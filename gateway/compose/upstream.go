@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"headgate/gateway/claim"
@@ -24,7 +25,7 @@ type upstreamRef struct {
 }
 
 func (r upstreamRef) id() model.UpstreamID {
-	id := fmt.Sprintf("%s/%d", r.service, r.port)
+	id := r.service.String() + "/" + strconv.Itoa(int(r.port))
 	if r.policy != "" {
 		id += "#" + r.policy
 	}

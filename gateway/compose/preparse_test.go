@@ -1,0 +1,77 @@
+package compose_test
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
+)
+
+// clusterWithTLS is cluster with an ECDSA certificate for every other host.
+func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
+	tb.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	encode := func(kind string, der []byte, err error) []byte {
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+	}
+	template := &x509.Certificate{DNSNames: []string{"*.example"}, NotAfter: composetest.Now().Add(time.Hour)}
+	data := snapshot.SecretData{}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	data["tls.crt"] = encode("CERTIFICATE", der, err)
+	der, err = x509.MarshalPKCS8PrivateKey(key)
+	data["tls.key"] = encode("PRIVATE KEY", der, err)
+
+	s := cluster(hosts)
+	for i := 0; i < len(s.Ingresses); i += 2 {
+		in := s.Ingresses[i]
+		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{in.Spec.Rules[0].Host}, SecretName: in.Name}}
+		s.Secrets = append(s.Secrets, &snapshot.Secret{Meta: snapshot.Meta{Key: in.Key}, Type: "kubernetes.io/tls", Data: data})
+	}
+	return s
+}
+
+// Secrets that arrive all at once are parsed on several cores, those that arrive one by one are not.
+func TestManySecretsAtOnceEqualOneByOne(t *testing.T) {
+	s := clusterWithTLS(t, 200)
+	s.Secrets[7].Data = snapshot.SecretData{"tls.crt": []byte("broken")}
+	b := compose.New(composetest.Defaults())
+	for n := range s.Secrets {
+		part := *s
+		part.Secrets = s.Secrets[:n]
+		b.Build(&part, composetest.Now())
+	}
+	got, want := compose.New(composetest.Defaults()).Build(s, composetest.Now()), b.Build(s, composetest.Now())
+	if !reflect.DeepEqual(got.Model, want.Model) || len(got.Model.Certificates) != len(s.Secrets) {
+		t.Errorf("all at once:\n%s\none by one:\n%s", composetest.Dump(got), composetest.Dump(want))
+	}
+	if !slices.Equal(got.Problems, want.Problems) || len(got.Problems) != 2 {
+		t.Errorf("problems %v, want those of the Secret and its Ingress: %v", got.Problems, want.Problems)
+	}
+}
+
+// BenchmarkFullWithCertificates is BenchmarkFull with an ECDSA certificate for every other host, as in bench-scale (budget: 1 s).
+func BenchmarkFullWithCertificates(b *testing.B) {
+	s := clusterWithTLS(b, 10_000)
+	for b.Loop() {
+		if r := compose.New(composetest.Defaults()).Build(s, composetest.Now()); len(r.Problems) > 0 {
+			b.Fatal(r.Problems[0])
+		}
+	}
+}
