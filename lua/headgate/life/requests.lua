@@ -196,6 +196,9 @@ local function count_success(self, p)
     end
 end
 
+--- How a request of the proxy's own ended (http_client.lua): function(self, peer).
+life.unreachable, life.answered = count_failure, count_success
+
 --- See how the last try of a request ended.
 local function judge(self, p, status, get)
     local answered = tonumber(last_of(get("upstream_header_time")) or "")

@@ -1,0 +1,54 @@
+package model
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Template is a text with values of the request in it. Each variable is written as "${name}", and no other "$" occurs. It is data for
+// lua/headgate/template.lua and never reaches nginx.conf. ParseTemplate is the only way to make one.
+type Template string
+
+// MaxTemplateBytes bounds the text that ParseTemplate reads.
+const MaxTemplateBytes = 4096
+
+var (
+	templateVariable = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
+	namedVariable    = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
+)
+
+// TemplateVariables lists the variables of a Template besides $http_NAME, $cookie_NAME and $arg_NAME. They mean what they do in
+// ingress-nginx.
+func TemplateVariables() []string {
+	return []string{
+		"args", "best_http_host", "escaped_request_uri", "host", "is_args", "pass_access_scheme", "query_string", "remote_addr", "remote_user",
+		"req_id", "request_id", "request_method", "request_uri", "scheme", "server_name", "server_port", "ssl_client_fingerprint",
+		"ssl_client_i_dn", "ssl_client_s_dn", "ssl_client_serial", "ssl_client_verify", "uri",
+	}
+}
+
+// ParseTemplate reads printable ASCII with variables in nginx's syntax. more names further variables that the caller can fill.
+func ParseTemplate(text string, more ...string) (Template, error) {
+	if len(text) > MaxTemplateBytes {
+		return "", fmt.Errorf("the value is %d bytes long; write at most %d", len(text), MaxTemplateBytes)
+	}
+	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return "", errors.New("the value contains a control character or one outside of ASCII; write it with percent-encoding")
+	}
+	var err error
+	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
+		name := strings.ToLower(strings.Trim(written, "${}"))
+		if err == nil && !namedVariable.MatchString(name) && !slices.Contains(TemplateVariables(), name) && !slices.Contains(more, name) {
+			err = fmt.Errorf("%.40q is not a supported variable; write $http_NAME, $cookie_NAME, $arg_NAME or one of $%s",
+				written, strings.Join(TemplateVariables(), ", $"))
+		}
+		return "${" + name + "}"
+	})
+	if err != nil {
+		return "", err
+	}
+	return Template(out), nil
+}
