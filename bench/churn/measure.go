@@ -174,7 +174,7 @@ func (b *bed) host(n int64) string {
 
 // round is one stretch of each kind; that they take turns lets noise of the machine meet all of them.
 func (b *bed) round(ctx context.Context, f *figures) error {
-	g := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: b.plan.rate, Host: b.host, Heard: b.watch.heard})
+	g := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: b.plan.rate, URL: b.url, Heard: b.watch.heard})
 	err := b.stretches(ctx, g, &f.headgate, func(ctx context.Context) error { return b.churnCluster(ctx, f) })
 	if err == nil {
 		err = b.busy(ctx, g, f)
@@ -183,7 +183,7 @@ func (b *bed) round(ctx context.Context, f *figures) error {
 	if err != nil {
 		return err
 	}
-	g = load.Start(ctx, load.Config{Address: nginxAddress, Rate: b.plan.rate, Host: b.host})
+	g = load.Start(ctx, load.Config{Address: nginxAddress, Rate: b.plan.rate, URL: b.url})
 	err = b.stretches(ctx, g, &f.nginx, func(ctx context.Context) error { return b.churn(ctx, b.nginx.change) })
 	g.Stop()
 	return err
@@ -299,3 +299,5 @@ func (b *bed) acknowledged(ctx context.Context, now []string) error {
 		}
 	}
 }
+
+func (b *bed) url(n int64) string { return "http://" + b.host(n) + "/" }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -47,11 +48,12 @@ func (w *watch) gone(now []string) {
 func (w *watch) heard(a load.Answer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	at, gone := w.since[a.Body]
+	pod := strings.TrimSpace(a.Body)
+	at, gone := w.since[pod]
 	if gone && a.Err == nil && a.Sent.After(at) {
 		w.count++
 		if w.first == "" {
-			w.first = fmt.Sprintf("%s answered %s after the acknowledgement", a.Body, a.Sent.Sub(at))
+			w.first = fmt.Sprintf("%s answered %s after the acknowledgement", pod, a.Sent.Sub(at))
 		}
 	}
 }

@@ -28,7 +28,7 @@ func atFixedRate(ctx context.Context, matches []*match, key string, d time.Durat
 		var generators [2]*headload.Generator
 		for i, a := range m.sides {
 			generators[i] = headload.Start(ctx, headload.Config{
-				Address: a.address, Rate: fixedRate, Host: func(n int64) string { return a.site.host(int(n % int64(a.site.hosts))) },
+				Address: a.address, Rate: fixedRate, URL: func(n int64) string { return "http://" + a.site.host(int(n%int64(a.site.hosts))) + "/" },
 			})
 		}
 		err := stage.Wait(ctx, d)

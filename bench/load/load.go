@@ -1,16 +1,12 @@
-// Package load sends requests at a fixed rate and keeps what became of each. A request is due at its place in the
-// schedule, whether or not the ones before it were answered, and its latency counts from there: a proxy that stalls
-// is charged for all that had to wait (no coordinated omission).
+// Package load is the load generator of benchmarks and tests: it sends HTTP requests at a steady rate and records the
+// result of each. Start is for measuring latency, StartClients for finding failed requests.
 package load
 
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,18 +16,18 @@ import (
 
 // Config says what to send.
 type Config struct {
-	// Address is where every connection goes, "address:port".
-	Address string
+	// Address is where every connection goes, "address:port"; TLSAddress is the same for https URLs.
+	Address, TLSAddress string
 	// Rate is requests a second, > 0.
 	Rate float64
 	// Workers is how many requests can be under way at a time; 0 means 64. More are sent late, and charged.
 	Workers int
 	// Timeout of one request; 0 means 10 s.
 	Timeout time.Duration
-	// Host gives the host of the n-th request.
-	Host func(n int64) string
-	// Path begins with "/"; "" means "/".
-	Path string
+	// ConnectTimeout limits the part of it that is spent on connecting; 0 means no limit of its own.
+	ConnectTimeout time.Duration
+	// URL returns that of the n-th request, without a port. Its host name is never resolved.
+	URL func(n int64) string
 	// Good tells whether an answer is right; nil means status 200.
 	Good func(Answer) bool
 	// Heard gets each answer as it comes, from many goroutines; nil is fine.
@@ -40,19 +36,20 @@ type Config struct {
 
 // Answer is what a client saw of one request.
 type Answer struct {
-	Host       string
+	URL        string
+	Fresh      bool // sent by a client that opens a connection for each request
 	Sent, Came time.Time
 	Status     int
-	Body       string
-	Err        error // no answer, or a broken one
+	Body       string // at most its first 4 KiB
+	Err        error  // no answer, or a broken one
 }
 
-// String tells what came, for messages.
+// String describes the answer, for messages.
 func (a Answer) String() string {
 	if a.Err != nil {
 		return a.Err.Error()
 	}
-	return fmt.Sprintf("%s: %d %.80q", a.Host, a.Status, a.Body)
+	return fmt.Sprintf("%s: %d %.80q", a.URL, a.Status, a.Body)
 }
 
 const (
@@ -64,7 +61,6 @@ const (
 // Generator sends until it is stopped.
 type Generator struct {
 	config Config
-	client *http.Client
 	start  time.Time
 	next   atomic.Int64
 
@@ -80,38 +76,37 @@ type Segment struct {
 	Requests, Failed int
 	// First is the first answer that was not good.
 	First string
+	// Failures are all such answers.
+	Failures []Answer
 	// latencies of good answers, from when they were due, and when those came.
 	latencies []time.Duration
 	came      []time.Time
 }
 
-// Start begins to send. Stop must be called.
-func Start(ctx context.Context, c Config) *Generator {
+func newGenerator(c Config, cancel context.CancelFunc) *Generator {
 	if c.Workers == 0 {
 		c.Workers = defaultWorkers
-	}
-	if c.Timeout == 0 {
-		c.Timeout = defaultTimeout
-	}
-	if c.Path == "" {
-		c.Path = "/"
 	}
 	if c.Good == nil {
 		c.Good = func(a Answer) bool { return a.Status == http.StatusOK }
 	}
+	return &Generator{config: c, cancel: cancel, start: time.Now(), now: &Segment{}}
+}
+
+// Start begins to send on a fixed schedule. A request is due whether or not the ones before it were answered, and its latency
+// counts from then: a proxy that stalls is charged for all that had to wait (no coordinated omission). Requests that are
+// in flight at Stop are not counted. Stop must be called.
+func Start(ctx context.Context, c Config) *Generator {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &Generator{config: c, cancel: cancel, start: time.Now(), now: &Segment{}}
-	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, c.Address)
-	}
-	g.client = &http.Client{
-		Timeout:       c.Timeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		// One pool, whatever the host: as the clients of a real edge keep their connections, not the hosts'.
-		Transport: hostInHeader{&http.Transport{DialContext: dial, MaxIdleConnsPerHost: c.Workers, MaxIdleConns: c.Workers, DisableCompression: true}},
-	}
-	for range c.Workers {
-		g.done.Go(func() { g.work(ctx) })
+	g := newGenerator(c, cancel)
+	pool := g.config.transport()
+	// One pool for all hosts: connections belong to clients, not to host names.
+	client := g.config.client(hostInHeader{pool})
+	for range g.config.Workers {
+		g.done.Go(func() {
+			defer pool.CloseIdleConnections()
+			g.work(ctx, client)
+		})
 	}
 	return g
 }
@@ -125,7 +120,7 @@ func (h hostInHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	return h.RoundTripper.RoundTrip(r) //nolint:wrapcheck // the client does
 }
 
-func (g *Generator) work(ctx context.Context) {
+func (g *Generator) work(ctx context.Context, client *http.Client) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -137,39 +132,18 @@ func (g *Generator) work(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
-		a := g.ask(ctx, g.config.Host(n))
+		a := Get(ctx, client, g.config.URL(n))
 		if ctx.Err() != nil {
 			return
 		}
 		g.note(a, due)
-		if g.config.Heard != nil {
-			g.config.Heard(a)
-		}
 	}
-}
-
-func (g *Generator) ask(ctx context.Context, host string) Answer {
-	a := Answer{Host: host, Sent: time.Now()}
-	a.Status, a.Body, a.Err = g.get(ctx, "http://"+host+g.config.Path)
-	a.Came = time.Now()
-	return a
-}
-
-func (g *Generator) get(ctx context.Context, url string) (int, string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return 0, "", fmt.Errorf("make a request: %w", err)
-	}
-	res, err := g.client.Do(req)
-	if err != nil {
-		return 0, "", err //nolint:wrapcheck // the client's own words
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(res.Body, maxBody))
-	return res.StatusCode, strings.TrimSpace(string(body)), err //nolint:wrapcheck // the client's own words
 }
 
 func (g *Generator) note(a Answer, due time.Time) {
+	if g.config.Heard != nil {
+		defer g.config.Heard(a)
+	}
 	good := a.Err == nil && g.config.Good(a)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -177,6 +151,7 @@ func (g *Generator) note(a Answer, due time.Time) {
 	s.Requests++
 	if !good {
 		s.Failed++
+		s.Failures = append(s.Failures, a)
 		if s.First == "" {
 			s.First = a.String()
 		}
@@ -195,11 +170,10 @@ func (g *Generator) Cut() *Segment {
 	return s
 }
 
-// Stop ends the sending, waits, and gives the last segment; what is under way then counts for nothing.
+// Stop ends the sending, waits, and gives the last segment.
 func (g *Generator) Stop() *Segment {
 	g.cancel()
 	g.done.Wait()
-	g.client.CloseIdleConnections()
 	return g.Cut()
 }
 
@@ -207,6 +181,7 @@ func (g *Generator) Stop() *Segment {
 func (s *Segment) Add(o *Segment) {
 	s.Requests += o.Requests
 	s.Failed += o.Failed
+	s.Failures = append(s.Failures, o.Failures...)
 	if s.First == "" {
 		s.First = o.First
 	}

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -26,11 +27,11 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	heard := make(chan Answer, 1000)
 	g := Start(t.Context(), Config{
 		Address: server.Listener.Addr().String(), Rate: 200, Workers: 2,
-		Host: func(n int64) string {
+		URL: func(n int64) string {
 			if n == 50 {
-				return "b.test"
+				return "http://b.test/"
 			}
-			return "a.test"
+			return "http://a.test/"
 		},
 		Heard: func(a Answer) { heard <- a },
 	})
@@ -62,5 +63,55 @@ func TestGapIsTheLongestTimeWithoutAGoodAnswer(t *testing.T) {
 	s.Add(&Segment{came: []time.Time{at.Add(20)}, Requests: 1, Failed: 1, First: "x"})
 	if s.Gap() != 11 || s.Requests != 1 || s.First != "x" {
 		t.Errorf("gap %d, %d requests, first %q", s.Gap(), s.Requests, s.First)
+	}
+}
+
+func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Close || r.TLS.ServerName != "a.test" {
+			w.WriteHeader(http.StatusTeapot)
+		}
+	}))
+	t.Cleanup(server.Close)
+	var fresh, kept atomic.Int64
+	g := StartClients(t.Context(), Config{
+		TLSAddress: server.Listener.Addr().String(), Rate: 200, Workers: 2, Timeout: time.Minute,
+		URL: func(int64) string { return "https://a.test/" },
+		Heard: func(a Answer) {
+			if a.Fresh {
+				fresh.Add(1)
+			} else {
+				kept.Add(1)
+			}
+		},
+	})
+	for fresh.Load() == 0 || kept.Load() == 0 {
+		if err := g.Await(5, time.Minute); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := g.Stop()
+	if len(s.Failures) != int(fresh.Load()) || s.Requests-s.Failed != int(kept.Load()) {
+		t.Errorf("%d fresh and %d kept, but the server saw %d of %d close", fresh.Load(), kept.Load(), len(s.Failures), s.Requests)
+	}
+	if g.Await(1, time.Millisecond) == nil {
+		t.Error("a request was sent after Stop")
+	}
+}
+
+// A request that hangs at the end of a test must not go unnoticed.
+func TestClientsCountRequestsInFlightAtTheEnd(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		cancel()
+		w.WriteHeader(http.StatusBadGateway)
+	}))
+	t.Cleanup(server.Close)
+	g := StartClients(ctx, Config{
+		Address: server.Listener.Addr().String(), Rate: 200, Workers: 1, Timeout: time.Minute, URL: func(int64) string { return "http://a.test/" },
+	})
+	<-ctx.Done()
+	if s := g.Stop(); len(s.Failures) != 1 || s.Failures[0].Status != http.StatusBadGateway {
+		t.Errorf("failures: %v", s.Failures)
 	}
 }

@@ -69,7 +69,7 @@ func measure(ctx context.Context, s *stage.Stage, p plan) ([]*outcome, error) {
 		return nil, err
 	}
 	generator := load.Start(ctx, load.Config{
-		Address: address, Rate: p.rate, Host: func(n int64) string { return fmt.Sprintf("h%d.test", n%hosts) },
+		Address: address, Rate: p.rate, URL: func(n int64) string { return fmt.Sprintf("http://h%d.test/", n%hosts) },
 	})
 	defer generator.Stop()
 	var all []*outcome

@@ -72,7 +72,7 @@ func roll(ctx context.Context, c *cluster.Cluster, g *edge.Gateway, p plan) (fig
 		return figures{}, err //nolint:wrapcheck // it says what it did
 	}
 	generator := load.Start(ctx, load.Config{
-		Address: address, Rate: p.rate, Host: func(int64) string { return name + ".test" },
+		Address: address, Rate: p.rate, URL: func(int64) string { return "http://" + name + ".test/" },
 		Good: func(a load.Answer) bool { return a.Status == 200 && strings.HasPrefix(a.Body, image) },
 	})
 	f := figures{}

@@ -23,7 +23,7 @@ func (p *pair) networkd(t *testing.T) {
 		before, moves := owner.removals(t), owner.moves(t)
 		owner.must(t, c.script)
 		owner.must(t, "networkctl status host0 | grep -q 'State: routable (configured)'")
-		l.await(t, l.count()+afterwards)
+		l.await(t, afterwards)
 		p.settled(t, owner)
 		if failed := l.stop(t, c.what); failed > 0 {
 			t.Errorf("%s: %d requests failed", c.what, failed)

@@ -134,8 +134,8 @@ func (p *pair) rebootOwner(t *testing.T) {
 	p.hosts[0].reboot(t, p.lab)
 	p.settled(t, p.hosts[0])
 	failed := l.stop(t, "reboot of the owner")
-	if l.fresh > 0 || failed > askers/2 {
-		t.Errorf("%d requests failed, %d of them on connections of their own", failed, l.fresh)
+	if l.freshFailures() > 0 || failed > askers/2 {
+		t.Errorf("%d requests failed, %d of them on connections of their own", failed, l.freshFailures())
 	}
 }
 
@@ -148,7 +148,7 @@ func (p *pair) powerCut(t *testing.T) {
 		t.Error("the VIP is not at the other host")
 	}
 	failed := l.stop(t, "power cut of the owner")
-	if l.requests == failed {
+	if l.result.Requests == failed {
 		t.Error("nothing was served")
 	}
 	during(t, sharedAddress, "its return", func() {

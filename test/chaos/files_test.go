@@ -69,7 +69,7 @@ func (f *folder) write(name string, documents ...string) {
 
 func (f *folder) target() target { return target{"http://always.test/", "f"} }
 
-func (f *folder) load() *load {
+func (f *folder) load() *traffic {
 	f.serves(f.target())
 	return startLoad(f.t, f.http, f.https, f.target())
 }

@@ -2,17 +2,15 @@ package chaos
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
-	"io"
-	"net"
 	"net/http"
-	"strings"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"headgate/bench/load"
 )
 
 // target is what the load asks for, and what must come back.
@@ -21,17 +19,14 @@ type target struct {
 	want string // the whole body
 }
 
-// load asks all the time, over fresh and over kept connections, and keeps book of every failure.
-type load struct {
-	t      *testing.T
-	end    context.CancelFunc
-	asking sync.WaitGroup
+// traffic is load of which a request may fail only while a part of its path is being killed.
+type traffic struct {
+	*load.Generator
+	t *testing.T
 
-	mu       sync.Mutex // guards what follows
-	requests int
-	failures []failure
-	kills    []interval // of parts that requests pass through
-	outages  []interval // times in which nothing listened
+	mu      sync.Mutex // guards what follows
+	kills   []interval // of parts that requests pass through
+	outages []interval // times in which nothing listened
 }
 
 type interval struct {
@@ -40,98 +35,35 @@ type interval struct {
 
 func (i interval) touches(from, to time.Time) bool { return !to.Before(i.from) && !from.After(i.to) }
 
-// failure is one request that did not get its answer.
-type failure struct {
-	interval
-	url string
-	err error
+func loadOn(httpAddress, httpsAddress string) load.Config {
+	// The rate leaves the machine to what is tested.
+	return load.Config{Address: httpAddress, TLSAddress: httpsAddress, Rate: 500, Workers: 4, Timeout: 15 * time.Second, ConnectTimeout: 5 * time.Second}
 }
 
-// pace is the time between two requests of one asker: together they make some hundred requests a second, which leaves
-// the machine to what is tested.
-const pace = 8 * time.Millisecond
-
-// startLoad begins to ask. The test must call stop.
-func startLoad(t *testing.T, httpAddress, httpsAddress string, targets ...target) *load {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	l := &load{t: t, end: cancel}
-	t.Cleanup(func() {
-		cancel()
-		l.asking.Wait()
-	})
-	for i := range 4 {
-		client := newClient(httpAddress, httpsAddress)
-		client.Transport.(*http.Transport).DisableKeepAlives = i%2 == 0
-		l.asking.Go(func() { l.ask(ctx, client, targets) })
+// startLoad begins to request the targets in turn. The test must call stop.
+func startLoad(t *testing.T, httpAddress, httpsAddress string, targets ...target) *traffic {
+	c := loadOn(httpAddress, httpsAddress)
+	c.URL = func(n int64) string { return targets[int(n)%len(targets)].url }
+	c.Good = func(a load.Answer) bool {
+		return a.Status == http.StatusOK && slices.Contains(targets, target{a.URL, a.Body})
 	}
+	l := &traffic{Generator: load.StartClients(t.Context(), c), t: t}
+	t.Cleanup(func() { l.Stop() })
 	return l
 }
 
 // newClient goes to the gateway whatever the host in the URL is.
 func newClient(httpAddress, httpsAddress string) *http.Client {
-	dialer := &net.Dialer{Timeout: 5 * time.Second}
-	return &http.Client{
-		Timeout:       15 * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: &http.Transport{
-			DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-				to := httpAddress
-				if strings.HasSuffix(address, ":443") {
-					to = httpsAddress
-				}
-				return dialer.DialContext(ctx, network, to)
-			},
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the names are made up
-		},
-	}
-}
-
-func (l *load) ask(ctx context.Context, client *http.Client, targets []target) {
-	defer client.CloseIdleConnections()
-	tick := time.NewTicker(pace)
-	defer tick.Stop()
-	for i := 0; ; i++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		to := targets[i%len(targets)]
-		from := time.Now()
-		err := get(client, to.url, to.want)
-		l.note(failure{interval{from, time.Now()}, to.url, err})
-	}
+	return loadOn(httpAddress, httpsAddress).Client()
 }
 
 // get fails unless the answer is 200 with that body.
 func get(client *http.Client, url, want string) error {
-	res, err := client.Get(url)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		return err
-	}
-	if res.StatusCode != http.StatusOK || string(body) != want {
-		return fmt.Errorf("got %d %q, want 200 %q", res.StatusCode, strings.TrimSpace(string(body)), want)
-	}
-	return nil
+	return load.Get(context.Background(), client, url).Expect(want)
 }
 
-func (l *load) note(f failure) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.requests++
-	if f.err != nil {
-		l.failures = append(l.failures, f)
-	}
-}
-
-// kill runs f, which kills something that requests pass through. What is under way between its begin and its end may fail.
-func (l *load) kill(f func()) {
+// kill runs f, which kills something that requests pass through. What is under way between its start and its end may fail.
+func (l *traffic) kill(f func()) {
 	from := time.Now()
 	f()
 	l.mu.Lock()
@@ -139,9 +71,9 @@ func (l *load) kill(f func()) {
 	l.kills = append(l.kills, interval{from, time.Now()})
 }
 
-// outage runs f, at whose begin nothing listens any more and at whose end something does again. Until then nobody can
+// outage runs f, at whose start nothing listens any more and at whose end something does again. Until then nobody can
 // be connected.
-func (l *load) outage(f func()) {
+func (l *traffic) outage(f func()) {
 	from := time.Now()
 	f()
 	l.mu.Lock()
@@ -150,37 +82,27 @@ func (l *load) outage(f func()) {
 }
 
 // awaitRequests returns once n more requests were answered.
-func (l *load) awaitRequests(n int) {
+func (l *traffic) awaitRequests(n int) {
 	l.t.Helper()
-	count := func() int {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return l.requests
+	if err := l.Await(n, patience); err != nil {
+		l.t.Fatal(err)
 	}
-	until := count() + n
-	harnessEventually(l.t, patience, func() error {
-		if now := count(); now < until {
-			return fmt.Errorf("%d of %d requests", now, until)
-		}
-		return nil
-	})
 }
 
 // stop ends the load and fails the test for each request that had no reason to fail.
-func (l *load) stop() {
+func (l *traffic) stop() {
 	l.t.Helper()
 	l.awaitRequests(40) // the load goes on a moment after the last event
-	l.end()
-	l.asking.Wait()
+	s := l.Stop()
 	excused, outage := 0, 0
-	for _, f := range l.failures {
+	for _, f := range s.Failures {
 		switch {
 		case under(l.kills, f):
 			excused++
-		case under(l.outages, f) && refused(f.err):
+		case under(l.outages, f) && refused(f.Err):
 			outage++
 		default:
-			l.t.Errorf("%s failed without a part of its way being killed, after %v: %v", f.url, f.to.Sub(f.from), f.err)
+			l.t.Errorf("%s failed without a part of its way being killed, after %v: %v", f.URL, f.Came.Sub(f.Sent), f)
 		}
 	}
 	var down time.Duration
@@ -188,13 +110,13 @@ func (l *load) stop() {
 		down += o.to.Sub(o.from)
 	}
 	l.t.Logf("%d requests, %d failed in flight in what was killed, %d while nothing listened (%v)",
-		l.requests, excused, outage, down.Round(time.Millisecond))
+		s.Requests, excused, outage, down.Round(time.Millisecond))
 }
 
 // under tells whether a request was on its way within one of the intervals.
-func under(list []interval, f failure) bool {
+func under(list []interval, f load.Answer) bool {
 	for _, i := range list {
-		if i.touches(f.from, f.to) {
+		if i.touches(f.Sent, f.Came) {
 			return true
 		}
 	}

@@ -174,7 +174,7 @@ func serveBackend(t *testing.T, address, name string) {
 }
 
 // load asks for what is always there.
-func (w *world) load() *load { return startLoad(w.t, w.http, w.https, always()...) }
+func (w *world) load() *traffic { return startLoad(w.t, w.http, w.https, always()...) }
 
 // change makes another Ingress through the API server, and takes the one of the last change away.
 func (w *world) change() {

@@ -31,7 +31,7 @@ func TestFlappingPeers(t *testing.T) {
 		serviceWith("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
 	g.settle()
 	l := g.load("flapping.test")
-	l.await(g, 50)
+	l.await(50)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var flaps sync.WaitGroup

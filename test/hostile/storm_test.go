@@ -63,7 +63,7 @@ func TestStormOfProfiles(t *testing.T) {
 	reloads := func() int { return g.status().Reloads["new-profile"] }
 	socket := g.tunnel("one.test")
 	l := g.load("one.test")
-	l.await(g, 20)
+	l.await(20)
 
 	before := reloads()
 	var burst strings.Builder
@@ -85,7 +85,7 @@ func TestStormOfProfiles(t *testing.T) {
 		for n := range many {
 			last = from + n
 			g.write("storm.yaml", stormy(many, last))
-			l.await(g, 16)
+			l.await(16)
 			if err := socket.says(fmt.Sprintf("change %d", n)); err != nil {
 				t.Fatalf("the WebSocket: %v", err)
 			}
@@ -116,7 +116,7 @@ func TestStormOfProfiles(t *testing.T) {
 	first := storm(100)
 	room := free()
 	t.Logf("%d changes: %d reloads, then %d", many, first, storm(200))
-	l.await(g, 40)
+	l.await(40)
 	l.stop()
 	if err := socket.says("after it all"); err != nil {
 		t.Errorf("the WebSocket: %v", err)

@@ -1,0 +1,118 @@
+package load
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// StartClients begins to send as Workers independent clients. Every second one opens a new connection for each request; the
+// others keep theirs. A client that had to wait does not catch up, so a busy machine gets less load. Stop waits for the
+// requests in flight and counts them, and must be called.
+func StartClients(ctx context.Context, c Config) *Generator {
+	ctx, cancel := context.WithCancel(ctx)
+	g := newGenerator(c, cancel)
+	for i := range g.config.Workers {
+		own := g.config.transport()
+		own.DisableKeepAlives = i%2 == 0
+		g.done.Go(func() { g.runClient(ctx, own) })
+	}
+	return g
+}
+
+func (g *Generator) runClient(ctx context.Context, own *http.Transport) {
+	defer own.CloseIdleConnections()
+	client := g.config.client(own)
+	tick := time.NewTicker(time.Duration(float64(g.config.Workers) / g.config.Rate * float64(time.Second)))
+	defer tick.Stop()
+	for n := int64(0); ctx.Err() == nil; n++ {
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+			a := Get(context.WithoutCancel(ctx), client, g.config.URL(n))
+			a.Fresh = own.DisableKeepAlives
+			g.note(a, a.Sent)
+		}
+	}
+}
+
+// Await returns once n more requests of the current segment have ended, or with an error after limit.
+func (g *Generator) Await(n int, limit time.Duration) error {
+	count := func() int {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.now.Requests
+	}
+	deadline := time.After(limit)
+	for before := count(); count()-before < n; {
+		select {
+		case <-deadline:
+			return fmt.Errorf("%d requests in %s, want %d", count()-before, limit, n)
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
+	return nil
+}
+
+// Client returns a client for single requests. It connects to the addresses of c whatever the URL says, and follows no redirects.
+func (c Config) Client() *http.Client { return c.client(c.transport()) }
+
+func (c Config) client(transport http.RoundTripper) *http.Client {
+	return &http.Client{
+		Transport: transport, Timeout: cmp.Or(c.Timeout, defaultTimeout),
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}
+
+func (c Config) transport() *http.Transport {
+	return &http.Transport{
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			to := c.Address
+			if strings.HasSuffix(address, ":443") {
+				to = c.TLSAddress
+			}
+			return (&net.Dialer{Timeout: c.ConnectTimeout}).DialContext(ctx, network, to)
+		},
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the names are made up
+		MaxIdleConnsPerHost: c.Workers, DisableCompression: true,
+	}
+}
+
+// Get sends one request and reads the whole answer.
+func Get(ctx context.Context, client *http.Client, url string) Answer {
+	a := Answer{URL: url, Sent: time.Now()}
+	a.Status, a.Body, a.Err = get(ctx, client, url)
+	a.Came = time.Now()
+	return a
+}
+
+func get(ctx context.Context, client *http.Client, url string) (int, string, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return 0, "", fmt.Errorf("make a request: %w", err)
+	}
+	res, err := client.Do(req)
+	if err != nil {
+		return 0, "", err
+	}
+	defer func() { _ = res.Body.Close() }()
+	body, err := io.ReadAll(io.LimitReader(res.Body, maxBody))
+	if err == nil {
+		_, err = io.Copy(io.Discard, res.Body)
+	}
+	return res.StatusCode, string(body), err
+}
+
+// Expect returns an error unless the answer is 200 with exactly this body.
+func (a Answer) Expect(body string) error {
+	if a.Err == nil && (a.Status != http.StatusOK || a.Body != body) {
+		return fmt.Errorf("%s, want 200 %q", a, body)
+	}
+	return a.Err
+}
