@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -100,5 +102,24 @@ func TestScenariosHaveTheirKeys(t *testing.T) {
 	}
 	if want := []string{"", "static_1", "metrics_1", "haproxy_1", "static_1000", "static_10000", "upstreams_250", "tls_keepalive", "http2", "tls_handshake"}; !slices.Equal(keys, want) {
 		t.Errorf("scenarios %q, want %q", keys, want)
+	}
+}
+
+func TestOptionalScenariosNeedTheirProgram(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	if err := os.WriteFile(filepath.Join(dir, "traefik"), nil, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for only, want := range map[string][]string{"": {"traefik_1", "traefik_1000"}, "caddy_1,traefik_1": {"traefik_1"}} {
+		var keys []string
+		for _, s := range optionalScenarios() {
+			if (plan{only: only}).includes(s) {
+				keys = append(keys, s.key)
+			}
+		}
+		if !slices.Equal(keys, want) {
+			t.Errorf("-only %q runs %q, want %q", only, keys, want)
+		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 // plan is how much is measured.
 type plan struct {
 	binary string
-	only   string // key of one scenario, "" for all
+	only   string // keys of scenarios, separated by commas; "" for all
 	pairs  int
 	// connections of one side. Few leave the clients and the backend asleep between two requests, and each write
 	// of the worker then pays for waking a process on another core: a cost of this arrangement that falls on the
@@ -39,7 +39,7 @@ func main() {
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-cpu", Division: stage.LastCoreApart, Binaries: []stage.Binary{stage.Headgate(&p.binary)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.StringVar(&p.only, "only", "", "run one scenario, by its `key` in RESULT")
+			flags.StringVar(&p.only, "only", "", "run only some scenarios: their `keys` in RESULT, separated by commas")
 			flags.IntVar(&p.pairs, "pairs", p.pairs, "pairs of each scenario")
 			flags.IntVar(&p.connections, "connections", p.connections, "connections of one side")
 		},

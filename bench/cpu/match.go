@@ -106,7 +106,7 @@ func (m *match) measure(ctx context.Context, i int, d time.Duration) (cost, erro
 	if err := stage.Pin(pid, m.core); err != nil {
 		return cost{}, err
 	}
-	before, err := stage.CPU(pid)
+	before, err := stage.ProcessCPU(pid)
 	if err != nil {
 		return cost{}, err
 	}
@@ -114,7 +114,7 @@ func (m *match) measure(ctx context.Context, i int, d time.Duration) (cost, erro
 	if err != nil {
 		return cost{}, err
 	}
-	after, err := stage.CPU(pid)
+	after, err := stage.ProcessCPU(pid)
 	if err != nil {
 		return cost{}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"headgate/bench/figure"
@@ -22,6 +23,11 @@ type result struct {
 	TLSKeepalive *figure.Spread `json:"tls_keepalive"`
 	HTTP2        *figure.Spread `json:"http2"`
 	Latency      *latencyRatios `json:"latency_1"`
+
+	// These are left out if the program is not installed.
+	Traefik1    *figure.Spread `json:"traefik_1,omitempty"`
+	Traefik1000 *figure.Spread `json:"traefik_1000,omitempty"`
+	Caddy1      *figure.Spread `json:"caddy_1,omitempty"`
 }
 
 // latencyRatios are those of headgate to static nginx at a fixed rate.
@@ -31,7 +37,7 @@ type latencyRatios struct {
 	P999 float64 `json:"p999"`
 }
 
-// budgets are DESIGN's upper limits of the median.
+// budgets are the upper limits of the median.
 func budgets() map[string]float64 {
 	return map[string]float64{
 		"static_1": 1.15, "metrics_1": 1.20, "static_1000": 0.96, "static_10000": 1.00, "upstreams_250": 1.00,
@@ -45,12 +51,22 @@ func report(ctx context.Context, out io.Writer, p plan, matches []*match, l *lat
 		Versions: stage.Versions(ctx, []string{p.binary, "version"}, []string{"nginx", "-v"}, []string{"haproxy", "-v"}),
 		Notes:    notes(p),
 	}
+	for _, program := range optionalPrograms() {
+		if !installed(program) {
+			heading.Notes = append(heading.Notes, program+" is not on the PATH and is not measured")
+			continue
+		}
+		version := strings.TrimSpace(strings.TrimPrefix(stage.Versions(ctx, []string{program, "version"}), "Version:"))
+		heading.Versions += ", " + program + " " + version
+		heading.Notes = append(heading.Notes, program+" sets only its default headers and no request ID; all its threads are counted")
+	}
 	var table figure.Table
 	table.Row("what", "ratio min", "median", "max", "budget", "static µs", "its µs", "static p50/p99 ms", "its p50/p99 ms")
 	r := result{}
 	fields := map[string]**figure.Spread{
 		"static_1": &r.Static1, "static_1000": &r.Static1000, "static_10000": &r.Static10000, "haproxy_1": &r.HAProxy1, "metrics_1": &r.Metrics1,
 		"upstreams_250": &r.Upstreams250, "tls_handshake": &r.TLSHandshake, "tls_keepalive": &r.TLSKeepalive, "http2": &r.HTTP2,
+		"traefik_1": &r.Traefik1, "traefik_1000": &r.Traefik1000, "caddy_1": &r.Caddy1,
 	}
 	for _, m := range matches {
 		spread := ratios(m.samples).Rounded(3)

@@ -6,34 +6,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
-
-// clockTick is USER_HZ, the unit of times in /proc/PID/stat; it is 100 on every Linux that Go supports.
-const clockTick = 10 * time.Millisecond
-
-// ProcessCPU is the time that all threads of a process have spent on a core so far, in steps of 10 ms.
-func ProcessCPU(pid int) (time.Duration, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
-	}
-	// The name in parentheses may hold anything; utime and stime are the 12th and 13th field behind it (proc(5)).
-	const utime, stime = 11, 12
-	_, rest, _ := strings.Cut(string(b), ") ")
-	fields := strings.Fields(rest)
-	if len(fields) <= stime {
-		return 0, fmt.Errorf("/proc/%d/stat has %d fields", pid, len(fields))
-	}
-	var ticks int64
-	for _, field := range []string{fields[utime], fields[stime]} {
-		n, err := strconv.ParseInt(field, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * clockTick, nil
-}
 
 // Memory of a process, in bytes: what of it is resident.
 type Memory struct {
@@ -85,4 +60,14 @@ func memoryIn(smaps string) (Memory, error) {
 		}
 	}
 	return m, nil
+}
+
+// ProcessCPU is the time that all threads of a process have spent on a core so far.
+func ProcessCPU(pid int) (time.Duration, error) {
+	const scheduler = 2 // CPUCLOCK_SCHED; the ID is made as clock_getcpuclockid(3) makes it
+	var spent unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|scheduler), &spent); err != nil {
+		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
+	}
+	return time.Duration(spent.Nano()), nil
 }

@@ -209,20 +209,6 @@ func Children(pid int) ([]int, error) {
 	return children, nil
 }
 
-// CPU is the time that the first thread of a process has spent on a core so far.
-func CPU(pid int) (time.Duration, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
-	if err != nil {
-		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
-	}
-	spent, _, _ := strings.Cut(string(b), " ")
-	ns, err := strconv.ParseInt(spent, 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
-	}
-	return time.Duration(ns), nil
-}
-
 // Wait waits, and gives the error of ctx when it ends first.
 func Wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)

@@ -83,7 +83,7 @@ func TestChildrenAndTheirTime(t *testing.T) {
 			return errors.New("no child yet")
 		}
 		child = children[0]
-		if spent, err := stage.CPU(child); err != nil || spent == 0 {
+		if spent, err := stage.ProcessCPU(child); err != nil || spent == 0 {
 			return errors.New("the child has done nothing yet")
 		}
 		return nil
