@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
+	ingresses "headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -82,7 +82,7 @@ func insert[T any](list []T, one T, key func(T) snapshot.Key) []T {
 func options() compose.Options {
 	s := settings()
 	return compose.Options{
-		Sources:  []claim.Source{ingress.Source{IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true}},
+		Sources:  []claim.Source{ingresses.Source{IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true}},
 		Settings: s, DefaultMaxBodyBytes: 1 << 20, ProfileName: nginxconf.ProfileName,
 	}
 }
