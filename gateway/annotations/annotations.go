@@ -59,7 +59,9 @@ type Annotation struct {
 	Scope   Scope
 	// guards is set where the annotation says who may come in: paths whose value is invalid are closed.
 	guards bool
-	parse  func(value string, into *Values) error
+	// lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
+	lenient bool
+	parse   func(value string, into *Values) error
 	// clash tells that the value cannot go with those of the other annotations; it is asked when all could be
 	// parsed. The annotation is then as invalid as one that does not parse. May be nil.
 	clash func(*Values) error
@@ -257,7 +259,7 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			faults = append(faults, r.explain(full, name, value))
 		} else if err := a.Parse(value, &values); err != nil {
 			faults = append(faults, a.invalid(full, err))
-			readable = false
+			readable = readable && a.lenient
 		}
 	}
 	if readable {
@@ -294,8 +296,24 @@ func (a Annotation) invalid(full string, err error) Fault {
 	f := Fault{Name: full, Kind: Invalid, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
 	if a.guards {
 		f.Meanwhile = Withhold
+	} else if a.lenient {
+		f.Kind = Defaulted
+		f.Message += "; until then the default is used: " + a.Default
 	}
 	return f
+}
+
+// Guards returns a text that changes with every annotation that controls access, or "" if there is none. Lists of client
+// addresses are left out: those of two versions can be intersected.
+func (r *Reader) Guards(in map[string]string) string {
+	var guards []string
+	for full, value := range in {
+		if name, ours := strings.CutPrefix(full, r.prefix); ours && r.known[name].guards && !strings.HasSuffix(name, "-source-range") {
+			guards = append(guards, name+strconv.Quote(value))
+		}
+	}
+	slices.Sort(guards)
+	return strings.Join(guards, "")
 }
 
 func (r *Reader) explain(full, name, value string) Fault {

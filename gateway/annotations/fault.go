@@ -15,6 +15,7 @@ const (
 	Unsupported FaultKind = "unsupported" // ingress-nginx knows it, headgate does not serve it yet
 	Unknown     FaultKind = "unknown"     // nobody knows the name
 	Idle        FaultKind = "idle"        // it does nothing beside the others
+	Defaulted   FaultKind = "defaulted"   // the value does not parse, and the default is used
 )
 
 // Meanwhile says how an Ingress is served while one of its annotations is not.
@@ -43,7 +44,7 @@ func Field(name string) string { return fmt.Sprintf("metadata.annotations[%s]", 
 // Reason gives the reason under which a fault is reported.
 func (k FaultKind) Reason() problem.Reason {
 	switch k {
-	case Invalid:
+	case Invalid, Defaulted:
 		return problem.InvalidAnnotation
 	case Unsupported:
 		return problem.Unsupported

@@ -35,6 +35,8 @@ type Claim struct {
 	Hosts []Host
 	// Clients are the only addresses that the paths are open to; nil means all.
 	Clients *model.Clients
+	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
+	Guards string
 
 	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths answer 503.
 	Invalid string

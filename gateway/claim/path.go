@@ -63,6 +63,16 @@ type Filters struct {
 	KeepTrailingSlash bool // in the redirect to https
 	// Rewrite applies to matches by regular expression only.
 	Rewrite Rewrite
+	// Steps are those that depend on no other object.
+	Steps []model.Step
+	// Bytes is an upper bound of what all steps add to a route in the memory of the proxy.
+	Bytes int
+}
+
+// Add appends a step that takes at most the given number of bytes.
+func (f *Filters) Add(step model.Step, bytes int) {
+	f.Steps = append(f.Steps, step)
+	f.Bytes += bytes
 }
 
 // Redirect says when a request over http is redirected to https.

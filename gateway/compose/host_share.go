@@ -197,7 +197,7 @@ func atMost(h *model.Host) int64 {
 				}
 			}
 		}
-		sum += numbersAndNames + escaped*text
+		sum += numbersAndNames + escaped*text + luastate.StepsSize(r.Steps)
 	}
 	return int64(sum)
 }

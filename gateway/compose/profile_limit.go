@@ -69,11 +69,11 @@ func (p *profileWishes) unuse(all []wanted) {
 	}
 }
 
-// wish notes that a route asks for a profile, and says why it does not get it, or "". The caps of bodies alone are few, and
-// free.
+// wish notes that a route asks for a profile, and says why it does not get it, or "". Profiles that differ from the default
+// only in the body cap or in having steps are few, and free.
 func (h *hostBuild) wish(c *candidate, p model.Profile) string {
 	usual := p
-	usual.BodyClass = h.profile.BodyClass
+	usual.BodyClass, usual.Steps = h.profile.BodyClass, false
 	if usual == h.profile {
 		return ""
 	}

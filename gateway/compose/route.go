@@ -38,9 +38,7 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 	if r.Elsewhere() {
 		r.Unavailable = closed
 		r.Profile = h.profile // nothing is sent to a backend, nor is one looked for
-		if r.Unavailable == "" {
-			r.Clients = h.openTo(c.entry.clients)
-		}
+		h.open(c, r)
 		return r
 	}
 	ref, cookie, why := h.resolve(c)
@@ -53,6 +51,22 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 		h.fastCGI(c.path.Settings, r)
 		r.Unavailable = cmp.Or(h.namePeerHost(c, r), h.identify(c, r, ref))
 	}
+	if !h.open(c, r) {
+		return r
+	}
+	r.Backends = share.backends
+	h.usedUpstreams = appendChanged(h.usedUpstreams, ref)
+	if cookie && c.matching != byPattern {
+		r.CookiePath = cookiePath(c.value)
+	}
+	return r
+}
+
+// open gives a route its steps, profile and clients, and reports whether it is served.
+func (h *hostBuild) open(c *candidate, r *model.Route) bool {
+	if r.Unavailable == "" {
+		r.Unavailable = h.addSteps(c, r)
+	}
 	if r.Unavailable == "" {
 		r.Unavailable = h.wish(c, r.Profile)
 	}
@@ -60,16 +74,11 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 		r.Unavailable = h.profileRejected(c, r.Profile)
 	}
 	if r.Unavailable != "" {
-		r.Profile, r.PeerHost = h.profile, "" // nobody needs the other profile in nginx.conf
-		return r
+		r.Profile, r.PeerHost, r.Steps = h.profile, "", nil // nobody needs the other profile in nginx.conf
+		return false
 	}
 	r.Clients = h.openTo(c.entry.clients)
-	r.Backends = share.backends
-	h.usedUpstreams = appendChanged(h.usedUpstreams, ref)
-	if cookie && c.matching != byPattern {
-		r.CookiePath = cookiePath(c.value)
-	}
-	return r
+	return true
 }
 
 // shared is what all routes of a build to one upstream hold in common: at 50,000 routes copies would cost

@@ -46,10 +46,14 @@ func sizeOf(v *version) stateSize {
 	for i := range v.Hosts {
 		size.served += perHost
 		size.closed += perHost
+		if fallback := v.Hosts[i].Fallback; fallback != nil {
+			size.served += int64(fallback.Filters.Bytes)
+		}
 		for k := range v.Hosts[i].Paths {
 			path := int64(len(v.Hosts[i].Paths[k].Value))
 			// It may stand there in quotes and again as the path of a cookie.
 			size.served += perRoute + 4*path + 2*int64(len(v.Hosts[i].Paths[k].Filters.Rewrite.Text))
+			size.served += int64(v.Hosts[i].Paths[k].Filters.Bytes)
 			size.closed += closed + 2*path
 		}
 	}

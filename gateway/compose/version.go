@@ -79,13 +79,15 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		e.served = e.parsed
 		b.memory.lastGood[id] = e.parsed
 		b.rememberRegexes(e.parsed)
-	case last != nil:
+	case last != nil && (e.parsed.Guards == "" || e.parsed.Guards == last.Guards):
 		e.served, e.clients = last, last.Clients.Within(e.parsed.Clients)
 	default:
 		e.served, e.closed = e.parsed, e.parsed.Invalid
 	}
 	for i := range problems {
-		problems[i].Message += e.meanwhile(problems[i].Reason)
+		if p := &problems[i]; !p.Warning || p.Reason != problem.InvalidAnnotation {
+			p.Message += e.meanwhile(p.Reason)
+		}
 	}
 	return problems
 }

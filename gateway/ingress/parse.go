@@ -29,6 +29,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	in.readAnnotations(r.annotations)
 	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive
 	in.filters, in.settings = r.filters(&in.values), &settings
+	in.readSteps()
 	in.readRules()
 	in.readDefaultBackend()
 	in.readTLS()
@@ -63,13 +64,14 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
 		case annotations.Unsupported:
 			in.note(in.unsupported(field, f))
-		case annotations.Unknown, annotations.Idle:
+		case annotations.Unknown, annotations.Idle, annotations.Defaulted:
 			in.note(in.Warning(field, f.Kind.Reason(), f.Message))
 		}
 	}
 	in.checkPeerSecret()
 	in.Listener.ClientCertificates = asksCertificates(in.src.Annotations, reader.Prefix())
 	in.Clients = in.values.SourceRanges.Clients()
+	in.Guards = reader.Guards(in.src.Annotations)
 	if in.LeftOut {
 		// That it is served without some other annotation would be untrue.
 		in.Problems = slices.DeleteFunc(in.Problems, func(p problem.Problem) bool { return p.Warning && p.Reason == problem.Unsupported })

@@ -62,7 +62,7 @@ func (in *parser) newPath(at claim.Position, value string) claim.Path {
 func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
 	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
 	if why := invalidPath(p.Value); why != "" {
-		if p.Value[0] != '/' || (in.Withheld == "" && in.Clients == nil) {
+		if p.Value[0] != '/' || (in.Withheld == "" && in.Clients == nil && in.Guards == "") {
 			in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served"))
 			return claim.Path{}, false
 		}
@@ -144,7 +144,9 @@ func (in *parser) readDefaultBackend() {
 	}
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
 	if bare {
-		fallback.Filters = &claim.Filters{} // the catch-all is neither redirected nor rewritten
+		filters := *in.filters // the catch-all is neither redirected nor rewritten
+		filters.ToHTTPS, filters.Rewrite = claim.RedirectNever, claim.Rewrite{}
+		fallback.Filters = &filters
 	} else {
 		fallback.Regex = in.asksRegex(&fallback.Match)
 	}

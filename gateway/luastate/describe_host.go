@@ -64,8 +64,10 @@ func (h *hostReader) add(path Part, n int) {
 
 func describeRoute(f fields, o References) []Setting {
 	source := read[[]string](f, fieldSource)
-	if guarded := read[fields](f, fieldGuarded); guarded != nil {
-		f = guarded
+	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
+		if inner := read[fields](f, wrapper); inner != nil {
+			f = inner
+		}
 	}
 	origin := read[string](f, fieldOrigin)
 	w := describeBackend(f, source)
@@ -80,6 +82,7 @@ func describeRoute(f fields, o References) []Setting {
 	w = w.add("session-cookie-path", or(f, fieldCookiePath, "/"), "/")
 	w = w.add("enable-access-log", strconv.FormatBool(!read[bool](f, fieldNoLog)), "true")
 	w = append(w, describePolicy(read[string](f, fieldPolicy))...)
+	w = append(w, describeSteps(read[map[string]fields](f, fieldSteps), o)...)
 	profile := read[string](f, fieldProfile)
 	unset := int64(0)
 	if profile == "" {

@@ -185,11 +185,16 @@ func lengths(prefix map[string]int) []int64 {
 // Some routes have all this but the source in "guarded", and are "unavailable" themselves, for workers whose Lua is older than that
 // field, as there are during an upgrade: those that are not open to all clients ("clients": name), that redirect clients elsewhere
 // ("origin": scheme and host, in place of backends), and that hand on the host of the request ("$host" in "peerHost").
+// Routes with "steps" have it in "stepped" instead, because workers that know "guarded" may not know steps.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
-		if !unavailable(r) && (r.Clients != "" || r.Elsewhere() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
+		if !unavailable(r) && (len(r.Steps) > 0 || r.Clients != "" || r.Elsewhere() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
 			j.yes(fieldUnavailable)
-			j.field(fieldGuarded).object(func() {
+			wrapper := fieldGuarded
+			if len(r.Steps) > 0 {
+				wrapper = fieldStepped
+			}
+			j.field(wrapper).object(func() {
 				if r.Clients != "" {
 					j.field(fieldClients).text(clientsName + string(r.Clients))
 				}
@@ -209,6 +214,9 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeBackends(j, r)
 	for _, f := range r.Filters {
 		encodeFilter(j, f)
+	}
+	if len(r.Steps) > 0 && !unavailable(r) {
+		encodeSteps(j, r.Steps)
 	}
 	if p := policy(r); p != "" {
 		j.field(fieldPolicy).text(p)
@@ -233,7 +241,8 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 
 // unavailable tells whether a route answers 503 to everybody.
 func unavailable(r *model.Route) bool {
-	return r.Unavailable != "" || !r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
+	return r.Unavailable != "" || len(r.Steps) > 0 && !r.Profile.Steps ||
+		!r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
 }
 
 // profileNames remembers the names of profiles, of which there are few: each is a hash.

@@ -25,3 +25,13 @@ func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
 	}
 	return paths, rests
 }
+
+// StepsSize is how many bytes the steps of a route take of the host's body.
+func StepsSize(steps []model.Step) int {
+	if len(steps) == 0 {
+		return 0
+	}
+	var j jsonWriter
+	j.object(func() { encodeSteps(&j, steps) })
+	return len(j.buf)
+}

@@ -149,6 +149,8 @@ type Match struct {
 type Route struct {
 	Match   Match
 	Filters []Filter
+	// Steps need Profile.Steps.
+	Steps []Step
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
 	Backends []Backend
 	// Unavailable answers 503 without a look at Backends: the object behind it is broken and has no

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"reflect"
 )
 
 // Profile is a combination of native nginx directives that Lua cannot set per request. Equal profiles
@@ -37,6 +38,8 @@ type Profile struct {
 	// BodyMinutes is client_body_timeout where bodies are passed on as they come (Streams): a client may be silent for as long as a
 	// peer may. 0 means a minute.
 	BodyMinutes uint16
+	// Steps adds the phases that run Route.Steps.
+	Steps bool
 }
 
 // Streams tells that the peer gets a body as it comes, and not when it is whole.
@@ -121,9 +124,13 @@ type FastCGIParam struct {
 // letters, digits and "_" only.
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
-	if p.BodyMinutes == 0 {
-		// As it was before there was the field: what older releases have stored and pushed names profiles so.
-		text = bytes.Replace(text, []byte(", BodyMinutes:0x0}"), []byte("}"), 1)
+	// Later fields count only if they are set, so that the names that older releases stored and pushed stay valid.
+	const originalFields = 15
+	v := reflect.ValueOf(p)
+	for i := originalFields; i < v.NumField(); i++ {
+		if f := v.Field(i); f.IsZero() {
+			text = bytes.Replace(text, fmt.Appendf(nil, ", %s:%#v", v.Type().Field(i).Name, f.Interface()), nil, 1)
+		}
 	}
 	sum := sha256.Sum256(text)
 	return "headgate_profile_" + hex.EncodeToString(sum[:16])

@@ -94,6 +94,9 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 				if p.PeerHost {
 					requestHeaders(w, c.peerHeadersOf(p))
 				}
+				if p.Steps {
+					w.lines(runSteps, "log_by_lua_block { headgate.end_steps() }")
+				}
 				w.lines(bodyCap(p.BodyClass), peer)
 			}, "location", literal("@"+p.Name()))
 		}

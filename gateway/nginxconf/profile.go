@@ -124,7 +124,10 @@ func profilesOf(m *model.Model) []model.Profile {
 
 // profile writes a named location.
 func (c conf) profile(w *writer, p profile) {
-	w.block(func() { c.directives(w, p) }, "location", literal("@"+p.Name()))
+	w.block(func() {
+		c.stepPhases(w, p)
+		c.directives(w, p)
+	}, "location", literal("@"+p.Name()))
 }
 
 // directives writes what a location says. client_max_body_size counts for bodies of unknown length in every
@@ -146,7 +149,7 @@ func (c conf) proxied(w *writer, p profile) {
 	if p.HTTP10 {
 		w.lines("proxy_http_version 1.0;")
 	}
-	if p.PeerHost {
+	if p.ownHeaders() {
 		requestHeaders(w, c.peerHeadersOf(p)) // a level that sets one header inherits none
 	}
 	buffering(w, "proxy", p)
@@ -162,7 +165,7 @@ func (c conf) proxied(w *writer, p profile) {
 
 // ownHeaders tells that its location inherits none: Lua takes away there what only trusted proxies may send (forwarding.lua).
 func (p profile) ownHeaders() bool {
-	return p.PeerHost || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
+	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
 }
 
 // pool is the name of the profile's pool: a constant where it has one of its own, so that nginx need not look for it.

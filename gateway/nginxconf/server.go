@@ -31,21 +31,20 @@ func (c conf) server(w *writer, l model.Listener) {
 		for _, p := range c.profiles {
 			c.profile(w, p)
 		}
-		refusedRetry(w)
+		w.block(func() { refusedRetry(w) }, "location @headgate_refused")
+		c.stepLocations(w)
 	}, "server")
 }
 
 // refusedRetry gives the client the error that there was: where the balancer refuses a retry, nginx knows none but 502
 // (ngx_http_upstream_connect, NGX_BUSY). The balancer marks those that followed a time-out (peers.lua, TIMED_OUT).
 func refusedRetry(w *writer) {
-	w.block(func() {
-		w.lines(
-			`if ($headgate_peer ~ "t-$") {`,
-			"    return 504;",
-			"}",
-			"return 502;",
-		)
-	}, "location @headgate_refused")
+	w.lines(
+		`if ($headgate_peer ~ "t-$") {`,
+		"    return 504;",
+		"}",
+		"return 502;",
+	)
 }
 
 // cookieHeader sends the cookie of a sticky session; where there is none it is empty, and nginx leaves an empty

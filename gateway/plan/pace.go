@@ -75,7 +75,8 @@ type Waiting struct {
 const waits = "its new settings wait for a reload of nginx"
 
 // Postpone gives a model that does without the profiles that the proxy lacks. A route that asks for one keeps the profile that it had
-// before, and everything else of it is as m has it. One that had none answers 503. m is not changed.
+// before, and everything else of it is as m has it. One that had none answers 503, and so does one whose former profile cannot run
+// its access control. m is not changed.
 func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Model, []Waiting) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
@@ -91,7 +92,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		}
 		former := formerRoute(before, h.Name, r)
 		changed := *r
-		served := former != nil && !lacks(former.Profile)
+		served := former != nil && !lacks(former.Profile) && (former.Profile.Steps || model.AllOptional(r.Steps))
 		if served {
 			changed.Profile, changed.PeerHost = former.Profile, former.PeerHost
 			if former.Profile.Protocol != r.Profile.Protocol {
@@ -100,6 +101,9 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		} else {
 			changed.Profile, changed.PeerHost, changed.Backends = m.Settings.DefaultProfile, "", nil
 			changed.Unavailable = waits
+		}
+		if !changed.Profile.Steps {
+			changed.Steps = nil
 		}
 		h.Routes[route] = &changed
 		waiting = append(waiting, Waiting{Source: r.Source, Host: h.Name, Served: served})

@@ -31,7 +31,7 @@ local function describe(host, route)
         type = kind, path = path, source = route.source,
         unavailable = route.unavailable == true or nil, maxBody = route.maxBody,
         policy = route.policy, profile = route.profile,
-        redirects = route.redirect ~= nil, rewrites = route.rewrite ~= nil,
+        redirects = (route.redirect or route.to_https) ~= nil, rewrites = route.rewrite ~= nil,
         backends = route.backends,
     }
 end
@@ -40,7 +40,7 @@ end
 -- @tparam table o router, upstreams, clients: the real ones; tell: function(table), called with all
 --   that is known of the present request whenever there is more; revision: function() the committed
 --   one; address: function() that of the client
--- @treturn table router, upstreams, clients: to be given to the request phase
+-- @treturn table router, upstreams, clients, note: to be given to the request phase
 function _M.watch(o)
     local seen = {}
     local router, upstreams, clients = {}, {}, {}
@@ -78,7 +78,13 @@ function _M.watch(o)
         return o.clients:get(name, stamp)
     end
 
-    return { router = router, upstreams = upstreams, clients = clients }
+    local function note(text)
+        seen.notes = seen.notes or {}
+        seen.notes[#seen.notes + 1] = text
+        o.tell(seen)
+    end
+
+    return { router = router, upstreams = upstreams, clients = clients, note = note }
 end
 
 --- Make the function of the phase on the sockets of explain. The PROXY protocol brings the

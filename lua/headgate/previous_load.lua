@@ -33,14 +33,14 @@ end
 -- @tparam table|nil captures
 -- @treturn table the former route; the one given where its profile is there, or where the former
 --   one cannot be gone: never in the clear to peers that are now spoken to over TLS, and never
---   where it is open to other clients
+--   where it is open to other clients, or may lack a step that keeps some out
 -- @treturn table|nil captures
 function _M.route(o, before, path, route, captures)
     if o.profiles[route.profile] then
         return route, captures
     end
     local was, caught = o.router:match(before, path)
-    if not was or was.clients ~= route.clients
+    if not was or was.clients ~= route.clients or route.steps and not route.optional
         or was.profile and not o.profiles[was.profile]
         or speaks_tls(route.pool) and not speaks_tls(was.pool) then
         return route, captures

@@ -98,7 +98,8 @@ end
 --   gives the request its ID; logged: the access log is on; hsts: hosts with TLS get
 --   Strict-Transport-Security; distrust: see forwarding.lua; body: see variable.lua; bodies: see
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
---   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself
+--   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
+--   steps: see steps.lua; note: see explain.lua, nil for requests of clients
 -- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme tells
 function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
@@ -113,11 +114,14 @@ function _M.new(o)
         end
     end
 
-    local function answer(status, retry_after)
+    local function answer(status, retry_after, r)
         local body = BODIES[status]
         ask_for_no_body()
         if retry_after then
             ngx.header["Retry-After"] = retry_after
+        end
+        if not body or r and r.intercepts and r.intercepts[status] then
+            return ngx.exit(status) -- nginx's own page, or error_page
         end
         ngx.status = status
         ngx.header["Content-Type"] = "text/plain; charset=utf-8"
@@ -138,7 +142,7 @@ function _M.new(o)
         end
     end
 
-    local function redirected(route, name, path, scheme, stamp)
+    local function redirected(rule, name, path, scheme, stamp)
         local forwarded = scheme == "forwarded"
         if (forwarded and get("headgate_scheme") or scheme) ~= "http" then
             return false
@@ -154,7 +158,6 @@ function _M.new(o)
             answer(400)
             return true
         end
-        local rule = route.redirect
         local location = redirect.location(rule, host, get("request_uri"), settings.redirectPort)
         ngx.redirect(location, rule.status)
         return true
@@ -251,12 +254,14 @@ function _M.new(o)
     end
 
     --- @tparam string|nil target of the request to the peer, where nginx would write another one
-    local function hand_over(route, upstream, id, target)
+    local function hand_over(route, upstream, id, target, r)
         if o.metrics and not handover.upstream() then
             o.metrics:opened()
         end
         handover.give(id)
-        identify()
+        if not r then
+            identify()
+        end
         if o.logged then
             var.headgate_upstream = id
         end
@@ -271,7 +276,7 @@ function _M.new(o)
             var.headgate_peer_host = peer_host(route.peerHost)
         end
         local profile = route.profile
-        if not profile then
+        if r or not profile then
             var.hg_pool = with(_M.pool(upstream, route.pool), target)
             return
         end
@@ -286,6 +291,57 @@ function _M.new(o)
         end
         var.hg_pool = with(_M.pool(upstream, route.pool), target)
         return ngx.exec("@" .. profile)
+    end
+
+    --- Send a request on to a backend of its route.
+    -- @tparam table|nil r the request of steps.lua, which is in its profile already
+    local function forward(host, route, captures, path, scheme, stamp, r)
+        local length = body_length()
+        if route.maxBody and length > route.maxBody then
+            -- nginx's own way: it asks for no body, and closes the connection behind its answer.
+            return ngx.exit(413)
+        end
+        local id = r and r.backend or route.backend or _M.pick_backend(route, o.random)
+        local upstream = upstreams:get(id, stamp)
+        if not upstream or upstream.count == 0 then
+            return answer(503, nil, r)
+        end
+        if upstream.outside and not count_round() then
+            return answer(508, nil, r)
+        end
+        if length ~= 0 and bodies and not o.streaming[route.profile or ""]
+            and not bodies:enter(host.name, length, route.maxBody, route.profile) then
+            return answer(507, BODIES_RETRY, r)
+        end
+        if o.peers then
+            local ok, retry_after = let_in(upstream)
+            if not ok then
+                return answer(503, retry_after, r)
+            end
+        end
+        local target = route.rewrite and rewritten(route, captures, path) or nil
+        if not r and (scheme == "forwarded" or o.own_headers[route.profile or ""]) then
+            distrust()
+        end
+        return hand_over(route, upstream, id, target, r)
+    end
+
+    local phase = {
+        ngx = ngx, get = get, clients = o.clients, body = body_length, note = o.note,
+        answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
+    }
+
+    --- Go on in the route's profile, which runs the steps. No other location may serve the route.
+    local function enter_steps(host, route, captures, path, scheme, stamp)
+        if not o.profiles[route.profile] or not o.steps.begin({
+            host = host, route = route, captures = captures, path = path, listener = scheme,
+            stamp = stamp, phase = phase, explaining = o.note ~= nil,
+        }) then
+            return answer(503)
+        end
+        identify()
+        distrust()
+        return ngx.exec("@" .. route.profile)
     end
 
     return function(scheme)
@@ -320,40 +376,17 @@ function _M.new(o)
             var.headgate_log = "0"
         end
         if route.redirect and scheme ~= "https"
-            and redirected(route, name, path, scheme, stamp) then
+            and redirected(route.redirect, name, path, scheme, stamp) then
             return
         end
-        if route.unavailable and answered(route, captures, path, stamp) then
-            return
-        end
-        local length = body_length()
-        if route.maxBody and length > route.maxBody then
-            -- nginx's own way: it asks for no body, and closes the connection behind its answer.
-            return ngx.exit(413)
-        end
-        local id = route.backend or _M.pick_backend(route, o.random)
-        local upstream = upstreams:get(id, stamp)
-        if not upstream or upstream.count == 0 then
-            return answer(503)
-        end
-        if upstream.outside and not count_round() then
-            return answer(508)
-        end
-        if length ~= 0 and bodies and not o.streaming[route.profile or ""]
-            and not bodies:enter(host.name, length, route.maxBody, route.profile) then
-            return answer(507, BODIES_RETRY)
-        end
-        if o.peers then
-            local ok, retry_after = let_in(upstream)
-            if not ok then
-                return answer(503, retry_after)
+        if route.unavailable then
+            if route.steps then
+                return enter_steps(host, route, captures, path, scheme, stamp)
+            elseif answered(route, captures, path, stamp) then
+                return
             end
         end
-        local target = route.rewrite and rewritten(route, captures, path) or nil
-        if scheme == "forwarded" or o.own_headers[route.profile or ""] then
-            distrust()
-        end
-        return hand_over(route, upstream, id, target)
+        return forward(host, route, captures, path, scheme, stamp)
     end
 end
 

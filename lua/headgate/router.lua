@@ -20,7 +20,7 @@ local MAX_NAME_BYTES = 253
 -- The fields of a pushed route that requests read, beside its backends and source.
 local FIELDS = {
     "unavailable", "weights", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
-    "cookiePath", "peerHost", "noLog", "clients", "origin",
+    "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
 }
 -- anchored, case-insensitive, compiled by the JIT of PCRE, once.
 _M.REGEX_OPTIONS = "aijo"
@@ -30,11 +30,15 @@ _M.PATTERN = -1
 --- A route that is not for everybody stands within one that is unavailable, which is all that older
 -- Lua reads. Here, too, unavailable is set, so that requests for other routes look at nothing more.
 local function opened(pushed)
-    local guarded = pushed.guarded
+    local guarded = pushed.guarded or pushed.stepped
     if not guarded then
         return pushed
     end
     guarded.source, guarded.unavailable = pushed.source, "guarded"
+    if guarded.steps and guarded.redirect then
+        -- Some steps come before the redirect: steps.lua makes it.
+        guarded.to_https, guarded.redirect = guarded.redirect, nil
+    end
     return guarded
 end
 

@@ -37,6 +37,7 @@ local shared_counters = require "headgate.shared_counters"
 local siblings = require "headgate.siblings"
 local spare_try = require "headgate.spare_try"
 local state = require "headgate.state"
+local steps = require "headgate.steps"
 local variable = require "headgate.variable"
 
 local ngx = ngx
@@ -176,6 +177,15 @@ local own_bodies = config.body_space and bodies.new({
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
+local own_steps = steps.new({
+    place = handed.place, state = view, report = own_report,
+    kinds = steps.load({
+        ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
+        clients = client_lists, peers = own_peers, cells = own_cells, config = config,
+        report = own_report, now = steady, random = math.random,
+    }),
+})
+
 --- Make a request phase: that of clients, or that of explain, which brings some parts of its own.
 local function new_route(o)
     return request.new({
@@ -185,7 +195,7 @@ local function new_route(o)
         metrics = o.metrics, get = get, handover = o.handover, identify = own_ids.set,
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
-        own_headers = config.own_headers, sent = o.sent,
+        own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
     })
 end
 
@@ -208,7 +218,7 @@ _M.explain = explain.phase({
         router = watched.router, upstreams = watched.upstreams, clients = watched.clients,
         -- What is explained has no log phase, which would forget what was handed over.
         handover = handover.new({ get_request = base.get_request }),
-        sent = function(target) ngx.var.headgate_target = target end,
+        sent = function(target) ngx.var.headgate_target = target end, note = watched.note,
     }),
 })
 --- content_by_lua of the peer that explained requests are sent to.
@@ -240,6 +250,17 @@ function _M.log()
         own_bodies:leave()
     end
     handed.forget()
+end
+
+--- rewrite_by_lua and header_filter_by_lua of routes with steps, and their log_by_lua in explain.
+_M.run_steps, _M.filter_steps, _M.end_steps = own_steps.run, own_steps.header, own_steps.log
+
+--- log_by_lua of routes with steps.
+function _M.log_steps()
+    if config.log_phase then
+        _M.log()
+    end
+    own_steps.log()
 end
 
 --- header_filter_by_lua, where it is asked for.

@@ -3,6 +3,7 @@ package composetest
 import (
 	"bytes"
 	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"io"
 	"reflect"
@@ -98,6 +99,13 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	}
 	dumpTuning(w, r)
 	fmt.Fprintf(w, " of %s/%s\n", r.Source.Namespace, r.Source.Name)
+	for _, s := range r.Steps {
+		text, err := json.Marshal(s)
+		if err != nil {
+			text = []byte(err.Error())
+		}
+		fmt.Fprintf(w, "    %s %s\n", s.Kind(), text)
+	}
 }
 
 // dumpTuning writes what a route and its profile say besides the defaults.
@@ -121,7 +129,7 @@ func dumpTuning(w io.Writer, r *model.Route) {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
 	p := r.Profile
-	p.BodyClass = ""
+	p.BodyClass, p.Steps = "", false
 	writeSet(w, " ", p)
 }
 

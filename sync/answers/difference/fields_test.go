@@ -27,6 +27,17 @@ import (
 	"headgate/gateway/plan"
 )
 
+// stepsOfEverything has a step of each kind, with all fields set.
+func stepsOfEverything() []model.Step {
+	return []model.Step{
+		// Answers and headers.
+
+		// Limits and authentication.
+
+		// Connections and backends.
+	}
+}
+
 // everything is a model in which each field that is pushed says something.
 func everything(certificate []byte) *model.Model {
 	clients := model.NewClients([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}, nil)
@@ -60,6 +71,8 @@ func everything(certificate []byte) *model.Model {
 	pattern.Filters = append(pattern.Filters, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
 	elsewhere := route(model.PathRegex, "/away(.*)")
 	elsewhere.Backends, elsewhere.Filters = nil, []model.Filter{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
+	stepped := route(model.PathExact, "/stepped")
+	stepped.Steps, stepped.Profile.Steps = stepsOfEverything(), true
 	broken := route(model.PathExact, "/broken")
 	broken.Unavailable, broken.Backends = "its Service is missing", nil
 
@@ -71,7 +84,7 @@ func everything(certificate []byte) *model.Model {
 		Settings: model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/.well-known/"}, DefaultCertificate: "shop/default"},
 		Hosts: []*model.Host{
 			{Name: "a.test", TLS: true, HSTS: true, Certificate: "shop/tls", Routes: []*model.Route{
-				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken,
+				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken, stepped,
 			}},
 		},
 		Upstreams: []*model.Upstream{
@@ -243,6 +256,7 @@ func notPushed() map[string]string {
 func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
+		`.*\.Profile\.Steps`:       "the steps",
 		`.*\.Profile\.PeerHost`:    "upstream-vhost",
 		`.*\.Profile\.BodyMinutes`: "proxy-read-timeout and proxy-send-timeout",
 		`.*\.Source\.Service`:      "the name of the upstream",
@@ -341,7 +355,14 @@ func TestLuaReadsEveryField(t *testing.T) {
 		t.Errorf("only %d kinds of objects are pushed", len(found))
 	}
 	for holder, names := range found {
+		holder = strings.Replace(holder, "stepped", "guarded", 1)
 		for name := range names {
+			if strings.HasPrefix(holder, "host routes guarded steps") {
+				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(lua) {
+					t.Errorf("%s in %q is not read by Lua", name, holder)
+				}
+				continue
+			}
 			read := regexp.MustCompile(`\b(` + readers()[holder] + `)\.` + name + `\b`).MatchString(lua)
 			if (holder == "host routes" || holder == "host routes guarded") && strings.Contains(requests[1], `"`+name+`"`) {
 				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(lua)

@@ -1,0 +1,21 @@
+package annotations
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+)
+
+// parseRef reads "name" or "namespace/name".
+func parseRef(value string) (claim.Ref, error) {
+	namespace, name, both := strings.Cut(strings.TrimSpace(value), "/")
+	if !both {
+		namespace, name = "", namespace
+	}
+	if !objectName(name) || both && !objectName(namespace) {
+		return claim.Ref{}, fmt.Errorf("%s is not the name of an object; write name or namespace/name", problem.Quote(value))
+	}
+	return claim.Ref{Namespace: namespace, Name: name}, nil
+}

@@ -1,0 +1,10 @@
+package ingress
+
+// readSteps fills in.filters from the annotations that ask for steps.
+func (in *parser) readSteps() {
+	// Answers and headers.
+
+	// Limits and authentication.
+
+	// Connections and backends.
+}

@@ -1,0 +1,30 @@
+package model
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// Header is an HTTP header that passed ParseHeader.
+type Header struct {
+	Name, Value string
+}
+
+var headerName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
+
+// IsHeaderName reports whether a name consists of letters, digits, "-" and "_".
+func IsHeaderName(name string) bool { return headerName.MatchString(name) }
+
+// ParseHeader checks a header and trims its value. Errors never quote the value, which may be a token.
+func ParseHeader(name, value string) (Header, error) {
+	if !IsHeaderName(name) {
+		return Header{}, fmt.Errorf("%.40q is not a header name; write letters, digits, \"-\" and \"_\"", name)
+	}
+	value = strings.TrimSpace(value)
+	if !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+		return Header{}, fmt.Errorf("the value of header %s contains a control character; write plain text on one line", name)
+	}
+	return Header{name, value}, nil
+}

@@ -1,0 +1,37 @@
+package nginxconf
+
+import "slices"
+
+// runSteps is the phase in which the steps of a route see its requests (steps.lua).
+const runSteps = literal("rewrite_by_lua_block { headgate.run_steps() }")
+
+// stepPhases writes what a location needs for routes with steps.
+func (c conf) stepPhases(w *writer, p profile) {
+	if !p.Steps {
+		return
+	}
+	w.lines(runSteps)
+	c.responsePhases(w)
+	w.lines("error_page 502 = @headgate_refused_steps;")
+}
+
+// responsePhases belong in every location in which a request with steps can end. They replace those of the server.
+func (c conf) responsePhases(w *writer) {
+	if c.settings.StrictAnswers {
+		w.lines("header_filter_by_lua_block { headgate.check_answer() headgate.filter_steps() }")
+	} else {
+		w.lines("header_filter_by_lua_block { headgate.filter_steps() }")
+	}
+	w.lines("log_by_lua_block { headgate.log_steps() }")
+}
+
+// stepLocations writes the locations that requests with steps go to after an error.
+func (c conf) stepLocations(w *writer) {
+	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps }) {
+		return
+	}
+	w.block(func() {
+		c.responsePhases(w)
+		refusedRetry(w)
+	}, "location @headgate_refused_steps")
+}

@@ -1,0 +1,13 @@
+--- The kinds of steps, in the order in which each of their hooks is called. Every kind is a module
+-- in this folder.
+return {
+    -- Checks of the connection.
+
+    -- Answers that need no backend.
+
+    -- Limits and authentication.
+
+    -- The choice of a backend, and copies of the request.
+
+    -- Changes to requests and responses.
+}
