@@ -61,7 +61,12 @@ func rooms() []room {
 		{path: "sync/luapush", uses: []string{"gateway/luastate", "gateway/plan", "sync/socket"}},
 		{path: "sync/statelog", uses: []string{"gateway/luastate", "gateway/plan", "github.com/google/renameio/v2", "golang.org/x/sys"}},
 		{path: "sync/gossip", uses: []string{"sync/socket", "github.com/hashicorp/memberlist", "github.com/google/renameio/v2"}},
-		{path: "sync/noderoutes", uses: []string{"gateway/reach", "github.com/vishvananda/netlink", "golang.org/x/sys"}},
+		{path: "sync/hostnet", uses: []string{"gateway/reach", "github.com/vishvananda/netlink", "github.com/mdlayher/netlink", "golang.org/x/sync", "golang.org/x/sys"}},
+		{path: "sync/nodeprobe", uses: []string{"gateway/reach", "golang.org/x/sys"}},
+		{path: "sync/noderoutes", uses: []string{
+			"gateway/reach", "sync/hostnet", "sync/socket", "github.com/vishvananda/netlink", "github.com/mdlayher/netlink", "github.com/google/renameio/v2",
+			"golang.org/x/sync", "golang.org/x/sys",
+		}},
 		// Types and errors of the rooms it drives; what they do stays behind its own interfaces.
 		{path: "sync/reconcile", uses: []string{"gateway", "sync/luapush", "sync/nginxproc", "github.com/google/renameio/v2"}},
 		{path: "sync/externalname", uses: []string{"gateway/snapshot", "github.com/miekg/dns"}},
@@ -82,7 +87,7 @@ func rooms() []room {
 		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "github.com/google/renameio/v2", "golang.org/x/sync"}},
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
-			"vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
+			"sync/account", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
 		}},
 

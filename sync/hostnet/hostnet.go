@@ -1,0 +1,138 @@
+// Package hostnet reads the links, addresses and routes of this host into a reach.Host, and reports when they change. It needs no
+// capability and changes nothing. The daemon plans with it, and the VIP process checks with it what it is asked for.
+package hostnet
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/reach"
+)
+
+// Protocol marks the routes that headgate makes: `ip route show proto 171`. Neither the kernel nor iproute2 assigns the number.
+const Protocol netlink.RouteProtocol = 171
+
+// State is one reading of the kernel.
+type State struct {
+	reach.Host
+	// Links are all interfaces, by index.
+	Links map[int]netlink.Link
+	// Own are the routes of the main table that carry Protocol.
+	Own []netlink.Route
+}
+
+// Reader reads the network namespace in which it was opened. Only one goroutine may call Read.
+type Reader struct {
+	// Netlink is closed with the Reader.
+	Netlink *netlink.Handle
+
+	vips   map[netip.Addr]bool
+	rest   func()
+	listed int // routes, in the last reading
+}
+
+// Open makes a Reader that leaves out the VIPs. It calls rest between small pieces of work that may be many.
+func Open(vips []netip.Addr, rest func()) (*Reader, error) {
+	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, fmt.Errorf("open netlink: %w", err)
+	}
+	r := &Reader{Netlink: handle, vips: map[netip.Addr]bool{}, rest: rest}
+	for _, vip := range vips {
+		r.vips[vip] = true
+	}
+	return r, nil
+}
+
+// Close releases the netlink socket.
+func (r *Reader) Close() { r.Netlink.Close() }
+
+// Read reads the host's network once.
+func Read(vips []netip.Addr) (reach.Host, error) {
+	r, err := Open(vips, func() {})
+	if err != nil {
+		return reach.Host{}, err
+	}
+	defer r.Close()
+	s, err := r.Read()
+	return s.Host, err
+}
+
+// Read returns a complete state or an error, never a part.
+func (r *Reader) Read() (State, error) {
+	const tries = 10 // the kernel interrupts a listing whose subject changes meanwhile
+	for try := 1; ; try++ {
+		s, err := r.read()
+		if try == tries || !errors.Is(err, netlink.ErrDumpInterrupted) {
+			return s, err
+		}
+	}
+}
+
+func (r *Reader) read() (State, error) {
+	links, err := r.Netlink.LinkList()
+	if err != nil {
+		return State{}, fmt.Errorf("list interfaces: %w", err)
+	}
+	v := newView(links, r.vips)
+	addresses, err := r.Netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if err != nil {
+		return State{}, fmt.Errorf("list addresses: %w", err)
+	}
+	v.addAddresses(addresses)
+	r.listed = 0
+	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		err := r.Netlink.RouteListFilteredIter(family, &netlink.Route{}, 0, func(route netlink.Route) bool {
+			r.rest()
+			r.listed++
+			v.addRoute(route)
+			return true
+		})
+		if err != nil {
+			return State{}, fmt.Errorf("list routes: %w", err)
+		}
+	}
+	// With systemd-resolved the first file names only its stub.
+	v.Resolvers = resolvers("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+	return v.sorted(), nil
+}
+
+// resolvers lists the name servers on other hosts in files of the format resolv.conf(5).
+func resolvers(paths ...string) []netip.Addr {
+	var list []netip.Addr
+	for _, path := range paths {
+		text, _ := os.ReadFile(path) // a missing file names none
+		for line := range strings.Lines(string(text)) {
+			if words := strings.Fields(line); len(words) > 1 && words[0] == "nameserver" {
+				if a, err := netip.ParseAddr(words[1]); err == nil && a.IsGlobalUnicast() {
+					list = append(list, a.Unmap())
+				}
+			}
+		}
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return slices.Compact(list)
+}
+
+// Addr converts an address of the netlink library; nil becomes the zero address.
+func Addr(ip net.IP) netip.Addr {
+	a, _ := netip.AddrFromSlice(ip)
+	return a.Unmap()
+}
+
+// Prefix converts a network of the netlink library; nil becomes the zero prefix.
+func Prefix(n *net.IPNet) netip.Prefix {
+	if n == nil {
+		return netip.Prefix{}
+	}
+	bits, _ := n.Mask.Size()
+	return netip.PrefixFrom(Addr(n.IP), bits).Masked()
+}

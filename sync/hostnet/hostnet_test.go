@@ -1,0 +1,109 @@
+package hostnet
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/gateway/reach"
+	"headgate/test/netns"
+)
+
+func describe(h reach.Host) string {
+	text := fmt.Sprintln(h.Addresses)
+	for _, n := range h.Networks {
+		text += fmt.Sprintln("network", n)
+	}
+	for _, r := range h.Routes {
+		text += fmt.Sprintln("route", r)
+	}
+	for _, r := range h.Defaults {
+		text += fmt.Sprintln("default", r)
+	}
+	return strings.ReplaceAll(text, "invalid IP", "-")
+}
+
+func TestWatcher(t *testing.T) {
+	lan, host := netns.NewLAN(t), netns.New(t)
+	lan.Join(t, host, "eth0")
+	vips := []netip.Addr{netip.MustParseAddr("10.50.0.100"), netip.MustParseAddr("203.0.113.10"), netip.MustParseAddr("fd00:99::10")}
+	changed, ended := make(chan struct{}, 1000), make(chan error)
+	var w *Watcher
+	err := host.Do(func() (err error) {
+		w, err = NewWatcher(vips, func() { changed <- struct{}{} }, slog.New(slog.DiscardHandler))
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { ended <- w.Run(t.Context()) }()
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	becomes := func(commands, want string) {
+		t.Helper()
+		ip := exec.Command("ip", "-batch", "-")
+		ip.Stdin, ip.Stderr = strings.NewReader(commands), t.Output()
+		if err := host.Do(ip.Run); err != nil {
+			t.Fatal(err)
+		}
+		for got := ""; got != want; got = describe(w.Host()) {
+			select {
+			case <-changed:
+			case <-time.After(time.Minute):
+				t.Fatal(cmp.Diff(want, got))
+			}
+		}
+	}
+	becomes(`address add 10.50.0.100/24 dev eth0
+		address add 10.50.0.2/24 dev eth0
+		address add 203.0.113.10/29 dev eth0
+		address add fd00:99::10/64 dev eth0 nodad
+		address add fd00:50::2/128 dev eth0 nodad
+		address add 192.0.2.1/32 dev lo
+		route add fd00:50::/64 dev eth0 proto ra
+		route add default via 10.50.0.9 metric 200
+		route add default via 10.50.0.1 metric 100 proto dhcp
+		route add ::/0 via fe80::1 dev eth0 proto ra
+		route add 10.244.1.0/24 via 10.50.0.11 proto 171
+		route add 10.244.2.0/24 proto bird nexthop via 10.50.0.12 nexthop via 10.50.0.13
+		route add blackhole 10.244.3.0/24
+		route add 10.244.4.7 dev eth0
+		route add 10.244.5.0/24 via 10.50.0.15 table 7
+`, `[10.50.0.2 192.0.2.1 fd00:50::2]
+network {10.50.0.0/24 eth0 10.50.0.2 false}
+network {fd00:50::/64 eth0 fd00:50::2 false}
+route {10.244.2.0/24 10.50.0.12 eth0 10.50.0.2 bird 0 false}
+route {10.244.2.0/24 10.50.0.13 eth0 10.50.0.2 bird 0 false}
+route {10.244.3.0/24 -  - boot 0 true}
+route {10.244.4.7/32 - eth0 10.50.0.2 boot 0 false}
+default {0.0.0.0/0 10.50.0.1 eth0 10.50.0.2 dhcp 100 false}
+default {0.0.0.0/0 10.50.0.9 eth0 10.50.0.2 boot 200 false}
+default {::/0 fe80::1 eth0 fd00:50::2 ra 1024 false}
+`)
+	becomes("link set eth0 down\n", `[10.50.0.2 192.0.2.1]
+network {10.50.0.0/24 eth0 10.50.0.2 true}
+route {10.244.3.0/24 -  - boot 0 true}
+`)
+}
+
+func TestResolvers(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "resolv.conf")
+	text := "# nameserver 10.0.0.1\nnameserver 127.0.0.53\nnameserver fd00::53\nnameserver\t10.0.0.53 # ours\nnameserver\nnameserver x\n"
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(resolvers(file, file, file+".missing")); got != "[10.0.0.53 fd00::53]" {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,141 @@
+package hostnet
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/reach"
+)
+
+// view turns what the kernel lists into a State: first the links, then the addresses, then the routes.
+type view struct {
+	State
+	vips    map[netip.Addr]bool
+	sources map[int][]netip.Addr // by link, the best one first
+}
+
+func newView(links []netlink.Link, vips map[netip.Addr]bool) *view {
+	v := &view{State: State{Links: map[int]netlink.Link{}}, vips: vips, sources: map[int][]netip.Addr{}}
+	for _, l := range links {
+		v.Links[l.Attrs().Index] = l
+	}
+	return v
+}
+
+func (v *view) addAddresses(addresses []netlink.Addr) {
+	const (
+		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
+		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // in IPv6 the first flag means "temporary"
+	)
+	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
+	for _, a := range addresses {
+		ip := Addr(a.IP)
+		if !ip.IsGlobalUnicast() || v.vips[ip] {
+			continue
+		}
+		v.Addresses = append(v.Addresses, ip)
+		if a.Flags&unusable != 0 {
+			continue
+		}
+		v.sources[a.LinkIndex] = append(v.sources[a.LinkIndex], ip)
+		if prefix := Prefix(a.IPNet); !prefix.IsSingleIP() {
+			v.addNetwork(prefix, a.LinkIndex, ip)
+		}
+	}
+}
+
+func (v *view) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
+	link := v.Links[index]
+	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || v.connected(prefix, link.Attrs().Name) {
+		return
+	}
+	v.Networks = append(v.Networks, reach.Network{
+		Prefix: prefix, Interface: link.Attrs().Name, Source: source, Down: link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0,
+	})
+}
+
+func (v *view) connected(prefix netip.Prefix, iface string) bool {
+	return slices.ContainsFunc(v.Networks, func(n reach.Network) bool { return n.Prefix == prefix && n.Interface == iface })
+}
+
+func (v *view) addRoute(r netlink.Route) {
+	to := Prefix(r.Dst)
+	switch {
+	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback():
+	case len(r.MultiPath) > 0:
+		for _, hop := range r.MultiPath {
+			r.LinkIndex, r.Gw, r.Via = hop.LinkIndex, hop.Gw, hop.Via
+			v.addForeign(to, r)
+		}
+	case r.Protocol == Protocol:
+		v.Own = append(v.Own, r)
+	default:
+		v.addForeign(to, r)
+	}
+}
+
+func (v *view) addForeign(to netip.Prefix, r netlink.Route) {
+	f := reach.ForeignRoute{To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST}
+	if via, ok := r.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
+		f.Via = Addr(via.Addr)
+	}
+	if link := v.Links[r.LinkIndex]; link != nil && !f.Discards {
+		f.Interface = link.Attrs().Name
+		f.Source = v.source(f, r)
+	}
+	switch {
+	case to.Bits() == 0:
+		v.Defaults = append(v.Defaults, f)
+	case f.Via.IsValid() || f.Discards:
+		v.Routes = append(v.Routes, f)
+	case v.connected(to, f.Interface):
+	case to.Contains(f.Source):
+		// DHCPv6 gives a /128, and the network comes from a router advertisement.
+		if !to.IsSingleIP() {
+			v.addNetwork(to, r.LinkIndex, f.Source)
+		}
+	case r.Protocol == unix.RTPROT_KERNEL && (to.Addr().Is6() || !f.Source.IsValid()), v.vips[Addr(r.Src)]:
+		// The network of a VIP, or of an address that cannot be used yet.
+	default:
+		v.Routes = append(v.Routes, f)
+	}
+}
+
+// source prefers the route's own source, then the address in the gateway's network, then any of the link.
+func (v *view) source(f reach.ForeignRoute, r netlink.Route) netip.Addr {
+	if own := Addr(r.Src); own.IsGlobalUnicast() && !v.vips[own] {
+		return own
+	}
+	for _, n := range v.Networks {
+		if n.Interface == f.Interface && n.Prefix.Contains(f.Via) && n.Source.Is6() == f.To.Addr().Is6() {
+			return n.Source
+		}
+	}
+	var first netip.Addr
+	for _, a := range v.sources[r.LinkIndex] {
+		if f.To.Contains(a) {
+			return a
+		}
+		if a.Is6() == f.To.Addr().Is6() {
+			first = cmp.Or(first, a)
+		}
+	}
+	return first
+}
+
+func (v *view) sorted() State {
+	slices.SortFunc(v.Addresses, netip.Addr.Compare)
+	v.Addresses = slices.Compact(v.Addresses)
+	slices.SortFunc(v.Networks, func(a, b reach.Network) int {
+		return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Interface, b.Interface))
+	})
+	// Among equal routes the kernel prefers the one that it lists first.
+	order := func(a, b reach.ForeignRoute) int { return cmp.Or(a.To.Compare(b.To), cmp.Compare(a.Metric, b.Metric)) }
+	slices.SortStableFunc(v.Routes, order)
+	slices.SortStableFunc(v.Defaults, order)
+	return v.State
+}

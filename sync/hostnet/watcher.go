@@ -1,0 +1,68 @@
+package hostnet
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"sync/atomic"
+
+	"headgate/gateway/reach"
+)
+
+// Watcher keeps a current reach.Host.
+type Watcher struct {
+	reader  *Reader
+	events  *Events
+	changed func()
+	log     *slog.Logger
+	host    atomic.Pointer[reach.Host]
+	failing bool
+}
+
+// NewWatcher reads the host's network. Run calls changed whenever Host returns something else; changed must not block.
+func NewWatcher(vips []netip.Addr, changed func(), log *slog.Logger) (*Watcher, error) {
+	reader, err := Open(vips, func() {})
+	if err != nil {
+		return nil, err
+	}
+	w := &Watcher{reader: reader, changed: changed, log: log}
+	s, err := reader.Read()
+	if err == nil {
+		w.events, err = reader.Subscribe()
+	}
+	if err != nil {
+		reader.Close()
+		return nil, err
+	}
+	w.host.Store(&s.Host)
+	return w, nil
+}
+
+// Host returns the newest reading, which is never changed. It is safe for concurrent use.
+func (w *Watcher) Host() reach.Host { return *w.host.Load() }
+
+// Run follows the kernel until ctx ends, and closes the Watcher.
+func (w *Watcher) Run(ctx context.Context) error {
+	defer w.Close()
+	return w.events.Run(ctx, w.pass)
+}
+
+// Close releases the sockets of a Watcher that does not run.
+func (w *Watcher) Close() {
+	w.events.Close()
+	w.reader.Close()
+}
+
+func (w *Watcher) pass() bool {
+	s, err := w.reader.Read()
+	if err != nil && !w.failing {
+		w.log.Error("cannot read the network of this host; using the last reading", "err", err)
+	}
+	w.failing = err != nil
+	if err == nil && !reflect.DeepEqual(s.Host, w.Host()) {
+		w.host.Store(&s.Host)
+		w.changed()
+	}
+	return err == nil
+}

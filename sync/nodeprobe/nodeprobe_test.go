@@ -1,0 +1,170 @@
+package nodeprobe
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/gateway/reach"
+	"headgate/test/netns"
+)
+
+type keys = map[reach.ProbeKey][]netip.AddrPort
+
+var (
+	key    = reach.ProbeKey{Node: "n1"}
+	pod    = netip.MustParseAddrPort("10.244.1.5:80")
+	silent = netip.MustParseAddrPort("10.244.1.6:80")
+)
+
+// bench is a Prober on a network in which pod has the given outcome and all others time out.
+type bench struct {
+	*Prober
+	outcome           atomic.Value
+	attempts, changes atomic.Int64
+}
+
+func onBench(t *testing.T, test func(*testing.T, *bench)) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &bench{}
+		b.outcome.Store(reach.ProbeConnected)
+		b.Prober = New(Config{Changed: func() { b.changes.Add(1) }})
+		b.connect = func(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
+			b.attempts.Add(1)
+			if target == pod {
+				return b.outcome.Load().(reach.Outcome)
+			}
+			select {
+			case <-ctx.Done():
+				return void
+			case <-time.After(timeout):
+				return reach.ProbeTimedOut
+			}
+		}
+		go func() { _ = b.Run(t.Context()) }()
+		test(t, b)
+	})
+}
+
+func (b *bench) after(t *testing.T, d time.Duration, want string) {
+	t.Helper()
+	<-time.After(d)
+	synctest.Wait()
+	got := "unknown"
+	if p, known := b.Results()[key]; known {
+		got = map[bool]string{true: "up", false: "down"}[p.Up]
+	}
+	if got != want {
+		t.Fatalf("%s, want %s", got, want)
+	}
+}
+
+func TestRiseAndFall(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.Set(keys{key: {pod}})
+		b.after(t, 0, "up")
+		b.Set(keys{key: {pod}})
+		b.after(t, time.Minute, "up")
+		if a, c := b.attempts.Load(), b.changes.Load(); a != 7 || c != 1 {
+			t.Errorf("a quiet minute: %d attempts and %d changes, want 7 and 1", a, c)
+		}
+		b.outcome.Store(reach.ProbeUnreachable)
+		b.Recheck(key, reach.ProbeKey{Node: "unknown"})
+		b.after(t, time.Second, "up")
+		b.after(t, time.Second, "down")
+		b.outcome.Store(reach.ProbeRefused)
+		b.after(t, time.Second, "down")
+		b.after(t, time.Second, "up")
+		b.outcome.Store(void)
+		b.after(t, time.Minute, "up")
+	})
+}
+
+func TestOneAnswerIsEnough(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.Set(keys{key: {silent, silent, silent, pod}}) // the fourth is not used
+		b.after(t, time.Second, "unknown")
+		b.after(t, time.Second, "down")
+		b.Set(keys{key: {silent, pod}})
+		b.after(t, confirmAfter+2*stragglers, "up")
+		b.Set(keys{key: {silent}})
+		b.after(t, time.Second, "up")
+	})
+}
+
+func TestRemovedKeyIsForgotten(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		b.Set(keys{key: {silent}})
+		b.after(t, time.Second, "unknown")
+		b.Set(nil) // during its round
+		b.after(t, time.Minute, "unknown")
+		if n := b.attempts.Load(); n != 1 {
+			t.Errorf("%d attempts", n)
+		}
+	})
+}
+
+func TestThousandSilentNodes(t *testing.T) {
+	onBench(t, func(t *testing.T, b *bench) {
+		all := keys{}
+		for i := range 1000 {
+			all[reach.ProbeKey{Node: fmt.Sprint("n", i)}] = slices.Repeat([]netip.AddrPort{silent}, 3)
+		}
+		b.Set(all)
+		b.after(t, time.Second, "unknown")
+		if n := b.attempts.Load(); n != 3*maxRounds {
+			t.Errorf("%d connections at a time", n)
+		}
+		b.after(t, 7*time.Second, "down")
+		if n := len(b.Results()); n != len(all) {
+			t.Errorf("%d verdicts", n)
+		}
+	})
+}
+
+func TestOutcomesOfARealKernel(t *testing.T) {
+	lan, edge, node := netns.NewLAN(t), netns.New(t), netns.New(t)
+	lan.Join(t, edge, "eth0", netip.MustParsePrefix("10.50.0.2/24"), netip.MustParsePrefix("fd00::2/64"))
+	lan.Join(t, node, "eth0", netip.MustParsePrefix("10.50.0.11/24"), netip.MustParsePrefix("fd00::11/64"))
+	nft := exec.Command("nft", "-f", "-")
+	nft.Stdin = strings.NewReader("table inet t {\nchain c {\ntype filter hook input priority 0\ntcp dport 82 drop\ntcp dport 83 reject\n}\n}\n")
+	err := node.Do(func() error {
+		l, err := net.Listen("tcp", "[::]:80")
+		if err != nil {
+			return err
+		}
+		t.Cleanup(func() { _ = l.Close() })
+		return nft.Run()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for target, want := range map[string]reach.Outcome{
+		"10.50.0.11:80": reach.ProbeConnected, "[fd00::11]:80": reach.ProbeConnected,
+		"10.50.0.11:81": reach.ProbeRefused, "[fd00::11]:81": reach.ProbeRefused,
+		"10.50.0.11:82": reach.ProbeTimedOut, "[fd00::11]:82": reach.ProbeTimedOut,
+		"10.50.0.11:83": reach.ProbeUnreachable, "[fd00::11]:83": reach.ProbeUnreachable,
+		"10.51.0.11:80": reach.ProbeUnreachable, "[fd01::11]:80": reach.ProbeUnreachable,
+	} {
+		timeout := time.Minute
+		if want == reach.ProbeTimedOut {
+			timeout = time.Second
+		}
+		_ = edge.Do(func() error {
+			began := time.Now()
+			got := connect(t.Context(), netip.MustParseAddrPort(target), timeout)
+			if t.Logf("%s: %s after %s", target, got, time.Since(began)); got != want {
+				t.Errorf("%s: want %s", target, want)
+			}
+			return nil
+		})
+	}
+}
