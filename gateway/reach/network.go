@@ -10,6 +10,9 @@ type Desired struct {
 	Routes []Route `json:"routes,omitempty"`
 	// Watch are the addresses of nodes on connected networks whose neighbour state is wanted, with or without a route.
 	Watch []netip.Addr `json:"watch,omitempty"`
+	// Unreachable are pods and nodes that have stopped answering. Connections to them that retransmit are aborted, so that the proxy
+	// tries another peer instead of waiting for its read time-out.
+	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
 	// LowerPriority says why other hosts should be preferred as owners of the VIPs. "": they should not.
 	LowerPriority string `json:"lowerPriority,omitempty"`
 }
@@ -37,7 +40,7 @@ type Tunnel struct {
 
 // Observed is what the VIP process found in the kernel. It may lag behind the newest Desired. Its maps are never changed.
 type Observed struct {
-	// Unavailable says why the VIP process does not answer; "" if it does. Routes is then the last that was heard, because routes
+	// Unavailable says why the VIP process does not answer; "" if it does. Routes is then read from the kernel, because routes
 	// outlive the process, and Neighbours is empty.
 	Unavailable string
 	// Routes has an entry for each desired route that has been dealt with, by its destination.

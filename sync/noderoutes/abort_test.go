@@ -1,0 +1,46 @@
+package noderoutes
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/reach"
+)
+
+func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
+	l := started(t)
+	l.install(both()...)
+	stuck4, _ := l.connect(l.edge, l.node, "10.244.1.5")
+	stuck6, _ := l.connect(l.edge, l.node, "fd00:244:0:1::5")
+	idle, _ := l.connect(l.edge, l.node, "10.244.1.5")
+	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11")
+	_, incoming := l.connect(l.node, l.edge, "10.50.0.2")
+	foreign, _ := l.connect(l.edge, l.node, "10.244.1.5")
+	raw, err := foreign.(*net.TCPConn).SyscallConn()
+	l.must(err)
+	l.must(raw.Control(func(fd uintptr) { l.must(unix.Fchown(int(fd), 4711, 4711)) }))
+
+	l.lan.Cut(t, l.node, "eth0")
+	for _, c := range []net.Conn{unlisted, incoming, foreign, stuck4, stuck6} {
+		_, err := c.Write([]byte("request"))
+		l.must(err)
+	}
+	l.client.Set(reach.Desired{Routes: both(), Unreachable: []netip.Prefix{both()[0].To, both()[1].To, prefix("10.50.0.11/32")}})
+	for _, c := range []net.Conn{stuck4, stuck6} {
+		l.must(c.SetDeadline(time.Now().Add(patience)))
+		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNABORTED) {
+			t.Errorf("to %s: %v", c.RemoteAddr(), err)
+		}
+	}
+	l.stopKeeper()
+	for name, c := range map[string]net.Conn{"idle": idle, "unlisted": unlisted, "incoming": incoming, "another user's": foreign} {
+		if _, err := c.Write([]byte("more")); err != nil {
+			t.Errorf("%s connection: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package noderoutes
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+
+	"headgate/gateway/reach"
+)
+
+const (
+	// maxLines limits the routes and watched nodes of a document.
+	maxLines     = 1 << 17
+	maxLineBytes = 1 << 14
+)
+
+// line is one line of JSON. Requests, answers and the file consist of them, because a real-time process can rest between lines,
+// but not within one large value.
+type line struct {
+	Route reach.Route `json:"route,omitzero"`
+	Error string      `json:"error,omitempty"` // of Route, in answers
+
+	Watch     netip.Addr      `json:"watch,omitzero"`
+	Neighbour reach.Neighbour `json:"neighbour,omitempty"` // of Watch, in answers
+
+	Unreachable   netip.Prefix `json:"unreachable,omitzero"`
+	LowerPriority string       `json:"lowerPriority,omitempty"`
+
+	// End marks the last line. Without it, a document that was cut off would remove routes.
+	End bool `json:"end,omitempty"`
+}
+
+func writeLines(w io.Writer, rest func(), fill func(add func(line))) error {
+	buffer := bufio.NewWriter(w)
+	encoder := json.NewEncoder(buffer)
+	var err error
+	fill(func(l line) {
+		rest()
+		err = cmp.Or(err, encoder.Encode(l))
+	})
+	return cmp.Or(err, encoder.Encode(line{End: true}), buffer.Flush())
+}
+
+func readLines(r io.Reader, rest func(), take func(line)) error {
+	scanner := bufio.NewScanner(r)
+	scanner.Buffer(nil, maxLineBytes)
+	for number := 1; scanner.Scan(); number++ {
+		rest()
+		var l line
+		switch err := json.Unmarshal(scanner.Bytes(), &l); {
+		case err != nil:
+			return fmt.Errorf("line %d: %w", number, err)
+		case l.End:
+			return nil
+		case number > maxLines:
+			return fmt.Errorf("more than %d routes and nodes", maxLines)
+		}
+		take(l)
+	}
+	return cmp.Or(scanner.Err(), errors.New("the last line is missing"))
+}
+
+func writeDesired(w io.Writer, d reach.Desired, rest func()) error {
+	return writeLines(w, rest, func(add func(line)) {
+		for _, r := range d.Routes {
+			add(line{Route: r})
+		}
+		for _, a := range d.Watch {
+			add(line{Watch: a})
+		}
+		for _, p := range d.Unreachable {
+			add(line{Unreachable: p})
+		}
+		if d.LowerPriority != "" {
+			add(line{LowerPriority: fmt.Sprintf("%.500s", d.LowerPriority)})
+		}
+	})
+}
+
+func readDesired(r io.Reader, rest func()) (reach.Desired, error) {
+	var d reach.Desired
+	err := readLines(r, rest, func(l line) {
+		if l.Route.To.IsValid() {
+			d.Routes = append(d.Routes, l.Route)
+		}
+		if l.Watch.IsValid() {
+			d.Watch = append(d.Watch, l.Watch)
+		}
+		if l.Unreachable.IsValid() {
+			d.Unreachable = append(d.Unreachable, l.Unreachable)
+		}
+		d.LowerPriority = cmp.Or(l.LowerPriority, d.LowerPriority)
+	})
+	return d, err
+}
+
+func writeObserved(w io.Writer, o reach.Observed, rest func()) error {
+	return writeLines(w, rest, func(add func(line)) {
+		for _, s := range o.Routes {
+			add(line{Route: s.Route, Error: s.Error})
+		}
+		for a, verdict := range o.Neighbours {
+			add(line{Watch: a, Neighbour: verdict})
+		}
+	})
+}
+
+func readObserved(r io.Reader) (reach.Observed, error) {
+	o := reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
+	err := readLines(r, func() {}, func(l line) {
+		if l.Route.To.IsValid() {
+			o.Routes[l.Route.To] = reach.RouteState{Route: l.Route, Error: l.Error}
+		}
+		if l.Watch.IsValid() {
+			o.Neighbours[l.Watch] = l.Neighbour
+		}
+	})
+	return o, err
+}

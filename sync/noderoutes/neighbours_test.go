@@ -1,0 +1,68 @@
+package noderoutes
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/reach"
+)
+
+func TestNodeDiesAndReturns(t *testing.T) {
+	l := started(t)
+	l.sh("ip neigh add 10.50.0.12 dev eth0 lladdr 02:00:00:00:00:12 nud permanent")
+	v4, v6 := addr("10.50.0.11"), addr("fd00:50::11")
+	// No verdict is possible on a static entry, on another network, and on this host.
+	l.client.Set(reach.Desired{Watch: []netip.Addr{v4, v6, addr("10.50.0.12"), addr("10.51.0.11"), addr("10.50.0.2")}})
+	becomes := func(want reach.Neighbour) {
+		t.Helper()
+		began := time.Now()
+		l.until("the verdict "+string(want), func() bool {
+			n := l.client.Observed().Neighbours
+			return n[v4] == want && n[v6] == want && len(n) <= 2
+		})
+		t.Logf("%q after %s", want, time.Since(began))
+	}
+	becomes(reach.NeighbourAlive)
+	l.lan.Cut(t, l.node, "eth0")
+	becomes(reach.NeighbourDead)
+	l.lan.Heal(t, l.node, "eth0")
+	becomes(reach.NeighbourAlive)
+	if got := l.sh("ip neigh show 10.50.0.12"); !strings.Contains(got, "PERMANENT") {
+		t.Errorf("the static entry has become %q", got)
+	}
+	l.lan.Unplug(t, l.edge, "eth0")
+	becomes(reach.NeighbourUnknown)
+}
+
+func TestVerdicts(t *testing.T) {
+	entries := map[rune]netlink.Neigh{
+		'-': {}, 'R': {State: unix.NUD_REACHABLE}, 'r': {State: unix.NUD_REACHABLE, Confirmed: fresh}, 'S': {State: unix.NUD_STALE},
+		'P': {State: unix.NUD_PROBE}, 'F': {State: unix.NUD_FAILED}, 'I': {State: unix.NUD_INCOMPLETE},
+	}
+	// One letter for each look. The verdicts are a(live), d(ead) and ?.
+	for _, c := range []struct{ name, looks, want string }{
+		{"dies", "RrPPPPPPFIR", "aaaaaaaadda"},
+		{"dies under traffic", "rPPPPPPI", "aaaaaaad"},
+		{"two requests are lost", "rPPPPRrPPPPR", "aaaaaaaaaaaa"},
+		{"the table is flushed", "R-R-IR", "aaaaaa"},
+		{"an old failure", "FR", "?a"},
+		{"never there", "-IIIIIIF", "???????d"},
+		{"a stale entry proves nothing", "SPPPPPPFSR", "???????dda"},
+		{"the kernel is set to be patient", "rPPPPPPPPPPR", "aaaaaaaaaaaa"},
+	} {
+		var n node
+		got := ""
+		for _, look := range c.looks {
+			n, _ = n.next(entries[look])
+			got += string(n.verdict + "?")[:1]
+		}
+		if got != c.want {
+			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		}
+	}
+}
