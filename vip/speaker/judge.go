@@ -148,6 +148,9 @@ func (m *machine) offerOn(u *unit, now time.Time) {
 	candidates := m.candidates(u, now)
 	policy := election.Policy{VIP: u.Name, NoPreempt: u.NoPreempt || u.sticky}
 	to := election.Owner(policy, candidates, m.Host)
+	if u.lowered && !u.sticky && !m.draining {
+		to = m.relief(u, candidates)
+	}
 	if !m.stopping.IsZero() || u.released { // even to a host that is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		to = election.Owner(policy, others, "")

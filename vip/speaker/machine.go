@@ -32,6 +32,7 @@ type machine struct {
 	known     bool // the proxy's health was told
 	health    Health
 	draining  bool
+	lowered   string    // why the priority is lowered; "": it is not
 	stopping  time.Time // zero: not
 	stopped   bool
 	requests  []outgoing
@@ -567,7 +568,7 @@ func (m *machine) change(u *unit, now time.Time, c change) {
 // snapshot gives the account for people.
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
-		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining,
+		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining, Lowered: m.lowered,
 		Stopping: !m.stopping.IsZero(), Lasting: m.lifetime >= m.Timing.Lasting, Stalls: m.stalls, Recent: m.recent,
 		VIPs: []VIPStatus{}, Peers: []PeerStatus{},
 	}

@@ -103,6 +103,8 @@ func faults() []fault {
 		{"delay", func(w *world, _, _ *simHost) { w.slowest = w.between(time.Millisecond, 60*time.Millisecond) }},
 		{"drain", at(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
 		{"undrain", at(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
+		{"lower the priority", at(func(h *simHost) { h.lower("no node answers") })},
+		{"restore the priority", at(func(h *simHost) { h.lower("") })},
 		{"stop", at(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
 		{"move", func(w *world, h, o *simHost) {
 			h.command(func(m *machine) { _ = m.move(h.clock(), w.vips[w.rand.IntN(len(w.vips))].Name, o.name) })
@@ -162,6 +164,7 @@ func (w *world) repair() {
 		h.proxy, h.hangs, h.off = true, false, false
 		h.start()
 		h.command(func(m *machine) { m.undrain() })
+		h.lower("")
 	}
 }
 

@@ -102,6 +102,8 @@ type Status struct {
 	Health   string        `json:"health"` // why the proxy is not ready, or what it serves
 	Draining bool          `json:"draining"`
 	Stopping bool          `json:"stopping"`
+	// Lowered says why this host has the lowest priority for now.
+	Lowered string `json:"lowered,omitempty"`
 	// Lasting tells that no peer could take over: the addresses outlive this process for Timing.Lasting.
 	Lasting bool         `json:"lasting"`
 	Stalls  uint64       `json:"stalls"` // how often this process did not run for longer than a lifetime

@@ -26,6 +26,7 @@ type unit struct {
 	moves  uint64
 	held   bool // the kernel holds all its addresses from the run before; only while Init
 
+	lowered  bool          // see Speaker.LowerPriority
 	released bool          // the administrator does not want it here
 	sticky   bool          // the administrator moved it here; only while Active
 	wanted   election.Host // whom the administrator wants it moved to, and until when that counts; only while Active
@@ -168,6 +169,9 @@ func announceAfter() []time.Duration {
 }
 
 func (u *unit) priority() uint8 {
+	if u.lowered {
+		return election.MinPriority
+	}
 	if u.Priority == 0 {
 		return election.DefaultPriority
 	}
