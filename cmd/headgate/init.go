@@ -335,7 +335,7 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 	}
 	next("look whether everything is well: headgate doctor --config %s", shell.Word(file))
 	if len(c.VIP.All()) > 0 {
-		next("start it: systemctl enable --now headgate headgate-vip")
+		next("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	} else {
 		next("start it: systemctl enable --now headgate")
 	}

@@ -142,7 +142,7 @@ func (f *joinFlags) tell(cmd *cobra.Command, c config.Config, j setup.Join) erro
 This host is set up for the cluster %s, with %s.
 Next:
   1. look whether everything is well: headgate doctor --config %s
-  2. start it: systemctl enable --now headgate headgate-vip
+  2. start it: systemctl enable --now headgate && systemctl restart headgate-vip
 `, c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "), shell.Word(f.config))
 	if !slices.Contains(j.Peers, f.address) {
 		fmt.Fprintf(&b, "  3. add %s to gossip.peers on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)

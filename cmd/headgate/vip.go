@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -38,9 +39,11 @@ A VIP is configured in headgate.yaml:
 func newVIPRun() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Run the process that owns VIPs",
+		Short: "Run the process that owns VIPs and keeps the routes to pods",
 		Long: `run shares the VIPs of the configuration with the hosts in gossip.peers, until SIGTERM or SIGINT. Then it hands
 them over, without refusing a connection. Addresses that no other host could take stay in the kernel for a minute, for the next start.
+
+It also keeps the routes to pods that the daemon asks for, and so runs on hosts without a VIP, too. The routes stay when it stops.
 
 It needs the capabilities NET_ADMIN and NET_RAW, and SYS_NICE for the real-time scheduler (vip.realtime).
 
@@ -57,8 +60,21 @@ Exit codes:
 	return cmd
 }
 
+// vipConfig refuses a configuration with a mistake, except on a host that has routes and no VIP. No other host takes over from that
+// one: after a reboot its proxy serves by the configuration that was accepted last, and needs the routes.
+func vipConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
+	c, refused, err = unitConfig(cmd)
+	if err != nil || refused == nil {
+		return c, nil, err
+	}
+	if _, err := os.Stat(process.PathsOf(c).Routes); err != nil || len(c.VIP.All()) > 0 {
+		return c, nil, refused
+	}
+	return c, refused, nil
+}
+
 func runVIP(cmd *cobra.Command, _ []string) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, refused, err := vipConfig(cmd)
 	if err != nil {
 		return err
 	}
@@ -66,15 +82,15 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if c.VIP.Realtime {
+	if refused != nil {
+		log.Error("the configuration has a mistake: using the one that was accepted last", "err", refused)
+	}
+	if c.VIP.Realtime && len(c.VIP.All()) > 0 {
 		if err := process.Realtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
 		}
 	}
 	p, err := process.New(cmd.Context(), c, version, log)
-	if errors.Is(err, process.ErrNothing) {
-		return usageError(err)
-	}
 	if err != nil {
 		return &exitError{exitFailed, err}
 	}
@@ -114,6 +130,9 @@ Exit codes:
 			s, err := process.Ask(cmd.Context(), process.PathsOf(c))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
+			}
+			if s.StartedWithoutVIPs(c) {
+				s.Degraded = append(s.Degraded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
 			}
 			return showVIP(cmd, s, as)
 		},
@@ -233,14 +252,18 @@ func order(cmd *cobra.Command, name string) *cobra.Command {
 }
 
 func newVIPCleanup() *cobra.Command {
+	routes := false
 	cmd := &cobra.Command{
 		Use:   "cleanup",
 		Short: "Remove the VIPs from this host after its VIP process died (for ExecStopPost)",
 		Long: `cleanup removes the addresses that a dead VIP process left in the kernel, where they would expire after two seconds.
 Open requests get that time to finish (with vip.keepFlows: 0s they are cut). If no other host could take the addresses, cleanup
-leaves them for the next start, so that a restart loses nothing. It does nothing while the process runs.`,
-		Example: `  ExecStopPost=/usr/bin/headgate vip cleanup`,
-		Args:    cobra.NoArgs,
+leaves them for the next start, so that a restart loses nothing. It does nothing while the process runs.
+
+The routes to pods stay, because the proxy uses them. --routes removes them, too; the package does that when it is removed.`,
+		Example: `  ExecStopPost=/usr/bin/headgate vip cleanup
+  systemctl stop headgate-vip && headgate vip cleanup --routes`,
+		Args: cobra.NoArgs,
 		RunE: withRightsOf(vipPart(), func(cmd *cobra.Command, _ []string) error {
 			c, _, err := unitConfig(cmd) // a mistake, which the process has told, leaves no address behind
 			if err != nil {
@@ -251,6 +274,11 @@ leaves them for the next start, so that a restart loses nothing. It does nothing
 				return usageError(err)
 			}
 			text, err := process.Cleanup(c, log)
+			if err == nil && routes {
+				var removed string
+				removed, err = process.RemoveRoutes(c)
+				text += "\n" + removed
+			}
 			if err != nil {
 				return &exitError{exitFailed, err}
 			}
@@ -259,5 +287,6 @@ leaves them for the next start, so that a restart loses nothing. It does nothing
 		}),
 	}
 	configFlags(cmd, "runtime-dir")
+	cmd.Flags().BoolVar(&routes, "routes", false, "also remove the routes and tunnels to pods")
 	return cmd
 }

@@ -11,7 +11,7 @@ func newVIPConfigured() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "configured",
 		Short: "Check whether a VIP is configured on this host (for ExecCondition)",
-		Long: `configured is why headgate-vip.service can be started on every host: on one without a VIP the unit is skipped.
+		Long: `configured lets a unit or a script act only on hosts that have a VIP.
 
 Exit codes:
   0  there is a VIP in the configuration, or a mistake hides whether there is one: 'headgate vip run' reports it

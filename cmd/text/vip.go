@@ -18,7 +18,14 @@ func VIPStatus(w io.Writer, s process.Status) error {
 	for _, v := range s.VIPs {
 		p.vip(v)
 	}
-	p.hosts(s)
+	if s.RoutesOnly {
+		p.line("", "no VIP: the process only keeps the routes to pods")
+	} else {
+		p.hosts(s)
+	}
+	if s.Routes != (process.Routes{}) {
+		p.line("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
+	}
 	p.flows(s.Flows)
 	p.recent(s.Recent)
 	if _, err := io.WriteString(w, p.text.String()); err != nil {

@@ -102,7 +102,7 @@ func (a *life) unconfigured(t *testing.T) {
 	if n := strings.TrimSpace(a.must(t, "systemctl show --value -p NRestarts headgate")); n != "0" {
 		t.Errorf("%s restarts of what cannot work", n)
 	}
-	a.must(t, "systemctl stop headgate-proxy; systemctl reset-failed")
+	a.must(t, "systemctl stop headgate-proxy headgate-vip; systemctl reset-failed")
 }
 
 // firstStart: the administrator puts a kubeconfig there and edits one line.
@@ -122,9 +122,7 @@ func (a *life) firstStart(t *testing.T) {
 	if s := a.must(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "revision") {
 		t.Errorf("systemctl status says %q", s)
 	}
-	if s := a.state(t, "headgate-vip"); s != "inactive" {
-		t.Errorf("headgate-vip is %s on a host without a VIP", s)
-	}
+	netns.Eventually(t, bootLimit, "headgate-vip to run without a VIP", func() bool { return a.state(t, "headgate-vip") == "active" })
 	a.must(t, "headgate status")
 }
 

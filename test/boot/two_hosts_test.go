@@ -67,7 +67,7 @@ func (p *pair) configure(t *testing.T) {
 func (p *pair) start(t *testing.T) {
 	p.hosts[0].must(t, "headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'") // it is not there yet
 	for _, h := range p.hosts {
-		h.must(t, "systemctl enable --now headgate headgate-vip")
+		h.must(t, "systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
 	t.Logf("the VIP served after %s", serves(t, sharedAddress, serveLimit).Round(time.Millisecond))
 	p.settled(t, p.hosts[0])

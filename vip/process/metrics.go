@@ -53,6 +53,7 @@ func metricList() []metric {
 		}},
 		{"headgate_vip_proxy_ready", "1 while the proxy of this host can serve.", gauge, nil, single(func(s Status) float64 { return truth(s.Ready) })},
 		{"headgate_vip_draining", "1 while this host is drained.", gauge, nil, single(func(s Status) float64 { return truth(s.Draining) })},
+		{"headgate_vip_priority_lowered", "1 while this host has lowered its priority because it cannot reach most nodes.", gauge, nil, single(func(s Status) float64 { return truth(s.Lowered != "") })},
 		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s Status) float64 { return truth(len(s.Degraded) > 0) })},
 		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s Status) float64 { return float64(s.Stalls) })},
 		{"headgate_vip_peer_alive", "1 while the peer is heard.", gauge, peer, func(s Status, set func(float64, ...string)) {

@@ -1,6 +1,8 @@
 // Package process is the process that owns VIPs: it ties the speaker to the kernel's addresses, to ARP and NDP, to the
 // detectors, to gossip and to the proxy on this host, and serves the admin socket of `headgate vip`. It decides
 // nothing about VIPs; vip/speaker does. It needs neither the daemon nor the cluster. cmd/headgate runs it.
+//
+// It also hosts sync/noderoutes, because it has the capability for routes. On a host without VIPs that is all it does.
 package process
 
 import (
@@ -22,6 +24,7 @@ import (
 
 	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/sync/noderoutes"
 	"headgate/sync/socket"
 	"headgate/sync/stages"
 	"headgate/vip/addr"
@@ -56,8 +59,9 @@ type Process struct {
 	hooks     *hooks
 	flows     *keeper
 	account   *account
-	speaker   *speaker.Speaker
-	faults    []string // of this host's settings, found at the start
+	routes    *noderoutes.Keeper
+	speaker   *speaker.Speaker // nil: this host has no VIP, and of all parts only socket and routes
+	faults    []string         // of this host's settings, found at the start
 
 	peerEvents chan speaker.PeerEvent
 	health     chan speaker.Health
@@ -73,6 +77,7 @@ type Paths struct {
 	Keep      string // exists while no peer could take over: a cleanup leaves the addresses then
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
 	Keyring   string // the secrets after a rotation; in the state directory
+	Routes    string // the routes to pods; likewise
 }
 
 // PathsOf gives them.
@@ -82,7 +87,7 @@ func PathsOf(c config.Config) Paths {
 		Dir: dir, Socket: filepath.Join(dir, "vip.sock"), Lock: filepath.Join(dir, "vip.lock"),
 		Addresses: filepath.Join(dir, "addresses.json"), Flows: filepath.Join(dir, "flows.json"),
 		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"),
-		Keyring: filepath.Join(c.StateDir, "gossip.keyring"),
+		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
 	}
 }
 
@@ -92,11 +97,8 @@ var ErrNothing = errors.New("no VIP is configured: write vip.interface and vip.a
 // New builds every part and opens the sockets; it owns nothing yet. What it opened is closed again when it fails.
 // The scheduler must be chosen before, because the detectors' defaults depend on it: see Realtime.
 func New(ctx context.Context, c config.Config, version string, log *slog.Logger) (*Process, error) {
-	if len(c.VIP.All()) == 0 {
-		return nil, ErrNothing
-	}
 	host, err := c.Gossip.Name()
-	if err != nil {
+	if err != nil && len(c.VIP.All()) > 0 {
 		return nil, err
 	}
 	p := &Process{
@@ -113,6 +115,13 @@ func (p *Process) open(ctx context.Context) error {
 	var err error
 	if p.socket, err = openSocket(ctx, p.paths); err != nil {
 		return err
+	}
+	if err := p.openRoutes(); err != nil {
+		return err
+	}
+	if len(p.config.VIP.All()) == 0 {
+		p.log.Info("no VIP is configured: this process only keeps the routes to pods")
+		return nil
 	}
 	if p.config.VIP.MetricsListen != "" {
 		if p.metrics, err = new(net.ListenConfig).Listen(ctx, "tcp", p.config.VIP.MetricsListen); err != nil {
@@ -339,15 +348,20 @@ func (p *Process) observe(t speaker.Transition) {
 }
 
 // Run owns the VIPs until ctx ends. Then, each stage once the one before has ended: the speaker hands over what it has;
-// what it works with stops (proxy check, peers, hooks); the admin socket and the metrics go last. It returns nil, or the
+// what it works with stops (proxy check, peers, hooks, routes); the admin socket and the metrics go last. It returns nil, or the
 // first thing that failed, which stops all in the same order.
 func (p *Process) Run(ctx context.Context) error {
 	g, first := errgroup.WithContext(ctx)
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
 	defer endThird()
-	stages.Go(first, g, endSecond, p.speaker.Run)
-	runs := []func(context.Context) error{p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd}
+	runs := []func(context.Context) error{p.routes.Run}
+	if p.speaker == nil {
+		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes)
+	} else {
+		stages.Go(first, g, endSecond, p.speaker.Run)
+		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
+	}
 	if p.gossip != nil {
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)
 	}
@@ -380,6 +394,9 @@ func (p *Process) close() error {
 	}
 	if p.addresses != nil {
 		p.addresses.Close()
+	}
+	if p.routes != nil {
+		p.routes.Close()
 	}
 	if p.proxy != nil {
 		p.proxy.close()

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/sync/noderoutes"
 	"headgate/sync/socket"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
@@ -66,6 +67,7 @@ func (p *Process) handler() http.Handler {
 	mux.HandleFunc("POST /v1/release", p.command(p.release))
 	mux.HandleFunc("POST /v1/drain", p.command(p.drain))
 	mux.HandleFunc("POST /v1/undrain", p.command(p.undrain))
+	mux.Handle(noderoutes.Path, p.routes)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
@@ -96,6 +98,10 @@ const maxOrderBytes = 4096
 
 func (p *Process) command(do func(context.Context, Order) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		if p.speaker == nil {
+			socket.WriteJSON(w, http.StatusConflict, Done{Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip"})
+			return
+		}
 		var order Order
 		if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&order); err != nil {
 			socket.WriteJSON(w, http.StatusBadRequest, Done{Error: "the body is no order: " + err.Error()})

@@ -7,8 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
+	"headgate/vip/election"
 	"headgate/vip/speaker"
 )
 
@@ -32,6 +34,9 @@ type Status struct {
 	// DetectorStalls counts how often the detectors found this process stalled, and paused judging.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
+	Routes         Routes  `json:"routes,omitzero"`
+	// RoutesOnly is set if the process was started without a VIP.
+	RoutesOnly bool `json:"routesOnly,omitempty"`
 }
 
 // Flow is a VIP whose open connections live on after a planned move.
@@ -81,9 +86,16 @@ func (a *account) list() []Count {
 func (p *Process) status() Status {
 	now := time.Now()
 	s := Status{
-		Version: p.version, PID: os.Getpid(), Started: p.started, Time: now, Scheduler: p.scheduler, Status: p.speaker.Status(),
-		Detectors: []detect.PeerStatus{}, Strangers: []detect.Stranger{}, Flows: p.flows.status(), Counts: p.account.list(),
+		Version: p.version, PID: os.Getpid(), Started: p.started, Time: now, Scheduler: p.scheduler, Routes: p.countRoutes(),
+		Detectors: []detect.PeerStatus{}, Strangers: []detect.Stranger{}, Flows: []Flow{}, Counts: []Count{}, Degraded: []string{},
 	}
+	if p.speaker == nil {
+		s.RoutesOnly = true
+		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Peers: []speaker.PeerStatus{}, Recent: []speaker.Transition{}}
+		s.byClock(now)
+		return s
+	}
+	s.Status, s.Flows, s.Counts = p.speaker.Status(), p.flows.status(), p.account.list()
 	if p.gossip != nil {
 		g := p.gossip.Status()
 		s.Gossip = &g
@@ -130,6 +142,9 @@ func (s *Status) byClock(now time.Time) {
 	}
 }
 
+// StartedWithoutVIPs reports whether VIPs were configured only after the process had started.
+func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && len(c.VIP.All()) > 0 }
+
 // degraded lists what somebody should look at, the gravest first.
 func (s Status) degraded() []string {
 	list := []string{}
@@ -149,6 +164,9 @@ func (s Status) degraded() []string {
 	}
 	if !s.Ready {
 		add("the proxy of this host cannot serve: %s", s.Health)
+	}
+	if s.Lowered != "" {
+		add("this host has lowered its priority: %s; see 'headgate reach'", s.Lowered)
 	}
 	if s.Draining {
 		add("this host is drained: 'headgate undrain' ends that")

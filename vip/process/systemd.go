@@ -15,6 +15,27 @@ import (
 // notifySystemd tells systemd that we are up once it is known whose the VIPs are, what we do, and that the speaker's
 // goroutine runs: its status is young, or the watchdog is not fed.
 func (p *Process) notifySystemd(ctx context.Context) error {
+	return p.notify(ctx, func() unitState {
+		s := p.speaker.Status()
+		looksAround := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
+		return unitState{alive: time.Since(s.Time) < time.Second, ready: !s.Time.IsZero() && !looksAround, text: line(s)}
+	})
+}
+
+// notifySystemdOfRoutes takes its place on a host without VIPs.
+func (p *Process) notifySystemdOfRoutes(ctx context.Context) error {
+	return p.notify(ctx, func() unitState {
+		return unitState{alive: true, ready: true, text: fmt.Sprintf("no VIP is configured; routes to pods: %d", p.countRoutes().Installed)}
+	})
+}
+
+// unitState is what systemd learns of the process.
+type unitState struct {
+	alive, ready bool
+	text         string
+}
+
+func (p *Process) notify(ctx context.Context, look func() unitState) error {
 	every := 500 * time.Millisecond
 	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
 		every = min(every, watchdog/3)
@@ -29,18 +50,17 @@ func (p *Process) notifySystemd(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 		}
-		s := p.speaker.Status()
-		if time.Since(s.Time) < time.Second {
+		now := look()
+		if now.alive {
 			p.send(daemon.SdNotifyWatchdog)
 		}
-		looksAround := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
-		if !ready && !s.Time.IsZero() && !looksAround {
+		if !ready && now.ready {
 			ready = true
 			p.send(daemon.SdNotifyReady)
 		}
-		if now := line(s); now != last {
-			last = now
-			p.send("STATUS=" + now)
+		if now.text != last {
+			last = now.text
+			p.send("STATUS=" + last)
 		}
 	}
 }
@@ -81,6 +101,8 @@ func line(s speaker.Status) string {
 		text += "; drained"
 	case !s.Ready:
 		text += "; the proxy is not ready"
+	case s.Lowered != "":
+		text += "; priority lowered"
 	}
 	return text
 }

@@ -24,6 +24,7 @@ import (
 
 	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/sync/noderoutes"
 	"headgate/vip/detect"
 	"headgate/vip/speaker"
 )
@@ -187,7 +188,7 @@ func serveProcess(t *testing.T) config.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, account: newAccount(), flows: newKeeper(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
+	p := &Process{routes: new(noderoutes.Keeper), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, account: newAccount(), flows: newKeeper(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: p.health, Observe: p.account.count,

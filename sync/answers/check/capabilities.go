@@ -32,7 +32,7 @@ func vipCapabilities() []capability {
 // capabilities looks at those of the VIP process where it runs; elsewhere at those of whoever asks, who is about to run it.
 func (r *run) capabilities(ctx context.Context) {
 	if len(r.Config.VIP.All()) == 0 {
-		r.ok("no VIP is configured: no capability beyond the proxy's is needed")
+		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
 		return
 	}
 	pid, whose := "self", "this user"

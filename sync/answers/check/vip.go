@@ -33,6 +33,9 @@ func (r *run) vips(ctx context.Context) {
 	look := vipLook{run: r, here: here}
 	if status, err := process.Ask(ctx, process.PathsOf(r.Config)); err == nil {
 		look.status = &status
+		if status.StartedWithoutVIPs(r.Config) {
+			r.fail("systemctl restart headgate-vip", "the VIP process was started before a VIP was configured")
+		}
 		for _, what := range status.Degraded {
 			r.warn("headgate vip status", "%s", what)
 		}

@@ -5,14 +5,13 @@
     enabled: true
   loop: "{{ edge_services }}"
 
-# On a host without shared addresses systemd skips headgate-vip.
 - name: Start now
   ansible.builtin.systemd:
     name: "{{ item }}"
     state: started
     # With the cluster away the daemon is not up before it is back; ready.yml has a limit.
     no_block: true
-  loop: "{{ edge_services if edge_shared else edge_services | difference(['headgate-vip']) }}"
+  loop: "{{ edge_services }}"
 
 - name: Apply what changed
   ansible.builtin.meta: flush_handlers
