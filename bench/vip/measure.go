@@ -38,7 +38,7 @@ type figures struct {
 	flaps        int
 	takeovers    []float64 // ms
 	beside       struct{ quiet, taken, back waits }
-	silent       uint64 // living peers that were judged dead under load
+	silent       uint64 // living members that were judged dead under load
 	moved        int    // VIPs that moved under load
 }
 

@@ -143,17 +143,17 @@ func more(n int) string {
 }
 
 func (p *vipPage) hosts(s process.Status) {
-	detectors := map[string]detect.PeerStatus{}
+	detectors := map[string]detect.MemberStatus{}
 	for _, d := range s.Detectors {
 		detectors[d.Host] = d
 	}
-	for _, peer := range s.Peers {
-		p.peer(peer, detectors[string(peer.Host)])
-		delete(detectors, string(peer.Host))
+	for _, member := range s.Members {
+		p.member(member, detectors[string(member.Host)])
+		delete(detectors, string(member.Host))
 	}
 	for _, d := range s.Detectors {
 		if _, left := detectors[d.Host]; left {
-			p.line("peer", "%s at %s: nothing heard yet", d.Host, d.Address)
+			p.line("member", "%s at %s: nothing heard yet", d.Host, d.Address)
 		}
 	}
 	for _, st := range s.Strangers {
@@ -161,23 +161,23 @@ func (p *vipPage) hosts(s process.Status) {
 	}
 }
 
-func (p *vipPage) peer(peer speaker.PeerStatus, d detect.PeerStatus) {
+func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
 	state := "alive"
-	if !peer.Alive {
-		state = "NOT ALIVE (" + peer.Reason + ")"
+	if !member.Alive {
+		state = "NOT ALIVE (" + member.Reason + ")"
 	}
-	if peer.Crashed {
+	if member.Crashed {
 		state += ", its process ended"
 	}
 	for _, w := range []struct {
 		so   bool
 		word string
-	}{{peer.Alive && peer.Ready, "ready"}, {peer.Alive && !peer.Ready, "NOT READY"}, {peer.Draining, "drained"}, {peer.Leaving, "stopping"}} {
+	}{{member.Alive && member.Ready, "ready"}, {member.Alive && !member.Ready, "NOT READY"}, {member.Draining, "drained"}, {member.Leaving, "stopping"}} {
 		if w.so {
 			state += ", " + w.word
 		}
 	}
-	p.line("peer", "%s: %s%s", peer.Host, state, p.lasting(peer.Since))
+	p.line("member", "%s: %s%s", member.Host, state, p.lasting(member.Since))
 	for _, way := range d.Detectors {
 		lost := ""
 		if way.Lost {
@@ -206,8 +206,8 @@ func (p *vipPage) recent(list []speaker.Transition) {
 	for i := len(list) - 1; i >= max(0, len(list)-most); i-- {
 		t := list[i]
 		detail := ""
-		if t.Peer != "" {
-			detail = ", " + string(t.Peer)
+		if t.Member != "" {
+			detail = ", " + string(t.Member)
 		}
 		if t.Detail != "" {
 			detail += " (" + t.Detail + ")"

@@ -25,11 +25,11 @@ type caused struct {
 	by []string // namespaces
 }
 
-// Wait is how long a reload waits that these namespaces ask for, while former loads have connections, of the most that may; 0: it is due.
-func (p *Pace) Wait(asking []string, former, most int, now time.Time) time.Duration {
+// Wait is how long a reload waits that these namespaces ask for, while draining loads have connections, of the most that may; 0: it is due.
+func (p *Pace) Wait(asking []string, draining, most int, now time.Time) time.Duration {
 	p.caused = slices.DeleteFunc(p.caused, func(c caused) bool { return now.Sub(c.at) >= remembered })
 	for _, namespace := range asking {
-		if min(p.count(namespace), former) < most-former {
+		if min(p.count(namespace), draining) < most-draining {
 			return 0
 		}
 	}
@@ -90,13 +90,13 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			h = &changed
 			next.Hosts[host] = h
 		}
-		former := formerRoute(before, h.Name, r)
+		previous := previousRoute(before, h.Name, r)
 		changed := *r
-		served := former != nil && !lacks(former.Profile) && (former.Profile.Steps || model.AllOptional(r.Steps))
+		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Steps))
 		if served {
-			changed.Profile, changed.PeerHost = former.Profile, former.PeerHost
-			if former.Profile.Protocol != r.Profile.Protocol {
-				changed.Backends = former.Backends // the port goes with the protocol
+			changed.Profile, changed.PeerHost = previous.Profile, previous.PeerHost
+			if previous.Profile.Protocol != r.Profile.Protocol {
+				changed.Backends = previous.Backends // the port goes with the protocol
 			}
 		} else {
 			changed.Profile, changed.PeerHost, changed.Backends = m.Settings.DefaultProfile, "", nil
@@ -111,8 +111,8 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 	return &next, waiting
 }
 
-// formerRoute is what the model before had for the same path of the same Ingress; nil where that was not served.
-func formerRoute(before *model.Model, host model.HostName, r *model.Route) *model.Route {
+// previousRoute is what the model before had for the same path of the same Ingress; nil where that was not served.
+func previousRoute(before *model.Model, host model.HostName, r *model.Route) *model.Route {
 	if before == nil {
 		return nil
 	}

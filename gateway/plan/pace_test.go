@@ -15,13 +15,13 @@ func TestPace(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	const places = 8
 	var p Pace
-	former, loads := 0, map[string]int{}
+	draining, loads := 0, map[string]int{}
 	ask := func(names string) time.Duration {
 		asking := strings.Fields(names)
-		wait := p.Wait(asking, former, places, now)
+		wait := p.Wait(asking, draining, places, now)
 		if wait == 0 {
 			p.Note(asking, now)
-			former++
+			draining++
 			for _, name := range asking {
 				loads[name]++
 			}
@@ -49,7 +49,7 @@ func TestPace(t *testing.T) {
 		t.Errorf("within an hour: %v", loads)
 	}
 	for range 20 {
-		former = 1 // its workers are about to end: nobody has a connection that lasts
+		draining = 1 // its workers are about to end: nobody has a connection that lasts
 		if wait := ask("greedy"); wait != 0 {
 			t.Errorf("with the places free, it waits for %v", wait)
 		}
@@ -57,7 +57,7 @@ func TestPace(t *testing.T) {
 }
 
 func TestPostpone(t *testing.T) {
-	standard, former, fresh := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
+	standard, previous, fresh := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
 	https := model.Profile{Protocol: model.ProtocolHTTPS}
 	lacks := func(p model.Profile) bool { return p == fresh || p == https }
 	route := func(path string, p model.Profile, backend string) *model.Route {
@@ -69,8 +69,8 @@ func TestPostpone(t *testing.T) {
 	of := func(profiles []model.Profile, routes ...*model.Route) *model.Model {
 		return &model.Model{Profiles: profiles, Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{route("/", standard, "x")}}, {Name: "h.test", Routes: routes}}}
 	}
-	before := of(nil, route("/tuned", former, "old"), route("/secure", standard, "old"))
-	m := of([]model.Profile{former, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"), route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
+	before := of(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
+	m := of([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"), route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
 	if got := fmt.Sprint(Asking(m, lacks)); got != "[n]" {
 		t.Errorf("%s ask for it", got)
 	}

@@ -13,10 +13,10 @@ local DEFAULT_QUEUE_MS = 1000
 local LOOK_SECONDS = 0.01
 
 --- @tparam table life of peers.lua
--- @tparam table o cells, now, semaphore: ngx.semaphore
+-- @tparam table o counters, now, semaphore: ngx.semaphore
 function _M.new(life, o)
     return setmetatable({
-        life = life, cells = o.cells, now = o.now, semaphores = o.semaphore, running = 0,
+        life = life, counters = o.counters, now = o.now, semaphores = o.semaphore, running = 0,
         queued = 0, line = {}, bounded = false,
     }, mt)
 end
@@ -32,28 +32,28 @@ end
 
 --- Requests in flight to the upstream, of all workers.
 local function total(self)
-    local cell = self.cell
-    return cell and self.cells:sum(cell) or self.running
+    local counter = self.counter
+    return counter and self.counters:sum(counter) or self.running
 end
 
 local function set_running(self, n)
     self.running = n
-    if self.cell then
-        self.cells:set(self.cell, n)
+    if self.counter then
+        self.counters:set(self.counter, n)
     end
 end
 
 local function set_queued(self, n)
     self.queued = n
-    if self.line.cell then
-        self.cells:set(self.line.cell, n)
+    if self.line.counter then
+        self.counters:set(self.line.counter, n)
     end
 end
 
 --- Count a request in if that leaves no more than bound.
 local function try(self, bound)
     set_running(self, self.running + 1)
-    self.cells:fence()
+    self.counters:fence()
     if total(self) <= bound then
         return true
     end
@@ -131,8 +131,8 @@ end
 
 --- How many wait, in all workers.
 function _M:waiting()
-    local cell = self.line.cell
-    return cell and self.cells:sum(cell) or self.queued
+    local counter = self.line.counter
+    return counter and self.counters:sum(counter) or self.queued
 end
 
 return _M

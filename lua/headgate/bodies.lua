@@ -36,28 +36,28 @@ function _M.free(folder)
 end
 
 --- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
---   cells: see shared_counters.lua; free: function() bytes that may be written; place: function()
---   names the request at hand; ends: leave() will be called for each request
+--   counters: see shared_counters.lua; free: function() bytes that may be written; place:
+--   function() names the request at hand; ends: leave() will be called for each request
 function _M.new(o)
     return setmetatable({
-        most = o.most, space = o.space / KIB, cells = o.cells, free = o.free, place = o.place,
+        most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
         ends = o.ends,
-        -- By place, of the requests in flight: KiB, and the cells that count them.
+        -- By place, of the requests in flight: KiB, and the counters that count them.
         sizes = {}, all = {}, hosts = {}, count = 0,
-        -- KiB of this worker, by cell.
+        -- KiB of this worker, by counter.
         mine = {},
     }, mt)
 end
 
-local function add(self, cell, n)
-    if cell then
-        self.mine[cell] = (self.mine[cell] or 0) + n
-        self.cells:set(cell, self.mine[cell])
+local function add(self, counter, n)
+    if counter then
+        self.mine[counter] = (self.mine[counter] or 0) + n
+        self.counters:set(counter, self.mine[counter])
     end
 end
 
-local function sum(self, cell)
-    return cell and self.cells:sum(cell) or 0
+local function sum(self, counter)
+    return counter and self.counters:sum(counter) or 0
 end
 
 --- Ask for room.
@@ -88,10 +88,10 @@ function _M:enter(host, length, most, profile)
         return true
     end
     local n = ceil(length / KIB)
-    local all, own = self.cells:find(ALL), self.cells:find(ALL .. "/" .. host)
+    local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
     add(self, all, n)
     add(self, own, n)
-    self.cells:fence()
+    self.counters:fence()
     local taken = sum(self, all)
     if sum(self, own) > self.space - (taken - n) then
         add(self, all, -n)

@@ -19,11 +19,11 @@ local MAX_EVENTS = 256
 local JITTER = 0.2
 local MAX_DOUBLINGS = 20
 
---- @tparam table o dict: shared; cells: see shared_counters.lua; now: function() seconds of a clock
---   that never jumps; random: as math.random
+--- @tparam table o dict: shared; counters: see shared_counters.lua; now: function() seconds of a
+--   clock that never jumps; random: as math.random
 function _M.new(o)
     return setmetatable({
-        dict = o.dict, cells = o.cells, now = o.now, random = o.random, seen = 0,
+        dict = o.dict, counters = o.counters, now = o.now, random = o.random, seen = 0,
     }, mt)
 end
 
@@ -62,7 +62,7 @@ local function tell(self, key)
     local n = tally(self.dict, "events")
     if n then
         self.dict:safe_set("event/" .. n, key, EVENT_SECONDS)
-        self.cells:tell_events(n)
+        self.counters:set_events(n)
     end
 end
 
@@ -130,8 +130,8 @@ function _M:news(each)
     local last = self.dict:get("events") or 0
     local from = self.seen + 1
     self.seen = last
-    if self.cells:events() ~= last then
-        self.cells:tell_events(last)
+    if self.counters:events() ~= last then
+        self.counters:set_events(last)
     end
     if last - from >= MAX_EVENTS then
         return false

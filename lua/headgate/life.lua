@@ -214,7 +214,7 @@ end
 --- Before a pick: see what other workers learned. It costs one read where nothing happened.
 function life:look()
     local registry = self.registry
-    if registry.cells:events() ~= registry.ejections.seen then
+    if registry.counters:events() ~= registry.ejections.seen then
         registry:read_news()
     end
     if self.busy then

@@ -33,7 +33,7 @@ local SLOTS = UPSTREAM + BUCKETS
 local ENTRY_FIELDS = 3
 _M.RECEIVED, _M.SENT, _M.DURATION, _M.UPSTREAM, _M.BUCKETS = RECEIVED, SENT, DURATION, UPSTREAM,
     BUCKETS
---- The slots of an upstream, by the names of peers:counters().
+--- The slots of an upstream, by the names of peers:take_counts().
 _M.OF_UPSTREAM = {
     retries = 1, refused = 2, ejections = 3, returns = 4, broken = 5, overflowed = 6,
 }
@@ -337,7 +337,7 @@ local function add_entries(self, list, from, to)
 end
 
 local function take_counters(self)
-    self.peers:counters(function(id, counts)
+    self.peers:take_counts(function(id, counts)
         local label = _M.UPSTREAM_LABEL .. id
         local e = self.entries[label] or new_entry(0)
         e.label, self.entries[label] = label, e

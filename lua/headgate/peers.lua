@@ -3,7 +3,7 @@
 local ejections = require "headgate.ejections"
 local base = require "headgate.life"
 require "headgate.life.describe"
-local find_cells = require("headgate.life.members").find_cells
+local find_counters = require("headgate.life.members").find_counters
 local requests = require "headgate.life.requests"
 
 local find = string.find
@@ -17,20 +17,20 @@ local mt = { __index = _M }
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
 local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
 
--- Cells belong to those who ask for them at least every ten minutes (shared_counters.lua).
+-- Counters belong to those who ask for them at least every ten minutes (shared_counters.lua).
 local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
 local RENEWED_A_TURN = 500
 
---- @tparam table o dict: shared; cells: see shared_counters.lua; now: function() seconds of a clock
---   that never jumps; random: as math.random; log: function(...); semaphore: ngx.semaphore
+--- @tparam table o dict: shared; counters: see shared_counters.lua; now: function() seconds of a
+--   clock that never jumps; random: as math.random; log: function(...); semaphore: ngx.semaphore
 -- @treturn table
 function _M.new(o)
     local self = {
-        dict = o.dict, cells = o.cells, now = o.now, random = o.random, log = o.log,
+        dict = o.dict, counters = o.counters, now = o.now, random = o.random, log = o.log,
         semaphore = o.semaphore, any_counted = false, lives = {}, renewed = o.now(), told = {},
         ejections = ejections.new({
-            dict = o.dict, cells = o.cells, now = o.now, random = o.random,
+            dict = o.dict, counters = o.counters, now = o.now, random = o.random,
         }),
     }
     -- What all lives of this worker have, too, stands once: its registry.
@@ -41,8 +41,8 @@ function _M.new(o)
     self.life_mt = { __index = class }
     --- The requests in flight to a peer, over all workers if they are counted.
     function self.load(peer)
-        local cell = peer.cell
-        return cell and self.cells:sum(cell) or peer.mine
+        local counter = peer.counter
+        return counter and self.counters:sum(counter) or peer.mine
     end
     return setmetatable(self, mt)
 end
@@ -119,7 +119,7 @@ local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local l = self.lives[id]
         if l then
-            find_cells(l)
+            find_counters(l)
         end
         if l and used(self, l) then
             self.told[id] = l.requests
@@ -135,7 +135,7 @@ end
 -- @tparam function exists function(id) tells whether the upstream is still pushed; nil: unchanged
 -- @tparam function yield lets others run
 function _M:sweep(exists, yield)
-    if self.cells:events() ~= self.ejections.seen then
+    if self.counters:events() ~= self.ejections.seen then
         self:read_news()
     end
     local now = self.now()
@@ -195,7 +195,7 @@ end
 -- @tparam function each function(id, counts), with retries, refused (retries that the budget did
 --   not allow), ejections, returns, broken (503 of the circuit breaker), overflowed (503 of the
 --   queue); all of them of this worker
-function _M:counters(each)
+function _M:take_counts(each)
     for id, l in pairs(self.lives) do
         local counts = l.counts
         if counts then

@@ -3,9 +3,9 @@
 -- does that holds its address, so that workers of an old load, which finish their requests, count
 -- on.
 --
--- A cell is a number for each worker; only the worker itself writes its part, as what it has now,
--- so that nothing can drift. Parts of a worker that died are cleared by the one that follows it.
--- Cells belong to keys; one that nobody renews for ten minutes is given to another key.
+-- A counter is a number for each worker; only the worker itself writes its part, as what it has
+-- now, so that nothing can drift. Parts of a worker that died are cleared by the one that follows
+-- it. Counters belong to keys; one that nobody renews for ten minutes is given to another key.
 local ffi = require "ffi"
 
 local C, cast, tonumber = ffi.C, ffi.cast, tonumber
@@ -21,16 +21,16 @@ void *mmap(void *addr, size_t length, int prot, int flags, int fd, long offset);
 local PROT_READ_WRITE, MAP_SHARED_ANONYMOUS = 3, 0x21
 -- Workers of all loads that still run: a machine may have 64 of each, and some old loads.
 local SLOTS = 256
-local CELLS = 32768
+local COUNTERS = 32768
 -- Names this layout: workers with other Lua files may have another one.
 local PAGE = "page/2/256/32768"
 -- Words of the head.
 local EVENTS, USED_SLOTS, STAMP = 0, 1, 2
 local HEAD_WORDS = 16
 local WORD = 2 ^ 32
-local BYTES = 4 * (HEAD_WORDS + CELLS + CELLS * SLOTS)
+local BYTES = 4 * (HEAD_WORDS + COUNTERS + COUNTERS * SLOTS)
 local KEEP_SECONDS = 600
--- A cell waits longer than its key, which others may just have read.
+-- A counter waits longer than its key, which others may just have read.
 local REST_SECONDS = 60
 local PROBES = 64
 local TAKE_OVER_SECONDS = 10
@@ -44,7 +44,8 @@ local function map()
     return address
 end
 
---- Open the page, in the master. Pages of memory are only used as they are written: 1 KiB a cell.
+--- Open the page, in the master. Pages of memory are only used as they are written: 1 KiB a
+-- counter.
 -- @tparam table o dict: shared dict of the peers, which may become full, and then forgets; home:
 --   one that does not, for the address of the page and who has which slot; now: function() seconds
 --   of a clock that never jumps; random: as math.random
@@ -64,18 +65,19 @@ function _M.open(o)
             return nil, err
         end
     end
+    -- The keys "cells" and "cell/…" are shared with workers of older releases.
     o.home:safe_add("cells", 0)
     local words = cast("uint32_t *", cast("intptr_t", address))
     return setmetatable({
         dict = o.dict, home = o.home, now = o.now, random = o.random,
         head = words, seen = words + HEAD_WORDS,
-        counts = cast("int32_t *", words + HEAD_WORDS + CELLS), slot = nil,
+        counts = cast("int32_t *", words + HEAD_WORDS + COUNTERS), slot = nil,
     }, mt)
 end
 
 local function clear(self, slot)
-    local cells = math.min(self.home:get("cells") or 0, CELLS)
-    for n = 0, cells - 1 do
+    local counters = math.min(self.home:get("cells") or 0, COUNTERS)
+    for n = 0, counters - 1 do
         local at = n * SLOTS + slot
         if self.counts[at] ~= 0 then
             self.counts[at] = 0
@@ -121,19 +123,19 @@ function _M:reap(pid, alive)
     end
 end
 
---- Set this worker's part of a cell.
--- @tparam number cell of find()
+--- Set this worker's part of a counter.
+-- @tparam number counter of find()
 -- @tparam number count
-function _M:set(cell, count)
+function _M:set(counter, count)
     local slot = self.slot
     if slot then
-        self.counts[cell * SLOTS + slot] = count
+        self.counts[counter * SLOTS + slot] = count
     end
 end
 
 --- The sum of all workers.
-function _M:sum(cell)
-    local counts, from, sum = self.counts, cell * SLOTS, 0
+function _M:sum(counter)
+    local counts, from, sum = self.counts, counter * SLOTS, 0
     for i = from, from + self.head[USED_SLOTS] - 1 do
         sum = sum + counts[i]
     end
@@ -146,46 +148,46 @@ function _M:fence()
     return self.home:get("cells")
 end
 
---- A cell that no key has: a new one, or one that was not renewed for long.
-local function free_cell(self, now)
-    local next_cell = (self.home:get("cells") or 0) < CELLS and self.home:incr("cells", 1)
-    if next_cell and next_cell <= CELLS then
-        return next_cell - 1
+--- A counter that no key has: a new one, or one that was not renewed for long.
+local function free_counter(self, now)
+    local next_counter = (self.home:get("cells") or 0) < COUNTERS and self.home:incr("cells", 1)
+    if next_counter and next_counter <= COUNTERS then
+        return next_counter - 1
     end
-    local start = self.random(CELLS)
+    local start = self.random(COUNTERS)
     for i = 0, PROBES - 1 do
-        local cell = (start + i) % CELLS
-        if self.seen[cell] + KEEP_SECONDS + REST_SECONDS < now and self:sum(cell) == 0
-            and self.dict:safe_add("taken/" .. cell, true, TAKE_OVER_SECONDS) then
-            return cell
+        local counter = (start + i) % COUNTERS
+        if self.seen[counter] + KEEP_SECONDS + REST_SECONDS < now and self:sum(counter) == 0
+            and self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS) then
+            return counter
         end
     end
 end
 
---- Find the cell of a key, or give it one. Call it again within ten minutes to keep it.
+--- Find the counter of a key, or give it one. Call it again within ten minutes to keep it.
 -- @tparam string key
--- @treturn number|nil nil when no cell is free
+-- @treturn number|nil nil when no counter is free
 function _M:find(key)
     local name, now = "cell/" .. key, math.floor(self.now())
-    local cell = self.dict:get(name)
-    if cell then
-        self.seen[cell] = now
+    local counter = self.dict:get(name)
+    if counter then
+        self.seen[counter] = now
         self.dict:expire(name, KEEP_SECONDS)
-        return cell
+        return counter
     end
     if not self.slot then
         return nil
     end
-    cell = free_cell(self, now)
-    if not cell then
+    counter = free_counter(self, now)
+    if not counter then
         return nil
     end
-    self.seen[cell] = now
-    if self.dict:safe_add(name, cell, KEEP_SECONDS) then
-        return cell
+    self.seen[counter] = now
+    if self.dict:safe_add(name, counter, KEEP_SECONDS) then
+        return counter
     end
     -- Another worker was faster, or the dict is full.
-    self.seen[cell] = 0
+    self.seen[counter] = 0
     return self.dict:get(name)
 end
 
@@ -194,7 +196,7 @@ function _M:events()
     return self.head[EVENTS]
 end
 
-function _M:tell_events(n)
+function _M:set_events(n)
     self.head[EVENTS] = n
 end
 
@@ -204,7 +206,7 @@ function _M:stamp()
 end
 
 --- @tparam number n a stamp; its low 32 bits are kept
-function _M:tell_stamp(n)
+function _M:set_stamp(n)
     self.head[STAMP] = n % WORD
 end
 

@@ -18,12 +18,12 @@ local WORD = 2 ^ 32
 -- Of a hash, in hexadecimal: as many as a number of Lua holds.
 local DIGITS = 13
 
---- @tparam table o dict, meta: the shared dicts; cells: see shared_counters.lua; decode:
+--- @tparam table o dict, meta: the shared dicts; counters: see shared_counters.lua; decode:
 --   function(string) value or nil, err; report: see report.lua; yield: function() that lets others
 --   run
 function _M.new(o)
     return setmetatable({
-        dict = o.dict, meta = o.meta, cells = o.cells, decode = o.decode, report = o.report,
+        dict = o.dict, meta = o.meta, counters = o.counters, decode = o.decode, report = o.report,
         yield = o.yield, seen = 0, stamped = 0, swept = 0, collections = {}, built = 0,
     }, mt)
 end
@@ -54,7 +54,7 @@ end
 
 --- A number that grows with each commit and each delete; 0 before the first push.
 function _M:stamp()
-    if self.cells:stamp() == self.word then
+    if self.counters:stamp() == self.word then
         return self.stamped
     end
     self:refresh()
@@ -76,12 +76,12 @@ end
 -- Whoever commits or deletes must call this; and whoever answers for all workers, for the one that
 -- did may have been killed before it told.
 function _M:refresh()
-    local cells, meta = self.cells, self.meta
+    local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
     local told, revision
     repeat
-        if cells:stamp() ~= stamp % WORD then
-            cells:tell_stamp(stamp)
+        if counters:stamp() ~= stamp % WORD then
+            counters:set_stamp(stamp)
         end
         -- Whoever came between has told a later one, which was just told over.
         told = stamp

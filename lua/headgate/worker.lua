@@ -90,17 +90,17 @@ local own_report = report.new({
     meta = meta, now = steady, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
-local own_cells = assert(shared_counters.open({
+local own_counters = assert(shared_counters.open({
     dict = shared_peers, home = meta, now = steady, random = math.random,
 }))
 local view = state.new({
-    dict = dict, meta = meta, cells = own_cells, decode = cjson.decode, report = own_report,
+    dict = dict, meta = meta, counters = own_counters, decode = cjson.decode, report = own_report,
     yield = pause,
 })
 local settings = view:kind("setting", function(decoded) return decoded end)
 local client_lists = view:kind("setting", clients.build)
 local own_peers = peers.new({
-    dict = shared_peers, cells = own_cells, now = steady, random = math.random,
+    dict = shared_peers, counters = own_counters, now = steady, random = math.random,
     semaphore = semaphore, log = function(...) ngx.log(ngx.NOTICE, ...) end,
 })
 local upstreams = view:kind("upstream", balancer.builder({
@@ -172,7 +172,8 @@ local distrust = forwarding.new({
 })
 
 local own_bodies = config.body_space and bodies.new({
-    space = config.body_space, most = config.body_most, cells = own_cells, place = handed.place,
+    space = config.body_space, most = config.body_most, counters = own_counters,
+    place = handed.place,
     ends = config.log_phase,
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
@@ -181,7 +182,7 @@ local own_steps = steps.new({
     place = handed.place, state = view, report = own_report,
     kinds = steps.load({
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
-        clients = client_lists, peers = own_peers, cells = own_cells, config = config,
+        clients = client_lists, peers = own_peers, counters = own_counters, config = config,
         report = own_report, now = steady, random = math.random,
     }),
 })
@@ -326,7 +327,7 @@ local function tick()
     -- No key that ends by itself: it would do so by the clock of the day. That two workers do it at
     -- once does no harm.
     if (not reaped or now - reaped >= 1) and shared_peers:safe_set("reaped", now) then
-        own_cells:reap(own_report.pid, siblings.new(io.open))
+        own_counters:reap(own_report.pid, siblings.new(io.open))
     end
 end
 
@@ -337,7 +338,7 @@ function _M.start()
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     own_ids.seed(random.bytes(16))
     load_number.claim(meta, config.load)
-    if not own_cells:claim(own_report.pid, siblings.new(io.open)) then
+    if not own_counters:claim(own_report.pid, siblings.new(io.open)) then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
     own_heap:start()

@@ -18,7 +18,7 @@ describe("bodies", function()
         }))
         assert.is_true(shared:claim(1, function() return true end))
         own = bodies.new({
-            space = 100 * MIB, most = 0, cells = shared, free = function() return free end,
+            space = 100 * MIB, most = 0, counters = shared, free = function() return free end,
             place = function() return place end, ends = true,
         })
     end)

@@ -24,7 +24,7 @@ function _M.handover()
 end
 
 --- What the workers of a new proxy share.
-function _M.cells()
+function _M.counters()
     return assert(shared_counters.open({
         dict = _M.dict(), home = _M.dict(), now = os.time, random = math.random,
     }))

@@ -51,7 +51,7 @@ describe("memory", function()
         own_peers = peers_fixture.worker(proxy)
         view = state.new({
             dict = { get = function(_, key) return bodies[key] end }, meta = fixture.dict(),
-            cells = fixture.cells(), decode = fixture.decode, report = fixture.report(),
+            counters = fixture.counters(), decode = fixture.decode, report = fixture.report(),
             yield = function() end,
         })
         hosts = view:kind("host", router.build_host)

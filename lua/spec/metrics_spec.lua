@@ -278,7 +278,7 @@ describe("metrics", function()
     it("takes the counters of the peers", function()
         local counts = { retries = 2, refused = 1, ejections = 1, returns = 0, broken = 3,
             overflowed = 4 }
-        one.peers = { counters = function(_, each)
+        one.peers = { take_counts = function(_, each)
             if counts then
                 each("shop/cart/80#x", counts)
                 counts = nil

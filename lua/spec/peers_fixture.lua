@@ -113,13 +113,13 @@ function _M.worker(proxy, o)
     o = o or {}
     proxy.workers = proxy.workers + 1
     local pid = o.pid or 100 + proxy.workers
-    local own_cells = assert(shared_counters.open({
+    local own_counters = assert(shared_counters.open({
         dict = proxy.dict, home = proxy.home, now = proxy.clock.now,
         random = function() return 1 end,
     }))
-    own_cells:claim(pid, o.alive or function() return true end)
+    own_counters:claim(pid, o.alive or function() return true end)
     local worker = peers.new({
-        dict = proxy.dict, cells = own_cells, now = proxy.clock.now,
+        dict = proxy.dict, counters = own_counters, now = proxy.clock.now,
         random = function() return 0 end, semaphore = semaphores(proxy),
         log = function(...) proxy.logged[#proxy.logged + 1] = table.concat({ ... }) end,
     })

@@ -379,9 +379,9 @@ describe("peers", function()
             assert.is_false(life.attentive)
         end)
 
-        it("count alone without a cell", function()
+        it("count alone without a counter", function()
             local w = worker()
-            w.cells.slot = nil
+            w.counters.slot = nil
             local life = w:life("u", { peers = { "a:1" }, limits = { peer = 1 } })
             assert.is_true(life:enter(life.ready[1]))
             assert.is_false(life:enter(life.ready[1]))
@@ -541,16 +541,16 @@ describe("peers", function()
         assert.is_nil(w.lives.u)
     end)
 
-    it("keep their cells for as long as the upstream is there", function()
+    it("keep their counters for as long as the upstream is there", function()
         local w = worker()
         local life = w:life("u", { peers = { "a:1" }, algorithm = "p2c" })
-        local cell = life.ready[1].cell
+        local counter = life.ready[1].counter
         life:enter(life.ready[1])
         for _ = 1, 30 do
             clock.at = clock.at + 61
             w:sweep(nil, function() end)
         end
-        assert.equal(cell, life.ready[1].cell)
+        assert.equal(counter, life.ready[1].counter)
         assert.equal(1, w.load(life.ready[1]))
     end)
 
@@ -629,9 +629,9 @@ describe("peers", function()
         w:life("v", FOUR)
         eject(w, "a:1")
         local function note(id, counts) seen[id] = counts.ejections end
-        w:counters(note)
+        w:take_counts(note)
         assert.same({ u = 1 }, seen)
-        w:counters(note)
+        w:take_counts(note)
         assert.same({ u = 1 }, seen)
     end)
 end)

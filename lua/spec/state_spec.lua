@@ -4,13 +4,13 @@ local fixture = require "fixture"
 local state = require "headgate.state"
 
 describe("state", function()
-    local dict, meta, cells, report, view, things, builds
+    local dict, meta, counters, report, view, things, builds
 
     before_each(function()
         dict, meta, report, builds = fixture.dict(), fixture.dict(), fixture.report(), 0
-        cells = fixture.cells()
+        counters = fixture.counters()
         view = state.new({
-            dict = dict, meta = meta, cells = cells, decode = fixture.decode, report = report,
+            dict = dict, meta = meta, counters = counters, decode = fixture.decode, report = report,
             yield = function() end,
         })
         things = view:kind("thing", function(decoded, name, previous)
@@ -24,7 +24,7 @@ describe("state", function()
 
     local function commit(revision)
         meta.values.revision = revision
-        cells:tell_stamp(revision)
+        counters:set_stamp(revision)
     end
 
     local function push(revision, name, hash, body)
@@ -161,17 +161,17 @@ describe("state", function()
         view:stamp()
         meta.values.revision = 2 -- committed, but not told yet
         assert.equal(1, view:stamp())
-        cells:tell_stamp(2)
+        counters:set_stamp(2)
         assert.equal(2, view:stamp())
         meta.values.revision = 2 ^ 32 + 2 -- the word is that of 2 again
-        cells:tell_stamp(7)
+        counters:set_stamp(7)
         assert.equal(2 ^ 32 + 2, view:stamp())
-        assert.equal(2, cells:stamp())
+        assert.equal(2, counters:stamp())
     end)
 
     it("tells all workers what one committed that died before it told", function()
         local other = state.new({
-            dict = dict, meta = meta, cells = cells, decode = fixture.decode,
+            dict = dict, meta = meta, counters = counters, decode = fixture.decode,
             report = fixture.report(),
         })
         commit(1)
@@ -198,7 +198,7 @@ describe("state", function()
     local function interrupted(nth, interrupt)
         local reads = 0
         return state.new({
-            dict = dict, cells = cells, decode = fixture.decode, report = fixture.report(),
+            dict = dict, counters = counters, decode = fixture.decode, report = fixture.report(),
             meta = { get = function(_, key)
                 local value = meta.values[key]
                 if key == "revision" then

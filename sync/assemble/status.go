@@ -15,8 +15,8 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// Told is what the rooms tell of themselves at one moment.
-type Told struct {
+// Reports is what the rooms tell of themselves at one moment.
+type Reports struct {
 	Loop        reconcile.Status
 	Process     nginxproc.Condition
 	LogRevision uint64 // newest in the state log
@@ -28,7 +28,7 @@ type Told struct {
 }
 
 // Status adds what was told to base, which holds what never changes and the source's health.
-func Status(base admin.Status, t Told) admin.Status {
+func Status(base admin.Status, t Reports) admin.Status {
 	s := base
 	l := t.Loop
 	s.Source.Synced = l.Synced
@@ -121,7 +121,7 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 	return out
 }
 
-func proxy(mode string, t Told) admin.Proxy {
+func proxy(mode string, t Reports) admin.Proxy {
 	p := t.Loop.Proxy
 	out := admin.Proxy{
 		Mode: mode, Reachable: t.Loop.ProxyErr == nil && p.Boot != "", Error: text(t.Loop.ProxyErr), Restarts: t.Process.Restarts,

@@ -30,7 +30,7 @@ func TestStatus(t *testing.T) {
 		Object: problem.Object{Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1"},
 		Field:  "spec", Reason: problem.HostConflict, Message: "m", Warning: true,
 	}
-	got := Status(base, Told{
+	got := Status(base, Reports{
 		Loop: reconcile.Status{
 			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), Rival: "r", TooLarge: []string{"host/x"},
 			Result: &compose.Result{Model: &model.Model{
@@ -80,7 +80,7 @@ func TestStatus(t *testing.T) {
 
 func TestStatusOfTheLastKnownGood(t *testing.T) {
 	pushed := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
-	got := Status(admin.Status{}, Told{
+	got := Status(admin.Status{}, Reports{
 		Loop:   reconcile.Status{LastKnownGood: true, Proxy: luapush.State{Boot: "b", Revision: 5}},
 		Logged: lastgood.State{Held: luastate.Held{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}, Pushed: pushed},
 	})
@@ -96,7 +96,7 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 }
 
 func TestStatusOfADeadProxy(t *testing.T) {
-	got := Status(admin.Status{}, Told{
+	got := Status(admin.Status{}, Reports{
 		Loop:    reconcile.Status{ProxyErr: luapush.ErrUnreachable, Proxy: luapush.State{Boot: "b", MasterPID: 9}},
 		Process: nginxproc.Condition{Err: errors.New("port 80 is taken")},
 	})

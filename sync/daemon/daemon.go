@@ -232,14 +232,14 @@ func (d *daemon) status() admin.Status {
 	base.Time = time.Now()
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
 	base.Source = d.source.health()
-	told := assemble.Told{Loop: d.loop.Status(), Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
-	if told.Loop.LastKnownGood && told.LogRevision == told.Loop.Proxy.Revision {
-		told.Logged = d.logged()
+	reports := assemble.Reports{Loop: d.loop.Status(), Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
+	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
+		reports.Logged = d.logged()
 	}
 	if info, err := os.Stat(d.paths.StateLog); err == nil {
-		told.LogBytes = info.Size()
+		reports.LogBytes = info.Size()
 	}
-	return assemble.Status(base, told)
+	return assemble.Status(base, reports)
 }
 
 // close gives up what was opened; nothing runs any more.

@@ -293,14 +293,14 @@ func TestRefusalsComeAndGo(t *testing.T) {
 	}
 }
 
-func TestPeers(t *testing.T) {
+func TestServerAddresses(t *testing.T) {
 	for host, want := range map[string]string{
 		"https://10.0.0.1:6443":    "[10.0.0.1]",
 		"https://[fd00::1]:6443/x": "[fd00::1]",
 		"10.0.0.1":                 "[10.0.0.1]",
 		"https://api.test:6443":    "[]",
 	} {
-		if got := fmt.Sprint(newPeers(host, func() {}).list()); got != want {
+		if got := fmt.Sprint(newServerAddresses(host, func() {}).list()); got != want {
 			t.Errorf("%s: got %s, want %s", host, got, want)
 		}
 	}
@@ -310,7 +310,7 @@ func TestPeers(t *testing.T) {
 	}
 	defer listener.Close()
 	changed := 0
-	p := newPeers("https://api.test", func() { changed++ })
+	p := newServerAddresses("https://api.test", func() { changed++ })
 	for range 2 {
 		conn, err := p.dial(t.Context(), "tcp", listener.Addr().String())
 		if err != nil {

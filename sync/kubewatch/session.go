@@ -28,14 +28,14 @@ const slowSync = 10 * time.Second
 
 // session is one client with its informers and what they know.
 type session struct {
-	host   string
-	log    *slog.Logger
-	client kubernetes.Interface
-	http   *http.Client
-	tables *tables
-	health *health
-	peers  *peers
-	named  *named
+	host      string
+	log       *slog.Logger
+	client    kubernetes.Interface
+	http      *http.Client
+	tables    *tables
+	health    *health
+	addresses *serverAddresses
+	named     *named
 
 	changed func() // what the tables hold is different
 	lease   snapshot.Key
@@ -81,9 +81,9 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 			signs.mark(what)
 		}
 	}
-	s.peers = newPeers(cluster.Host, changed)
+	s.addresses = newServerAddresses(cluster.Host, changed)
 	cluster = rest.CopyConfig(cluster)
-	cluster.Dial = s.peers.dial
+	cluster.Dial = s.addresses.dial
 	cluster.Wrap(s.health.wrap)
 	var err error
 	if s.http, err = rest.HTTPClientFor(cluster); err != nil {
@@ -187,7 +187,7 @@ func (s *session) start(ctx context.Context) {
 	}
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
-	s.running.Go(func() { s.peers.run(ctx) })
+	s.running.Go(func() { s.addresses.run(ctx) })
 }
 
 // stop returns when everything that start started has ended.

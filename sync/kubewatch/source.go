@@ -112,7 +112,7 @@ func (s *Source) Client() kubernetes.Interface {
 func (s *Source) APIServers() []netip.Addr {
 	var all []netip.Addr
 	for _, one := range s.sessions() {
-		all = append(all, one.peers.list()...)
+		all = append(all, one.addresses.list()...)
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)

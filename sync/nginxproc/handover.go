@@ -46,7 +46,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	if p.child != nil {
-		p.former = append(p.former, p.child)
+		p.oldMasters = append(p.oldMasters, p.child)
 	}
 	p.watch(after, nil)
 	if p.unwatch != nil {
@@ -133,8 +133,8 @@ func children(pid int) []process {
 
 // reap collects former masters that were children of ours and have ended since.
 func (p *Proxy) reap() {
-	left := p.former[:0]
-	for _, f := range p.former {
+	left := p.oldMasters[:0]
+	for _, f := range p.oldMasters {
 		pid, err := unix.Wait4(f.Pid, nil, unix.WNOHANG, nil)
 		if pid == 0 && err == nil {
 			left = append(left, f)
@@ -142,5 +142,5 @@ func (p *Proxy) reap() {
 		}
 		_ = f.Release() // it was waited for
 	}
-	p.former = left
+	p.oldMasters = left
 }

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// oldLoads is the number of former loads of the configuration whose workers may serve on beside those of the present one. Requests
+// oldLoads is the number of earlier loads of the configuration whose workers may serve on beside those of the present one. Requests
 // end soon, WebSockets may last for days, and each worker that they hold keeps its memory: without a bound, somebody
 // whose objects force a reload again and again would fill the host.
 const oldLoads = 8
@@ -35,9 +35,9 @@ func (p *Proxy) signalReload(m process) error {
 	return nil
 }
 
-// FormerLoads tells how many former loads of the configuration have workers that are not done yet, and how many may have: beyond
+// DrainingLoads tells how many earlier loads of the configuration have workers that are not done yet, and how many may have: beyond
 // that, the oldest are ended with the connections that they have.
-func (p *Proxy) FormerLoads() (now, most int) {
+func (p *Proxy) DrainingLoads() (now, most int) {
 	old, present := split(children(p.Condition().MasterPID))
 	return (len(old) + present - 1) / present, oldLoads
 }

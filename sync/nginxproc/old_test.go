@@ -55,8 +55,8 @@ func TestOldLoadsAreBounded(t *testing.T) {
 		held = append(held, b.hold())
 	}
 	b.eventually("old workers end", func() bool { return count(p, workerTitle+" is shutting down") == oldLoads })
-	if now, most := p.FormerLoads(); now != oldLoads || most != oldLoads {
-		t.Errorf("%d former loads of %d", now, most)
+	if now, most := p.DrainingLoads(); now != oldLoads || most != oldLoads {
+		t.Errorf("%d earlier loads of %d", now, most)
 	}
 	var served []bool
 	for _, conn := range held {

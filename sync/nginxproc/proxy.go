@@ -109,13 +109,13 @@ type Proxy struct {
 
 	condition atomic.Pointer[Condition] // so that nobody who only asks waits for a reload
 
-	mu      sync.Mutex // guards the master and the files
-	master  process    // zero when none is known
-	child   *os.Process
-	former  []*os.Process      // children of ours that handed over and have not ended yet
-	unwatch context.CancelFunc // makes Run watch another master; nil before it watches one
-	known   Condition          // what condition shows next
-	tidied  bool               // what a dead process left was removed
+	mu         sync.Mutex // guards the master and the files
+	master     process    // zero when none is known
+	child      *os.Process
+	oldMasters []*os.Process      // children of ours that handed over and have not ended yet
+	unwatch    context.CancelFunc // makes Run watch another master; nil before it watches one
+	known      Condition          // what condition shows next
+	tidied     bool               // what a dead process left was removed
 }
 
 // New makes a Proxy; it starts nothing.

@@ -52,7 +52,7 @@ type fakeNginx struct {
 	late       int  // after a reload, this many answers come from workers of the load before
 	staying    int  // after a reload, so many answers tell of a worker of the load before that takes connections
 	before     luapush.State
-	former     int  // loads of the configuration with connections that last
+	draining   int  // loads of the configuration with connections that last
 	lasting    bool // each reload leaves one more
 	loseAcks   int  // this many pushes are done and not answered
 
@@ -80,10 +80,10 @@ func (n *fakeNginx) Changed() <-chan struct{} { return n.changed }
 
 func (n *fakeNginx) HandOver(context.Context) (bool, error) { return false, nil }
 
-func (n *fakeNginx) FormerLoads() (now, most int) {
+func (n *fakeNginx) DrainingLoads() (now, most int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.former, 8
+	return n.draining, 8
 }
 
 func (n *fakeNginx) Adopt(context.Context) bool {
@@ -175,7 +175,7 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	}
 	n.reloads++
 	if n.lasting {
-		n.former++
+		n.draining++
 	}
 	size := int64(0)
 	if m := sizeInText.FindSubmatch(c.Text); m != nil {

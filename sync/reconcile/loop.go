@@ -67,8 +67,8 @@ type Proxy interface {
 	Test(ctx context.Context, c nginxproc.Conf) error
 	// HandOver goes along with an upgrade of nginx's binary; true: another master has just taken over.
 	HandOver(context.Context) (bool, error)
-	// FormerLoads tells how many former loads of the configuration have connections that last, and how many may have.
-	FormerLoads() (now, most int)
+	// DrainingLoads tells how many former loads of the configuration have connections that last, and how many may have.
+	DrainingLoads() (now, most int)
 }
 
 // Control is the proxy's control socket; *luapush.Client is.

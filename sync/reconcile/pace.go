@@ -29,8 +29,8 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	lacks := func(profile model.Profile) bool { return l.lacks(m, profile) }
 	asking := plan.Asking(m, lacks)
 	now := time.Now()
-	former, most := l.cfg.Proxy.FormerLoads()
-	wait := l.pace.Wait(asking, former, most, now)
+	draining, most := l.cfg.Proxy.DrainingLoads()
+	wait := l.pace.Wait(asking, draining, most, now)
 	if len(asking) == 0 || wait == 0 {
 		l.pace.asking = asking
 		return nil

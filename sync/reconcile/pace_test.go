@@ -44,7 +44,7 @@ func TestNewSettingsWaitTheirTurn(t *testing.T) {
 		if waits() != 0 {
 			t.Errorf("told still: %v", w.loop.Status().Problems)
 		}
-		w.change(func(n *fakeNginx) { n.former, n.lasting = 0, false })
+		w.change(func(n *fakeNginx) { n.draining, n.lasting = 0, false })
 		tune(22)
 		w.follow("a b*3 c", "reload", "push") // nobody's connections are at stake
 	})

@@ -46,7 +46,7 @@ type setup struct {
 	Interfaces []string
 	Interval   time.Duration
 	Misses     int
-	Peers      []detect.Peer
+	Members    []detect.Member
 }
 
 // line is what a child says: an event, or the status when it was asked for.
@@ -58,7 +58,7 @@ type line struct {
 	Reason    string
 	State     string
 	At        time.Time
-	Status    []detect.PeerStatus
+	Status    []detect.MemberStatus
 	Strangers []detect.Stranger
 	Stalls    uint64
 }
@@ -73,7 +73,7 @@ func child(text string) error {
 	if err != nil {
 		return err
 	}
-	if err := d.SetPeers(s.Peers); err != nil {
+	if err := d.SetMembers(s.Members); err != nil {
 		return err
 	}
 	if err := d.Publish([]byte("of " + s.Host)); err != nil {
@@ -145,7 +145,7 @@ func on(t testing.TB, l network, names ...string) []*host {
 	for _, h := range hosts {
 		for _, other := range hosts {
 			if other != h {
-				h.Peers = append(h.Peers, detect.Peer{Host: other.Host, Address: other.Listen})
+				h.Members = append(h.Members, detect.Member{Host: other.Host, Address: other.Listen})
 			}
 		}
 	}

@@ -204,7 +204,7 @@ func clockJumps(t *testing.T, proxy *lab.Proxy) {
 					t.Errorf("%s is degraded: %q, stalled %d times", h.Name, s.Degraded, s.Stalls)
 				}
 				for what, at := range map[string]time.Time{
-					"the start": s.Started, "the VIP's state": s.VIPs[0].Since, "the peer's": s.Peers[0].Since, "the last transition": s.Recent[len(s.Recent)-1].At,
+					"the start": s.Started, "the VIP's state": s.VIPs[0].Since, "the peer's": s.Members[0].Since, "the last transition": s.Recent[len(s.Recent)-1].At,
 					"the detector's verdict": s.Detectors[0].Since, "the last heartbeat": s.Detectors[0].Detectors[0].Heard,
 				} {
 					if age := s.Time.Sub(at); age < 0 || age > 10*time.Minute {

@@ -215,7 +215,7 @@ func forgedHeartbeats(t *testing.T, proxy *lab.Proxy) {
 				t.Fatal(err)
 			}
 		}
-		if p := other.Status(t).Peers[0]; p.Alive {
+		if p := other.Status(t).Members[0]; p.Alive {
 			t.Fatalf("recordings brought %s back: %+v", p.Host, p)
 		}
 	}

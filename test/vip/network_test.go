@@ -63,7 +63,7 @@ func blocked(t *testing.T, proxy *lab.Proxy) {
 	e.mark(t)
 	walls := lab.Both(t, owner, other, lab.Heartbeats)
 	netns.Eventually(t, lab.Patience, "both miss each other", func() bool {
-		return !owner.Status(t).Peers[0].Alive && !other.Status(t).Peers[0].Alive
+		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
 	pass(t, 2*time.Second)
 	for _, w := range walls {
@@ -106,8 +106,8 @@ func oneWay(t *testing.T, proxy *lab.Proxy) {
 	other := e.Other(owner)
 	e.mark(t)
 	e.Switch.Set(end(owner), end(other), netns.Fault{Cut: true})
-	netns.Eventually(t, lab.Patience, "the other one hears nothing", func() bool { return !other.Status(t).Peers[0].Alive })
-	if !owner.Status(t).Peers[0].Alive {
+	netns.Eventually(t, lab.Patience, "the other one hears nothing", func() bool { return !other.Status(t).Members[0].Alive })
+	if !owner.Status(t).Members[0].Alive {
 		t.Error("the owner does not hear the other one")
 	}
 	pass(t, 2*time.Second)

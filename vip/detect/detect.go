@@ -1,13 +1,13 @@
 // Package detect tells whether the other hosts of a VIP live, and carries an opaque state between them.
 //
-// Three detectors run side by side: a TCP session to each peer, a broadcast heartbeat on the link (EtherType 0x88B5,
+// Three detectors run side by side: a TCP session to each member, a broadcast heartbeat on the link (EtherType 0x88B5,
 // IEEE 802 local experimental; it needs no ARP and passes host firewalls), and a unicast heartbeat by UDP. A crash is
 // proven by the end of the session (FIN or RST) plus a redial that is refused or closed before its greeting, plus a
 // challenge over the other detectors that nobody answers; it takes milliseconds. Everything else is silence, and
 // only the silence of all detectors counts.
 //
 // Every packet is authenticated. A process draws a random incarnation at its start, and its packets carry a counter that only
-// rises. A peer believes an incarnation only after it has sent back a nonce that the peer drew a moment before, and
+// rises. A member believes an incarnation only after it has sent back a nonce that the member drew a moment before, and
 // after a verdict of death it believes nothing but such an answer again: recordings prove nothing.
 //
 // The package says what it sees. What follows from it is the caller's.
@@ -93,38 +93,38 @@ func (c Config) check() error {
 	return nil
 }
 
-// Peer is another host and where its detector listens.
-type Peer struct {
+// Member is another host and where its detector listens.
+type Member struct {
 	Host    string
 	Address netip.AddrPort
 }
 
-// Detector watches the peers. All methods may be called from any goroutine.
+// Detector watches the members. All methods may be called from any goroutine.
 type Detector struct {
 	cfg         Config
 	incarnation uint64
 	counter     atomic.Uint64
 	keys        atomic.Pointer[keyring]
 	state       atomic.Pointer[[]byte]
-	wanted      atomic.Pointer[[]Peer]
+	wanted      atomic.Pointer[[]Member]
 
 	listener  *net.TCPListener
 	udp       *net.UDPConn
 	strangers *strangers
 	answers   *limiter
 
-	do        chan func(time.Time) // capacity 0: work for the goroutine that owns the rest
-	done      chan struct{}        // closed when that goroutine has ended
-	published chan struct{}        // capacity 1: the newest state is read when it is sent
-	peersSet  chan struct{}        // capacity 1: likewise
-	events    chan Event           // capacity 0: what nobody took yet waits in the judge, where states coalesce
-	closeOnce sync.Once
+	do         chan func(time.Time) // capacity 0: work for the goroutine that owns the rest
+	done       chan struct{}        // closed when that goroutine has ended
+	published  chan struct{}        // capacity 1: the newest state is read when it is sent
+	membersSet chan struct{}        // capacity 1: likewise
+	events     chan Event           // capacity 0: what nobody took yet waits in the judge, where states coalesce
+	closeOnce  sync.Once
 
 	mu    sync.Mutex // guards judge, for Status
 	judge *judge
 
 	// Owned by Run's goroutine.
-	peers    map[string]*remote
+	members  map[string]*remote
 	sessions map[*session]struct{}
 	links    []*link
 	udpOut   *outbox
@@ -147,12 +147,12 @@ func New(cfg Config) (*Detector, error) {
 	d := &Detector{
 		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // 0 stands for none
 		strangers: newStrangers(cfg.Log), answers: &limiter{},
-		do: make(chan func(time.Time)), done: make(chan struct{}), published: make(chan struct{}, 1), peersSet: make(chan struct{}, 1), events: make(chan Event),
-		peers: map[string]*remote{}, sessions: map[*session]struct{}{}, udpOut: newOutbox(),
+		do: make(chan func(time.Time)), done: make(chan struct{}), published: make(chan struct{}, 1), membersSet: make(chan struct{}, 1), events: make(chan Event),
+		members: map[string]*remote{}, sessions: map[*session]struct{}{}, udpOut: newOutbox(),
 	}
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
-	d.wanted.Store(&[]Peer{})
+	d.wanted.Store(&[]Member{})
 	d.judge = newJudge(rules{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, newLink(name))
@@ -176,23 +176,23 @@ func (d *Detector) Close() error {
 	return err
 }
 
-// SetPeers says whom to watch from now on. A peer that is no longer named is forgotten without an event; this
+// SetMembers says whom to watch from now on. A member that is no longer named is forgotten without an event; this
 // host itself is left out. Names that are not valid and addresses without a port are an error, and change nothing.
-func (d *Detector) SetPeers(peers []Peer) error {
-	var list []Peer
-	for _, p := range peers {
+func (d *Detector) SetMembers(members []Member) error {
+	var list []Member
+	for _, p := range members {
 		if !validHost(p.Host) {
-			return fmt.Errorf("peer %q: not a valid host name", p.Host)
+			return fmt.Errorf("host %q: not a valid host name", p.Host)
 		}
 		if !p.Address.IsValid() || p.Address.Port() == 0 {
-			return fmt.Errorf("peer %s: address %s: write an address and a port", p.Host, p.Address)
+			return fmt.Errorf("host %s: address %s: write an address and a port", p.Host, p.Address)
 		}
 		if p.Host != d.cfg.Host {
 			list = append(list, p)
 		}
 	}
 	d.wanted.Store(&list)
-	poke(d.peersSet)
+	poke(d.membersSet)
 	return nil
 }
 
@@ -207,7 +207,7 @@ func (d *Detector) SetKeys(secrets [][]byte) error {
 	return nil
 }
 
-// Publish sets the state that the peers get: at once, and with each heartbeat from now on. It copies the bytes and does
+// Publish sets the state that the members get: at once, and with each heartbeat from now on. It copies the bytes and does
 // not block; of several in a row only the last may arrive. More than MaxState bytes are an error.
 func (d *Detector) Publish(state []byte) error {
 	if len(state) > MaxState {
@@ -226,8 +226,8 @@ func (d *Detector) Events() <-chan Event { return d.events }
 // Interval is the time between two heartbeats, with the default applied.
 func (d *Detector) Interval() time.Duration { return d.cfg.Interval }
 
-// Status tells how the detectors see each peer, by host.
-func (d *Detector) Status() []PeerStatus {
+// Status tells how the detectors see each member, by host.
+func (d *Detector) Status() []MemberStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.judge.status()
@@ -265,7 +265,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	return errors.Join(err, closing)
 }
 
-// own is the goroutine that owns peers and sessions.
+// own is the goroutine that owns members and sessions.
 func (d *Detector) own(ctx context.Context, failed <-chan error, running *sync.WaitGroup) error {
 	tick := time.NewTicker(d.cfg.Interval / ticksPerInterval)
 	defer tick.Stop()
@@ -290,8 +290,8 @@ func (d *Detector) own(ctx context.Context, failed <-chan error, running *sync.W
 			f(time.Now())
 		case <-d.published:
 			d.sendAll(letter{kind: beat})
-		case <-d.peersSet:
-			d.setPeers(ctx, running)
+		case <-d.membersSet:
+			d.setMembers(ctx, running)
 		case <-deadline.C:
 			d.judged(func(j *judge) { j.tick(time.Now()) })
 		case <-tick.C:

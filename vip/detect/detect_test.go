@@ -72,15 +72,15 @@ func start(t *testing.T, cfg Config) *running {
 	return &running{Detector: d, stop: stop, log: log}
 }
 
-// meet makes the detectors peers of each other and waits until all are up.
+// meet makes the detectors members of each other and waits until all are up.
 func meet(t *testing.T, all ...*running) {
 	t.Helper()
-	var peers []Peer
+	var members []Member
 	for _, d := range all {
-		peers = append(peers, Peer{Host: d.cfg.Host, Address: d.Address()})
+		members = append(members, Member{Host: d.cfg.Host, Address: d.Address()})
 	}
 	for _, d := range all {
-		if err := d.SetPeers(peers); err != nil {
+		if err := d.SetMembers(members); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -128,7 +128,7 @@ func TestHostsFindEachOtherAndTellTheirState(t *testing.T) {
 				}
 			}
 			netns.Eventually(t, patience, "every detector of every peer is heard", func() bool {
-				return !slices.ContainsFunc(a.Status(), func(s PeerStatus) bool {
+				return !slices.ContainsFunc(a.Status(), func(s MemberStatus) bool {
 					return slices.ContainsFunc(s.Detectors, func(d DetectorStatus) bool { return d.Heartbeats < 2 })
 				})
 			})
@@ -197,10 +197,10 @@ func TestAPortThatIsTakenIsNamed(t *testing.T) {
 	}
 }
 
-func TestPeersThatAreRefused(t *testing.T) {
+func TestMembersThatAreRefused(t *testing.T) {
 	d := start(t, Config{Host: "a"})
-	for _, p := range []Peer{{Host: "", Address: d.Address()}, {Host: "b"}, {Host: "b", Address: netip.MustParseAddrPort("192.0.2.1:0")}} {
-		if err := d.SetPeers([]Peer{p}); err == nil {
+	for _, p := range []Member{{Host: "", Address: d.Address()}, {Host: "b"}, {Host: "b", Address: netip.MustParseAddrPort("192.0.2.1:0")}} {
+		if err := d.SetMembers([]Member{p}); err == nil {
 			t.Errorf("%+v: accepted", p)
 		}
 	}
@@ -208,25 +208,25 @@ func TestPeersThatAreRefused(t *testing.T) {
 
 func TestAnotherKeyIsToldOnBothSides(t *testing.T) {
 	a, b := start(t, Config{Host: "a"}), start(t, Config{Host: "b", Keys: [][]byte{secret("x")}})
-	peers := []Peer{{Host: "a", Address: a.Address()}, {Host: "b", Address: b.Address()}}
+	members := []Member{{Host: "a", Address: a.Address()}, {Host: "b", Address: b.Address()}}
 	for _, d := range []*running{a, b} {
-		if err := d.SetPeers(peers); err != nil {
+		if err := d.SetMembers(members); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, c := range []struct {
-		at   *running
-		peer string
+		at     *running
+		member string
 	}{{a, "b"}, {b, "a"}} {
 		for _, via := range []Via{Session, UDP} {
 			netns.Eventually(t, patience, "a stranger on "+string(via), func() bool {
 				return slices.ContainsFunc(c.at.Strangers(), func(s Stranger) bool {
-					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.peer && s.Reason == errForeignKey.Error() && s.Count > 0
+					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.member && s.Reason == errForeignKey.Error() && s.Count > 0
 				})
 			})
 		}
 		if got := c.at.Status()[0]; got.Word != "unknown" {
-			t.Errorf("%s is %s: believed with another key", c.peer, got.Word)
+			t.Errorf("%s is %s: believed with another key", c.member, got.Word)
 		}
 		if lines := strings.Count(c.at.log.String(), "packet not believed"); lines < 1 || lines > 4 {
 			t.Errorf("%d lines about it, want one for each detector and way of failing:\n%s", lines, c.at.log)
@@ -253,7 +253,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 		}
 	}
 	for _, s := range slices.Concat(a.Strangers(), b.Strangers()) {
-		if s.Reason != noPeer { // before SetPeers
+		if s.Reason != noMember { // before SetMembers
 			t.Errorf("not believed on the way: %+v", s)
 		}
 	}
@@ -267,7 +267,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	}
 }
 
-// wire is a peer that is played by the test, at the level of bytes.
+// wire is a member that is played by the test, at the level of bytes.
 type wire struct {
 	t        *testing.T
 	host     string
@@ -301,8 +301,8 @@ func ringOfSecret(t *testing.T) keyring {
 	return ring
 }
 
-func (w *wire) peer() Peer {
-	return Peer{Host: w.host, Address: w.listener.Addr().(*net.TCPAddr).AddrPort()}
+func (w *wire) member() Member {
+	return Member{Host: w.host, Address: w.listener.Addr().(*net.TCPAddr).AddrPort()}
 }
 
 func (w *wire) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
@@ -358,7 +358,7 @@ func (w *wire) session() net.Conn {
 func TestTheEndOfASessionAndARefusedRedialAreACrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Interval: 100 * time.Millisecond, Misses: 50})
 	w := newWire(t, "w", 7)
-	if err := a.SetPeers([]Peer{w.peer()}); err != nil {
+	if err := a.SetMembers([]Member{w.member()}); err != nil {
 		t.Fatal(err)
 	}
 	c := w.session()
@@ -383,7 +383,7 @@ func lived(t *testing.T, a *running) {
 func TestARedialThatIsClosedUngreetedIsACrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Misses: 50})
 	w := newWire(t, "w", 7)
-	if err := a.SetPeers([]Peer{w.peer()}); err != nil {
+	if err := a.SetMembers([]Member{w.member()}); err != nil {
 		t.Fatal(err)
 	}
 	c := w.session()
@@ -403,7 +403,7 @@ func TestARedialThatIsClosedUngreetedIsACrash(t *testing.T) {
 func TestARedialThatIsGreetedIsNoCrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Misses: 50})
 	w := newWire(t, "w", 7)
-	if err := a.SetPeers([]Peer{w.peer()}); err != nil {
+	if err := a.SetMembers([]Member{w.member()}); err != nil {
 		t.Fatal(err)
 	}
 	c := w.session()
@@ -423,11 +423,11 @@ func TestARedialThatIsGreetedIsNoCrash(t *testing.T) {
 	}
 }
 
-// A firewall that refuses TCP is no crash: the peer answers on another detector before that is told.
+// A firewall that refuses TCP is no crash: the member answers on another detector before that is told.
 func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Misses: 50, Confirm: time.Second})
 	w := newWire(t, "w", 7)
-	if err := a.SetPeers([]Peer{w.peer()}); err != nil {
+	if err := a.SetMembers([]Member{w.member()}); err != nil {
 		t.Fatal(err)
 	}
 	c := w.session()
@@ -469,7 +469,7 @@ func TestForgedAndReplayedPacketsAreCountedAndNotBelieved(t *testing.T) {
 	a := start(t, Config{Host: "a"})
 	w := newWire(t, "w", 7)
 	_ = w.listener.Close() // UDP alone
-	if err := a.SetPeers([]Peer{w.peer()}); err != nil {
+	if err := a.SetMembers([]Member{w.member()}); err != nil {
 		t.Fatal(err)
 	}
 	recorded := w.seal(beat, overUDP, [nonceBytes]byte{}, "")
@@ -507,7 +507,7 @@ func TestForgedAndReplayedPacketsAreCountedAndNotBelieved(t *testing.T) {
 	}
 }
 
-// A flood of connections that never prove themselves must not look like a dead process to the peers.
+// A flood of connections that never prove themselves must not look like a dead process to the members.
 func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
 	a := start(t, Config{Host: "a"})
 	for i := range handshakes + 8 {
@@ -533,7 +533,7 @@ func TestAHostThatIsJustNotNamedYetIsNotTold(t *testing.T) {
 	log := &journal{}
 	s := newStrangers(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
-	early := Stranger{Detector: UDP, From: "10.0.0.2", Claims: "b", Reason: noPeer}
+	early := Stranger{Detector: UDP, From: "10.0.0.2", Claims: "b", Reason: noMember}
 	s.note(early, now)
 	s.note(early, now.Add(strangerPatience-1))
 	if log.String() != "" {

@@ -27,7 +27,7 @@ const (
 	Lost
 	// Regained: that detector hears the host again.
 	Regained
-	// Clash: two processes answer to one name, this host's or a peer's.
+	// Clash: two processes answer to one name, this host's or a member's.
 	Clash
 	// Quiet: all detectors are quiet for so long that Silent may follow in a moment, or may not. Told once for each time.
 	Quiet
@@ -76,10 +76,10 @@ type Event struct {
 	Reason string
 }
 
-// Via names a detector, a way to hear a peer: Session, UDP, or "link:" and the interface.
+// Via names a detector, a way to hear a member: Session, UDP, or "link:" and the interface.
 type Via string
 
-// The detectors that every peer has.
+// The detectors that every member has.
 const (
 	Session Via = "session"
 	UDP     Via = "udp"
@@ -87,8 +87,8 @@ const (
 
 func linkVia(name string) Via { return Via("link:" + name) }
 
-// PeerStatus is how the detectors see a peer.
-type PeerStatus struct {
+// MemberStatus is how the detectors see a member.
+type MemberStatus struct {
 	Host    string         `json:"host"`
 	Address netip.AddrPort `json:"address"`
 	// Verdict is Up, Crashed, Silent or Left; 0 for a host that was never heard.
@@ -110,12 +110,12 @@ type PeerStatus struct {
 	Detectors []DetectorStatus `json:"detectors"`
 }
 
-// DetectorStatus is one detector of a peer.
+// DetectorStatus is one detector of a member.
 type DetectorStatus struct {
 	Detector Via `json:"detector"`
-	// Heard is when the peer was last heard there; zero: never.
+	// Heard is when the member was last heard there; zero: never.
 	Heard time.Time `json:"heard,omitzero"`
-	// Lost: quiet while another detector hears the peer.
+	// Lost: quiet while another detector hears the member.
 	Lost bool `json:"lost"`
 	// Heartbeats counts those that were believed.
 	Heartbeats uint64 `json:"heartbeats"`

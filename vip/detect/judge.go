@@ -18,15 +18,15 @@ const (
 	keptIncarnations = 8
 )
 
-// judge holds what is known of the peers and draws the verdicts. It knows no sockets, and time only as arguments.
+// judge holds what is known of the members and draws the verdicts. It knows no sockets, and time only as arguments.
 type judge struct {
 	rules
 	detectors []Via
-	peers     map[string]*peer
+	members   map[string]*member
 	ticked    time.Time
 	grace     time.Time // no silence is judged before
 	stalls    uint64
-	mirror    peer // a process that bears the name of this host, to be challenged
+	mirror    member // a process that bears the name of this host, to be challenged
 
 	out    []Event // for the caller, oldest first
 	logged int     // how many of out stand in the log
@@ -52,8 +52,8 @@ type ask struct {
 	nonce [nonceBytes]byte
 }
 
-type peer struct {
-	Peer
+type member struct {
+	Member
 	incarnation uint64 // of the process that is believed; 0: none
 	earlier     []uint64
 	verdict     Kind
@@ -79,14 +79,14 @@ type peer struct {
 	crashes, silences, falseCrashes, falseSilences, doubts uint64
 }
 
-// ear is one detector of a peer.
+// ear is one detector of a member.
 type ear struct {
 	DetectorStatus
 	counter uint64 // of the newest packet
 }
 
 func newJudge(r rules, now time.Time) *judge {
-	return &judge{rules: r, detectors: []Via{Session, UDP}, peers: map[string]*peer{}, ticked: now}
+	return &judge{rules: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, ticked: now}
 }
 
 // resume begins to judge: what happened between newJudge and now was no stall.
@@ -95,32 +95,32 @@ func (j *judge) resume(now time.Time) {
 	j.grace = now.Add(j.silence())
 }
 
-// watch replaces the peers.
-func (j *judge) watch(peers []Peer) {
+// watch replaces the members.
+func (j *judge) watch(members []Member) {
 	wanted := map[string]bool{}
-	for _, p := range peers {
+	for _, p := range members {
 		wanted[p.Host] = true
-		known := j.peers[p.Host]
+		known := j.members[p.Host]
 		if known == nil {
-			known = &peer{ears: map[Via]*ear{}}
+			known = &member{ears: map[Via]*ear{}}
 			for _, d := range j.detectors {
 				known.ears[d] = &ear{DetectorStatus: DetectorStatus{Detector: d}}
 			}
-			j.peers[p.Host] = known
+			j.members[p.Host] = known
 		}
-		known.Peer = p
+		known.Member = p
 	}
-	for host := range j.peers {
+	for host := range j.members {
 		if !wanted[host] {
-			delete(j.peers, host)
+			delete(j.members, host)
 		}
 	}
 }
 
-// hear takes an authentic packet of a peer. Only a process that has proven itself is believed, and only what is newer
+// hear takes an authentic packet of a member. Only a process that has proven itself is believed, and only what is newer
 // than all that came before on the same detector; of anything else a proof is asked for.
 func (j *judge) hear(now time.Time, via Via, p packet) {
-	from := j.peers[p.from]
+	from := j.members[p.from]
 	if from == nil || from.ears[via] == nil {
 		return
 	}
@@ -154,20 +154,20 @@ func (e *ear) listen(now time.Time, counter uint64) {
 	e.counter = max(e.counter, counter)
 }
 
-func (j *judge) proves(now time.Time, from *peer, p packet) bool {
+func (j *judge) proves(now time.Time, from *member, p packet) bool {
 	return !from.asked.IsZero() && p.to == j.self && p.nonce == from.nonce && now.Sub(from.asked) <= nonceLife
 }
 
 // greeted takes a finished handshake on the session: a proof, as an answer is.
 func (j *judge) greeted(now time.Time, host string, incarnation uint64) {
-	if from := j.peers[host]; from != nil {
+	if from := j.members[host]; from != nil {
 		j.prove(now, from, incarnation)
 		from.ears[Session].Heard = now
 	}
 }
 
 // prove takes that the process lives now.
-func (j *judge) prove(now time.Time, from *peer, incarnation uint64) {
+func (j *judge) prove(now time.Time, from *member, incarnation uint64) {
 	from.asked = time.Time{}
 	if incarnation == from.incarnation {
 		from.ended = false
@@ -198,14 +198,14 @@ func (j *judge) prove(now time.Time, from *peer, incarnation uint64) {
 	j.revive(now, from, Event{Kind: Up, Reason: reason, Restarted: restarted})
 }
 
-func (j *judge) refute(from *peer) {
+func (j *judge) refute(from *member) {
 	if from.suspected {
 		from.suspected = false
 		from.doubts++
 	}
 }
 
-func (j *judge) takeBack(now time.Time, from *peer) {
+func (j *judge) takeBack(now time.Time, from *member) {
 	reason := "it came back after it had left"
 	switch from.verdict {
 	case Crashed:
@@ -219,7 +219,7 @@ func (j *judge) takeBack(now time.Time, from *peer) {
 	j.revive(now, from, Event{Kind: Up, Reason: reason})
 }
 
-func (j *judge) revive(now time.Time, from *peer, e Event) {
+func (j *judge) revive(now time.Time, from *member, e Event) {
 	from.verdict, from.since, from.reason = Up, now, e.Reason
 	for _, ear := range from.ears {
 		ear.Lost = false
@@ -227,7 +227,7 @@ func (j *judge) revive(now time.Time, from *peer, e Event) {
 	j.emit(now, from, e)
 }
 
-func (j *judge) hearState(now time.Time, from *peer, p packet) {
+func (j *judge) hearState(now time.Time, from *member, p packet) {
 	if from.verdict != Up || p.incarnation != from.incarnation || p.counter <= from.stateCounter {
 		return
 	}
@@ -240,7 +240,7 @@ func (j *judge) hearState(now time.Time, from *peer, p packet) {
 
 // ended takes that the other side's kernel ended a session with the process.
 func (j *judge) ended(host string, incarnation uint64) {
-	if from := j.peers[host]; from != nil && from.incarnation == incarnation {
+	if from := j.members[host]; from != nil && from.incarnation == incarnation {
 		from.ended = true
 	}
 }
@@ -248,7 +248,7 @@ func (j *judge) ended(host string, incarnation uint64) {
 // refused takes that nobody serves the host's port: a dial was refused, or ended before the greeting. After the end of a
 // session with the process that is believed, that makes a crash, unless it answers once more.
 func (j *judge) refused(now time.Time, host, why string) {
-	from := j.peers[host]
+	from := j.members[host]
 	if from == nil || from.verdict != Up || !from.ended || from.suspected {
 		return
 	}
@@ -261,7 +261,7 @@ func (j *judge) refused(now time.Time, host, why string) {
 // part of an interval.
 func (j *judge) due() (time.Time, bool) {
 	var next time.Time
-	for _, p := range j.peers {
+	for _, p := range j.members {
 		at := later(p.heard().Add(j.silence()+1), j.grace)
 		if !p.doubted {
 			at = at.Add(j.doubt() - j.silence())
@@ -293,19 +293,19 @@ func (j *judge) confirmed(now time.Time) {
 	}
 }
 
-func (j *judge) leave(now time.Time, from *peer) {
+func (j *judge) leave(now time.Time, from *member) {
 	from.suspected = false
 	j.bury(now, from, Event{Kind: Left, Reason: "it said that it stops"})
 }
 
-func (j *judge) bury(now time.Time, p *peer, e Event) {
+func (j *judge) bury(now time.Time, p *member, e Event) {
 	p.verdict, p.since, p.reason = e.Kind, now, e.Reason
 	p.asked, p.doubted = time.Time{}, false
 	j.emit(now, p, e)
 }
 
 // tick looks for crashes and silence. It must be called ticksPerInterval times in an interval or more often; when it was not, this process was
-// stalled: what the peers sent meanwhile waits in queues, and they get the whole time again before they are judged.
+// stalled: what the members sent meanwhile waits in queues, and they get the whole time again before they are judged.
 func (j *judge) tick(now time.Time) {
 	if now.Sub(j.ticked) > j.interval {
 		j.stalls++
@@ -320,7 +320,7 @@ func (j *judge) tick(now time.Time) {
 	}
 }
 
-func (j *judge) listenFor(now time.Time, p *peer) {
+func (j *judge) listenFor(now time.Time, p *member) {
 	heard := p.heard()
 	quiet := now.Sub(heard)
 	switch {
@@ -346,8 +346,8 @@ func (j *judge) listenFor(now time.Time, p *peer) {
 	}
 }
 
-// compare tells a detector that is quiet while another one hears the peer.
-func (j *judge) compare(now time.Time, p *peer, e *ear, quiet time.Duration) {
+// compare tells a detector that is quiet while another one hears the member.
+func (j *judge) compare(now time.Time, p *member, e *ear, quiet time.Duration) {
 	mine := now.Sub(later(e.Heard, p.since))
 	switch {
 	case !e.Lost && mine > lostMisses*j.interval && quiet <= j.silence():
@@ -365,8 +365,8 @@ func (j *judge) compare(now time.Time, p *peer, e *ear, quiet time.Duration) {
 	}
 }
 
-// heard is when the peer was last heard at all; its proof counts.
-func (p *peer) heard() time.Time {
+// heard is when the member was last heard at all; its proof counts.
+func (p *member) heard() time.Time {
 	last := p.since
 	for _, e := range p.ears {
 		last = later(last, e.Heard)
@@ -383,7 +383,7 @@ func later(a, b time.Time) time.Time {
 
 // challenge asks for a proof of life, at most ticksPerInterval times in an interval. The nonce of an open challenge
 // is used again while it is young, so that a slow answer counts.
-func (j *judge) challenge(now time.Time, p *peer) {
+func (j *judge) challenge(now time.Time, p *member) {
 	if p.asked.IsZero() || now.Sub(p.asked) > nonceLife/2 {
 		_, _ = rand.Read(p.nonce[:]) // never fails (crypto/rand)
 		p.asked, p.sent = now, time.Time{}
@@ -413,14 +413,14 @@ func (j *judge) selfClash(now time.Time) {
 }
 
 // clash tells at most once a minute.
-func (j *judge) clash(now time.Time, p *peer, reason string) {
+func (j *judge) clash(now time.Time, p *member, reason string) {
 	if p.clashed.IsZero() || now.Sub(p.clashed) >= time.Minute {
 		p.clashed = now
 		j.emit(now, p, Event{Kind: Clash, Reason: reason})
 	}
 }
 
-func (j *judge) emit(now time.Time, p *peer, e Event) {
+func (j *judge) emit(now time.Time, p *member, e Event) {
 	e.Host, e.At, e.Incarnation, e.State = p.Host, now, p.incarnation, p.state
 	j.queue(e)
 }
@@ -449,12 +449,12 @@ func (j *judge) taken() {
 	j.logged = max(j.logged-1, 0)
 }
 
-func (j *judge) sorted() []*peer {
-	list := make([]*peer, 0, len(j.peers))
-	for _, p := range j.peers {
+func (j *judge) sorted() []*member {
+	list := make([]*member, 0, len(j.members))
+	for _, p := range j.members {
 		list = append(list, p)
 	}
-	slices.SortFunc(list, func(a, b *peer) int { return strings.Compare(a.Host, b.Host) })
+	slices.SortFunc(list, func(a, b *member) int { return strings.Compare(a.Host, b.Host) })
 	return list
 }
 
@@ -466,10 +466,10 @@ func (j *judge) names() string {
 	return strings.Join(words, ", ")
 }
 
-func (j *judge) status() []PeerStatus {
-	list := make([]PeerStatus, 0, len(j.peers))
+func (j *judge) status() []MemberStatus {
+	list := make([]MemberStatus, 0, len(j.members))
 	for _, p := range j.sorted() {
-		s := PeerStatus{
+		s := MemberStatus{
 			Host: p.Host, Address: p.Address, Verdict: p.verdict, Word: "unknown", Since: p.since, Reason: p.reason, Incarnation: p.incarnation,
 			Crashes: p.crashes, Silences: p.silences, FalseCrashes: p.falseCrashes, FalseSilences: p.falseSilences, Doubts: p.doubts,
 		}

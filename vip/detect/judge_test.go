@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// bench is a judge with a clock of its own and the peers alpha and beta; it speaks for them.
+// bench is a judge with a clock of its own and the members alpha and beta; it speaks for them.
 type bench struct {
 	t *testing.T
 	*judge
@@ -26,7 +26,7 @@ func newBench(t *testing.T) *bench {
 	start := time.Unix(1000, 0)
 	j := newJudge(rules{self: "self", incarnation: 1, interval: 4 * step, misses: 3, confirm: 5 * time.Millisecond}, start)
 	j.detectors = append(j.detectors, linkVia("eth0"))
-	j.watch([]Peer{{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")}})
+	j.watch([]Member{{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")}})
 	j.resume(start)
 	return &bench{t: t, judge: j, now: start}
 }
@@ -181,14 +181,17 @@ func TestAnswersThatProveNothing(t *testing.T) {
 		return packet{kind: answer, from: "beta", to: "self", incarnation: 77, counter: 1e6, nonce: b.asks[0].nonce}
 	}
 	for name, spoil := range map[string]func(*bench, *packet){
-		"another nonce":     func(_ *bench, p *packet) { p.nonce[0]++ },
-		"for another host":  func(_ *bench, p *packet) { p.to = "alpha" },
-		"of another host":   func(_ *bench, p *packet) { p.from = "alpha" },
-		"no answer":         func(_ *bench, p *packet) { p.kind = beat },
-		"too late":          func(b *bench, _ *packet) { b.now = b.now.Add(nonceLife + 1) },
-		"no host of ours":   func(_ *bench, p *packet) { p.from = "gamma" },
-		"answered before":   func(b *bench, p *packet) { b.hear(b.now, UDP, *p); b.told(); p.incarnation = 78 },
-		"an older question": func(b *bench, p *packet) { b.peers["beta"].asked = time.Time{}; b.challenge(b.now, b.peers["beta"]) },
+		"another nonce":    func(_ *bench, p *packet) { p.nonce[0]++ },
+		"for another host": func(_ *bench, p *packet) { p.to = "alpha" },
+		"of another host":  func(_ *bench, p *packet) { p.from = "alpha" },
+		"no answer":        func(_ *bench, p *packet) { p.kind = beat },
+		"too late":         func(b *bench, _ *packet) { b.now = b.now.Add(nonceLife + 1) },
+		"no host of ours":  func(_ *bench, p *packet) { p.from = "gamma" },
+		"answered before":  func(b *bench, p *packet) { b.hear(b.now, UDP, *p); b.told(); p.incarnation = 78 },
+		"an older question": func(b *bench, p *packet) {
+			b.members["beta"].asked = time.Time{}
+			b.challenge(b.now, b.members["beta"])
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t)
@@ -240,7 +243,7 @@ func TestACrashOfAnotherProcessIsNone(t *testing.T) {
 	b.refused(b.now, "beta", "refused")
 	b.ended("gamma", 1)
 	b.refused(b.now, "gamma", "refused")
-	if b.peers["beta"].suspected {
+	if b.members["beta"].suspected {
 		t.Error("beta is suspected")
 	}
 	b.confirmed(b.now.Add(time.Second))
@@ -314,7 +317,7 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	newest.counter = 1e9
 	b.hear(b.now, UDP, newest)
 	b.want("a recording of the earlier boot", "")
-	if got := b.peers["beta"].state; bytes.Equal(got, []byte("ten")) {
+	if got := b.members["beta"].state; bytes.Equal(got, []byte("ten")) {
 		t.Error("the state of the earlier boot is believed")
 	}
 }
@@ -345,10 +348,10 @@ func TestTwoProcessesOfOneName(t *testing.T) {
 	b.want("our name with a proof", "self clash")
 }
 
-func TestPeersThatAreNoLongerWanted(t *testing.T) {
+func TestMembersThatAreNoLongerWanted(t *testing.T) {
 	b := newBench(t)
 	b.up("alpha", "beta")
-	b.watch([]Peer{{Host: "alpha"}})
+	b.watch([]Member{{Host: "alpha"}})
 	b.pass(time.Second, all(), "alpha")
 	b.want("beta forgotten", "")
 	if len(b.status()) != 1 {

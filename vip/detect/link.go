@@ -118,7 +118,7 @@ func (d *Detector) sendLink(ctx context.Context, l *link, conn *rawpacket.Conn, 
 		case <-l.out.wake:
 		}
 		for _, letter := range l.out.take() {
-			_, _ = conn.WriteTo(frame(broadcast.HardwareAddr, own, d.seal(letter, overLink)), broadcast) // down, or full: the peer judges by what comes
+			_, _ = conn.WriteTo(frame(broadcast.HardwareAddr, own, d.seal(letter, overLink)), broadcast) // down, or full: the member judges by what comes
 		}
 	}
 }

@@ -59,7 +59,7 @@ func (d *Detector) seal(l letter, over channel) []byte {
 	})
 }
 
-// sendAll sends to every peer over every channel.
+// sendAll sends to every member over every channel.
 func (d *Detector) sendAll(l letter) {
 	for s := range d.sessions {
 		s.out.put(l)
@@ -67,13 +67,13 @@ func (d *Detector) sendAll(l letter) {
 	for _, link := range d.links {
 		link.out.put(l)
 	}
-	for _, p := range d.peers {
+	for _, p := range d.members {
 		l.address = p.address
 		d.udpOut.put(l)
 	}
 }
 
-// sendTo sends to one peer over every channel; on links all hear it.
+// sendTo sends to one member over every channel; on links all hear it.
 func (d *Detector) sendTo(host string, l letter) {
 	for s := range d.sessions {
 		if s.host == host {
@@ -83,19 +83,19 @@ func (d *Detector) sendTo(host string, l letter) {
 	for _, link := range d.links {
 		link.out.put(l)
 	}
-	if p := d.peers[host]; p != nil {
+	if p := d.members[host]; p != nil {
 		l.address = p.address
 		d.udpOut.put(l)
 	}
 }
 
-// sayFarewell tells the peers that this process stops, without a queue: the senders end with it.
+// sayFarewell tells the members that this process stops, without a queue: the senders end with it.
 func (d *Detector) sayFarewell() {
 	l := letter{kind: farewell}
 	for s := range d.sessions {
 		_ = s.write(d.seal(l, overSession)) // the others carry it too
 	}
-	for _, p := range d.peers {
+	for _, p := range d.members {
 		_, _ = d.udp.WriteToUDPAddrPort(d.seal(l, overUDP), p.address) // likewise
 	}
 }

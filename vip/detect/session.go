@@ -34,11 +34,11 @@ const (
 
 func (c Config) idle() time.Duration { return max(idleMisses*c.Interval, idleLeast) }
 
-// remote is a peer whose session is kept by a goroutine.
+// remote is a member whose session is kept by a goroutine.
 type remote struct {
 	address netip.AddrPort
 	stop    context.CancelFunc
-	ended   chan struct{} // capacity 1: the peer ended a session that it had dialed: dial now
+	ended   chan struct{} // capacity 1: the member ended a session that it had dialed: dial now
 }
 
 type session struct {
@@ -50,14 +50,14 @@ type session struct {
 	writing     sync.Mutex // frames are whole
 }
 
-// setPeers follows what SetPeers wants.
-func (d *Detector) setPeers(ctx context.Context, running *sync.WaitGroup) {
+// setMembers follows what SetMembers wants.
+func (d *Detector) setMembers(ctx context.Context, running *sync.WaitGroup) {
 	wanted := *d.wanted.Load()
 	d.judged(func(j *judge) { j.watch(wanted) })
 	keep := map[string]bool{}
 	for _, p := range wanted {
 		keep[p.Host] = true
-		if known := d.peers[p.Host]; known != nil {
+		if known := d.members[p.Host]; known != nil {
 			if known.address == p.Address {
 				continue
 			}
@@ -65,20 +65,20 @@ func (d *Detector) setPeers(ctx context.Context, running *sync.WaitGroup) {
 		}
 		dialing, stop := context.WithCancel(ctx)
 		r := &remote{address: p.Address, stop: stop, ended: make(chan struct{}, 1)}
-		d.peers[p.Host] = r
+		d.members[p.Host] = r
 		running.Go(func() { d.keepSession(dialing, p, r.ended) })
 	}
-	for host, r := range d.peers {
+	for host, r := range d.members {
 		if !keep[host] {
 			r.stop()
-			delete(d.peers, host)
+			delete(d.members, host)
 		}
 	}
 	d.sendAll(letter{kind: beat})
 }
 
-// keepSession dials the peer for ever, and finds out what the end of a session means.
-func (d *Detector) keepSession(ctx context.Context, p Peer, ended <-chan struct{}) {
+// keepSession dials the member for ever, and finds out what the end of a session means.
+func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struct{}) {
 	wait := d.cfg.Interval
 	for ctx.Err() == nil {
 		s, err := d.dial(ctx, p)
@@ -86,7 +86,7 @@ func (d *Detector) keepSession(ctx context.Context, p Peer, ended <-chan struct{
 		case err == nil:
 			wait = d.cfg.Interval
 			begun := time.Now()
-			if d.runSession(ctx, s) == endedByPeer && time.Since(begun) > wait {
+			if d.runSession(ctx, s) == endedByMember && time.Since(begun) > wait {
 				continue // at once: the redial is the proof
 			}
 		case proves(err):
@@ -103,7 +103,7 @@ func (d *Detector) keepSession(ctx context.Context, p Peer, ended <-chan struct{
 	}
 }
 
-// errUngreeted is a connection that the peer's kernel accepted and ended before the greeting.
+// errUngreeted is a connection that the member's kernel accepted and ended before the greeting.
 var errUngreeted = errors.New("closed before the greeting")
 
 // proves says whether a redial shows that nobody serves the port: refused, or ended before the greeting. Timeouts and
@@ -113,7 +113,7 @@ func proves(err error) bool {
 }
 
 // dial connects and does the dialer's part of the handshake.
-func (d *Detector) dial(ctx context.Context, p Peer) (*session, error) {
+func (d *Detector) dial(ctx context.Context, p Member) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	dialer.SetMultipathTCP(false)
 	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == p.Address.Addr().Is4() {
@@ -139,7 +139,7 @@ func (d *Detector) introduce(s *session) error {
 	}
 	greeting, err := d.readPacket(s)
 	if err != nil {
-		if closedByPeer(err) {
+		if closedByMember(err) {
 			return errUngreeted
 		}
 		return fmt.Errorf("read the greeting: %w", err)
@@ -229,9 +229,9 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 		_ = s.conn.Close() // told by the judge
 		return
 	}
-	if d.runSession(ctx, s) == endedByPeer {
+	if d.runSession(ctx, s) == endedByMember {
 		d.post(func(time.Time) {
-			if r := d.peers[s.host]; r != nil {
+			if r := d.members[s.host]; r != nil {
 				poke(r.ended)
 			}
 		})
@@ -241,8 +241,8 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 type ending int
 
 const (
-	endedHere   ending = iota // by this side: a deadline, another session, the end
-	endedByPeer               // FIN or RST
+	endedHere     ending = iota // by this side: a deadline, another session, the end
+	endedByMember               // FIN or RST
 )
 
 // runSession sends and receives until the session ends.
@@ -261,8 +261,8 @@ func (d *Detector) runSession(ctx context.Context, s *session) ending {
 		}
 		p, err := d.readPacket(s)
 		if err != nil {
-			if ctx.Err() == nil && closedByPeer(err) {
-				end = endedByPeer
+			if ctx.Err() == nil && closedByMember(err) {
+				end = endedByMember
 			}
 			break
 		}
@@ -272,7 +272,7 @@ func (d *Detector) runSession(ctx context.Context, s *session) ending {
 	}
 	d.post(func(time.Time) {
 		delete(d.sessions, s)
-		if end == endedByPeer {
+		if end == endedByMember {
 			d.judged(func(j *judge) { j.ended(s.host, s.incarnation) })
 		}
 	})
@@ -367,8 +367,8 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return b, nil
 }
 
-// closedByPeer tells a FIN or RST from a deadline, from what this side closed, and from bytes that are no frame.
-func closedByPeer(err error) bool {
+// closedByMember tells a FIN or RST from a deadline, from what this side closed, and from bytes that are no frame.
+func closedByMember(err error) bool {
 	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
 		return false
 	}

@@ -29,11 +29,11 @@ const (
 	// strangerBurst bounds the lines about new strangers in strangerLog.
 	strangerBurst = 8
 	// strangerPatience is how long an authentic host may stay unknown until it is told: it may have been started a
-	// moment before SetPeers names it.
+	// moment before SetMembers names it.
 	strangerPatience = 10 * time.Second
 )
 
-const noPeer = "authentic, but no host of this name is among the peers"
+const noMember = "authentic, but no host of this name is among the peers"
 
 type strangers struct {
 	log *slog.Logger
@@ -58,7 +58,7 @@ func (s *strangers) note(n Stranger, now time.Time) {
 	k := s.find(n, now)
 	k.Count++
 	k.Last = now
-	if n.Reason == noPeer && now.Sub(k.First) < strangerPatience {
+	if n.Reason == noMember && now.Sub(k.First) < strangerPatience {
 		return
 	}
 	if !k.logged.IsZero() && now.Sub(k.logged) < strangerLog {

@@ -75,7 +75,7 @@ func (d *Detector) sendUDP(ctx context.Context) {
 		case <-d.udpOut.wake:
 		}
 		for _, l := range d.udpOut.take() {
-			_, _ = d.udp.WriteToUDPAddrPort(d.seal(l, overUDP), l.address) // a lost heartbeat is what the peer judges by
+			_, _ = d.udp.WriteToUDPAddrPort(d.seal(l, overUDP), l.address) // a lost heartbeat is what the member judges by
 		}
 	}
 }
@@ -103,8 +103,8 @@ func (d *Detector) believe(via Via, p packet, from string, reply func(letter)) {
 			switch {
 			case p.from == d.cfg.Host:
 				j.hearSelf(now, p)
-			case j.peers[p.from] == nil:
-				d.strangers.note(Stranger{Detector: via, From: from, Claims: p.from, Reason: noPeer}, now)
+			case j.members[p.from] == nil:
+				d.strangers.note(Stranger{Detector: via, From: from, Claims: p.from, Reason: noMember}, now)
 			default:
 				j.hear(now, via, p)
 			}

@@ -170,10 +170,10 @@ func (k *keeper) tell(t speaker.Transition) {
 	case t.Reason == speaker.HandedOver && k.circles(t.VIP):
 		k.follow(t.VIP, k.now)
 	case t.Reason == speaker.HandedOver: // the host before this one sends on in its turn
-		k.forward(t.VIP, t.Peer, flows.Circle{Take: k.takes[t.VIP]}, k.now)
+		k.forward(t.VIP, t.Member, flows.Circle{Take: k.takes[t.VIP]}, k.now)
 	case t.Reason == speaker.OwnerCrashed: // clients may wait: what is older ends at its own deadline
 		delete(k.led, t.VIP) // it joins the circle when its speaker is back
-		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Peer)), until: now.Add(min(k.keep, afterCrash))})
+		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
 	case t.To == speaker.Active && k.circles(t.VIP): // whoever had it has not said that it gave it away: no copies
 		k.follow(t.VIP, k.soon)
 	}

@@ -22,7 +22,7 @@ type members struct {
 	gossip   *gossip.Gossip
 	detector *detect.Detector
 	port     uint16
-	events   chan<- speaker.PeerEvent
+	events   chan<- speaker.MemberEvent
 	own      func() []netip.Addr // this host's addresses on the VIPs' networks
 	log      *slog.Logger
 	told     string // metadata
@@ -136,41 +136,41 @@ func (m *members) follow(ctx context.Context) {
 		}
 	}
 	changed := !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.address == b.address })
-	peers := make([]detect.Peer, 0, len(m.known))
+	hosts := make([]detect.Member, 0, len(m.known))
 	for name, k := range m.known {
-		peers = append(peers, detect.Peer{Host: name, Address: k.address})
+		hosts = append(hosts, detect.Member{Host: name, Address: k.address})
 	}
 	m.mu.Unlock()
 	if !changed {
 		return
 	}
-	if err := m.detector.SetPeers(peers); err != nil {
+	if err := m.detector.SetMembers(hosts); err != nil {
 		m.log.Error("the detectors keep their old peers", "err", err)
 	}
 	slices.Sort(forgotten)
 	for _, name := range forgotten {
 		m.log.Info("a host is forgotten: nothing was heard of it for long", "peer", name)
-		m.send(ctx, speaker.PeerEvent{Host: election.Host(name), Kind: speaker.PeerGone, Reason: "no member any more"})
+		m.send(ctx, speaker.MemberEvent{Host: election.Host(name), Kind: speaker.MemberGone, Reason: "no member any more"})
 	}
 }
 
 // heard tells that the detectors hear the host.
 func (m *members) heard(name string) bool {
-	return slices.ContainsFunc(m.detector.Status(), func(s detect.PeerStatus) bool { return s.Host == name && s.Verdict == detect.Up })
+	return slices.ContainsFunc(m.detector.Status(), func(s detect.MemberStatus) bool { return s.Host == name && s.Verdict == detect.Up })
 }
 
 // pass translates what the detectors say.
 func (m *members) pass(ctx context.Context, e detect.Event) {
-	out := speaker.PeerEvent{Host: election.Host(e.Host), State: e.State, Reason: e.Reason}
+	out := speaker.MemberEvent{Host: election.Host(e.Host), State: e.State, Reason: e.Reason}
 	switch e.Kind {
 	case detect.Up, detect.State:
-		out.Kind = speaker.PeerHeard
+		out.Kind = speaker.MemberHeard
 	case detect.Crashed, detect.Left:
-		out.Kind = speaker.PeerCrashed // a farewell is as good a proof
+		out.Kind = speaker.MemberCrashed // a farewell is as good a proof
 	case detect.Quiet:
-		out.Kind = speaker.PeerQuiet
+		out.Kind = speaker.MemberQuiet
 	case detect.Silent:
-		out.Kind = speaker.PeerSilent
+		out.Kind = speaker.MemberSilent
 	case detect.Lost, detect.Regained, detect.Clash: // told in the log and the status
 		return
 	default:
@@ -179,7 +179,7 @@ func (m *members) pass(ctx context.Context, e detect.Event) {
 	m.send(ctx, out)
 }
 
-func (m *members) send(ctx context.Context, e speaker.PeerEvent) {
+func (m *members) send(ctx context.Context, e speaker.MemberEvent) {
 	select {
 	case m.events <- e:
 	case <-ctx.Done():

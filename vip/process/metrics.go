@@ -57,12 +57,12 @@ func metricList() []metric {
 		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s Status) float64 { return truth(len(s.Degraded) > 0) })},
 		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s Status) float64 { return float64(s.Stalls) })},
 		{"headgate_vip_peer_alive", "1 while the peer is heard.", gauge, peer, func(s Status, set func(float64, ...string)) {
-			for _, p := range s.Peers {
+			for _, p := range s.Members {
 				set(truth(p.Alive), string(p.Host))
 			}
 		}},
 		{"headgate_vip_peer_ready", "1 while the peer's proxy can serve.", gauge, peer, func(s Status, set func(float64, ...string)) {
-			for _, p := range s.Peers {
+			for _, p := range s.Members {
 				set(truth(p.Alive && p.Ready), string(p.Host))
 			}
 		}},

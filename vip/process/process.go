@@ -63,8 +63,8 @@ type Process struct {
 	speaker   *speaker.Speaker // nil: this host has no VIP, and of all parts only socket and routes
 	faults    []string         // of this host's settings, found at the start
 
-	peerEvents chan speaker.PeerEvent
-	health     chan speaker.Health
+	memberEvents chan speaker.MemberEvent
+	health       chan speaker.Health
 }
 
 // Paths are the files of the process.
@@ -74,7 +74,7 @@ type Paths struct {
 	Lock      string // held while the process lives
 	Addresses string // vip/addr's state: which addresses are ours
 	Flows     string // vip/flows's
-	Keep      string // exists while no peer could take over: a cleanup leaves the addresses then
+	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
 	Keyring   string // the secrets after a rotation; in the state directory
 	Routes    string // the routes to pods; likewise
@@ -103,7 +103,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	}
 	p := &Process{
 		config: c, host: host, version: version, started: time.Now(), log: log, paths: PathsOf(c), scheduler: Scheduler(),
-		peerEvents: make(chan speaker.PeerEvent), health: make(chan speaker.Health), rest: newRest(isRealtime()),
+		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), rest: newRest(isRealtime()),
 	}
 	if err := p.open(ctx); err != nil {
 		return nil, errors.Join(err, p.close())
@@ -138,7 +138,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("room", "notify"))
 	p.flows = newKeeper(p.config, p.host, p.paths.Flows, p.log.With("room", "flows"), p.rest.take)
 	p.kernel = newKernel(p.addresses, p.paths.Keep, p.config.VIP.All(), p.log)
-	if err := p.openPeers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
+	if err := p.openMembers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
 		return err
 	}
 	p.account = newAccount()
@@ -165,8 +165,8 @@ func (p *Process) checkSettings() {
 	}
 }
 
-// openPeers opens gossip and the detectors, unless this host is alone.
-func (p *Process) openPeers() error {
+// openMembers opens gossip and the detectors, unless this host is alone.
+func (p *Process) openMembers() error {
 	g := p.config.Gossip
 	if len(g.Peers) == 0 {
 		return nil
@@ -210,7 +210,7 @@ func (p *Process) openPeers() error {
 	}
 	keys.follow(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.peerEvents, own: p.own,
+		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own,
 		log: p.log.With("room", "members"), known: map[string]member{},
 	}
 	p.flows.at = p.members.addresses
@@ -294,15 +294,15 @@ func (p *Process) openSpeaker() error {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: election.Host(p.host), VIPs: vips, Peers: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
+		Host: election.Host(p.host), VIPs: vips, Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("room", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
-		PeerEvents: p.peerEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
+		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})
 	return err
 }
 
-// expected is how many other hosts the list of peers names. This host's own addresses do not count.
+// expected is how many other hosts gossip.peers names. This host's own addresses do not count.
 func (p *Process) expected() int {
 	own := map[string]bool{p.host: true}
 	if addresses, err := net.InterfaceAddrs(); err == nil {
@@ -348,7 +348,7 @@ func (p *Process) observe(t speaker.Transition) {
 }
 
 // Run owns the VIPs until ctx ends. Then, each stage once the one before has ended: the speaker hands over what it has;
-// what it works with stops (proxy check, peers, hooks, routes); the admin socket and the metrics go last. It returns nil, or the
+// what it works with stops (proxy check, members, hooks, routes); the admin socket and the metrics go last. It returns nil, or the
 // first thing that failed, which stops all in the same order.
 func (p *Process) Run(ctx context.Context) error {
 	g, first := errgroup.WithContext(ctx)

@@ -27,7 +27,7 @@ type rest struct {
 }
 
 // newRest also keeps the process to two cores: all its threads go before those of the proxy, and the collector takes every core that
-// Go may use. With one a peer's death is noticed later, since whatever waits for the kernel holds the others up. nil: no rest is needed.
+// Go may use. With one a member's death is noticed later, since whatever waits for the kernel holds the others up. nil: no rest is needed.
 func newRest(realtime bool) *rest { //nolint:revive // flag-parameter: a property of the process
 	if !realtime {
 		return nil

@@ -26,11 +26,11 @@ type Status struct {
 
 	speaker.Status
 
-	// Detectors tell how each peer is heard; empty when this host is alone, as are the next three.
-	Detectors []detect.PeerStatus `json:"detectors"`
-	Strangers []detect.Stranger   `json:"strangers"` // whose packets are not believed
-	Gossip    *gossip.Status      `json:"gossip,omitempty"`
-	Flows     []Flow              `json:"flows"` // second chances of open connections
+	// Detectors tell how each member is heard; empty when this host is alone, as are the next three.
+	Detectors []detect.MemberStatus `json:"detectors"`
+	Strangers []detect.Stranger     `json:"strangers"` // whose packets are not believed
+	Gossip    *gossip.Status        `json:"gossip,omitempty"`
+	Flows     []Flow                `json:"flows"` // second chances of open connections
 	// DetectorStalls counts how often the detectors found this process stalled, and paused judging.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
@@ -87,11 +87,11 @@ func (p *Process) status() Status {
 	now := time.Now()
 	s := Status{
 		Version: p.version, PID: os.Getpid(), Started: p.started, Time: now, Scheduler: p.scheduler, Routes: p.countRoutes(),
-		Detectors: []detect.PeerStatus{}, Strangers: []detect.Stranger{}, Flows: []Flow{}, Counts: []Count{}, Degraded: []string{},
+		Detectors: []detect.MemberStatus{}, Strangers: []detect.Stranger{}, Flows: []Flow{}, Counts: []Count{}, Degraded: []string{},
 	}
 	if p.speaker == nil {
 		s.RoutesOnly = true
-		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Peers: []speaker.PeerStatus{}, Recent: []speaker.Transition{}}
+		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{}}
 		s.byClock(now)
 		return s
 	}
@@ -116,13 +116,13 @@ func (s *Status) byClock(now time.Time) {
 			*t = now.Add(t.Sub(now))
 		}
 	}
-	s.VIPs, s.Peers, s.Recent = slices.Clone(s.VIPs), slices.Clone(s.Peers), slices.Clone(s.Recent) // others read the speaker's
+	s.VIPs, s.Members, s.Recent = slices.Clone(s.VIPs), slices.Clone(s.Members), slices.Clone(s.Recent) // others read the speaker's
 	wall(&s.Started)
 	for i := range s.VIPs {
 		wall(&s.VIPs[i].Since)
 	}
-	for i := range s.Peers {
-		wall(&s.Peers[i].Since)
+	for i := range s.Members {
+		wall(&s.Members[i].Since)
 	}
 	for i := range s.Recent {
 		wall(&s.Recent[i].At)
@@ -171,7 +171,7 @@ func (s Status) degraded() []string {
 	if s.Draining {
 		add("this host is drained: 'headgate undrain' ends that")
 	}
-	for _, p := range s.Peers {
+	for _, p := range s.Members {
 		switch {
 		case p.Error != "":
 			add("%s is not understood: %s", p.Host, p.Error)
@@ -181,7 +181,7 @@ func (s Status) degraded() []string {
 			add("%s lives, but its proxy cannot serve", p.Host)
 		}
 	}
-	if s.Lasting && len(s.Peers) > 0 {
+	if s.Lasting && len(s.Members) > 0 {
 		add("no other host could take over")
 	}
 	return append(list, s.weak()...)

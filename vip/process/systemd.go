@@ -81,7 +81,7 @@ func line(s speaker.Status) string {
 		}
 	}
 	alive := 0
-	for _, peer := range s.Peers {
+	for _, peer := range s.Members {
 		if peer.Alive {
 			alive++
 		}

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 
 func moment() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
-// healthy is a host that owns one of two VIPs and hears its peer.
+// healthy is a host that owns one of two VIPs and hears its member.
 func healthy() Status {
 	at := moment()
 	s := Status{
@@ -53,10 +53,10 @@ func healthy() Status {
 				},
 				{Name: "web", Addresses: []string{"192.0.2.11/32 eth0", "2001:db8::11/128 eth0"}, State: speaker.Backup, Owner: "edge2", Term: 1, Since: at.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Wants: "stands by"},
 			},
-			Peers:  []speaker.PeerStatus{{Host: "edge2", Alive: true, Since: at.Add(-time.Hour), Ready: true}},
-			Recent: []speaker.Transition{{VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Peer: "edge2", Detail: "its session ended", At: at.Add(-time.Minute)}},
+			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: at.Add(-time.Hour), Ready: true}},
+			Recent:  []speaker.Transition{{VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2", Detail: "its session ended", At: at.Add(-time.Minute)}},
 		},
-		Detectors: []detect.PeerStatus{{
+		Detectors: []detect.MemberStatus{{
 			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: detect.Up, Word: "up", Crashes: 1,
 			Detectors: []detect.DetectorStatus{{Detector: detect.Session, Heard: at.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
@@ -74,12 +74,12 @@ func broken() Status {
 	s.Ready, s.Health, s.Draining, s.Stopping, s.Lasting, s.Stalls = false, "the proxy says nothing for 100ms", true, true, true, 2
 	s.VIPs[0] = speaker.VIPStatus{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100, Since: moment(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist", Conflicts: 4, Rival: "aa:00:00:00:00:01"}
 	s.VIPs[1].Owner, s.VIPs[1].Wants, s.VIPs[1].Manual = "", "waits for the proxy", true
-	s.Peers = []speaker.PeerStatus{
+	s.Members = []speaker.MemberStatus{
 		{Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: moment().Add(-time.Second), Crashed: true, Draining: true, Leaving: true},
 		{Host: "edge3", Alive: true, Since: moment().Add(-time.Second)}, {Host: "edge4", Alive: true, Ready: true, Error: "version 2"},
 	}
 	s.Detectors[0].Detectors[0].Lost = true
-	s.Detectors = append(s.Detectors, detect.PeerStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
+	s.Detectors = append(s.Detectors, detect.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
 	s.Strangers = []detect.Stranger{{Detector: detect.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Message: "10.0.0.12 has another key"}}

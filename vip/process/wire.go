@@ -58,7 +58,7 @@ func newWire(log *slog.Logger, rest func()) *wire {
 	return &wire{log: log, rest: rest, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[place]link{}, refused: map[place]refusal{}}
 }
 
-// prepare opens the links that will be needed, before there is any session with a peer: the kernel closes the files of a
+// prepare opens the links that will be needed, before there is any session with a member: the kernel closes the files of a
 // process that was killed from the newest to the oldest, and each packet socket takes it some 10 ms (packet_release
 // waits for an RCU grace period). The sessions, whose end is how the others know, must not come after them. A link
 // that cannot be opened now is opened when it is needed.

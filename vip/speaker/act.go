@@ -60,7 +60,7 @@ func sameAddresses(a, b []Address) bool {
 
 // wantedLifetime is long while nobody could take over: then a restart must lose nothing.
 func (m *machine) wantedLifetime() time.Duration {
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		if p.alive && p.state != nil && p.state.Ready && !p.state.Leaving {
 			return m.Timing.Lifetime
 		}
@@ -140,7 +140,7 @@ func (m *machine) announce(u *unit) {
 	}
 }
 
-// finish ends the stop once everything is handed over, or cannot be. What no peer could take stays in the kernel for
+// finish ends the stop once everything is handed over, or cannot be. What no member could take stays in the kernel for
 // Timing.Lasting: the next start adopts it.
 func (m *machine) finish(now time.Time) {
 	if m.stopping.IsZero() || m.stopped {
@@ -166,7 +166,7 @@ func (m *machine) finish(now time.Time) {
 	m.reconcile(now)
 }
 
-// publish tells the peers what changed.
+// publish tells the members what changed.
 func (m *machine) publish(now time.Time) {
 	m.requests = slices.DeleteFunc(m.requests, func(o outgoing) bool { return !now.Before(o.till) })
 	msg := m.message(now)

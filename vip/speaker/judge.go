@@ -23,7 +23,7 @@ func (m *machine) judgeActive(u *unit, now time.Time) {
 	rival, word := m.strongest(u)
 	if rival != nil {
 		if why := m.yields(u, rival, word, now); why != "" {
-			c := change{to: Backup, reason: why, peer: rival.host}
+			c := change{to: Backup, reason: why, member: rival.host}
 			if why == ProxyNotReady {
 				c.detail = m.health.Reason
 			}
@@ -51,7 +51,7 @@ func (m *machine) judgeActive(u *unit, now time.Time) {
 // yields tells why this owner lets go for another one; "" when it does not. A lower term lets go at once. A rival with
 // less right does the same as soon as it hears of us; where that does not happen it is deaf, and rank decides. It may
 // know nothing of us at all: then only we can end it.
-func (m *machine) yields(u *unit, rival *peer, word *entry, now time.Time) Reason {
+func (m *machine) yields(u *unit, rival *member, word *entry, now time.Time) Reason {
 	better := better(u, rival, word, m.Host, u.priority())
 	switch {
 	case word.Term > u.term && u.offer.to == rival.host && !u.unready.IsZero():
@@ -129,7 +129,7 @@ func (m *machine) holdOut(u *unit, now time.Time) {
 
 // unheard tells that there is a host of which nothing is heard, and which may live.
 func (m *machine) unheard() bool {
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		if !p.alive && !p.proven {
 			return true
 		}
@@ -139,7 +139,7 @@ func (m *machine) unheard() bool {
 
 // fading tells that a host that seems to live is about to be judged silent, perhaps.
 func (m *machine) fading(host election.Host, now time.Time) bool {
-	p := m.peers[host]
+	p := m.members[host]
 	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
 }
 
@@ -191,7 +191,7 @@ func ready(candidates []election.Candidate, host election.Host) bool {
 func (m *machine) letGo(u *unit, now time.Time, c change) {
 	// Nobody had it a moment ago: whoever takes it next needs no probe, this host among them. One that slept, or whose
 	// link was down, cannot know that.
-	if c.peer == "" && c.reason != Stalled && c.reason != LinkDown {
+	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		u.freed = freed{u.term, now, m.Host}
 	}
 	u.rest()
@@ -205,14 +205,14 @@ func (m *machine) judgeBackup(u *unit, now time.Time) {
 	if owner != nil {
 		u.freeSince, u.probe, u.nextProbe, u.occupant = time.Time{}, probing{}, time.Time{}, nil
 		if able && word.Offered == hostID(m.Host) {
-			c := change{to: Active, reason: HandedOver, peer: owner.host}
+			c := change{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.state.Ready {
 				c.reason = OwnerUnready
 			}
 			m.take(u, now, c)
 			u.sticky = word.Manual
 		} else if able && m.deaf(u, owner, now) {
-			m.take(u, now, change{to: Active, reason: OwnerUnready, peer: owner.host, detail: "it offers it to nobody"})
+			m.take(u, now, change{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
 		} else if able && !now.Before(m.graceTill) {
 			m.probeEarly(u, owner, now)
 		}
@@ -245,7 +245,7 @@ func (m *machine) judgeBackup(u *unit, now time.Time) {
 }
 
 // deaf tells that the owner cannot serve the VIP and does not hear that this host, the next one for it, can.
-func (m *machine) deaf(u *unit, owner *peer, now time.Time) bool {
+func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
 	wait, turn := m.turn(u, now)
 	if owner.state.Ready || !turn {
 		u.ownerUnready = time.Time{}
@@ -275,9 +275,9 @@ type freedom struct {
 func (m *machine) freedom(u *unit, now time.Time) freedom {
 	top := u.top()
 	if f := u.freed; f.term == top && f.host != "" && now.Sub(f.at) < wordLasts {
-		return freedom{change: change{to: Active, reason: OwnerReleased, peer: f.host}}
+		return freedom{change: change{to: Active, reason: OwnerReleased, member: f.host}}
 	}
-	owner, word := m.owning(u, func(p *peer) bool { return !p.alive })
+	owner, word := m.owning(u, func(p *member) bool { return !p.alive })
 	switch {
 	case owner == nil:
 		return freedom{change: change{to: Active, reason: Vacant}, probe: true}
@@ -289,7 +289,7 @@ func (m *machine) freedom(u *unit, now time.Time) freedom {
 	if owner.proven && !owner.state.Lasting {
 		lasts = m.Timing.Lifetime
 	}
-	f := freedom{change: change{to: Active, reason: OwnerSilent, peer: owner.host, detail: owner.reason}, probe: true, contest: lasts}
+	f := freedom{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
 	// The kernel of a dead speaker's host answers until the address expires. After that, whoever answers is another one.
 	if owner.proven && now.Sub(owner.since) < lasts+kernelMargin {
 		f.reason, f.probe = OwnerCrashed, false
@@ -303,7 +303,7 @@ func (m *machine) claimedByOther(u *unit, now time.Time) bool {
 	if m.adopting(u, now) {
 		return true
 	}
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		e := p.state.find(u.id)
 		if !p.alive || e == nil || e.Claim != claimProbing || now.Sub(p.claiming[u.id]) > claimPatience {
 			continue
@@ -316,7 +316,7 @@ func (m *machine) claimedByOther(u *unit, now time.Time) bool {
 }
 
 func (m *machine) adopting(u *unit, now time.Time) bool {
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		e := p.state.find(u.id)
 		if p.alive && e != nil && e.Claim == claimAdopting && now.Sub(p.claiming[u.id]) <= claimPatience {
 			return true

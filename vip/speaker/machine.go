@@ -19,12 +19,12 @@ import (
 // time, and all times come from one clock that never goes back.
 type machine struct {
 	Config
-	boot  uint64
-	units []*unit
-	peers map[election.Host]*peer
-	links map[string]Link
-	probe func(probe) // begins a probe; its result comes back through probed
-	token uint64      // of the last probe
+	boot    uint64
+	units   []*unit
+	members map[election.Host]*member
+	links   map[string]Link
+	probe   func(probe) // begins a probe; its result comes back through probed
+	token   uint64      // of the last probe
 
 	started   time.Time
 	settleAt  time.Time // the end of looking around
@@ -64,7 +64,7 @@ type outgoing struct {
 }
 
 func newMachine(c Config, boot uint64) *machine {
-	m := &machine{Config: c, boot: boot, peers: map[election.Host]*peer{}, links: map[string]Link{}, draining: c.Draining, fresh: true}
+	m := &machine{Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, fresh: true}
 	for _, v := range c.VIPs {
 		u := newUnit(v)
 		u.keepsTill = c.Kept[v.Name]
@@ -102,13 +102,13 @@ func lackedBy(held []Address) func(Address) bool {
 	return func(a Address) bool { return !there[place{a.IP, a.Interface}] }
 }
 
-// look begins looking around: nothing is claimed until every expected peer was heard and is ready, or the time is over.
+// look begins looking around: nothing is claimed until every expected member was heard and is ready, or the time is over.
 // Hosts that start together so have one owner from the first moment on. Two hosts that know nothing of each other do
 // not end it at the same moment: the probe of the second one is answered.
 func (m *machine) look(now time.Time) {
 	const spread = 150 // ms
 	m.settled, m.settleAt = false, now
-	if m.Peers > 0 {
+	if m.Members > 0 {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(m.Host)) // documented never to fail
 		m.settleAt = now.Add(m.Timing.Settle + time.Duration(h.Sum32()%spread)*time.Millisecond)
@@ -189,9 +189,9 @@ func (m *machine) canMoveTo(u *unit, to election.Host, now time.Time) error {
 		}
 		return nil
 	}
-	p := m.peers[to]
+	p := m.members[to]
 	if p == nil {
-		return fmt.Errorf("no host of that name is known: write one of %q", append(slices.Sorted(maps.Keys(m.peers)), m.Host))
+		return fmt.Errorf("no host of that name is known: write one of %q", append(slices.Sorted(maps.Keys(m.members)), m.Host))
 	}
 	e := p.state.find(u.id)
 	switch {
@@ -217,32 +217,32 @@ func (m *machine) release(vip string) error {
 	return nil
 }
 
-// peerEvent learns what happened to a peer.
-func (m *machine) peerEvent(now time.Time, e PeerEvent) {
+// memberEvent learns what happened to a member.
+func (m *machine) memberEvent(now time.Time, e MemberEvent) {
 	if e.Host == m.Host {
 		return
 	}
-	p := m.peers[e.Host]
+	p := m.members[e.Host]
 	if p == nil {
-		p = newPeer(e.Host, now)
-		m.peers[e.Host] = p
+		p = newMember(e.Host, now)
+		m.members[e.Host] = p
 	}
 	switch e.Kind {
-	case PeerHeard:
+	case MemberHeard:
 		m.heard(now, p, e.State)
-	case PeerCrashed:
+	case MemberCrashed:
 		m.bereft(now, p)
 		p.fall(now, e.Reason)
 		p.proven = true
-	case PeerSilent:
+	case MemberSilent:
 		m.bereft(now, p)
 		p.fall(now, e.Reason)
-	case PeerQuiet:
+	case MemberQuiet:
 		p.quiet = now
-	case PeerGone:
+	case MemberGone:
 		p.fall(now, e.Reason)
 		if m.holderOf(p) == nil {
-			delete(m.peers, e.Host)
+			delete(m.members, e.Host)
 		}
 	}
 }
@@ -250,7 +250,7 @@ func (m *machine) peerEvent(now time.Time, e PeerEvent) {
 // bereft announces what is ours anew when a host is lost in the middle of a move. A successor may have added and announced
 // the address, and nobody heard of it: clients ask it until its kernel forgets the address. An owner that did not come to
 // let go answers for it as long.
-func (m *machine) bereft(now time.Time, p *peer) {
+func (m *machine) bereft(now time.Time, p *member) {
 	for _, u := range m.units {
 		e := p.state.find(u.id)
 		if u.state == Active && p.alive && (u.offer.to == p.host || e != nil && e.Claim == claimActive) {
@@ -259,8 +259,8 @@ func (m *machine) bereft(now time.Time, p *peer) {
 	}
 }
 
-// holderOf gives a VIP that the peer owned last, as far as is known; nil for none.
-func (m *machine) holderOf(p *peer) *unit {
+// holderOf gives a VIP that the member owned last, as far as is known; nil for none.
+func (m *machine) holderOf(p *member) *unit {
 	for _, u := range m.units {
 		if e := p.state.find(u.id); e != nil && e.Claim == claimActive && e.Term >= u.heard {
 			return u
@@ -269,7 +269,7 @@ func (m *machine) holderOf(p *peer) *unit {
 	return nil
 }
 
-func (m *machine) heard(now time.Time, p *peer, text []byte) {
+func (m *machine) heard(now time.Time, p *member, text []byte) {
 	if len(text) == 0 || bytes.Equal(text, p.text) {
 		if len(text) == 0 && !p.alive && p.proven {
 			p.state, p.text = nil, nil // what it owned ended with the run that crashed
@@ -303,8 +303,8 @@ func (m *machine) heard(now time.Time, p *peer, text []byte) {
 	}
 }
 
-// learn compares the state of a peer with the one before.
-func (m *machine) learn(now time.Time, p *peer, old *message) {
+// learn compares the state of a member with the one before.
+func (m *machine) learn(now time.Time, p *member, old *message) {
 	for _, u := range m.units {
 		before, after := old.find(u.id), p.state.find(u.id)
 		if after == nil {
@@ -327,7 +327,7 @@ func (m *machine) learn(now time.Time, p *peer, old *message) {
 }
 
 // requested does what another host's administrator asks for.
-func (m *machine) requested(now time.Time, p *peer, r request) {
+func (m *machine) requested(now time.Time, p *member, r request) {
 	for _, u := range m.units {
 		if u.id != r.VIP {
 			continue
@@ -336,7 +336,7 @@ func (m *machine) requested(now time.Time, p *peer, r request) {
 			u.released = false
 			continue
 		}
-		for _, to := range m.peers {
+		for _, to := range m.members {
 			if to.id != r.To || u.state != Active {
 				continue
 			}
@@ -425,12 +425,12 @@ func (m *machine) settle(now time.Time) {
 		return
 	}
 	ready := 0
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		if p.alive && p.state != nil && p.state.Ready {
 			ready++
 		}
 	}
-	if ready < m.Peers && now.Before(m.settleAt) || now.Before(m.graceTill) {
+	if ready < m.Members && now.Before(m.settleAt) || now.Before(m.graceTill) {
 		return
 	}
 	m.settled = true
@@ -454,12 +454,12 @@ func (m *machine) settleUnit(u *unit, now time.Time) {
 // heard, and none is ready.
 func (m *machine) nobodyCan(u *unit, now time.Time) bool {
 	alive := 0
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		if p.alive {
 			alive++
 		}
 	}
-	return m.known && m.health.Why != Forbidden && alive >= m.Peers && len(election.Rank(u.Name, m.candidates(u, now))) == 0
+	return m.known && m.health.Why != Forbidden && alive >= m.Members && len(election.Rank(u.Name, m.candidates(u, now))) == 0
 }
 
 // cannot says why this host cannot have the VIP, but for the proxy; "" when it can.
@@ -481,11 +481,11 @@ func (m *machine) cannot(u *unit, now time.Time) string {
 	return ""
 }
 
-// candidates are this host and the living peers that have the VIP. Those that were offered it in vain are left out
+// candidates are this host and the living members that have the VIP. Those that were offered it in vain are left out
 // for a while.
 func (m *machine) candidates(u *unit, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.self(u, now)}
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		e := p.state.find(u.id)
 		if !p.alive || e == nil {
 			continue
@@ -508,15 +508,15 @@ func (m *machine) self(u *unit, now time.Time) election.Candidate {
 	}
 }
 
-// strongest gives the living peer that owns the VIP with the best right, and its word; nil for nobody.
-func (m *machine) strongest(u *unit) (*peer, *entry) {
-	return m.owning(u, func(p *peer) bool { return p.alive })
+// strongest gives the living member that owns the VIP with the best right, and its word; nil for nobody.
+func (m *machine) strongest(u *unit) (*member, *entry) {
+	return m.owning(u, func(p *member) bool { return p.alive })
 }
 
-func (m *machine) owning(u *unit, which func(*peer) bool) (*peer, *entry) {
-	var best *peer
+func (m *machine) owning(u *unit, which func(*member) bool) (*member, *entry) {
+	var best *member
 	var word *entry
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		e := p.state.find(u.id)
 		if e == nil || e.Claim != claimActive || !which(p) {
 			continue
@@ -528,8 +528,8 @@ func (m *machine) owning(u *unit, which func(*peer) bool) (*peer, *entry) {
 	return best, word
 }
 
-// better tells whether the peer has the better rank than another host.
-func better(u *unit, p *peer, e *entry, other election.Host, priority uint8) bool {
+// better tells whether the member has the better rank than another host.
+func better(u *unit, p *member, e *entry, other election.Host, priority uint8) bool {
 	return election.Better(u.Name, election.Candidate{Host: p.host, Priority: e.Priority}, election.Candidate{Host: other, Priority: priority})
 }
 
@@ -537,14 +537,14 @@ func better(u *unit, p *peer, e *entry, other election.Host, priority uint8) boo
 type change struct {
 	to     State
 	reason Reason
-	peer   election.Host
+	member election.Host
 	detail string
 }
 
 // change notes and tells a transition; the kernel follows in reconcile.
 func (m *machine) change(u *unit, now time.Time, c change) {
 	t := Transition{
-		VIP: u.Name, From: u.state, To: c.to, Term: u.top(), Reason: c.reason, Peer: c.peer, Detail: c.detail,
+		VIP: u.Name, From: u.state, To: c.to, Term: u.top(), Reason: c.reason, Member: c.member, Detail: c.detail,
 		Priority: u.priority(), At: now,
 	}
 	if c.to == Active {
@@ -559,7 +559,7 @@ func (m *machine) change(u *unit, now time.Time, c change) {
 	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-recentTransitions):])
 	m.Log.Info("VIP "+t.To.String(), //nolint:sloglint // the state is one of three words
 		slog.String("vip", t.VIP), slog.String("from", t.From.String()), slog.String("reason", string(t.Reason)),
-		slog.Uint64("term", uint64(t.Term)), slog.String("peer", string(t.Peer)), slog.String("detail", t.Detail))
+		slog.Uint64("term", uint64(t.Term)), slog.String("peer", string(t.Member)), slog.String("detail", t.Detail))
 	if m.Observe != nil {
 		m.Observe(t)
 	}
@@ -570,18 +570,18 @@ func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
 		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining, Lowered: m.lowered,
 		Stopping: !m.stopping.IsZero(), Lasting: m.lifetime >= m.Timing.Lasting, Stalls: m.stalls, Recent: m.recent,
-		VIPs: []VIPStatus{}, Peers: []PeerStatus{},
+		VIPs: []VIPStatus{}, Members: []MemberStatus{},
 	}
 	for _, u := range m.units {
 		s.VIPs = append(s.VIPs, m.vipStatus(u, now))
 	}
-	for _, name := range slices.Sorted(maps.Keys(m.peers)) {
-		p := m.peers[name]
-		status := PeerStatus{Host: p.host, Alive: p.alive, Since: p.since, Reason: p.reason, Crashed: p.proven, Error: p.err}
+	for _, name := range slices.Sorted(maps.Keys(m.members)) {
+		p := m.members[name]
+		status := MemberStatus{Host: p.host, Alive: p.alive, Since: p.since, Reason: p.reason, Crashed: p.proven, Error: p.err}
 		if p.state != nil {
 			status.Ready, status.Draining, status.Leaving = p.state.Ready, p.state.Draining, p.state.Leaving
 		}
-		s.Peers = append(s.Peers, status)
+		s.Members = append(s.Members, status)
 	}
 	return s
 }
@@ -600,8 +600,8 @@ func (m *machine) vipStatus(u *unit, now time.Time) VIPStatus {
 	} else if rival, _ := m.strongest(u); rival != nil {
 		s.Owner = rival.host
 	}
-	for _, name := range slices.Sorted(maps.Keys(m.peers)) {
-		if e := m.peers[name].state.find(u.id); e != nil {
+	for _, name := range slices.Sorted(maps.Keys(m.members)) {
+		if e := m.members[name].state.find(u.id); e != nil {
 			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.Able, Priority: e.Priority, Term: e.Term})
 		}
 	}

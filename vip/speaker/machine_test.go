@@ -121,8 +121,8 @@ func TestStartAllAtOnce(t *testing.T) {
 	}
 }
 
-// One peer of the configuration is not there yet.
-func TestStartWithoutAPeer(t *testing.T) {
+// One member of the configuration is not there yet.
+func TestStartWithoutAMember(t *testing.T) {
 	w := newWorld(t, 1, 3, vip("192.0.2.10"))
 	w.hosts[0].start()
 	w.hosts[1].start()
@@ -766,7 +766,7 @@ func TestForgedAnnouncements(t *testing.T) {
 	if u.conflicts != 100 || text(u.rival) != "aa:00:00:00:00:01" {
 		t.Errorf("%d conflicts with %s", u.conflicts, u.rival)
 	}
-	// Nor do those that carry the address of a living peer, or of one that is silent and does not answer.
+	// Nor do those that carry the address of a living member, or of one that is silent and does not answer.
 	other := w.other(old)
 	for range 20 {
 		old.hear(Conflict{u.Addresses[0].IP, other.hardware})

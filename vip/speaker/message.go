@@ -172,7 +172,7 @@ func (e entry) append(b []byte, successors []uint32) []byte {
 	return binary.AppendUvarint(b, uint64(e.Term))
 }
 
-// errMessage tells that a peer's state cannot be read: it is of another version, or cut short.
+// errMessage tells that a member's state cannot be read: it is of another version, or cut short.
 var errMessage = errors.New("the state of a peer cannot be read")
 
 // reader takes a message apart; after the first fault all it gives is zero.

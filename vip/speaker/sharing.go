@@ -44,7 +44,7 @@ const silentHolds = 10 * time.Second
 // to the owner before it, whatever others do. Where only the speaker ended the host lives on.
 func (m *machine) sharing(u *unit, now time.Time) []Holder {
 	holders := []Holder{}
-	for _, p := range m.peers {
+	for _, p := range m.members {
 		if p.older && (p.alive || now.Sub(p.since) < m.KeepFlows) {
 			return nil
 		}
@@ -65,12 +65,12 @@ func (m *machine) sharing(u *unit, now time.Time) []Holder {
 }
 
 // gave tells that the host's speaker ended while it handed the VIP of e over, and that somebody took it: its last word may be lost.
-func (p *peer) gave(e *entry, top uint32) bool {
+func (p *member) gave(e *entry, top uint32) bool {
 	return p.proven && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && top > e.Term
 }
 
 // keeps tells that the host goes on answering connections of the VIP of e, which it gave away.
-func (p *peer) keeps(e *entry) bool {
+func (p *member) keeps(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 

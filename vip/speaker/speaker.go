@@ -1,7 +1,7 @@
-// Package speaker owns VIPs: it turns what peers, the proxy and the kernel say into addresses that are on or off on
+// Package speaker owns VIPs: it turns what members, the proxy and the kernel say into addresses that are on or off on
 // this host. All of it is decided in one goroutine by a state machine (Init, Backup, Active for each VIP) that reads
 // no clock of its own, so that the simulation of its tests runs the very code that a host runs. It knows neither
-// netlink nor sockets: the kernel, the wire and the peers are interfaces that vip/process fills.
+// netlink nor sockets: the kernel, the wire and the members are interfaces that vip/process fills.
 //
 // The rules, in short:
 //
@@ -12,7 +12,7 @@
 //   - A VIP whose owner fell silent is taken only when nobody answers a probe for it (RFC 5227). The probe begins when
 //     the owner is quiet, so that the verdict does not have to wait for it. A crash that is proven, or the owner's own
 //     word that it let go, needs no probe.
-//   - The kernel forgets an address that this goroutine no longer refreshes. While no peer could take over, it
+//   - The kernel forgets an address that this goroutine no longer refreshes. While no member could take over, it
 //     remembers it for a minute, and a stop leaves it there for the next start to adopt.
 package speaker
 
@@ -67,29 +67,29 @@ type Wire interface {
 	Probe(ctx context.Context, a Address) (net.HardwareAddr, bool, error)
 }
 
-// Publisher brings this host's state, at most MaxMessageBytes, to all peers: at once, and with every heartbeat. It
+// Publisher brings this host's state, at most MaxMessageBytes, to all members: at once, and with every heartbeat. It
 // must not block.
 type Publisher interface {
 	Publish(state []byte)
 }
 
-// PeerKind says what happened to a peer.
-type PeerKind int
+// MemberKind says what happened to a member.
+type MemberKind int
 
-// The kinds of PeerEvent.
+// The kinds of MemberEvent.
 const (
-	PeerHeard   PeerKind = iota // it lives; State holds what it published, or nil if that did not change
-	PeerSilent                  // nothing was heard of it for too long, on any way
-	PeerCrashed                 // its speaker ended without a word: proven, while its host answers
-	PeerGone                    // it is no member any more
-	PeerQuiet                   // nothing was heard of it for almost as long as PeerSilent takes; it may follow, or not
+	MemberHeard   MemberKind = iota // it lives; State holds what it published, or nil if that did not change
+	MemberSilent                    // nothing was heard of it for too long, on any way
+	MemberCrashed                   // its speaker ended without a word: proven, while its host answers
+	MemberGone                      // it is no member any more
+	MemberQuiet                     // nothing was heard of it for almost as long as MemberSilent takes; it may follow, or not
 )
 
-// PeerEvent is news of a peer. The sender vouches for it: a state is that of the process that lives now, not of one
+// MemberEvent is news of a member. The sender vouches for it: a state is that of the process that lives now, not of one
 // before it, and not replayed. States of one process may overtake each other.
-type PeerEvent struct {
+type MemberEvent struct {
 	Host   election.Host
-	Kind   PeerKind
+	Kind   MemberKind
 	State  []byte // kept by the speaker; the sender changes it no more
 	Reason string // for people
 }
@@ -134,9 +134,9 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// Peers is how many other hosts are expected. The speaker looks around before its first claim, and no longer
+	// Members is how many other hosts are expected. The speaker looks around before its first claim, and no longer
 	// than until this many are ready; 0 means that this host is alone.
-	Peers    int
+	Members  int
 	Draining bool // begin as after Drain
 	Timing   Timing
 
@@ -155,7 +155,7 @@ type Config struct {
 	// and before a transition that follows from it. nil holders: there is a host of an older version, and no circle. nil: nobody.
 	Share func(vip string, holders []Holder)
 
-	PeerEvents    <-chan PeerEvent
+	MemberEvents  <-chan MemberEvent
 	Conflicts     <-chan Conflict
 	Health        <-chan Health
 	KernelChanged <-chan struct{} // an address or a link changed
@@ -163,8 +163,8 @@ type Config struct {
 
 // Timing are the speaker's times; a zero one gets its default.
 type Timing struct {
-	Lifetime     time.Duration // of an address while a peer could take over: 2 s (the kernel keeps it up to 0.3 s longer)
-	Lasting      time.Duration // of an address while no peer could: 60 s
+	Lifetime     time.Duration // of an address while a member could take over: 2 s (the kernel keeps it up to 0.3 s longer)
+	Lasting      time.Duration // of an address while no member could: 60 s
 	Settle       time.Duration // looking around after the start, before the first claim: 400 ms
 	OfferTimeout time.Duration // a successor that does not take over within it is passed over: 1 s
 	StopTimeout  time.Duration // for handing everything over at the end: 3 s
@@ -255,7 +255,7 @@ const maxSleep = 100 * time.Millisecond
 // each of them would take a real-time process a second.
 const together = 2 * time.Millisecond
 
-// Run owns the VIPs until ctx ends; then it hands them over and returns, after StopTimeout at the latest. The peers,
+// Run owns the VIPs until ctx ends; then it hands them over and returns, after StopTimeout at the latest. The members,
 // the wire and the kernel must live until it has returned. It returns no error: what goes wrong is logged and tried again.
 func (s *Speaker) Run(ctx context.Context) error {
 	defer close(s.ended)
@@ -282,8 +282,8 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case <-stop:
 			stop = nil
 			s.machine.stop(time.Now())
-		case e := <-s.config.PeerEvents:
-			s.machine.peerEvent(time.Now(), e)
+		case e := <-s.config.MemberEvents:
+			s.machine.memberEvent(time.Now(), e)
 		case c := <-s.config.Conflicts:
 			now := time.Now()
 			s.machine.conflict(now, c)

@@ -18,9 +18,9 @@ import (
 type runner struct {
 	*Speaker
 	name       election.Host
-	events     chan PeerEvent
+	events     chan MemberEvent
 	health     chan Health
-	peer       *runner
+	member     *runner
 	cancel     context.CancelFunc
 	ended      chan error
 	transition []Transition
@@ -32,8 +32,8 @@ type runner struct {
 func (r *runner) Publish(state []byte) {
 	go func() {
 		select {
-		case r.peer.events <- PeerEvent{Host: r.name, Kind: PeerHeard, State: state}:
-		case <-r.peer.Speaker.ended:
+		case r.member.events <- MemberEvent{Host: r.name, Kind: MemberHeard, State: state}:
+		case <-r.member.Speaker.ended:
 		}
 	}()
 }
@@ -58,8 +58,8 @@ func (r *runner) Announce(Address) error { return nil }
 func (r *runner) Watch([]Address)        {}
 
 func (r *runner) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
-	if held, _ := r.peer.Held(); len(held) > 0 {
-		return net.HardwareAddr("12345" + r.peer.name[len(r.peer.name)-1:]), true, nil
+	if held, _ := r.member.Held(); len(held) > 0 {
+		return net.HardwareAddr("12345" + r.member.name[len(r.member.name)-1:]), true, nil
 	}
 	select {
 	case <-time.After(40 * time.Millisecond):
@@ -72,13 +72,13 @@ func (r *runner) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, 
 func pairOfRunners(t *testing.T) (*runner, *runner) {
 	t.Helper()
 	a, b := &runner{name: "edge1"}, &runner{name: "edge2"}
-	a.peer, b.peer = b, a
+	a.member, b.member = b, a
 	for _, r := range []*runner{a, b} {
-		r.events, r.health, r.ended = make(chan PeerEvent), make(chan Health), make(chan error, 1)
+		r.events, r.health, r.ended = make(chan MemberEvent), make(chan Health), make(chan error, 1)
 		var err error
 		r.Speaker, err = New(Config{
-			Host: r.name, VIPs: []VIP{vip("192.0.2.10")}, Peers: 1, Kernel: r, Wire: r, Publisher: r,
-			Log: slog.New(slog.DiscardHandler), PeerEvents: r.events, Health: r.health,
+			Host: r.name, VIPs: []VIP{vip("192.0.2.10")}, Members: 1, Kernel: r, Wire: r, Publisher: r,
+			Log: slog.New(slog.DiscardHandler), MemberEvents: r.events, Health: r.health,
 			Observe: func(tr Transition) { r.transition = append(r.transition, tr) },
 		})
 		if err != nil {

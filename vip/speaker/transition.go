@@ -88,7 +88,7 @@ type Transition struct {
 	To       State         `json:"to"`
 	Term     uint32        `json:"term"`
 	Reason   Reason        `json:"reason"`
-	Peer     election.Host `json:"peer,omitempty"`   // who it was taken from or left to, when that is known
+	Member   election.Host `json:"peer,omitempty"`   // who it was taken from or left to, when that is known
 	Detail   string        `json:"detail,omitempty"` // for people
 	Priority uint8         `json:"priority"`
 	At       time.Time     `json:"at"`
@@ -104,11 +104,11 @@ type Status struct {
 	Stopping bool          `json:"stopping"`
 	// Lowered says why this host has the lowest priority for now.
 	Lowered string `json:"lowered,omitempty"`
-	// Lasting tells that no peer could take over: the addresses outlive this process for Timing.Lasting.
-	Lasting bool         `json:"lasting"`
-	Stalls  uint64       `json:"stalls"` // how often this process did not run for longer than a lifetime
-	VIPs    []VIPStatus  `json:"vips"`
-	Peers   []PeerStatus `json:"peers"`
+	// Lasting tells that no member could take over: the addresses outlive this process for Timing.Lasting.
+	Lasting bool           `json:"lasting"`
+	Stalls  uint64         `json:"stalls"` // how often this process did not run for longer than a lifetime
+	VIPs    []VIPStatus    `json:"vips"`
+	Members []MemberStatus `json:"peers"`
 	// Recent are the last transitions, the oldest first.
 	Recent []Transition `json:"recent"`
 }
@@ -145,8 +145,8 @@ type View struct {
 	Term     uint32        `json:"term"`
 }
 
-// PeerStatus is what this host knows of a peer.
-type PeerStatus struct {
+// MemberStatus is what this host knows of a member.
+type MemberStatus struct {
 	Host     election.Host `json:"host"`
 	Alive    bool          `json:"alive"`
 	Since    time.Time     `json:"since"` // of Alive

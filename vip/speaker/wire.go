@@ -34,7 +34,7 @@ func (m *machine) probed(now time.Time, r probeResult) {
 }
 
 // probeEarly asks for a VIP whose owner is quiet, once for each time, where this host is the next one for it.
-func (m *machine) probeEarly(u *unit, owner *peer, now time.Time) {
+func (m *machine) probeEarly(u *unit, owner *member, now time.Time) {
 	if !owner.quiet.After(u.early.began) || now.Sub(owner.quiet) >= earlyLasts {
 		return
 	}
@@ -49,7 +49,7 @@ func (m *machine) probeEarly(u *unit, owner *peer, now time.Time) {
 // that is under way. True when it is free.
 func (m *machine) probedEarly(u *unit, now time.Time) bool {
 	e := u.early
-	owner, _ := m.owning(u, func(p *peer) bool { return !p.alive })
+	owner, _ := m.owning(u, func(p *member) bool { return !p.alive })
 	if owner == nil || owner.host != e.owner || e.began.Before(owner.quiet) || now.Sub(e.began) >= earlyLasts {
 		return false
 	}
@@ -109,7 +109,7 @@ func (m *machine) stillFree(u *unit, now time.Time) bool {
 
 // refuse leaves a VIP to whoever answers for it, and asks again later.
 func (m *machine) refuse(u *unit, now time.Time, occupant net.HardwareAddr) {
-	p := m.peerWith(occupant)
+	p := m.memberWith(occupant)
 	longest := maxProbePause
 	if p == nil {
 		longest = maxForeignPause
@@ -128,8 +128,8 @@ func (m *machine) refuse(u *unit, now time.Time, occupant net.HardwareAddr) {
 		"vip", u.Name, "hardware", text(occupant))
 }
 
-func (m *machine) peerWith(hardware net.HardwareAddr) *peer {
-	for _, p := range m.peers {
+func (m *machine) memberWith(hardware net.HardwareAddr) *member {
+	for _, p := range m.members {
 		if p.has(hardware) {
 			return p
 		}
@@ -144,7 +144,7 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 		if u.state != Active || !u.has(c.IP) || m.own(c.HardwareAddr) {
 			continue
 		}
-		p := m.peerWith(c.HardwareAddr)
+		p := m.memberWith(c.HardwareAddr)
 		if p != nil && p.alive && (p.host == u.offer.to || m.outranks(u, p)) {
 			continue // the successor announces before its word is here
 		}
@@ -165,13 +165,13 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 	}
 }
 
-// outranks tells that the peer's word puts it above this host's claim.
-func (m *machine) outranks(u *unit, p *peer) bool {
+// outranks tells that the member's word puts it above this host's claim.
+func (m *machine) outranks(u *unit, p *member) bool {
 	e := p.state.find(u.id)
 	return e != nil && e.Claim == claimActive && e.Term > u.term
 }
 
-func (m *machine) tell(u *unit, now time.Time, p *peer) {
+func (m *machine) tell(u *unit, now time.Time, p *member) {
 	if now.Sub(u.told) < tellGap && !u.told.IsZero() {
 		return
 	}
@@ -191,7 +191,7 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 	if u.state != Active || hardware == nil {
 		return
 	}
-	p := m.peerWith(hardware)
+	p := m.memberWith(hardware)
 	expected := p != nil && p.proven && now.Before(u.contested) // the kernel of the owner that crashed
 	if expected || p != nil && p.alive {
 		return
@@ -205,7 +205,7 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 	}
 	c := change{to: Backup, reason: RivalAnswers, detail: text(hardware)}
 	if p != nil {
-		c.peer = p.host
+		c.member = p.host
 	}
 	m.letGo(u, now, c)
 	u.occupant, u.nextProbe = hardware, now.Add(probePause)
@@ -214,7 +214,7 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 // keeps tells that this host keeps a VIP for which another machine answers, which is p or none of ours. Of two the one keeps it that
 // can serve it, then the better rank. A stranger is yielded to only by a host that cannot serve: it may be a host of ours that was
 // never heard, and whatever it is, it answers.
-func (m *machine) keeps(u *unit, p *peer) bool {
+func (m *machine) keeps(u *unit, p *member) bool {
 	if p == nil {
 		return m.health.Ready
 	}

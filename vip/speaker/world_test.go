@@ -239,7 +239,7 @@ func (w *world) lookAt(v VIP) {
 // neither gives way: then a probe alone keeps a VIP with one owner.
 func (h *simHost) knows(other *simHost) bool {
 	knows := func(a, b *simHost) bool {
-		return a.running() && a.machine.peers[b.name] != nil && a.machine.peers[b.name].state != nil
+		return a.running() && a.machine.members[b.name] != nil && a.machine.members[b.name].state != nil
 	}
 	return knows(h, other) || knows(other, h)
 }
@@ -334,7 +334,7 @@ func (h *simHost) start() {
 	h.boot++
 	h.waiting = nil
 	c := Config{
-		Host: h.name, VIPs: h.w.vips, Peers: len(h.w.hosts) - 1, Timing: h.w.timing, Kernel: h, Wire: h, Publisher: h,
+		Host: h.name, VIPs: h.w.vips, Members: len(h.w.hosts) - 1, Timing: h.w.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
 		KeepFlows: h.w.keepFlows, Kept: h.kept, Share: func(vip string, holders []Holder) { h.shared[vip] = holders },
 	}
@@ -353,8 +353,8 @@ func (h *simHost) start() {
 }
 
 func (h *simHost) observe(t Transition) {
-	h.w.note("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Peer, t.Detail)
-	if t.From == Active && t.Reason == ProxyNotReady && t.Peer == "" && h.machine.health.Why != Forbidden && !h.helps(t.VIP) {
+	h.w.note("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
+	if t.From == Active && t.Reason == ProxyNotReady && t.Member == "" && h.machine.health.Why != Forbidden && !h.helps(t.VIP) {
 		h.w.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 	}
 	if t.From == Active && t.Reason == HandedOver {
@@ -368,7 +368,7 @@ func (h *simHost) observe(t Transition) {
 // own proxy serves nobody for sure and there is a host that might be ready unheard.
 func (h *simHost) helps(vip string) bool {
 	u, _ := h.machine.unit(vip)
-	for _, p := range h.machine.peers {
+	for _, p := range h.machine.members {
 		if p.alive && p.can(p.state.find(u.id)) || !p.alive && !p.proven && h.machine.health.Why == Dead {
 			return true
 		}
@@ -452,7 +452,7 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 		}
 		h.believed[from.index] = boot
 		h.heard[from.index], h.alive[from.index] = h.w.now, true
-		m.peerEvent(h.clock(), PeerEvent{Host: from.name, Kind: PeerHeard, State: state})
+		m.memberEvent(h.clock(), MemberEvent{Host: from.name, Kind: MemberHeard, State: state})
 	})
 }
 
@@ -465,14 +465,14 @@ func (h *simHost) detect(boot uint64) {
 		quiet := h.alive[i] && h.w.now-h.heard[i] > quietAfter
 		if h.running() && quiet && !h.quiet[i] {
 			h.give(boot, func(m *machine) {
-				m.peerEvent(h.clock(), PeerEvent{Host: other.name, Kind: PeerQuiet, Reason: "nothing for 100ms"})
+				m.memberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberQuiet, Reason: "nothing for 100ms"})
 			})
 		}
 		h.quiet[i] = quiet
 		if h.running() && h.alive[i] && h.w.now-h.heard[i] > deadAfter {
 			h.alive[i] = false
 			h.give(boot, func(m *machine) {
-				m.peerEvent(h.clock(), PeerEvent{Host: other.name, Kind: PeerSilent, Reason: "nothing for 150ms"})
+				m.memberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberSilent, Reason: "nothing for 150ms"})
 			})
 		}
 	}
@@ -502,7 +502,7 @@ func (h *simHost) health() Health {
 	return health
 }
 
-// kill ends the process; its kernel keeps what it has. The peers that it talks to find out quickly.
+// kill ends the process; its kernel keeps what it has. The members that it talks to find out quickly.
 func (h *simHost) kill() {
 	if h.machine == nil {
 		return
@@ -522,7 +522,7 @@ func (h *simHost) kill() {
 					return
 				}
 				other.dead[h.index], other.alive[h.index] = boot, false
-				m.peerEvent(other.clock(), PeerEvent{Host: h.name, Kind: PeerCrashed, Reason: "connection refused"})
+				m.memberEvent(other.clock(), MemberEvent{Host: h.name, Kind: MemberCrashed, Reason: "connection refused"})
 			})
 		})
 	}

@@ -55,7 +55,7 @@ local function peer_of(self, known, address, fresh)
         known[address] = p
     end
     -- No event: nobody was ever ejected.
-    local until_when = registry.cells:events() ~= 0
+    local until_when = registry.counters:events() ~= 0
         and registry.ejections:ejected(key_of(self, p)) or nil
     if until_when then
         p.until_when = until_when
@@ -106,32 +106,32 @@ local function forget(self, known, kept)
     return left
 end
 
---- Find the cell of a holder of a count, or let go of it.
-local function place(cells, holder, key, count)
-    local cell = key and cells:find(key)
-    if cell ~= holder.cell then
-        if holder.cell then
-            cells:set(holder.cell, 0)
+--- Find the counter of a holder of a count, or let go of it.
+local function place(counters, holder, key, count)
+    local counter = key and counters:find(key)
+    if counter ~= holder.counter then
+        if holder.counter then
+            counters:set(holder.counter, 0)
         end
-        holder.cell = cell
-        if cell then
-            cells:set(cell, count)
+        holder.counter = counter
+        if counter then
+            counters:set(counter, count)
         end
     end
 end
 
---- Find the cells in which requests are counted for all workers.
-function _M.find_cells(self)
-    local cells, a = self.registry.cells, self.admission
+--- Find the counters in which requests are counted for all workers.
+function _M.find_counters(self)
+    local counters, a = self.registry.counters, self.admission
     if self.tracked or self.placed then
         for _, p in pairs(known_of(self)) do
-            place(cells, p, self.tracked and key_of(self, p) or nil, p.mine)
+            place(counters, p, self.tracked and key_of(self, p) or nil, p.mine)
         end
         self.placed = self.tracked
     end
     if a ~= OPEN then
-        place(cells, a, a.bounded and self.id or nil, a.running)
-        place(cells, a.line, a.places > 0 and ejections.key(self.id, "queue") or nil, a.queued)
+        place(counters, a, a.bounded and self.id or nil, a.running)
+        place(counters, a.line, a.places > 0 and ejections.key(self.id, "queue") or nil, a.queued)
     end
 end
 
@@ -181,7 +181,7 @@ function life:update(decoded, fresh)
     if self.tracked or self.placed or left then
         self.known = known
     end
-    _M.find_cells(self)
+    _M.find_counters(self)
     set(self, "known", (self.tracked or left) and known or nil)
     self:settle()
 end

@@ -28,19 +28,19 @@ function life:enter(p)
     if not self.tracked then
         return true
     end
-    local cells, cell = self.registry.cells, p.cell
+    local counters, counter = self.registry.counters, p.counter
     p.mine, self.counted = p.mine + 1, self.counted + 1
-    if not cell then
+    if not counter then
         if not self.peer_limit or p.mine <= self.peer_limit then
             return true
         end
     else
-        cells:set(cell, p.mine)
+        counters:set(counter, p.mine)
         if not self.peer_limit then
             return true
         end
-        cells:fence()
-        if cells:sum(cell) <= self.peer_limit then
+        counters:fence()
+        if counters:sum(counter) <= self.peer_limit then
             return true
         end
     end
@@ -53,8 +53,8 @@ end
 --- A request to a peer ended.
 function life:leave(p)
     p.mine, self.counted = p.mine - 1, self.counted - 1
-    if p.cell then
-        self.registry.cells:set(p.cell, p.mine)
+    if p.counter then
+        self.registry.counters:set(p.counter, p.mine)
     end
     if p.gone and p.mine <= 0 and self.known then
         self.known[p.address] = nil

@@ -80,7 +80,7 @@ func (h *Host) proxyTime() (time.Time, error) {
 	return at, err
 }
 
-// setClock does not stop the process: its peers would miss it. What is written where a thread may be is eight bytes in one place.
+// setClock does not stop the process: its members would miss it. What is written where a thread may be is eight bytes in one place.
 func setClock(pid int, later time.Duration) (err error) {
 	base, image, err := vdso(pid)
 	if err != nil {

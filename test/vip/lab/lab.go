@@ -255,7 +255,7 @@ func (l *Lab) settled() (*Host, string) {
 			return nil, err.Error()
 		}
 		alive := 1
-		for _, p := range s.Peers {
+		for _, p := range s.Members {
 			if p.Alive {
 				alive++
 			}

@@ -19,8 +19,8 @@ const (
 	maxDialed = 64
 )
 
-// peers knows the addresses of one API server.
-type peers struct {
+// serverAddresses knows the addresses of one API server.
+type serverAddresses struct {
 	name    string // to be resolved; "" when the kubeconfig has an address
 	dialer  net.Dialer
 	changed func()
@@ -30,58 +30,58 @@ type peers struct {
 	dialed   map[netip.Addr]struct{}
 }
 
-// newPeers takes the host of a rest.Config: a URL, or a host with or without a port.
-func newPeers(host string, changed func()) *peers {
-	p := &peers{dialer: net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, changed: changed, dialed: map[netip.Addr]struct{}{}}
+// newServerAddresses takes the host of a rest.Config: a URL, or a host with or without a port.
+func newServerAddresses(host string, changed func()) *serverAddresses {
+	s := &serverAddresses{dialer: net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, changed: changed, dialed: map[netip.Addr]struct{}{}}
 	if !strings.Contains(host, "://") {
 		host = "https://" + host
 	}
 	parsed, err := url.Parse(host)
 	if err != nil {
-		return p
+		return s
 	}
 	if address, err := netip.ParseAddr(parsed.Hostname()); err == nil {
-		p.resolved = []netip.Addr{address.Unmap().WithZone("")}
+		s.resolved = []netip.Addr{address.Unmap().WithZone("")}
 	} else {
-		p.name = parsed.Hostname()
+		s.name = parsed.Hostname()
 	}
-	return p
+	return s
 }
 
 // dial is rest.Config.Dial; it remembers where it came out.
-func (p *peers) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := p.dialer.DialContext(ctx, network, address)
+func (s *serverAddresses) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := s.dialer.DialContext(ctx, network, address)
 	if err == nil {
 		if remote, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
-			p.remember(remote.AddrPort().Addr())
+			s.remember(remote.AddrPort().Addr())
 		}
 	}
 	return conn, err
 }
 
-func (p *peers) remember(address netip.Addr) {
+func (s *serverAddresses) remember(address netip.Addr) {
 	address = address.Unmap().WithZone("")
-	p.mu.Lock()
-	_, known := p.dialed[address]
-	if !known && len(p.dialed) < maxDialed {
-		p.dialed[address] = struct{}{}
+	s.mu.Lock()
+	_, known := s.dialed[address]
+	if !known && len(s.dialed) < maxDialed {
+		s.dialed[address] = struct{}{}
 	}
-	news := !known && !slices.Contains(p.resolved, address)
-	p.mu.Unlock()
+	news := !known && !slices.Contains(s.resolved, address)
+	s.mu.Unlock()
 	if news {
-		p.changed()
+		s.changed()
 	}
 }
 
 // run resolves the name until ctx ends: an API server has more addresses than the one that a dialer picks.
-func (p *peers) run(ctx context.Context) {
-	if p.name == "" {
+func (s *serverAddresses) run(ctx context.Context) {
+	if s.name == "" {
 		return
 	}
 	ticker := time.NewTicker(resolveInterval)
 	defer ticker.Stop()
 	for {
-		p.resolve(ctx)
+		s.resolve(ctx)
 		select {
 		case <-ctx.Done():
 			return
@@ -91,10 +91,10 @@ func (p *peers) run(ctx context.Context) {
 }
 
 // resolve keeps the former answer on an error: the dialer and the health check tell of it.
-func (p *peers) resolve(ctx context.Context) {
+func (s *serverAddresses) resolve(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", p.name)
+	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", s.name)
 	if err != nil || len(found) == 0 {
 		return
 	}
@@ -102,17 +102,17 @@ func (p *peers) resolve(ctx context.Context) {
 		found[i] = found[i].Unmap().WithZone("")
 	}
 	slices.SortFunc(found, netip.Addr.Compare)
-	p.mu.Lock()
-	news := !slices.Equal(p.resolved, found)
-	p.resolved = found
-	p.mu.Unlock()
+	s.mu.Lock()
+	news := !slices.Equal(s.resolved, found)
+	s.resolved = found
+	s.mu.Unlock()
 	if news {
-		p.changed()
+		s.changed()
 	}
 }
 
-func (p *peers) list() []netip.Addr {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return append(slices.Clone(p.resolved), slices.Collect(maps.Keys(p.dialed))...)
+func (s *serverAddresses) list() []netip.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return append(slices.Clone(s.resolved), slices.Collect(maps.Keys(s.dialed))...)
 }

@@ -9,8 +9,8 @@ import (
 	"headgate/vip/election"
 )
 
-// peer is another host, as far as this one knows.
-type peer struct {
+// member is another host, as far as this one knows.
+type member struct {
 	host   election.Host
 	id     uint32
 	alive  bool
@@ -29,15 +29,15 @@ type peer struct {
 	requests []uint32             // nonces of its requests that were looked at
 }
 
-// maxNonces bounds what is remembered of a peer's requests.
+// maxNonces bounds what is remembered of a member's requests.
 const maxNonces = 16
 
-func newPeer(host election.Host, now time.Time) *peer {
-	return &peer{host: host, id: hostID(host), since: now, able: map[uint32]time.Time{}, claiming: map[uint32]time.Time{}, keeping: map[uint32]time.Time{}}
+func newMember(host election.Host, now time.Time) *member {
+	return &member{host: host, id: hostID(host), since: now, able: map[uint32]time.Time{}, claiming: map[uint32]time.Time{}, keeping: map[uint32]time.Time{}}
 }
 
 // hear takes a state; the answer is the state before it, and false when the new one is no news.
-func (p *peer) hear(now time.Time, m *message, text []byte) (*message, bool) {
+func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 	old := p.state
 	if old != nil {
 		switch {
@@ -68,18 +68,18 @@ func note(since map[uint32]time.Time, id uint32, now time.Time, while func() boo
 }
 
 // can tells that the host could own the VIP of e, wherever it is now.
-func (p *peer) can(e *entry) bool {
+func (p *member) can(e *entry) bool {
 	return e != nil && p.state.Ready && !p.state.Leaving && e.Able
 }
 
-func (p *peer) rise(now time.Time) {
+func (p *member) rise(now time.Time) {
 	if !p.alive {
 		p.alive, p.proven, p.since, p.reason = true, false, now, ""
 	}
 }
 
-// fall notes that the peer lives no more as far as this host can tell.
-func (p *peer) fall(now time.Time, reason string) {
+// fall notes that the member lives no more as far as this host can tell.
+func (p *member) fall(now time.Time, reason string) {
 	if p.alive {
 		p.since = now
 	}
@@ -88,13 +88,13 @@ func (p *peer) fall(now time.Time, reason string) {
 	clear(p.claiming)
 }
 
-// has tells whether a hardware address is one of the peer's.
-func (p *peer) has(hardware net.HardwareAddr) bool {
+// has tells whether a hardware address is one of the member's.
+func (p *member) has(hardware net.HardwareAddr) bool {
 	return p.state != nil && slices.ContainsFunc(p.state.Hardware, func(a net.HardwareAddr) bool { return bytes.Equal(a, hardware) })
 }
 
 // fresh gives the requests that were not looked at before.
-func (p *peer) fresh() []request {
+func (p *member) fresh() []request {
 	var list []request
 	for _, r := range p.state.Requests {
 		if !slices.Contains(p.requests, r.Nonce) {
