@@ -160,7 +160,7 @@ show() {
 
 show_requests() {
   show 200 'a prefix: /posts and what lies below it' http://blog.localhost:8080/posts/2026
-  show 404 'a prefix goes by path element, so this is none' http://blog.localhost:8080/postscript
+  show 404 'a prefix goes by path element, so this does not match' http://blog.localhost:8080/postscript
   show 200 'an exact path' http://blog.localhost:8080/feed
   show 404 'and nothing below it' http://blog.localhost:8080/feed/atom
   show 308 'a host with TLS: plain http is sent to https' http://shop.localhost:8080/

@@ -58,7 +58,7 @@ Exit codes:
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.question.Header, "header", "H", nil, "request header `'Name: value'`; may be given several times")
 	flags.StringVarP(&f.question.Method, "method", "X", http.MethodGet, "request `method`")
-	flags.StringVar(&f.question.Client, "client", "", "`address` of the client (default one that nobody has)")
+	flags.StringVar(&f.question.Client, "client", "", "`address` of the client (default: an unassigned one)")
 	outputFlag(cmd, &f.output)
 	return cmd
 }

@@ -61,7 +61,7 @@ Exit codes:
 }
 
 // bundleSubject takes the configuration of the command line. One that is refused is no reason to go without a bundle: then
-// the defaults tell where things lie, and doctor says what is wrong with it.
+// so the default paths are used, and doctor says what is wrong with it.
 func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	file, err := configFile(cmd)
 	if err != nil {
@@ -77,7 +77,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		if dir, found := config.RuntimeDirOf(file, overrides); found {
 			c.RuntimeDir = dir
 		}
-		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, the defaults tell where things lie: %v\n", err)
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, so the default paths are used: %v\n", err)
 	}
 	return bundle.Subject{
 		Config: c, File: file, Now: time.Now(),

@@ -139,7 +139,7 @@ func includeFiles(from, pattern string) ([]keepalived.Source, error) {
 	}
 	names, err := filepath.Glob(pattern)
 	if err != nil {
-		return nil, fmt.Errorf("this is no pattern of file names: %w", err)
+		return nil, fmt.Errorf("this is not a valid file name pattern: %w", err)
 	}
 	slices.Sort(names)
 	var files []keepalived.Source

@@ -286,7 +286,7 @@ func (t *translator) address(i *instance, at Place, text string) (address, bool)
 		t.findings.add(LeftOut, at, "%s: %s: this parameter is not defined: write the address into vip.groups", i, shown(text))
 		return address{}, false
 	case err == nil && a.Is6() && a.IsLinkLocalUnicast():
-		t.findings.add(LeftOut, at, "%s: %s: a link-local address is none that clients reach from elsewhere; VRRPv3 wants one, headgate does not", i, shown(text))
+		t.findings.add(LeftOut, at, "%s: %s: clients on other networks cannot reach a link-local address; VRRPv3 wants one, headgate does not", i, shown(text))
 		return address{}, false
 	}
 	p, err := config.ParseVIP(text)

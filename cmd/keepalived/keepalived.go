@@ -59,7 +59,7 @@ func Import(main Source, o Options) (Result, error) {
 		return result, ErrNothing
 	}
 	if err := c.Check(); err != nil {
-		return Result{}, fmt.Errorf("what became of %s is refused: %w", main.Name, err)
+		return Result{}, fmt.Errorf("the translation of %s is invalid: %w", main.Name, err)
 	}
 	result.Text = text(c, t.origins)
 	return result, nil

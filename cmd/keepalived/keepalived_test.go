@@ -126,7 +126,7 @@ func TestSyntaxErrors(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"binary", "\x7fELF\x02\x00", "k.conf:1: it contains the byte 0x7f"},
 		{"zero byte", "global_defs {\n}\n\x00", "k.conf:3: it contains the byte 0x00"},
-		{"another encoding outside of a comment", "vrrp_instance K\xf6ln {\n}", "k.conf:1: bytes that are no UTF-8"},
+		{"another encoding outside of a comment", "vrrp_instance K\xf6ln {\n}", "k.conf:1: bytes that are not UTF-8"},
 		{"not closed", "vrrp_instance A {\n  virtual_ipaddress {\n  192.0.2.1\n}\n", "k.conf:1: the block of vrrp_instance is not closed"},
 		{"closed twice", "vrrp_instance A {\n}\n}\n", "k.conf:3: a } without its {"},
 		{"no keyword", "\n{\n}", "k.conf:2: a { without a keyword"},

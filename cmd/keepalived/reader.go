@@ -92,7 +92,7 @@ func clean(s Source) ([]line, error) {
 			return nil, &SyntaxError{at, err}
 		}
 		if !utf8.ValidString(text) {
-			return nil, &SyntaxError{at, "bytes that are no UTF-8, outside of a comment: write the file in UTF-8"}
+			return nil, &SyntaxError{at, "bytes that are not UTF-8, outside of a comment: write the file in UTF-8"}
 		}
 		lines = append(lines, line{at, text})
 	}

@@ -86,7 +86,7 @@ The last column says how to apply a change: 'headgate reload' (systemctl reload 
 	for _, k := range config.Keys() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", k.Name, cell(k.Values), code(defaultOf(k.Name)), cell(k.Doc), k.Change)
 	}
-	b.WriteString("\n## Examples\n\nKeys whose default value is no useful example:\n\n```yaml\n")
+	b.WriteString("\n## Examples\n\nKeys whose default value is not a useful example:\n\n```yaml\n")
 	for _, k := range config.Keys() {
 		if k.Example == "" {
 			continue

@@ -131,10 +131,10 @@ func parseJoin(text string) (Join, error) {
 	decoder := json.NewDecoder(bytes.NewReader(raw))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&p); err != nil {
-		return Join{}, errors.New("what is in it is not what headgate writes: make it anew with 'headgate join --show'")
+		return Join{}, errors.New("what is in it is not what headgate writes: create it again with 'headgate join --show'")
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return Join{}, errors.New("there is something behind what headgate writes: make it anew with 'headgate join --show'")
+		return Join{}, errors.New("there is something behind what headgate writes: create it again with 'headgate join --show'")
 	}
 	return p.join()
 }
@@ -143,13 +143,13 @@ func parseJoin(text string) (Join, error) {
 func (p payload) join() (Join, error) {
 	secret, err := gossip.ParseSecret(p.Secret)
 	if err != nil {
-		return Join{}, errors.New("there is no secret in it: make it anew with 'headgate join --show'")
+		return Join{}, errors.New("there is no secret in it: create it again with 'headgate join --show'")
 	}
 	if len(p.Peers) == 0 || len(p.Peers) > maxPeers {
 		return Join{}, fmt.Errorf("it names %d hosts: it must be 1 to %d", len(p.Peers), maxPeers)
 	}
 	if p.GossipPort == 0 || p.VIPPort == 0 {
-		return Join{}, errors.New("it lacks the ports: make it anew with 'headgate join --show'")
+		return Join{}, errors.New("it lacks the ports: create it again with 'headgate join --show'")
 	}
 	j := Join{
 		Cluster: p.Cluster, Peers: p.Peers, Addresses: p.Addresses, GossipPort: p.GossipPort, VIPPort: p.VIPPort,

@@ -34,7 +34,7 @@ type References struct {
 	// Clients gives the body of a list of client addresses, nil where it is not known.
 	Clients func(pointer string) []byte
 	// MaxBody limits request bodies, in bytes, on routes of the default profile that name no limit. DefaultBody is the limit
-	// where no annotation sets one. 0 is no limit.
+	// where no annotation sets one. 0 means no limit.
 	MaxBody, DefaultBody int64
 }
 

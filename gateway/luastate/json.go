@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// jsonWriter writes JSON without reflection. Unlike encoding/json it passes bytes that are no UTF-8
+// jsonWriter writes JSON without reflection. Unlike encoding/json it passes bytes that are not UTF-8
 // through: a path is data, and the proxy compares bytes.
 type jsonWriter struct {
 	buf []byte

@@ -415,7 +415,7 @@ type File struct {
 }
 
 var (
-	errIdentityID = errors.New("the ID of its TLS identity is no hash")
+	errIdentityID = errors.New("the ID of its TLS identity is not a hash")
 	errNoTLSDir   = errors.New("there is no folder for its PEM files")
 )
 
@@ -442,7 +442,7 @@ func newIdentity(i *model.Identity, dir path) (*identity, error) {
 		out.ca = &ca
 	}
 	if host, err := model.ParseHostName(string(i.Name)); err != nil || strings.HasPrefix(string(host), "*") {
-		return nil, fmt.Errorf("the name of its TLS identity is none: %.80q", i.Name)
+		return nil, fmt.Errorf("the name of its TLS identity is invalid: %.80q", i.Name)
 	}
 	out.host = name(i.Name)
 	if i.Ciphers != "" {

@@ -44,7 +44,7 @@ steps[record.BODY] = function(self, key, value)
         return true
     end
     if self.committed or not find(key, HASH) then
-        return nil, "record", "a body after the commit, or one whose key is no hash"
+        return nil, "record", "a body after the commit, or one whose key is not a hash"
     end
     local ok, err = self.dict:safe_add("body/" .. key, value)
     if ok then

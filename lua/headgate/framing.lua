@@ -25,7 +25,7 @@ function _M.new(o)
             return
         end
         ngx.log(ngx.ERR, "peer ", get("upstream_addr"), " of ", o.handover.upstream(),
-            " answers with status ", status, ", which is none: refused")
+            " answers with status ", status, ", which is invalid: refused")
         if status == NO_HTTP then
             -- nginx sends no head any more, not even that of an error: the connection is closed.
             return ngx.exit(ngx.ERROR)

@@ -33,7 +33,7 @@ describe("apply", function()
         ["a pointer to no body"] = { "P", "host/a", H1 },
         ["a pointer of an unknown kind"] = { "P", "boot", H1 },
         ["a pointer without a kind"] = { "P", "/x", H1 },
-        ["a body whose key is no hash"] = { "B", "host/a", "x" },
+        ["a body whose key is not a hash"] = { "B", "host/a", "x" },
         ["another revision"] = { "R", "", "4" },
         ["a revision that is no number"] = { "R", "", "0x3" },
         ["a delete before the commit"] = { "D", "host/a", "" },

@@ -57,7 +57,7 @@ func Keys() []Key {
 		{"hsts.includeSubdomains", "true or false", "Add includeSubDomains to the header.", "", ByReload},
 		{"hsts.preload", "true or false", "Add preload to the header.", "", ByReload},
 		{"defaultCertificate", "namespace/name", "TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.", "headgate-system/default-tls", ByRestart},
-		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 is no limit. An annotation can change it for an Ingress.", "", ByReload},
+		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.", "", ByReload},
 		{"clientBodyTimeout", "1s–1h, whole seconds", "Longest pause between two reads of a request body (408 after it). If the body is passed on as it arrives (gRPC, proxy-request-buffering: off), the limit is at least a minute, and at least proxy-read-timeout and proxy-send-timeout.", "", ByReload},
 		{"publish.addresses", "list of IP addresses or DNS names", "Written to status.loadBalancer of every served Ingress.", "[192.0.2.10, edge.example.com]", ByReload},
 		{"publish.clearOnStop", "true or false", "Remove the addresses from the status when the daemon stops. Off by default, so that a restart does not make DNS flap.", "", ByReload},

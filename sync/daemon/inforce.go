@@ -30,7 +30,7 @@ func (d *daemon) compose(c config.Config) *inForce {
 	}
 	f.options.Listeners = assemble.Served(f.options.Listeners, machine.Features)
 	if c.UseForwardedHeaders && len(c.TrustedProxies) == 0 {
-		d.log.Warn("useForwardedHeaders is on and trustedProxies is empty: nobody's X-Forwarded-* headers are believed")
+		d.log.Warn("useForwardedHeaders is on and trustedProxies is empty: X-Forwarded-* headers are not trusted from any client")
 	}
 	return f
 }

@@ -93,7 +93,7 @@ func (c *conditions) note(k Kind, peer, message string) {
 	}
 	if known.Message != message && (known.logged.IsZero() || now.Sub(known.logged) >= conditionLog) {
 		known.logged = now
-		c.log.Warn("gossip with a peer", "condition", string(k), "peer", peer, "message", message)
+		c.log.Warn("gossip problem", "condition", string(k), "peer", peer, "message", message)
 	}
 	known.Message, known.Last = message, now
 	known.Count++
@@ -122,7 +122,7 @@ func (c *conditions) expire() {
 func (c *conditions) drop(key conditionKey) {
 	if known := c.now[key]; known != nil {
 		delete(c.now, key)
-		c.log.Info("gossip with a peer: over", "condition", string(key.kind), "peer", key.peer, "took", time.Since(known.Since).Round(time.Millisecond))
+		c.log.Info("gossip problem resolved", "condition", string(key.kind), "peer", key.peer, "took", time.Since(known.Since).Round(time.Millisecond))
 	}
 }
 

@@ -259,7 +259,7 @@ func (g *Gossip) serve(conn net.Conn) {
 	}
 	e, err := readFrame(conn)
 	if err != nil {
-		g.cfg.Log.Debug("a control stream that is none", "peer", peer, "err", err)
+		g.cfg.Log.Debug("invalid control stream", "peer", peer, "err", err)
 		return
 	}
 	reply := g.reply(peer, random[:], e)

@@ -298,7 +298,7 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	netns.Eventually(t, patience, "a foreign protocol is told", func() bool { return a.has(OtherCluster, "no headgate") })
+	netns.Eventually(t, patience, "a foreign protocol is told", func() bool { return a.has(OtherCluster, "not headgate") })
 }
 
 func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {

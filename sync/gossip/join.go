@@ -63,7 +63,7 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 		err = errors.New("the name has no address")
 	}
 	if err != nil {
-		g.conditions.note(Unresolved, peer, "look up the peer: "+err.Error())
+		g.conditions.note(Unresolved, peer, "look up the host: "+err.Error())
 		return nil
 	}
 	g.conditions.clear(peer, Unresolved)
@@ -82,10 +82,10 @@ func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 	case ctx.Err() != nil:
 		return
 	case err != nil && unreachable(err):
-		g.conditions.note(Unreachable, peer, "no connection to the peer: "+rootOf(err).Error())
+		g.conditions.note(Unreachable, peer, "no connection to the host: "+rootOf(err).Error())
 		return
 	case err != nil:
-		g.conditions.note(JoinFailed, peer, "the peer does not speak as a headgate does: "+err.Error())
+		g.conditions.note(JoinFailed, peer, "the host does not speak headgate's protocol: "+err.Error())
 		return
 	}
 	g.conditions.clear(peer, Unreachable)
@@ -132,12 +132,12 @@ func (g *Gossip) heed(peer string, who greeting, a answer) bool {
 			return false
 		}
 		if err := g.catchUp(a); err != nil {
-			g.conditions.note(JoinFailed, peer, "take over the keys of the peer: "+err.Error())
+			g.conditions.note(JoinFailed, peer, "take over the keys of the host: "+err.Error())
 			return false
 		}
 		return true
 	case otherCluster:
-		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its cluster is %q, and ours is %q: write the same gossip.cluster, or take it out of the peers", who.Host, who.Cluster, g.cfg.Cluster))
+		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its cluster is %q, and ours is %q: write the same gossip.cluster, or remove it from gossip.peers", who.Host, who.Cluster, g.cfg.Cluster))
 	case retiredKeyed:
 		g.conditions.note(RetiredKey, peer, fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file", who.Host, ours.Secrets[0].ID(), who.Retired))
 	case unknownKey:

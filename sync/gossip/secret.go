@@ -105,7 +105,7 @@ func readClosed(path string) ([]byte, error) {
 	case mode.Perm()&^0o640 != 0:
 		return nil, fmt.Errorf("read the gossip secret: %s has mode %04o, so that others can read or change it: run chmod 0640 %s", path, mode.Perm(), path)
 	case info.Size() > maxFile:
-		return nil, fmt.Errorf("read the gossip secret: %s has %d bytes: that is no file of secrets", path, info.Size())
+		return nil, fmt.Errorf("read the gossip secret: %s has %d bytes: that is too large for a file of secrets", path, info.Size())
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -344,7 +344,7 @@ func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
 	if n := strings.Count(logged.String(), "peer is down"); n < linesPerWindow || n > 2*linesPerWindow {
 		t.Errorf("%d lines", n)
 	}
-	if !strings.Contains(logged.String(), "more peers changed than are told one by one") {
+	if !strings.Contains(logged.String(), "more peers changed than are logged one by one") {
 		t.Error("the rest is not told")
 	}
 }

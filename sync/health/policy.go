@@ -50,7 +50,7 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 		return p, nil
 	case model.ProtocolHTTP, model.ProtocolHTTPS:
 	default:
-		return nil, fmt.Errorf("%w: protocol %q is none of http, https, tcp", errPolicy, c.Protocol)
+		return nil, fmt.Errorf("%w: protocol %q is not http, https or tcp", errPolicy, c.Protocol)
 	}
 	if !strings.HasPrefix(c.Path, "/") || !visible(c.Path) {
 		return nil, fmt.Errorf("%w: path %q must begin with \"/\" and hold visible ASCII only", errPolicy, c.Path)

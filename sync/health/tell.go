@@ -53,7 +53,7 @@ func (t *teller) beat(now time.Time) {
 		return
 	}
 	if t.downs+t.backUp > 0 {
-		t.log.Info("more peers changed than are told one by one", "down", t.downs, "upAgain", t.backUp)
+		t.log.Info("more peers changed than are logged one by one", "down", t.downs, "upAgain", t.backUp)
 	}
 	t.lines, t.downs, t.backUp = 0, 0, 0
 }

@@ -213,8 +213,8 @@ func TestPolicies(t *testing.T) {
 		{model.HealthCheck{Protocol: model.ProtocolHTTP, Path: "healthz"}, `path "healthz" must begin with "/"`},
 		{model.HealthCheck{Protocol: model.ProtocolHTTP, Path: "/ HTTP/1.1\r\nX: y"}, "visible ASCII only"},
 		{model.HealthCheck{Protocol: model.ProtocolHTTP, Host: "a\r\nX: y"}, "visible ASCII only"},
-		{model.HealthCheck{Protocol: "gopher"}, `protocol "gopher" is none of`},
-		{model.HealthCheck{}, `protocol "" is none of`},
+		{model.HealthCheck{Protocol: "gopher"}, `protocol "gopher" is not http`},
+		{model.HealthCheck{}, `protocol "" is not http`},
 	} {
 		if _, err := newPolicy(c.check); !errors.Is(err, errPolicy) || !strings.Contains(told(err), c.want) {
 			t.Errorf("%+v: %v, want %q", c.check, err, c.want)

@@ -248,7 +248,7 @@ func (h *health) answered(request *http.Request, status int) {
 		return
 	}
 	if status < 300 && h.settled.Load() && anew(request, r) {
-		h.mark("the " + r.resource + " were listed anew")
+		h.mark("the " + r.resource + " were listed again")
 	}
 	switch {
 	case status == http.StatusForbidden && h.forbidden[r] == "":

@@ -57,7 +57,7 @@ func (s *session) lookBack(ctx context.Context, outage bool) bool { //nolint:rev
 			return false
 		}
 		if order, err := resourceversion.CompareResourceVersion(now, seen); err == nil && order < 0 {
-			s.log.Warn("the API server went back to an older state: reading it anew", "list", l.name, "seen", seen, "now", now)
+			s.log.Warn("the API server went back to an older state: reading it again", "list", l.name, "seen", seen, "now", now)
 			s.ask(rewind)
 			return true
 		}

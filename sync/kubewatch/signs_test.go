@@ -33,8 +33,8 @@ func TestSignsOfTrouble(t *testing.T) {
 	}{
 		{name: "a watch", url: watch, status: 200, body: io.EOF},
 		{name: "the first list", url: list, unsettled: true, status: 200, body: io.EOF},
-		{name: "a list again", url: list, status: 200, body: io.EOF, want: "the ingresses were listed anew"},
-		{name: "the same as a watch (KEP-3157)", url: watch + "&sendInitialEvents=true", status: 200, body: io.EOF, want: "the ingresses were listed anew"},
+		{name: "a list again", url: list, status: 200, body: io.EOF, want: "the ingresses were listed again"},
+		{name: "the same as a watch (KEP-3157)", url: watch + "&sendInitialEvents=true", status: 200, body: io.EOF, want: "the ingresses were listed again"},
 		{name: "a probe", url: list + "?limit=1", status: 200, body: io.EOF},
 		{name: "no connection", url: watch, err: errors.New("refused"), want: "a request to the API server failed"},
 		{name: "a watch that breaks", url: watch, status: 200, body: io.ErrUnexpectedEOF, want: "a watch broke off"},

@@ -155,7 +155,7 @@ func (s *Source) Health() Health {
 		h = current.health.condition()
 		h.Synced, h.Listed = true, current.began
 		if candidate != nil && !renewing && trouble == "" {
-			trouble = "the new kubeconfig is being tried; the former connection stays until it works"
+			trouble = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
 				trouble += ": " + tried.LastError
 			}
@@ -282,7 +282,7 @@ func (s *Source) note(trouble string) {
 	case trouble == "":
 		s.log.Info("the kubeconfig can be used")
 	case s.current.Load() != nil:
-		s.log.Warn("the kubeconfig cannot be used: the former connection stays", "err", trouble)
+		s.log.Warn("the kubeconfig cannot be used: the previous connection stays", "err", trouble)
 	default:
 		s.log.Warn("the kubeconfig cannot be used: waiting for a better one", "err", trouble)
 	}

@@ -83,7 +83,7 @@ func loadFirstSeen(stateDir string) (*firstSeen, error) {
 		return nil, fmt.Errorf("reading first-seen times from %s: %w", f.path, err)
 	}
 	if stored.Version != 1 {
-		return nil, fmt.Errorf("reading first-seen times from %s: version %d is none that this headgate writes", f.path, stored.Version)
+		return nil, fmt.Errorf("reading first-seen times from %s: version %d is unknown to this headgate", f.path, stored.Version)
 	}
 	for _, e := range stored.Objects {
 		f.entries[identity{e.Kind, snapshot.Key{Namespace: e.Namespace, Name: e.Name}}] = seenEntry{seen: e.Seen}

@@ -150,7 +150,7 @@ var versionLine = regexp.MustCompile(`(?m)^nginx version: ([a-zA-Z-]+)/(\d+\.\d+
 func parseVersion(text string) (build, error) {
 	m := versionLine.FindStringSubmatch(text)
 	if m == nil {
-		return build{}, fmt.Errorf("%.100q tells no nginx version", text)
+		return build{}, fmt.Errorf("%.100q contains no nginx version", text)
 	}
 	b := build{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
 	for arg := range strings.FieldsSeq(text) {

@@ -214,7 +214,7 @@ func TestDetectTellsWhatIsMissing(t *testing.T) {
 			root: tree(t, map[string]string{"/usr/sbin/nginx": strings.Replace(debianVersion, "1.22.1", "1.18.0", 1)}),
 			want: []string{"version 1.18.0 is too old: install nginx 1.19.10 or newer"},
 		},
-		"not nginx": {root: tree(t, map[string]string{"/usr/sbin/nginx": "Apache/2.4\n"}), want: []string{"tells no nginx version"}},
+		"not nginx": {root: tree(t, map[string]string{"/usr/sbin/nginx": "Apache/2.4\n"}), want: []string{"contains no nginx version"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tc.search.Root = tc.root

@@ -25,11 +25,11 @@ func (p *Proxy) signalReload(m process) error {
 	for _, w := range surplus {
 		if err := w.signal(unix.SIGTERM); err != nil {
 			if !errors.Is(err, os.ErrProcessDone) {
-				p.cfg.Log.Warn("a worker of a former configuration lasts", "pid", w.pid, "err", err)
+				p.cfg.Log.Warn("a worker of a previous configuration lasts", "pid", w.pid, "err", err)
 			}
 			continue
 		}
-		p.cfg.Log.Warn("worker of a former configuration ended with its connections: too many reloads while they were open",
+		p.cfg.Log.Warn("worker of a previous configuration ended with its connections: too many reloads while they were open",
 			"pid", w.pid, "bound", oldLoads)
 	}
 	return nil

@@ -23,7 +23,7 @@ const (
 // Send hands a message to systemd, or to nobody when NOTIFY_SOCKET is not set.
 func Send(message string) error {
 	if _, err := daemon.SdNotify(false, message); err != nil {
-		return fmt.Errorf("tell systemd: %w", err)
+		return fmt.Errorf("notify systemd: %w", err)
 	}
 	return nil
 }

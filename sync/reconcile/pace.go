@@ -48,7 +48,7 @@ func (p *pace) told(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	}
 	var problems []problem.Problem
 	for _, w := range p.waiting {
-		meanwhile := "the path keeps its former settings"
+		meanwhile := "the path keeps its previous settings"
 		if !w.Served {
 			meanwhile = "the path answers 503"
 		}

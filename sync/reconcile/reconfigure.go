@@ -55,7 +55,7 @@ func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 	l.log.Warn("the changed configuration is given up: the proxy does not take it", "err", err)
 	l.use(before)
 	if back := l.passNow(ctx); back != nil {
-		return fmt.Errorf("%w; the former configuration is in force again, and could not be applied either: %w", err, back)
+		return fmt.Errorf("%w; the previous configuration is in force again, and could not be applied either: %w", err, back)
 	}
 	return err
 }

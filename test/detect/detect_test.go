@@ -218,7 +218,7 @@ func TestAnInterfaceThatGoesDownIsRenamedOrCreatedAnewIsOpenedAgain(t *testing.T
 		t.Fatal(err)
 	}
 	network.Join(t, a.Namespace, "eth0", addresses[0])
-	hears("created anew")
+	hears("recreated")
 }
 
 // A third machine on the link that has no key: what it makes up and what it recorded is counted, never believed.

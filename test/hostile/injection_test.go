@@ -350,7 +350,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 		if !reachable(path) {
 			continue
 		}
-		// QuoteMeta leaves bytes that are no UTF-8 alone; PCRE compares bytes, in either case of letters.
+		// QuoteMeta leaves bytes that are not UTF-8 alone; PCRE compares bytes, in either case of letters.
 		for kind, host := range kinds {
 			want := "200 echo"
 			if got := p.get(host, encoded(path)); got != want {

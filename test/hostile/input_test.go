@@ -40,7 +40,7 @@ func badInputs() []badInput {
 		{name: "a tab", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata:\n\tname: x\n", origin: "x.yaml:4", words: []string{"not YAML"}},
 		{name: "broken JSON", file: "x.json", text: "{\"apiVersion\": \"v1\",\n \"kind\": \"a\" \"b\"}", origin: "x.json:2", words: []string{"not JSON"}},
 		{name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd", origin: "x.yaml:1", words: []string{"not YAML"}},
-		{name: "bytes that are no UTF-8", file: "x.yaml", text: "kind: \xff\xfe\x80\n", origin: "x.yaml:1", words: []string{"not YAML"}},
+		{name: "bytes that are not UTF-8", file: "x.yaml", text: "kind: \xff\xfe\x80\n", origin: "x.yaml:1", words: []string{"not YAML"}},
 		{name: "a sentence", file: "x.yaml", text: "hello, world\n", origin: "x.yaml:1", words: []string{"not a Kubernetes object"}},
 		{name: "an empty file", file: "x.yaml", text: ""},
 		{name: "comments alone", file: "x.yaml", text: "# nothing\n---\n# here\n"},

@@ -92,7 +92,7 @@ metadata: {name: edge}
 spec: {controller: headgate.io/ingress}
 `
 
-// quote writes any text as a double-quoted scalar of YAML; bytes that are no UTF-8 cannot stand in YAML.
+// quote writes any text as a double-quoted scalar of YAML; bytes that are not UTF-8 cannot stand in YAML.
 func quote(s string) string {
 	var b strings.Builder
 	b.WriteByte('"')

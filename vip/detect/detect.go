@@ -335,11 +335,11 @@ func (d *Detector) tell(e Event) {
 	switch e.Kind {
 	case State, Quiet: // neither changes anything yet
 	case Crashed, Silent, Clash:
-		log.Warn("peer judged")
+		log.Warn("state of a host changed")
 	case Up, Left:
-		log.Info("peer judged")
+		log.Info("state of a host changed")
 	case Lost:
-		log.Warn("detector lost: the peer is judged by the others", "detector", string(e.Detector))
+		log.Warn("detector lost: the other detectors still watch the host", "detector", string(e.Detector))
 	case Regained:
 		log.Info("detector regained", "detector", string(e.Detector))
 	}

@@ -228,7 +228,7 @@ func TestAnotherKeyIsToldOnBothSides(t *testing.T) {
 		if got := c.at.Status()[0]; got.Word != "unknown" {
 			t.Errorf("%s is %s: believed with another key", c.member, got.Word)
 		}
-		if lines := strings.Count(c.at.log.String(), "packet not believed"); lines < 1 || lines > 4 {
+		if lines := strings.Count(c.at.log.String(), "packet rejected"); lines < 1 || lines > 4 {
 			t.Errorf("%d lines about it, want one for each detector and way of failing:\n%s", lines, c.at.log)
 		}
 		if strings.Contains(c.at.log.String(), string(secret("k"))) || strings.Contains(c.at.log.String(), string(secret("x"))) {

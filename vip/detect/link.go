@@ -104,7 +104,7 @@ func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-ch
 		case err != nil:
 			return fmt.Errorf("the interface is gone: %w", err)
 		case now.Index != opened.Index || now.HardwareAddr.String() != opened.HardwareAddr.String():
-			return errors.New("the interface was created anew, or got another address")
+			return errors.New("the interface was recreated, or got another address")
 		}
 	}
 }

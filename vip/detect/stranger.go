@@ -33,7 +33,7 @@ const (
 	strangerPatience = 10 * time.Second
 )
 
-const noMember = "authentic, but no host of this name is among the peers"
+const noMember = "authentic, but no member has this name"
 
 type strangers struct {
 	log *slog.Logger
@@ -69,7 +69,7 @@ func (s *strangers) note(n Stranger, now time.Time) {
 	}
 	k.logged = now
 	if s.lines++; s.lines <= strangerBurst {
-		s.log.Warn("packet not believed", "detector", string(k.Detector), "from", k.From, "claims", k.Claims, "reason", k.Reason, "count", k.Count)
+		s.log.Warn("packet rejected", "detector", string(k.Detector), "from", k.From, "claims", k.Claims, "reason", k.Reason, "count", k.Count)
 	}
 }
 

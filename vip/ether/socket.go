@@ -20,7 +20,7 @@ import (
 var ErrNoInterface = errors.New("no such interface")
 
 // ErrNotEthernet says that the interface has no Ethernet hardware address (a loopback, a tunnel).
-var ErrNotEthernet = errors.New("the interface is no Ethernet")
+var ErrNotEthernet = errors.New("the interface is not Ethernet")
 
 // addressBytes is the length of an Ethernet hardware address.
 const addressBytes = 6

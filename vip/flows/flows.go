@@ -148,7 +148,7 @@ func (f *Flows) adopt() error {
 		}
 		// The table may be of a version that knew no copies.
 		if err := f.install(fam, f.of(fam)); err != nil {
-			f.log.Debug("copies of packets cannot be told from others", "family", fam.name, "err", err)
+			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
 	return nil
@@ -234,7 +234,7 @@ func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
 		}
 	}
 	if err := fam.replace(old, some, time.Now()); err != nil {
-		f.log.Debug("write the table anew", "family", fam.name, "err", err)
+		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
 	maps.Copy(f.forwarded, some)
@@ -381,7 +381,7 @@ func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 	}
 	for _, fam := range families() {
 		if err := f.guard(fam, some); err != nil {
-			f.log.Debug("copies of packets cannot be told from others", "family", fam.name, "err", err)
+			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
 	f.look()
@@ -423,7 +423,7 @@ func (f *Flows) guard(fam family, some []addr.Address) error {
 			maps.Copy(f.guards, guards)
 			return nil
 		}
-		f.log.Debug("write the table anew", "family", fam.name, "err", err)
+		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
 	}
 	return f.install(fam, f.of(fam))
 }

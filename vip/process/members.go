@@ -145,7 +145,7 @@ func (m *members) follow(ctx context.Context) {
 		return
 	}
 	if err := m.detector.SetMembers(hosts); err != nil {
-		m.log.Error("the detectors keep their old peers", "err", err)
+		m.log.Error("the detectors keep their old list of hosts", "err", err)
 	}
 	slices.Sort(forgotten)
 	for _, name := range forgotten {

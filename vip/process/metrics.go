@@ -56,12 +56,12 @@ func metricList() []metric {
 		{"headgate_vip_priority_lowered", "1 while this host has lowered its priority because it cannot reach most nodes.", gauge, nil, single(func(s Status) float64 { return truth(s.Lowered != "") })},
 		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s Status) float64 { return truth(len(s.Degraded) > 0) })},
 		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s Status) float64 { return float64(s.Stalls) })},
-		{"headgate_vip_peer_alive", "1 while the peer is heard.", gauge, peer, func(s Status, set func(float64, ...string)) {
+		{"headgate_vip_peer_alive", "1 while the other host is heard.", gauge, peer, func(s Status, set func(float64, ...string)) {
 			for _, p := range s.Members {
 				set(truth(p.Alive), string(p.Host))
 			}
 		}},
-		{"headgate_vip_peer_ready", "1 while the peer's proxy can serve.", gauge, peer, func(s Status, set func(float64, ...string)) {
+		{"headgate_vip_peer_ready", "1 while the other host's proxy can serve.", gauge, peer, func(s Status, set func(float64, ...string)) {
 			for _, p := range s.Members {
 				set(truth(p.Alive && p.Ready), string(p.Host))
 			}
@@ -83,19 +83,19 @@ func detectorMetrics() []metric {
 	verdicts := []string{"peer", "verdict"}
 	return []metric{
 		{"headgate_detect_stalls_total", "How often the detectors found this process stalled, and paused judging.", counter, nil, single(func(s Status) float64 { return float64(s.DetectorStalls) })},
-		{"headgate_detect_deaths_total", "Times that the peer was judged dead (crashed, silent).", counter, verdicts, func(s Status, set func(float64, ...string)) {
+		{"headgate_detect_deaths_total", "Times that the other host was declared dead (crashed, silent).", counter, verdicts, func(s Status, set func(float64, ...string)) {
 			for _, p := range s.Detectors {
 				set(float64(p.Crashes), p.Host, "crashed")
 				set(float64(p.Silences), p.Host, "silent")
 			}
 		}},
-		{"headgate_detect_false_deaths_total", "Wrong verdicts: the same process of the peer was heard again.", counter, verdicts, func(s Status, set func(float64, ...string)) {
+		{"headgate_detect_false_deaths_total", "Wrong verdicts: the same process of the other host was heard again.", counter, verdicts, func(s Status, set func(float64, ...string)) {
 			for _, p := range s.Detectors {
 				set(float64(p.FalseCrashes), p.Host, "crashed")
 				set(float64(p.FalseSilences), p.Host, "silent")
 			}
 		}},
-		{"headgate_detect_lost", "1 while a detector does not hear the peer and another one does.", gauge, []string{"peer", "detector"}, func(s Status, set func(float64, ...string)) {
+		{"headgate_detect_lost", "1 while a detector does not hear the other host and another one does.", gauge, []string{"peer", "detector"}, func(s Status, set func(float64, ...string)) {
 			for _, p := range s.Detectors {
 				for _, d := range p.Detectors {
 					set(truth(d.Lost), p.Host, string(d.Detector))
@@ -108,7 +108,7 @@ func detectorMetrics() []metric {
 			}
 			return float64(len(s.Gossip.Members))
 		})},
-		{"headgate_gossip_conditions_total", "Faults between this host and a peer, by kind.", counter, []string{"kind"}, func(s Status, set func(float64, ...string)) {
+		{"headgate_gossip_conditions_total", "Faults between this host and another one, by kind.", counter, []string{"kind"}, func(s Status, set func(float64, ...string)) {
 			if s.Gossip == nil {
 				return
 			}

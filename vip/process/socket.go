@@ -104,7 +104,7 @@ func (p *Process) command(do func(context.Context, Order) (string, error)) http.
 		}
 		var order Order
 		if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&order); err != nil {
-			socket.WriteJSON(w, http.StatusBadRequest, Done{Error: "the body is no order: " + err.Error()})
+			socket.WriteJSON(w, http.StatusBadRequest, Done{Error: "the body is not a valid command: " + err.Error()})
 			return
 		}
 		// A command that was interrupted is finished all the same.

@@ -28,7 +28,7 @@ type Status struct {
 
 	// Detectors tell how each member is heard; empty when this host is alone, as are the next three.
 	Detectors []detect.MemberStatus `json:"detectors"`
-	Strangers []detect.Stranger     `json:"strangers"` // whose packets are not believed
+	Strangers []detect.Stranger     `json:"strangers"` // whose packets are rejected
 	Gossip    *gossip.Status        `json:"gossip,omitempty"`
 	Flows     []Flow                `json:"flows"` // second chances of open connections
 	// DetectorStalls counts how often the detectors found this process stalled, and paused judging.

@@ -176,7 +176,7 @@ func (w *wire) Watch(addresses []speaker.Address) {
 	}
 	for p := range at {
 		if _, err := w.open(p); err != nil {
-			w.log.Warn("nobody looks whether others announce the VIPs", "iface", p.iface, "err", err)
+			w.log.Warn("cannot watch for announcements of the VIPs by other machines", "iface", p.iface, "err", err)
 		}
 	}
 	w.mu.Lock()

@@ -109,7 +109,7 @@ func (m *machine) refused(now time.Time, err error) {
 	m.relink = true
 	held, heldErr := m.Kernel.Held()
 	if heldErr != nil {
-		m.Log.Error("the kernel does not tell which addresses it has", "err", heldErr)
+		m.Log.Error("the kernel's addresses cannot be read", "err", heldErr)
 		return
 	}
 	m.fresh = false

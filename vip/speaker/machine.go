@@ -287,7 +287,7 @@ func (m *machine) heard(now time.Time, p *member, text []byte) {
 	state, err := decode(text)
 	if err != nil {
 		if p.err == "" {
-			m.Log.Warn("a peer cannot be understood: it is no candidate", "peer", p.host, "err", err)
+			m.Log.Warn("the messages of a host cannot be read: it is not a candidate", "peer", p.host, "err", err)
 		}
 		p.rise(now)
 		p.state, p.text, p.err = nil, bytes.Clone(text), err.Error()

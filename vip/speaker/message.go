@@ -173,7 +173,7 @@ func (e entry) append(b []byte, successors []uint32) []byte {
 }
 
 // errMessage tells that a member's state cannot be read: it is of another version, or cut short.
-var errMessage = errors.New("the state of a peer cannot be read")
+var errMessage = errors.New("the state of another host cannot be read")
 
 // reader takes a message apart; after the first fault all it gives is zero.
 type reader struct {

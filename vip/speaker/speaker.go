@@ -232,7 +232,7 @@ func (c Config) check() error {
 	owners := map[netip.Addr]string{}
 	for _, v := range c.VIPs {
 		if other, taken := names[vipID(v.Name)]; taken {
-			return fmt.Errorf("VIP %q cannot be told from %q: name it otherwise", v.Name, other)
+			return fmt.Errorf("VIP %q cannot be distinguished from %q: give it another name", v.Name, other)
 		}
 		names[vipID(v.Name)] = v.Name
 		if len(v.Addresses) == 0 {

@@ -71,7 +71,7 @@ func (m *machine) probedFree(u *unit, now time.Time, r probeResult) {
 		m.refuse(u, now, occupant)
 	case r.err != nil:
 		u.nextProbe = now.Add(probeRetry)
-		m.Log.Warn("nobody can be asked who has the VIP: it is not taken", "vip", u.Name, "err", r.err)
+		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", u.Name, "err", r.err)
 	case m.stillFree(u, now):
 		m.take(u, now, m.freedom(u, now).change)
 	}

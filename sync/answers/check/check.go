@@ -158,7 +158,7 @@ func Refused(err error) Report {
 		}
 		r.fail(fix, "%v", e)
 	}
-	r.warn("", "everything else is looked at once the configuration can be read")
+	r.warn("", "everything else is checked once the configuration can be read")
 	return Report{Lines: r.lines}
 }
 

@@ -488,7 +488,7 @@ func TestJudgeVersion(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"major":"1","minor":"36","gitVersion":"v1.36.3"}`:  "ok the API server answers: Kubernetes v1.36.3",
 		`{"major":"1","minor":"20+","gitVersion":"v1.20.1"}`: "fail Kubernetes v1.20.1 does not serve discovery.k8s.io/v1 -> upgrade",
-		`<html>`: "warn what answers does not tell its version",
+		`<html>`: "warn what answers does not report its version",
 	} {
 		r := subject(t, "")
 		r.judgeVersion([]byte(body))

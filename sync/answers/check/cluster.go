@@ -89,7 +89,7 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 		r.fail(r.newKubeconfig(), "the API server refuses our credentials (401)")
 		return false
 	case err != nil || res.StatusCode != http.StatusOK:
-		r.warn("see whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Word(r.Config.Kubeconfig)+" version)", "the API server does not tell its version: status %d", res.StatusCode)
+		r.warn("see whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Word(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
 		return true
 	}
 	r.judgeVersion(body)
@@ -99,7 +99,7 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 func (r *run) judgeVersion(body []byte) {
 	var info version.Info
 	if err := json.Unmarshal(body, &info); err != nil {
-		r.warn("see whether the URL in the kubeconfig is that of an API server", "what answers does not tell its version: %v", err)
+		r.warn("see whether the URL in the kubeconfig is that of an API server", "what answers does not report its version: %v", err)
 		return
 	}
 	minor, err := strconv.Atoi(strings.TrimRight(info.Minor, "+"))

@@ -19,7 +19,7 @@ func (r *run) limits(context.Context) {
 	if r.Config.Proxy.Mode == config.External {
 		pid := r.proxyPID()
 		if pid == 0 {
-			r.ok("%d connections a worker: LimitNOFILE of the proxy's unit is looked at once it runs", connections)
+			r.ok("%d connections a worker: LimitNOFILE of the proxy's unit is checked once it runs", connections)
 			return
 		}
 		process, whose, unit, column = strconv.Itoa(pid), "the running proxy", "headgate-proxy.service", softLimit

@@ -103,7 +103,7 @@ func (r *run) install() string {
 	if _, err := os.Stat(r.path("/usr/bin/apt-get")); err == nil {
 		return "apt-get install " + packages
 	}
-	return "install OpenResty, or nginx with its Lua module, lua-resty-core, lua-resty-lrucache and lua-cjson; where they lie elsewhere, " +
+	return "install OpenResty, or nginx with its Lua module, lua-resty-core, lua-resty-lrucache and lua-cjson; if they are elsewhere, " +
 		"set proxy.binary, proxy.modules, proxy.luaPath and proxy.luaCPath"
 }
 

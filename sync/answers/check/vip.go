@@ -188,7 +188,7 @@ func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr,
 		return
 	}
 	l.fail(fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac),
-		"%s is taken: the machine with the hardware address %s on %s answers for it, and it is no host of gossip.peers", ip, mac, link.Name)
+		"%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.peers", ip, mac, link.Name)
 }
 
 // peerWith finds the other host with the hardware address in the kernel's table of neighbours.

@@ -56,7 +56,7 @@ func (e *explainer) clientRefused(address string) {
 		e.hint("a trusted proxy names the client: the connection is from %s", e.Request.Client)
 	}
 	if e.asked.nobody {
-		e.hint("no client was named, so one that nobody has was asked about; --client names one")
+		e.hint("no client was named, so an unassigned address was used; --client names one")
 	}
 }
 
