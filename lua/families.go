@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Family is a family of metrics that the proxy tells (GET /v1/metrics): headgate/families.lua is their list.
+// Family is a family of metrics that the proxy reports (GET /v1/metrics): headgate/families.lua is their list.
 type Family struct {
 	Name   string
 	Kind   string // "counter", "gauge" or "histogram"

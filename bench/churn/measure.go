@@ -249,7 +249,7 @@ func (b *bed) churn(ctx context.Context, play func(context.Context, change) erro
 	}
 }
 
-// kept tells whether so many changes were made in their time, or a tenth more.
+// kept reports whether so many changes were made in their time, or a tenth more.
 func (b *bed) kept(changes int, took time.Duration) error {
 	const tolerance = 10 // percent
 	if took > b.plan.stretch*(100+tolerance)/100 {

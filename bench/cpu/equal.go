@@ -111,7 +111,7 @@ func comparable(request string) []string {
 	return lines
 }
 
-// names leaves out what a proxy tells of itself.
+// names leaves out what a proxy reports on itself.
 func names(h http.Header) []string {
 	var list []string
 	for name := range h {

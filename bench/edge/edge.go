@@ -37,7 +37,7 @@ const (
 
 // Config says what to run.
 type Config struct {
-	// Name tells this gateway from others on the stage; it is short (paths of sockets are).
+	// Name distinguishes this gateway from others on the stage; it is short (paths of sockets are).
 	Name string
 	// Binary is the headgate to run.
 	Binary string
@@ -158,7 +158,7 @@ func (g *Gateway) rank(ctx context.Context) error {
 }
 
 // text is the packaged default but for addresses, folders, workers and who runs the proxy. Writing status and
-// Events would need RBAC objects and is no part of the path that is measured.
+// Events would need RBAC objects and is not part of the path that is measured.
 func (g *Gateway) text() []byte {
 	source := fmt.Sprintf("kubeconfig: %q", g.config.Kubeconfig)
 	if g.config.Manifests != "" {
@@ -270,7 +270,7 @@ func (g *Gateway) proxyProcesses(ctx context.Context) []int {
 	return append(workers, master)
 }
 
-// master asks the daemon and, where it does not tell (yet), nginx's own file. 0: there is none.
+// master asks the daemon and, where it does not say (yet), nginx's own file. 0: there is none.
 func (g *Gateway) master(ctx context.Context) int {
 	if status, err := g.Status(ctx); err == nil && status.Proxy.MasterPID != 0 {
 		return status.Proxy.MasterPID

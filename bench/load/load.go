@@ -28,7 +28,7 @@ type Config struct {
 	ConnectTimeout time.Duration
 	// URL returns that of the n-th request, without a port. Its host name is never resolved.
 	URL func(n int64) string
-	// Good tells whether an answer is right; nil means status 200.
+	// Good reports whether an answer is right; nil means status 200.
 	Good func(Answer) bool
 	// Heard gets each answer as it comes, from many goroutines; nil is fine.
 	Heard func(Answer)

@@ -15,7 +15,7 @@ const (
 	firstPeer = 2500
 )
 
-// The probed service has one endpoint at a time: one of two backends that tell who they are.
+// The probed service has one endpoint at a time: one of two backends that say who they are.
 const probed = "probed"
 
 // bedOfRoutes is the cluster and how many routes it has so far.

@@ -37,7 +37,7 @@ type figures struct {
 	endpoint, ingress series
 	reloads           uint64
 	requests, failed  int64 // of the steady traffic
-	first             error // the first thing that went wrong, to be told
+	first             error // the first thing that went wrong, to be reported
 }
 
 // series are the times of one kind of event; those that went wrong are counted instead.
@@ -211,7 +211,7 @@ func (b *bed) reconnect(ctx context.Context) error {
 	return err
 }
 
-// event is one change and what became of it.
+// event is one change and what happened to it.
 type event struct {
 	served, api time.Duration
 	write       error // the API server refused it: nothing can be said of the gateway

@@ -162,7 +162,7 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 		return nil, fmt.Errorf("dial: %w", err)
 	}
 	p := &probe{conn: conn, reader: bufio.NewReader(conn), worker: worker}
-	// An answer proves that the connection was accepted; whose it is, the kernel tells.
+	// An answer proves that the connection was accepted; whose it is, the kernel knows.
 	if _, err := p.ask("nobody.test"); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}

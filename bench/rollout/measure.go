@@ -124,11 +124,11 @@ func rollOut(ctx context.Context, c *cluster.Cluster, p plan, version int) error
 	if err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		deployment, err := deployments.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
-			return err //nolint:wrapcheck // told below
+			return err //nolint:wrapcheck // reported below
 		}
 		deployment.Spec.Template.Spec.Containers[0].Image = fmt.Sprintf("%s%d", image, version)
 		_, err = deployments.Update(ctx, deployment, metav1.UpdateOptions{})
-		return err //nolint:wrapcheck // told below
+		return err //nolint:wrapcheck // reported below
 	}); err != nil {
 		return fmt.Errorf("change the deployment: %w", err)
 	}

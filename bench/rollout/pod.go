@@ -38,7 +38,7 @@ func pod() int {
 		err = <-ended
 	}
 	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, "pod:", err) // nobody is left to tell
+		_, _ = fmt.Fprintln(os.Stderr, "pod:", err) // there is nobody left to report it to
 		return 1
 	}
 	return 0

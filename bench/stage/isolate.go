@@ -32,7 +32,7 @@ const (
 	AllShared Division = "all shared"
 )
 
-// Isolated tells whether this process is the one that Isolate started.
+// Isolated reports whether this process is the one that Isolate started.
 func Isolated() bool { return os.Getenv(inside) != "" }
 
 // Isolate runs this program again with the same arguments, in a network namespace in which loopback is up and
@@ -126,7 +126,7 @@ func Pin(pid, core int) error {
 // Machine describes the host in one line: processor, cores, memory, kernel, load.
 func Machine() string {
 	model := field("/proc/cpuinfo", "model name")
-	kib, _ := strconv.ParseInt(strings.TrimSuffix(field("/proc/meminfo", "MemTotal"), " kB"), 10, 64) // 0 GiB tells that it is unknown
+	kib, _ := strconv.ParseInt(strings.TrimSuffix(field("/proc/meminfo", "MemTotal"), " kB"), 10, 64) // 0 GiB reports that it is unknown
 	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s, load %s", model, cores(), kib>>20, first("/proc/sys/kernel/osrelease"), first("/proc/loadavg"))
 }
 
@@ -160,5 +160,5 @@ func first(path string) string {
 	return "unknown"
 }
 
-// Quick tells whether QUICK is set in the environment: fewer repetitions of the same work.
+// Quick reports whether QUICK is set in the environment: fewer repetitions of the same work.
 func Quick() bool { return !slices.Contains([]string{"", "0"}, os.Getenv("QUICK")) }

@@ -25,7 +25,7 @@ type Program struct {
 	Run func(ctx context.Context, s *Stage, out io.Writer) error
 }
 
-// Told makes a Run of what measures by a plan and what tells the figures. The plan is read when it runs: the flags are in it
+// Told makes a Run of what measures by a plan and what reports the figures. The plan is read when it runs: the flags are in it
 // then.
 func Told[P, F any](
 	plan *P, measure func(context.Context, *Stage, P) (F, error), report func(context.Context, io.Writer, P, F) error,
@@ -78,7 +78,7 @@ func (p Program) Main() int {
 		code, err = Isolate(ctx, p.Division)
 	}
 	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err) // nobody is left to tell
+		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err) // there is nobody left to report it to
 		return 1
 	}
 	return code

@@ -34,7 +34,7 @@ const firstSlice = 100 * time.Microsecond
 const maxRounds = 10
 
 // Put gives a rank to all threads of a process and to its session. What they start has it, too. Threads of the
-// real-time scheduler stay as they are. A process that has ended is no error. It needs CAP_SYS_NICE.
+// real-time scheduler stay as they are. A process that has ended is not an error. It needs CAP_SYS_NICE.
 func Put(pid int, r Rank) error {
 	for range maxRounds {
 		changed, err := putThreads(pid, r)

@@ -83,7 +83,7 @@ func TestAnEndedProcessHasNoRank(t *testing.T) {
 	}
 }
 
-// waits is set for a process that is no test but the child of one.
+// waits is set for a process that is not a test but the child of one.
 const waits = "BENCH_TEST_WAITS"
 
 func TestMain(m *testing.M) {

@@ -161,7 +161,7 @@ func (k *keepalived) Settled(t testing.TB) {
 	}
 }
 
-// master tells whether keepalived says so of the host: its addresses may be those of a run before.
+// master reports whether keepalived says so of the host: its addresses may be those of a run before.
 func master(t testing.TB, h *lab.Host) bool {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(h.Dir(), "keepalived.log"))

@@ -1,4 +1,4 @@
-// Package echo is a small HTTP/1.1 backend that tells who it is and what it was asked. It stands behind the
+// Package echo is a small HTTP/1.1 backend that says who it is and what it was asked. It stands behind the
 // gateway in the quick start and in tests, in the place of real pods; it is never part of the gateway.
 // `headgate dev echo` runs it.
 //
@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// Answer is what the backend tells about a request. It is written with indentation: people read it, too.
+// Answer is what the backend reports about a request. It is written with indentation: people read it, too.
 type Answer struct {
 	Name   string      `json:"name"`   // of this backend
 	Method string      `json:"method"` // as received
@@ -55,7 +55,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.answer(w, r, status)
 }
 
-// wait is false when the request is over: its delay is no number, or the client left.
+// wait is false when the request is over: its delay is not a number, or the client left.
 func wait(w http.ResponseWriter, r *http.Request) bool {
 	ms, err := strconv.ParseUint(r.URL.Query().Get("ms"), 10, 32)
 	delay := time.Duration(ms) * time.Millisecond //nolint:gosec // 32 bits of milliseconds fit
@@ -87,5 +87,5 @@ func (h Handler) answer(w http.ResponseWriter, r *http.Request, status int) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // a client that left has nothing to be told
+	_, _ = w.Write(append(body, '\n')) // a client that left needs no answer
 }

@@ -12,7 +12,7 @@ import (
 
 // heedHangup decides what SIGHUP means while the daemon runs: a terminal that closed, or somebody who hopes that the
 // configuration is read again. Where the proxy ends with the daemon, the result ends, as after SIGTERM: a proxy that
-// was started for a look must not stay when its terminal is gone. Elsewhere it is told and ignored. A process that was
+// was started for a look must not stay when its terminal is gone. Elsewhere it is reported and ignored. A process that was
 // started with SIGHUP ignored (nohup(1)) goes on ignoring it. The caller calls the function in the end.
 func heedHangup(ctx context.Context, proxy config.Proxy, log *slog.Logger) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)

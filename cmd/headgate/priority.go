@@ -19,7 +19,7 @@ const proxySlice = 100 * time.Microsecond
 
 // startWithSlice runs start with the slice on its thread: what start starts from its own goroutine, and what that starts, has it.
 // The thread ends with that goroutine (the first one of a process cannot, and does nothing any more). Kernels before 6.12 take any
-// slice and do without (sched_setattr(2), sched-eevdf). An error of the kernel goes to refused, and start runs all the same.
+// slice and do without (sched_setattr(2), sched-eevdf). An error of the kernel goes to refused, and start runs anyway.
 func startWithSlice(slice time.Duration, start func() error, refused func(error)) error {
 	done := make(chan error)
 	go func() {
@@ -74,7 +74,7 @@ func raiseSession(ctx context.Context, pid int) error {
 	}
 }
 
-// launch starts nginx so that it goes before what else runs on the host. Where that is refused it runs all the same.
+// launch starts nginx so that it goes before what else runs on the host. Where that is refused it runs anyway.
 func launch(ctx context.Context, u *unitProxy) error {
 	refused := func(err error) { u.log.Info("nginx does not go before other processes of this host", "err", err) }
 	if err := startWithSlice(proxySlice, func() error { return u.proxy.Launch(ctx) }, refused); err != nil {

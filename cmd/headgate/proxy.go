@@ -161,7 +161,7 @@ func newProxyStart() *cobra.Command {
 their listeners over: no connection is refused.`,
 		Example: `  ExecStart=/usr/bin/headgate proxy start`,
 	}, func(cmd *cobra.Command, u *unitProxy) error {
-		// At each boot there are those that the daemon's nginx -t has made: that is no news.
+		// At each boot there are those that the daemon's nginx -t has made: that is not news.
 		if _, err := nginxproc.OwnFolder(u.paths.Temp); err != nil {
 			return err
 		}

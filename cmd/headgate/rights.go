@@ -26,7 +26,7 @@ func vipPart() part {
 	return part{capabilities: []int{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}}
 }
 
-// whose gives the account that root must become to do that work: where stateDir and runtimeDir are another user's, he decides what
+// whose gives the account that root must become to do that work: where stateDir and runtimeDir are another user's, that user decides what
 // lies there, programs and modules to run among it. ok is false where this is not root, or they are root's.
 func (p part) whose(cmd *cobra.Command) (a account.Account, ok bool, err error) {
 	if os.Geteuid() != 0 {

@@ -76,7 +76,7 @@ const (
 	maxShown    = 64  // characters of a name
 )
 
-// findings collects; the same one of several lines is told once.
+// findings collects; the same one of several lines is reported once.
 type findings struct {
 	list  []Finding
 	index map[string]int // by kind and message

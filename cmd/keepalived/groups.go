@@ -204,7 +204,7 @@ func origin(g *group) string {
 	return text
 }
 
-// compare tells what the group does in another way than its instances did.
+// compare says what the group does in another way than its instances did.
 func (t *translator) compare(g *group) {
 	i := g.main()
 	for _, other := range g.from {
@@ -308,7 +308,7 @@ func (t *translator) gossip(c *config.Config) {
 	}
 }
 
-// isVIP tells, and notes, that an address of a host is one that moves between them.
+// isVIP reports, and notes, that an address of a host is one that moves between them.
 func (t *translator) isVIP(c *config.Config, host netip.Addr) bool {
 	shared := slices.ContainsFunc(c.VIP.Groups, func(g config.VIPGroup) bool {
 		return slices.ContainsFunc(g.Addresses, func(text string) bool {

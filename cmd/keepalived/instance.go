@@ -129,7 +129,7 @@ func (t *translator) state(i *instance, s *statement) {
 	}
 }
 
-// number reads a whole number, and gives 0 when it is none or outside of its range.
+// number reads a whole number, and gives 0 when it is invalid or outside of its range.
 func (t *translator) number(i *instance, s *statement, least, most int) int {
 	n, err := strconv.Atoi(s.word(1))
 	if err != nil || n < least || n > most {

@@ -1,5 +1,5 @@
 // Package keepalived turns a keepalived.conf (keepalived.conf(5) of version 2.2.7) into the sections gossip and vip of a
-// headgate.yaml, and tells everything that has no counterpart there or means something else. It reads no file, asks no
+// headgate.yaml, and reports everything that has no counterpart there or means something else. It reads no file, asks no
 // kernel and runs no script: `headgate vip import` hands it the text, and a reader of included files if it may follow them.
 // Every value is read as a type before it is written; no text of the file gets into the result as it stands.
 package keepalived
@@ -22,13 +22,13 @@ type Source struct {
 type Options struct {
 	// ID is what lines that begin with @ are compared to, as keepalived's -i; "" fits none.
 	ID string
-	// Include gives the files that a pattern in the file from names, in their order. Nil: includes are told, not followed.
+	// Include gives the files that a pattern in the file from names, in their order. Nil: includes are reported, not followed.
 	Include func(from, pattern string) ([]Source, error)
 	// Peers are the addresses of the hosts, this one among them, beside those that the file names.
 	Peers []netip.Addr
 }
 
-// Result is what became of a file.
+// Result is what happened to a file.
 type Result struct {
 	// Config is the default configuration with the imported sections; Config.Check accepts it.
 	Config config.Config
@@ -38,7 +38,7 @@ type Result struct {
 	Findings []Finding
 }
 
-// ErrNothing tells that no vrrp_instance became a VIP; Result.Findings say why.
+// ErrNothing reports that no vrrp_instance became a VIP; Result.Findings say why.
 var ErrNothing = errors.New("no vrrp_instance with an address that headgate can share")
 
 // Import translates a file. The error is a *SyntaxError for a file that cannot be read as keepalived's, or ErrNothing.

@@ -2,7 +2,7 @@ package keepalived
 
 import "strings"
 
-// remark says what becomes of a keyword. An empty say: nothing, because headgate does that anyway.
+// remark says what happens to a keyword. An empty say: nothing, because headgate does that anyway.
 type remark struct {
 	kind Kind
 	say  string

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// SyntaxError is a file that is none of keepalived's. It shows nothing of the file: there may be a password in it.
+// SyntaxError is a file that is not keepalived's. It shows nothing of the file: there may be a password in it.
 type SyntaxError struct {
 	Place   Place
 	Message string
@@ -159,7 +159,7 @@ var (
 	includes   = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
 )
 
-// condition tells whether the line is of this host, and what it is without the @.
+// condition reports whether the line is of this host, and what it is without the @.
 func (r *reader) condition(l line) (ours bool, text string) {
 	id, conditional := strings.CutPrefix(l.text, "@")
 	if !conditional {

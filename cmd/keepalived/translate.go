@@ -74,7 +74,7 @@ func (t *translator) file(block []*statement) {
 	}
 }
 
-// remark tells what becomes of a keyword that has no value in headgate: once, with all its lines.
+// remark says what happens to a keyword that has no value in headgate: once, with all its lines.
 func (t *translator) remark(s *statement, table map[string]remark) {
 	name := shown(s.keyword())
 	r, known := table[s.keyword()]
@@ -119,7 +119,7 @@ var (
 	localURL = regexp.MustCompile(`(?i)\bhttps?://(localhost|127\.[0-9.]+|\[::1\])([:/ ]|$)`)
 )
 
-// track tells what becomes of a track_script or track_process.
+// track says what happens to a track_script or track_process.
 func (t *translator) track(s *statement, of string) {
 	for _, inner := range s.block {
 		name := inner.keyword()
@@ -161,7 +161,7 @@ func (t *translator) syncGroup(s *statement) {
 	t.sets = append(t.sets, set)
 }
 
-// trackInterface tells of interfaces that headgate does not watch: all but those in own, which carry the VIPs.
+// trackInterface reports on interfaces that headgate does not watch: all but those in own, which carry the VIPs.
 func (t *translator) trackInterface(s *statement, of string, own map[string]bool) {
 	for _, inner := range s.block {
 		name := inner.keyword()

@@ -68,7 +68,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestNotServedYet: what is not served stands in a row that says what becomes of its Ingress.
+// TestNotServedYet: what is not served stands in a row that says what happens to its Ingress.
 func TestNotServedYet(t *testing.T) {
 	_, section, found := strings.Cut(Pages(tree())["annotations.md"], "\n## Not served yet\n")
 	if !found {
@@ -87,7 +87,7 @@ func TestNotServedYet(t *testing.T) {
 	}
 }
 
-// TestDefaultsOfAnnotations: where an annotation leaves it to a setting, the page tells that setting's default.
+// TestDefaultsOfAnnotations: where an annotation leaves it to a setting, the page reports that setting's default.
 func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)
 	same := map[string]string{"on": "true", "0": "0s"}

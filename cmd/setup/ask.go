@@ -22,7 +22,7 @@ type Terminal struct {
 // NewTerminal asks on out and reads answers, a line each, from in.
 func NewTerminal(in io.Reader, out io.Writer) *Terminal { return &Terminal{bufio.NewReader(in), out} }
 
-// IsTerminal tells whether a person sits at the other end of r.
+// IsTerminal reports whether a person sits at the other end of r.
 func IsTerminal(r io.Reader) bool {
 	f, ok := r.(*os.File)
 	if !ok {
@@ -32,10 +32,10 @@ func IsTerminal(r io.Reader) bool {
 	return err == nil
 }
 
-// ErrNoAnswer tells that the input ended, or the person gave up (Ctrl-C), before a question was answered.
+// ErrNoAnswer reports that the input ended, or the person gave up (Ctrl-C), before a question was answered.
 var ErrNoAnswer = errors.New("no answer: nothing is written")
 
-// line reads one, until ctx ends. Then the read goes on, for the terminal cannot be told: the process must end soon.
+// line reads one, until ctx ends. Then the read goes on, for the terminal cannot be reported: the process must end soon.
 func (t *Terminal) line(ctx context.Context) (string, error) {
 	type read struct {
 		text string

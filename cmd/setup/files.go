@@ -25,7 +25,7 @@ const (
 	Replace
 )
 
-// ErrExists tells that a file is there that must not be written over.
+// ErrExists reports that a file is there that must not be written over.
 var ErrExists = errors.New("exists already")
 
 // The modes of what is written. The configuration holds no secret.

@@ -64,10 +64,10 @@ func InterfaceOf(all []Interface, vip string) (string, error) {
 	return "", fmt.Errorf("%s is in the network of %s: give --interface", p.Addr(), strings.Join(found, " and "))
 }
 
-// ErrNoAddress tells that an interface has no address that other hosts could use.
+// ErrNoAddress reports that an interface has no address that other hosts could use.
 var ErrNoAddress = errors.New("no address by which the other hosts reach this one: give --address")
 
-// OwnAddress chooses the address of the interface that the other hosts are told: the first of the family of the first VIP that
+// OwnAddress chooses the address of the interface that is advertised to the other hosts: the first of the family of the first VIP that
 // is no VIP itself.
 func OwnAddress(all []Interface, name string, vips []string) (string, error) {
 	taken := map[netip.Addr]bool{}

@@ -82,7 +82,7 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 	return c, explain(c.Check())
 }
 
-// published are the VIPs without the lengths of their prefixes: what the status of Ingresses tells.
+// published are the VIPs without the lengths of their prefixes: what the status of Ingresses reports.
 func published(v config.VIP) []string {
 	var list []string
 	for _, g := range v.All() {

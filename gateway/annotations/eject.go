@@ -100,7 +100,7 @@ func parseStatuses(value string) ([]uint16, error) {
 	return statuses, nil
 }
 
-// separates tells whether a byte stands between the items of a list.
+// separates reports whether a byte stands between the items of a list.
 func separates(r rune) bool { return r == ' ' || r == ',' || r == '\t' || r == '\n' }
 
 func ejectTime() Annotation {

@@ -115,7 +115,7 @@ func TestHostileValues(t *testing.T) {
 	}
 }
 
-// printable tells whether a message is text of one line.
+// printable reports whether a message is text of one line.
 func printable(s string) bool {
 	return utf8.ValidString(s) && strings.IndexFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) < 0
 }

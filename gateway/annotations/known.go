@@ -146,7 +146,7 @@ func NotYet() []Pending {
 	return all
 }
 
-// Known tells whether ingress-nginx knows an annotation of that name, which is written without its prefix, and
+// Known reports whether ingress-nginx knows an annotation of that name, which is written without its prefix, and
 // how risky it is.
 func Known(name string) (Risk, bool) {
 	for _, a := range All() {

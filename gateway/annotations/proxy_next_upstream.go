@@ -81,7 +81,7 @@ func NextUpstream(on model.RetryOn, alsoNonIdempotent bool) string { //nolint:re
 	return strings.Join(words, " ")
 }
 
-// ParseNextUpstream reads a value of nginx's proxy_next_upstream. The second value tells whether requests of
+// ParseNextUpstream reads a value of nginx's proxy_next_upstream. The second value reports whether requests of
 // methods that are not idempotent may be sent again.
 func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 	var on model.RetryOn

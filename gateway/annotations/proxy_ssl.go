@@ -57,7 +57,7 @@ func proxySSLSecret() Annotation {
 	}
 }
 
-// objectName tells whether s may name an object (RFC 1123 subdomain).
+// objectName reports whether s may name an object (RFC 1123 subdomain).
 func objectName(s string) bool {
 	if s == "" || len(s) > maxSecretNameBytes {
 		return false

@@ -154,7 +154,7 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	return part, rest, nil
 }
 
-// hashPart gives the part that a variable of nginx, or of ingress-nginx's own, means. nginx does not tell
+// hashPart gives the part that a variable of nginx, or of ingress-nginx's own, means. nginx does not say
 // capitals from small letters in names of variables.
 func hashPart(name string) (model.HashPart, bool) {
 	lower := strings.ToLower(name)

@@ -305,7 +305,7 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	}
 }
 
-// readable tells whether a value parses. What parses and does not go with the other values is refused only later.
+// readable reports whether a value parses. What parses and does not go with the other values is refused only later.
 func readable(list []annotations.Annotation, name, value string) bool {
 	for _, a := range list {
 		if a.Name == name {

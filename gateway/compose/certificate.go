@@ -32,7 +32,7 @@ const tlsSecretType = "kubernetes.io/tls"
 type certificate struct {
 	model *model.Certificate
 	names []string // whom it is made for, as it says it
-	// unnamed tells that it is made for IP addresses alone; names is the common name then, which does not count.
+	// unnamed reports that it is made for IP addresses alone; names is the common name then, which does not count.
 	unnamed    bool
 	begin, end time.Time
 }
@@ -199,7 +199,7 @@ func (c *certificate) covers(name model.HostName) bool {
 	return false
 }
 
-// shownNames tells for whom the certificate is made, for a message.
+// shownNames says for whom the certificate is made, for a message.
 func (c *certificate) shownNames() string {
 	const most = 5
 	text := strings.Join(c.names[:min(most, len(c.names))], ", ")

@@ -94,7 +94,7 @@ func TestTheDefaultClass(t *testing.T) {
 	}
 }
 
-// TestWhoWasServedWithoutAClassStaysServed over a class that is made anew, an Ingress that is lost for a while, other options,
+// TestWhoWasServedWithoutAClassStaysServed over a class that is made again, an Ingress that is lost for a while, other options,
 // a restart, and a class that is taken back; until another one is written.
 func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
 	b := compose.New(composetest.Defaults())

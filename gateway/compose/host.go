@@ -58,7 +58,7 @@ type hostBuild struct {
 	wantedAt       map[wish]int // places in wanted
 }
 
-// buildHosts makes the hosts anew that changed inputs reach.
+// buildHosts makes the hosts again that changed inputs reach.
 func (b *Builder) buildHosts() {
 	for key := range b.inputs.dirtyServices {
 		b.hostsOfService.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })

@@ -202,7 +202,7 @@ func atMost(h *model.Host) int64 {
 	return int64(sum)
 }
 
-// reportDropped tells each object how many of its paths are not served. What answered 503 anyway has been told.
+// reportDropped tells each object how many of its paths are not served. What answered 503 anyway has been reported.
 func (s *hostShare) reportDropped(dropped []bool) {
 	first, counts := map[*entry]*candidate{}, map[*entry]int{}
 	var short []*entry

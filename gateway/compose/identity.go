@@ -22,7 +22,7 @@ import (
 // maxCAs bounds ca.crt: a bundle of a whole operating system holds about 150.
 const maxCAs = 300
 
-// peerSecret is what a Secret of proxy-ssl-secret holds, written anew in PEM.
+// peerSecret is what a Secret of proxy-ssl-secret holds, written again in PEM.
 type peerSecret struct {
 	certificate, ca []byte
 	key             model.Secret
@@ -271,7 +271,7 @@ func (h *hostBuild) dropUnused(profiles []model.Profile) {
 type catalogue[K cmp.Ordered, T any] struct {
 	parts map[K]*T
 	users map[K]int
-	list  []*T // nil when it must be made anew
+	list  []*T // nil when it must be made again
 }
 
 func newCatalogue[K cmp.Ordered, T any]() catalogue[K, T] {

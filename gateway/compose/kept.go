@@ -73,7 +73,7 @@ func (b *Builder) LastGood() Kept {
 	return k
 }
 
-// Remember gives back what LastGood gave before a restart. It is called before the first Build. What is no good by the
+// Remember gives back what LastGood gave before a restart. It is called before the first Build. What is invalid by the
 // present options is forgotten.
 func (b *Builder) Remember(k Kept) {
 	for _, v := range b.restoreVersions(k.Kept) {
@@ -132,7 +132,7 @@ func (p *peerSecret) keep(key snapshot.Key) *KeptSecret {
 	return p.kept
 }
 
-// restore reads the parts again as if they stood in a Secret; nil when they are no good.
+// restore reads the parts again as if they stood in a Secret; nil when they are invalid.
 func (k *KeptSecret) restore() *peerSecret {
 	secret, err := parsePeerSecret(&snapshot.Secret{Data: snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}})
 	if err != nil {

@@ -18,7 +18,7 @@ const (
 	// byPattern runs the path as the regular expression that its object wants.
 	byPattern matching = "pattern"
 	// byText takes the path letter by letter, as a beginning and without regard to case: what ingress-nginx makes of a
-	// path that is no regular expression in a host of regular expressions.
+	// path that is not a regular expression in a host of regular expressions.
 	byText matching = "text"
 	// byBeginning closes what begins as a regular expression does that cannot be run.
 	byBeginning matching = "beginning"
@@ -216,7 +216,7 @@ func keepExactBesidePrefix(candidates []candidate) {
 	}
 }
 
-// matchesItselfOnly reports whether the path is no beginning of others.
+// matchesItselfOnly reports whether the path is not a beginning of others.
 func (c *candidate) matchesItselfOnly() bool {
 	return c.path.Exact && strings.HasSuffix(c.pattern, `\z`)
 }

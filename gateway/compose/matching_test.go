@@ -208,7 +208,7 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	}
 }
 
-// TestClosedRegexOutlivesGarbage: a mistake in the pattern opens nothing that was closed, also when the daemon starts anew.
+// TestClosedRegexOutlivesGarbage: a mistake in the pattern opens nothing that was closed, also when the daemon starts again.
 func TestClosedRegexOutlivesGarbage(t *testing.T) {
 	site := anIngress("a/site", 9, prefixPath, "/")
 	admin := func(path string, annotations ...string) *snapshot.Ingress {
@@ -322,7 +322,7 @@ func goesBefore(open, closed *snapshot.Ingress, path string) bool {
 		len(a.Path) >= len(literalBeginning(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
 }
 
-// keeps tells whether an older Ingress of another namespace has the path: no regular expression takes it from there.
+// keeps reports whether an older Ingress of another namespace has the path: no regular expression takes it from there.
 func keeps(older, closed *snapshot.Ingress, path string) bool {
 	prefix := withoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
 	return older.Namespace != closed.Namespace && claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0 &&

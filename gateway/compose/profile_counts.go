@@ -11,7 +11,7 @@ import (
 // profileCounts counts the hosts that use a profile: to look through 50,000 routes takes milliseconds.
 type profileCounts struct {
 	users map[model.Profile]*profileUsers
-	list  []model.Profile // nil when it must be made anew
+	list  []model.Profile // nil when it must be made again
 }
 
 type profileUsers struct {

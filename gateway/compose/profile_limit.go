@@ -36,7 +36,7 @@ type profileWishes struct {
 	hosts   map[string]map[model.Profile]int
 	denied  map[wish]struct{}
 	over    map[string]struct{} // namespaces that do not get all
-	changed map[string]struct{} // namespaces of which a host was made anew
+	changed map[string]struct{} // namespaces of which a host was made again
 	most    int                 // that a namespace gets, when that was decided last
 }
 
@@ -101,7 +101,7 @@ func (h *hostBuild) wish(c *candidate, p model.Profile) string {
 	return "its namespace asks for too many different settings"
 }
 
-// limitProfiles decides who gets what, and makes hosts anew for which that has changed.
+// limitProfiles decides who gets what, and makes hosts again for which that has changed.
 func (b *Builder) limitProfiles() {
 	if len(b.wishes.changed) == 0 {
 		return

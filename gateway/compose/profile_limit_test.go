@@ -47,7 +47,7 @@ func tunedWorld(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
 	return s
 }
 
-// servedAndTold tells which Ingresses' paths have a backend, and which were told that their namespace asks for too much.
+// servedAndTold says which Ingresses' paths have a backend, and which were told that their namespace asks for too much.
 func servedAndTold(r *Result) (served, told string) {
 	var s, p []string
 	for _, h := range r.Model.Hosts {

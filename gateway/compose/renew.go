@@ -6,10 +6,10 @@ import (
 )
 
 // Renew makes a Builder with other options that remembers what b remembers: last good versions, the proxy's verdicts,
-// rejected profiles, whose objects were ours. Its first Build computes everything anew. b stays as it is, so that one can go back to it.
+// rejected profiles, whose objects were ours. Its first Build computes everything again. b stays as it is, so that one can go back to it.
 //
 // The last good versions are read again, because the options say how; one that cannot be read any more is forgotten.
-// OwnAddresses, APIServers and EdgeAddresses of o are not used: what b was told of them holds.
+// OwnAddresses, APIServers and EdgeAddresses of o are not used: what b knows about them holds.
 func (b *Builder) Renew(o Options) *Builder {
 	o.OwnAddresses, o.APIServers, o.EdgeAddresses = b.options.OwnAddresses, b.options.APIServers, b.options.EdgeAddresses
 	next := New(o)

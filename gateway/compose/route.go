@@ -140,7 +140,7 @@ func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
 	return upstreamRef{service: key, port: port, policy: choice.policy}, choice.cookie, ""
 }
 
-// profileRejected tells that nginx does not accept the profile of a route, or "".
+// profileRejected reports that nginx does not accept the profile of a route, or "".
 func (h *hostBuild) profileRejected(c *candidate, p model.Profile) string {
 	if len(h.memory.rejected) == 0 {
 		return ""

@@ -61,7 +61,7 @@ func toldOf(r *Result, reason problem.Reason) string {
 	return strings.Join(names, " ")
 }
 
-// opened tells what a request reaches that was meant for a path of namespace n: "" when that is the path itself, or 503.
+// opened says what a request reaches that was meant for a path of namespace n: "" when that is the path itself, or 503.
 func opened(h *model.Host, path string) string {
 	route := served(h, path)
 	switch {

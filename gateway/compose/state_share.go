@@ -79,7 +79,7 @@ func (in *inputs) count(e *entry, size stateSize) {
 
 const noRoomInState = "the memory of the proxy has no room for it"
 
-// keepShare closes an entry again that has been settled anew.
+// keepShare closes an entry again that has been settled again.
 func (e *entry) keepShare() {
 	if e.share == fairshare.Closed && e.closed == "" {
 		e.closed = noRoomInState

@@ -54,7 +54,7 @@ func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 	return h.certificateOf(winner), true
 }
 
-// refuseForAny tells those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that
+// refuseForAny notifies those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that
 // nobody has, is the administrator's to say.
 func (h *hostBuild) refuseForAny() {
 	for _, e := range h.entries {

@@ -50,7 +50,7 @@ func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
 }
 
 // setDown brings the verdicts into the peers of an upstream that asks for checks. When all that could get new requests are
-// down, its Service is told of: the proxy uses them all the same.
+// down, its Service gets a problem: the proxy uses them anyway.
 func (u *upstreamBuild) setDown(out *model.Upstream) {
 	if out.Check == nil {
 		return // a verdict from before the check was taken away

@@ -42,7 +42,7 @@ type Item struct {
 	Closed int64
 }
 
-// Verdict is what becomes of an Item.
+// Verdict is what happens to an Item.
 type Verdict byte
 
 const (

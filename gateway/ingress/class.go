@@ -87,7 +87,7 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 			"write ingressClassName: %s", standard.Name))}
 }
 
-// classless are Ingresses without a class that are ours all the same. What the cluster loses for a while stays among them.
+// classless are Ingresses without a class that are ours anyway. What the cluster loses for a while stays among them.
 type classless struct {
 	keys map[snapshot.Key]struct{}
 	list []snapshot.Key // sorted; nil when keys have changed since

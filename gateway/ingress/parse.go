@@ -96,7 +96,7 @@ func (in *parser) checkPeerSecret() {
 		setting.Title, t.SecretNamespace, t.Secret, in.src.Namespace))
 }
 
-// unsupported closes or leaves out an Ingress whose annotation says who may come in, or that it is no Ingress of its own.
+// unsupported closes or leaves out an Ingress whose annotation says who may come in, or that it is not an Ingress of its own.
 func (in *parser) unsupported(field string, f annotations.Fault) problem.Problem {
 	switch f.Meanwhile {
 	case annotations.ServeWithout:

@@ -38,7 +38,7 @@ type References struct {
 	MaxBody, DefaultBody int64
 }
 
-// Describe tells what a body sets, as Redacted shows it. It gives nil for a body that it cannot read.
+// Describe says what a body sets, as Redacted shows it. It gives nil for a body that it cannot read.
 func Describe(pointer string, body []byte, o References) []Part {
 	var f fields
 	if json.Unmarshal(body, &f) != nil || f == nil {
@@ -69,7 +69,7 @@ func (w settingList) add(name, value, unset string) settingList {
 	return append(w, Setting{Name: name, Value: value, Default: value == unset})
 }
 
-// derived appends what nobody sets, and what is worth telling only when it changes.
+// derived appends what nobody sets, and what is worth reporting only when it changes.
 func (w settingList) derived(name, value string) settingList {
 	return append(w, Setting{Name: name, Value: value, Default: true})
 }

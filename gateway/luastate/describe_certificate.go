@@ -12,7 +12,7 @@ import (
 // shownDigits is how much of a fingerprint tells certificates apart.
 const shownDigits = 16
 
-// describeCertificate tell the public part, and of the key only whether it is another one.
+// describeCertificate show the public part, and of the key only whether it is another one.
 func describeCertificate(f fields) []Setting {
 	var w settingList
 	var fingerprints []string

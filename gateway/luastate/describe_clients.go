@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// mostRanges is how many ranges of a list are told.
+// mostRanges is how many ranges of a list are reported.
 const mostRanges = 10
 
-// describeClientsOfRoute tells who is let in by a list that a route names.
+// describeClientsOfRoute says who is let in by a list that a route names.
 func describeClientsOfRoute(name string, o References) []Setting {
 	if o.Clients != nil {
 		var f fields

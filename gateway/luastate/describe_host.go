@@ -95,7 +95,7 @@ func describeRoute(f fields, o References) []Setting {
 	return w.add("from", fmt.Sprintf("%s %s/%s", at(source, 0), at(source, 1), at(source, 2)), "")
 }
 
-// describeBackend tells where requests go. The name of an upstream holds that of the Service.
+// describeBackend says where requests go. The name of an upstream holds that of the Service.
 func describeBackend(f fields, source []string) settingList {
 	to, weights := read[[]string](f, fieldBackends), read[[]int64](f, fieldWeights)
 	for i := range to {

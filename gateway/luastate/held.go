@@ -20,7 +20,7 @@ type Held struct {
 type Owner struct{ Namespace, Name string }
 
 // Sum reads pointers, which lead to the hashes of bodies, and the bodies that it needs. What it cannot read is left out and
-// told by the error.
+// reported by the error.
 func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (Held, error) {
 	var (
 		held   Held

@@ -123,7 +123,7 @@ func (e *Encoder) together(settings *Object) State {
 	return State{Objects: all}
 }
 
-// rising tells whether the pointers are sorted, each once.
+// rising reports whether the pointers are sorted, each once.
 func rising(all []*Object) bool {
 	for i := 1; i < len(all); i++ {
 		if all[i-1].Pointer >= all[i].Pointer {

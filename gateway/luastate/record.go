@@ -53,7 +53,7 @@ type Record struct {
 // Len is the length of the encoded record in bytes.
 func (r Record) Len() int { return RecordHeaderBytes + len(r.Key) + len(r.Value) }
 
-// Check tells why a record cannot be encoded: an unknown operation, a key or value above its limit.
+// Check says why a record cannot be encoded: an unknown operation, a key or value above its limit.
 func (r Record) Check() error {
 	switch {
 	case !r.Op.known():

@@ -12,7 +12,7 @@ type section[T any] struct {
 // they were moved by one that came and one that went.
 const inPlace = 64
 
-// encode brings the section to a list, and tells whether anything changed. A part that is known by its pointer is not encoded
+// encode brings the section to a list, and reports whether anything changed. A part that is known by its pointer is not encoded
 // again, unless the list is not sorted by name.
 func (s *section[T]) encode(parts []*T, name func(*T) string, encode func(*T) *Object) (changed bool) {
 	if len(parts) == len(s.parts) {

@@ -9,7 +9,7 @@ const (
 	HostRoom = MaxValueBytes - 32<<10
 )
 
-// RouteSizes tells how many bytes of the host's body each of its routes takes at most, where inlined is Settings.DefaultProfile: one for its
+// RouteSizes says how many bytes of the host's body each of its routes takes at most, where inlined is Settings.DefaultProfile: one for its
 // path, and one for all that is beside it. Of the latter, those that are the same stand there once: next is 0 for all but the first.
 func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
 	routes := newRouteList(newProfileNames(inlined))

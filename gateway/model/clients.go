@@ -46,7 +46,7 @@ func (c *Clients) Within(o *Clients) *Clients {
 	return both.named()
 }
 
-// Holds tells whether an address is let in. One that is not valid is not.
+// Holds reports whether an address is let in. One that is not valid is not.
 func (c *Clients) Holds(a netip.Addr) bool {
 	if c == nil {
 		return true

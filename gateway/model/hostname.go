@@ -85,10 +85,10 @@ func asciiLower(s string) string {
 	return string(b)
 }
 
-// Wildcard tells whether the name stands for every name with one more label.
+// Wildcard reports whether the name stands for every name with one more label.
 func (h HostName) Wildcard() bool { return strings.HasPrefix(string(h), "*.") }
 
-// Covers tells whether requests for name, which is exact and in lower case, may be served by h:
+// Covers reports whether requests for name, which is exact and in lower case, may be served by h:
 // the same name, a wildcard one label up, or any host.
 func (h HostName) Covers(name string) bool {
 	switch {

@@ -54,15 +54,15 @@ func LiteralStart(pattern string) (text string, length int) {
 	return Lower(b.String()), length + len(pattern) - len(rest)
 }
 
-// Joins tells whether a pattern means the same when it is one of several alternatives of a larger one, and takes little room there: it
-// names no groups, and repeats none a number of times. The proxy tells of dozens of such patterns at once that none of them matches.
+// Joins reports whether a pattern means the same when it is one of several alternatives of a larger one, and takes little room there: it
+// names no groups, and repeats none a number of times. The proxy reports on dozens of such patterns at once that none of them matches.
 func Joins(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, inCase)
 	s := shapeOf(rest)
 	return s.plain && !s.refers
 }
 
-// shape is what can be told of a pattern without being a PCRE.
+// shape is what can be said about a pattern without being a PCRE.
 type shape struct {
 	plain        bool // false where quotes, comments, options or classes within classes would have to be understood
 	alternatives bool // there is a "|" outside of all groups
@@ -107,7 +107,7 @@ func shapeOf(pattern string) shape {
 	return s
 }
 
-// escapable tells whether a backslash before c means c itself: so it is for all of ASCII but letters and digits.
+// escapable reports whether a backslash before c means c itself: so it is for all of ASCII but letters and digits.
 func escapable(c byte) bool {
 	letter := 'a' <= c|0x20 && c|0x20 <= 'z'
 	return c < 0x80 && !letter && (c < '0' || c > '9')
@@ -138,7 +138,7 @@ func classLength(s string) int {
 	return 0
 }
 
-// groupKind tells whether the parenthesis at the start of s opens a group that changes nothing of how the rest is read, and whether
+// groupKind reports whether the parenthesis at the start of s opens a group that changes nothing of how the rest is read, and whether
 // the group has a name.
 func groupKind(s string) (plain, named bool) {
 	if strings.HasPrefix(s, "(*") {

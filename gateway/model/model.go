@@ -27,7 +27,7 @@ type Model struct {
 	// Clients are the lists of client addresses that routes name, sorted by ID.
 	Clients []*Clients
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
-	// them; the routes tell.
+	// them; the routes show that.
 	Profiles []Profile
 }
 
@@ -48,7 +48,7 @@ type Settings struct {
 	HSTS                HSTS
 	// ClientBodyTimeout is how long a client may send nothing of a body that it has begun; 0 means 60 s.
 	ClientBodyTimeout time.Duration
-	// RedirectPort is the port that clients use for https: it stands in redirects, where 443 is left out, and peers are told of
+	// RedirectPort is the port that clients use for https: it stands in redirects, where 443 is left out, and peers get
 	// it. 0: that of the listener.
 	RedirectPort uint16
 	// HTTPPort is the port that clients use for http where it is not that of a listener; 0: it is.
@@ -62,12 +62,12 @@ type Settings struct {
 	DefaultProfile Profile
 	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
 	RequestMetrics bool
-	// StrictAnswers refuses what a peer answers below 200 without being asked for it, and what is no HTTP: nginx passes both on
+	// StrictAnswers refuses what a peer answers below 200 without being asked for it, and what is not HTTP: nginx passes both on
 	// without framing. Each answer enters one more phase for it (header_filter_by_lua).
 	StrictAnswers bool
 }
 
-// LogPhase tells whether the proxy must see the end of each request: to count it, or because an
+// LogPhase reports whether the proxy must see the end of each request: to count it, or because an
 // upstream's balancing or health needs it. nginx.conf depends on it, so it changes rarely.
 func (m *Model) LogPhase() bool {
 	return m.Settings.RequestMetrics || slices.ContainsFunc(m.Upstreams, (*Upstream).SeesEnds)
@@ -198,7 +198,7 @@ type Timeouts struct {
 // Retry follows proxy_next_upstream; its conditions stand in the profile (RetryOn).
 type Retry struct {
 	Tries int // attempts in all, ≥ 1
-	// Total bounds the time in which further attempts begin (proxy_next_upstream_timeout); 0 is no bound.
+	// Total bounds the time in which further attempts begin (proxy_next_upstream_timeout); 0 means no limit.
 	Total time.Duration
 	// NonIdempotent allows a retry of POST, LOCK and PATCH after something was sent.
 	NonIdempotent bool
@@ -229,7 +229,7 @@ type RewritePart struct {
 	Group   int
 }
 
-// Elsewhere tells whether the route redirects every client that it is open to.
+// Elsewhere reports whether the route redirects every client that it is open to.
 func (r *Route) Elsewhere() bool {
 	return slices.ContainsFunc(r.Filters, func(f Filter) bool {
 		rewrite, ok := f.(RewritePath)

@@ -42,7 +42,7 @@ type Profile struct {
 	Steps bool
 }
 
-// Streams tells that the peer gets a body as it comes, and not when it is whole.
+// Streams reports that the peer gets a body as it comes, and not when it is whole.
 func (p Profile) Streams() bool {
 	return p.RequestUnbuffered || p.Protocol == ProtocolGRPC || p.Protocol == ProtocolGRPCS
 }
@@ -136,7 +136,7 @@ func (p Profile) Name() string {
 	return "headgate_profile_" + hex.EncodeToString(sum[:16])
 }
 
-// Pool tells which keepalive pools (upstream{} of nginx.conf) the profile may use: "" is the common ones of HTTP in
+// Pool says which keepalive pools (upstream{} of nginx.conf) the profile may use: "" is the common ones of HTTP in
 // the clear; "_grpc" are 64, whose names begin as those of the common ones do ("07_grpc");
 // "headgate_https_" and 32 hex digits is the one of an identity. Connections of another protocol or identity are never
 // handed to one another: nginx compares the address only.

@@ -17,7 +17,7 @@ func (c conf) accessLogs(w *writer) {
 }
 
 // combinedFormat begins as nginx's own format does: what is not there is "-". A map makes text of what is missing, so it
-// must say so itself. Of a request line that is no HTTP nothing is written: it may be the rest of a body.
+// must say so itself. Of a request line that is not HTTP nothing is written: it may be the rest of a body.
 func combinedFormat(w *writer) {
 	w.lines(
 		`map "$request_uri $server_protocol" $headgate_logged_request {`,
@@ -39,7 +39,7 @@ func combinedFormat(w *writer) {
 	)
 }
 
-// jsonFormat writes one object a line. What nginx always has as a number stands without quotes; what it tells of
+// jsonFormat writes one object a line. What nginx always has as a number stands without quotes; what it reports on
 // peers is a list as text where there were several tries.
 func jsonFormat(w *writer) {
 	w.lines(

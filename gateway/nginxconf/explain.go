@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// ExplainSocket is where `headgate explain` asks what becomes of requests that a listener of that scheme gets.
+// ExplainSocket is where `headgate explain` asks what happens to requests that a listener of that scheme gets.
 // It speaks as the listener does (TLS included), after a header of the PROXY protocol that names client
 // and listener.
 func (l Layout) ExplainSocket(s model.Scheme) string {
@@ -18,7 +18,7 @@ func (l Layout) ExplainSocket(s model.Scheme) string {
 	return filepath.Join(filepath.Dir(l.ControlSocket), name)
 }
 
-// explainedSocket is the peer of every request that is explained: it tells what a real one would get.
+// explainedSocket is the peer of every request that is explained: it says what a real one would get.
 const explainedSocket = "explained.sock"
 
 // explainServers write the listeners' twins. What decides about a request is the same text as theirs: the

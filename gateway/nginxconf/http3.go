@@ -26,7 +26,7 @@ func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	}
 }
 
-// hostMap declares the host that peers are told of, as the client wrote it. HTTP/3 has no Host header, and of :authority nginx
+// hostMap declares the host that peers get, as the client wrote it. HTTP/3 has no Host header, and of :authority nginx
 // keeps the name alone: the port is the one that the client uses, unless it is that of https.
 func (c conf) hostMap(w *writer) {
 	if !c.hasHTTP3() {

@@ -91,7 +91,7 @@ func (c conf) lua(w *writer, generation name) {
 	w.lines(`init_worker_by_lua_block { headgate.start() }`, "")
 }
 
-// countListeners lets the proxy tell whether it has any: before its first reload it has none, and a VIP must not lead to it.
+// countListeners lets the proxy report whether it has any: before its first reload it has none, and a VIP must not lead to it.
 func (c conf) countListeners(w *writer) {
 	listeners := number(len(c.listeners))
 	if c.private {

@@ -34,12 +34,12 @@ type Config struct {
 	FastCGI    []*model.FastCGI
 	// Files hold the certificates of Identities: the text names them. Sorted by path.
 	Files []File
-	// Refused tells of profiles of the model that are not in the text why they cannot be written, by name: their
+	// Refused reports on profiles of the model that are not in the text why they cannot be written, by name: their
 	// parts are missing, or not what their types promise. Build lets none come this far.
 	Refused map[string]string
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string
-	// LogPhase tells that the proxy sees the end of each request (see model.LogPhase).
+	// LogPhase reports that the proxy sees the end of each request (see model.LogPhase).
 	LogPhase bool
 	// Globals is a hash of everything that is neither a listener, a profile, the log phase, the Lua folder
 	// nor the size of the state: a change means a reload for a global setting.

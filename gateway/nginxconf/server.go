@@ -90,7 +90,7 @@ func (c conf) listen(w *writer, l model.Listener) {
 	c.listenQUIC(w, l)
 }
 
-// hsts is native, so that it costs no Lua phase and stands on errors and redirects too. The router tells for which hosts.
+// hsts is native, so that it costs no Lua phase and stands on errors and redirects too. The router decides for which hosts.
 func (c conf) hsts(w *writer) {
 	if c.settings.HSTS.Enabled {
 		w.lines("proxy_hide_header Strict-Transport-Security;", "add_header Strict-Transport-Security $headgate_hsts always;")

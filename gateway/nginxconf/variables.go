@@ -1,12 +1,12 @@
 package nginxconf
 
-// trusts tells whether anybody's X-Forwarded-* headers are believed.
+// trusts reports whether anybody's X-Forwarded-* headers are believed.
 func (c conf) trusts() bool {
 	return c.settings.UseForwardedHeaders && len(c.settings.TrustedProxies) > 0
 }
 
 // maps declares the variables. nginx computes a map only when its variable is read. Those that Lua
-// sets are declared here and not by "set", which would run anew, and reset them, in subrequests.
+// sets are declared here and not by "set", which would run again, and reset them, in subrequests.
 func (c conf) maps(w *writer) {
 	w.lines(
 		`# Set by the router for the balancer and the log; the last map only makes them known to nginx. The two`,

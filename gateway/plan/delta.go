@@ -35,7 +35,7 @@ type Pointer struct {
 	Name, Hash string
 }
 
-// Empty tells that there is nothing to change.
+// Empty reports that there is nothing to change.
 func (d Delta) Empty() bool {
 	return len(d.Add) == 0 && len(d.Set) == 0 && len(d.Delete) == 0 && len(d.Drop) == 0
 }

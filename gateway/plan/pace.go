@@ -68,7 +68,7 @@ func Asking(m *model.Model, lacks func(model.Profile) bool) []string {
 type Waiting struct {
 	Source model.Source
 	Host   model.HostName
-	// Served tells that it is served with its previous settings; else it answers 503.
+	// Served reports that it is served with its previous settings; else it answers 503.
 	Served bool
 }
 

@@ -57,11 +57,11 @@ type Applied struct {
 	// LuaBuild is the build of the Lua files that the proxy runs, Schema what they understand.
 	LuaBuild string
 	Schema   int
-	// BootID changes whenever the dict was made anew.
+	// BootID changes whenever the dict was made again.
 	BootID string
 	// StateBytes is the capacity of the dict; 0 when unknown, or when there is none.
 	StateBytes int64
-	// MemoryRefused tells that the last push did not fit (507).
+	// MemoryRefused reports that the last push did not fit (507).
 	MemoryRefused bool
 }
 
@@ -85,11 +85,11 @@ type Plan struct {
 	// Applied and Desired say, and more where the state needs it (reason Resize).
 	StateBytes int64
 	Push       bool
-	// Delta is against Applied; after a reload that made the dict anew, compute it again (Changes).
+	// Delta is against Applied; after a reload that made the dict again, compute it again (Changes).
 	Delta Delta
 }
 
-// Nothing tells that the proxy is as it should be.
+// Nothing reports that the proxy is as it should be.
 func (p Plan) Nothing() bool { return len(p.Reload) == 0 && !p.Push }
 
 // Diff plans the way from applied to desired. When Applied.Known is false the delta is computed
@@ -130,7 +130,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 	return rs
 }
 
-// newProfiles tells whether a profile is new for itself, and whether one is for its identity. It ignores those that are
+// newProfiles reports whether a profile is new for itself, and whether one is for its identity. It ignores those that are
 // no longer used: they cost nothing until the next reload.
 func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	known, of := map[model.IdentityID]bool{"": true}, map[string]model.IdentityID{}

@@ -20,7 +20,7 @@ type Problem struct {
 	// Message says what is wrong, what is served meanwhile and what to write instead. It holds no
 	// secret and no time that passes: equal inputs give equal messages.
 	Message string
-	// Warning is true when the object is served all the same.
+	// Warning is true when the object is served anyway.
 	Warning bool
 }
 

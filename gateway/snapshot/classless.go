@@ -9,7 +9,7 @@ import (
 )
 
 // ClasslessAnnotation stands on the Lease that the edge hosts of a cluster share. It lists the Ingresses that name no class and
-// are served all the same, as "namespace/name" with a space between two.
+// are served anyway, as "namespace/name" with a space between two.
 const ClasslessAnnotation = "headgate.io/served-without-class"
 
 const (
@@ -22,7 +22,7 @@ const (
 // Classless is what the edge hosts of a cluster have noted for one another about Ingresses that name no class, so that all of
 // them serve the same ones.
 type Classless struct {
-	// All tells that a release is at work which notes none of them: it serves all where the default class is its own.
+	// All reports that a release is at work which notes none of them: it serves all where the default class is its own.
 	All bool
 	// Served are those that a host serves, sorted.
 	Served []Key
@@ -61,7 +61,7 @@ func ClasslessText(keys []Key) (text string, left int) {
 	return b.String(), 0
 }
 
-// Has tells whether an Ingress without a class is served by the hosts. A nil Classless has none.
+// Has reports whether an Ingress without a class is served by the hosts. A nil Classless has none.
 func (c *Classless) Has(key Key) bool {
 	if c == nil || c.All {
 		return c != nil
@@ -70,7 +70,7 @@ func (c *Classless) Has(key Key) bool {
 	return has
 }
 
-// Equal tells whether both say the same. Either may be nil.
+// Equal reports whether both say the same. Either may be nil.
 func (c *Classless) Equal(o *Classless) bool {
 	if c == nil || o == nil {
 		return c == o

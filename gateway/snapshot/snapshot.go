@@ -214,7 +214,7 @@ func (SecretData) GoString() string { return "[redacted]" }
 func (SecretData) MarshalJSON() ([]byte, error) { return []byte(`"[redacted]"`), nil }
 
 // Resolution is the answer for one ExternalName. Addresses is the last good answer, also when Err
-// tells that the newest attempt failed; it is empty when there never was one.
+// reports that the newest attempt failed; it is empty when there never was one.
 type Resolution struct {
 	Name      string
 	Addresses []netip.Addr

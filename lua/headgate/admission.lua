@@ -71,7 +71,7 @@ local function wait(self)
     self.semaphore = self.semaphore or self.semaphores.new(0)
     local deadline, most = self.now() + self.seconds, self.most or math.huge
     repeat
-        -- A time-out is no failure here: it is time to look again.
+        -- A time-out is not a failure here: it is time to look again.
         self.semaphore:wait(max(0.001, min(LOOK_SECONDS, deadline - self.now())))
         if try(self, min(most, room(self))) then
             return true

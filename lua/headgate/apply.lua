@@ -61,7 +61,7 @@ steps[record.POINTER] = function(self, key, value)
     if self.committed or not is_pointer(key) or not find(value, HASH) then
         return nil, "record", "a pointer after the commit, of an unknown kind, or to no hash"
     end
-    -- ttl tells that the key is there without copying the body.
+    -- ttl reports that the key is there without copying the body.
     if not self.dict:ttl("body/" .. value) then
         return nil, "record", "pointer " .. key .. " to a body that was not sent"
     end

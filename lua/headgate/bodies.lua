@@ -65,7 +65,7 @@ end
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil most that the path allows
 -- @tparam string|nil profile of the path; nil is the default one, which allows what most does not
---   tell
+--   report
 -- @treturn boolean false: there is none
 function _M:enter(host, length, most, profile)
     if not most and not profile and self.most > 0 then

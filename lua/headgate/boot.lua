@@ -1,12 +1,12 @@
---- What happens once per start of nginx and once per reload, in the master: tell a new dict from a
--- kept one, name it, fill it from the state log.
+--- What happens once per start of nginx and once per reload, in the master: distinguish a new dict
+-- from a kept one, name it, fill it from the state log.
 local statelog = require "headgate.statelog"
 
 local _M = {}
 
 --- Make the shared dicts ready.
 -- The state dict is new when nginx started, and when a reload changed its size; the small dict
--- may then still hold the revision of the old one. A mark in both tells.
+-- may then still hold the revision of the old one. A mark in both shows which.
 -- @tparam table o dict, meta, state_log: path or nil, open, crc32, new_id: function() string,
 --   encode: JSON encoder
 -- @treturn[1] boolean true

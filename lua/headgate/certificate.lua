@@ -30,7 +30,7 @@ end
 
 --- Make the function of the phase.
 -- @tparam table o ssl: ngx.ssl; state, sni, certificates, settings: of this worker; report;
---   has_host: function(name) tells whether a host of that very name is served;
+--   has_host: function(name) reports whether a host of that very name is served;
 --   cache: see lru_cache.lua, for parsed certificates: {token, chain, key}, without chain and key
 --   when it never could be parsed
 -- @treturn function

@@ -1,4 +1,4 @@
---- Tells whether a client may come in where a route is open to certain addresses only. An address
+--- Reports whether a client may come in where a route is open to certain addresses only. An address
 -- that cannot be read may not.
 local byte, char, gsub, sub = string.byte, string.char, string.gsub, string.sub
 local floor, tonumber = math.floor, tonumber

@@ -94,7 +94,7 @@ function _M.new(o)
     }
 
     return function()
-        -- Around a reload old workers accept for a moment; where it made the dict anew they hold
+        -- Around a reload old workers accept for a moment; where it made the dict again they hold
         -- the old one.
         if o.retired() or dict:get("boot") ~= meta:get("boot") then
             return refuse(503, "exiting", { message = "an old worker answered; ask again" })

@@ -1,5 +1,5 @@
 --- Which peers are out, shared by the workers. The truth is a key for each ejected peer in a shared
--- dict, which holds the end of the ejection. A number in shared memory tells that there was an
+-- dict, which holds the end of the ejection. A number in shared memory reports that there was an
 -- event, and events are numbered keys: each worker reads that number at each pick (1 ns) and the
 -- keys only when it has changed, so that the next request knows what another worker has just
 -- learned.
@@ -108,7 +108,7 @@ function _M:ejected(key)
     return until_when and until_when > self.now() and until_when or nil
 end
 
---- A peer returned by the clock; one worker is to tell of it.
+--- A peer returned by the clock; one worker is to report on it.
 -- @treturn boolean it is this one
 function _M:returned(key, until_when)
     local name = ("returned/%s/%d"):format(key, until_when * 1000)

@@ -104,7 +104,7 @@ function _M.phase(o)
     end
 end
 
---- Make the content handler of the peer that explained requests are sent to: it tells what a real
+--- Make the content handler of the peer that explained requests are sent to: it says what a real
 -- peer would have been sent.
 -- @tparam table o ngx, encode
 -- @treturn function

@@ -200,7 +200,7 @@ local WRITERS = {
     metrics_dropped_total = { single("dropped") },
 }
 
---- Write one family. One without a series is not told at all.
+--- Write one family. One without a series is not reported at all.
 local function write_family(o, f, print)
     local name = f[1]
     local from, write = unpack(WRITERS[match(name, "^headgate_proxy_(.*)$")])

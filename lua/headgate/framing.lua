@@ -1,5 +1,5 @@
 --- Refuses answers of peers that would reach clients without framing: nginx 1.22 passes on statuses
--- below 200 as if they were final, with whatever follows, and takes what is no HTTP for HTTP/0.9,
+-- below 200 as if they were final, with whatever follows, and takes what is not HTTP for HTTP/0.9,
 -- which is nothing but a body. A client that shares its connection with others, as a CDN does,
 -- would take what follows for the answer to one of them.
 local NO_HTTP = require("headgate.peers").NO_HTTP

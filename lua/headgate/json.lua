@@ -1,4 +1,4 @@
---- JSON lists: Lua's encoder cannot tell an empty list from an empty object.
+--- JSON lists: Lua's encoder cannot distinguish an empty list from an empty object.
 local concat = table.concat
 
 local _M = {}

@@ -16,7 +16,7 @@ _M.class = life
 -- From here on nginx may have made the answer itself; lower statuses are answers of peers.
 local OWN_STATUS = 500
 -- 10,000 hosts bring 50,000 peers, and nearly nothing ever happens to most: what a table has only
--- then stands here once, as long as it is so. spec/memory_spec.lua tells what they may take.
+-- then stands here once, as long as it is so. spec/memory_spec.lua says what they may take.
 local NONE = {}
 local peer_mt = { __index = {
     mine = 0, weight = 1, gone = false, down = false, full = false, failing = false,
@@ -110,7 +110,7 @@ local function settle_list(peers, reserve)
     return panic and out > 0, open
 end
 
---- Decide anew which peers are blocked, after something happened to one of them.
+--- Decide again which peers are blocked, after something happened to one of them.
 function life:settle()
     local panic, open = settle_list(self.ready, self.reserve)
     local panic_draining, open_draining = settle_list(self.draining, false)

@@ -17,7 +17,7 @@ function _M.claim(meta, number)
     end
 end
 
---- Tell whether a later load is in force.
+--- Report whether a later load is in force.
 function _M.over(meta, number)
     return number < (meta:get("current") or 0)
 end

@@ -7,7 +7,7 @@
 -- In the dict: next (the highest id), id/<label> and label/<id>; v/<id> (all numbers of a label, of
 -- one size, so that nginx writes them in place), gone/<id> (since when it has no route); lock (who
 -- adds); w/<number> and workers (who counts), dropped, and free (ids to use again). One value for a
--- label, and not one for each number: to tell of 10,000 hosts would make 300,000 strings, and to
+-- label, and not one for each number: to report on 10,000 hosts would make 300,000 strings, and to
 -- make room for so many LuaJIT stops for 30 to 60 ms.
 local ffi = require "ffi"
 local new_table = require "table.new"
@@ -63,7 +63,7 @@ local TRIES = 20000
 local ENTRIES_A_TURN = 100
 local WORKER_SECONDS = 10
 local SWEEP_SECONDS = 60
---- The series of a deleted route are told for so long, so that a scrape sees the last of them.
+--- The series of a deleted route are reported for so long, so that a scrape sees the last of them.
 _M.GONE_SECONDS = 300
 -- Entries that are not in use are let go now and then: there are as many as the busiest second had.
 local RENEW_FLUSHES = 600
@@ -115,7 +115,7 @@ end
 --- The worker sets pid when it starts.
 -- @tparam table o dict; get: reads variables of nginx; numbers: see variable.lua; handover: see
 --   handover.lua; now: the time of day; age: function() seconds since the request at hand began;
---   yield; peers: see peers.lua, or nil; exists: function(label) tells whether its route or
+--   yield; peers: see peers.lua, or nil; exists: function(label) reports whether its route or
 --   upstream is still pushed
 function _M.new(o)
     return setmetatable({
@@ -486,7 +486,7 @@ function _M.decode(series, k)
     return math.floor(code / RADIX), _M.METHODS[code % RADIX] or "OTHER"
 end
 
---- What the workers that live told.
+--- What the workers that live reported.
 -- @tparam table dict
 -- @tparam function alive function(pid)
 -- @treturn number workers

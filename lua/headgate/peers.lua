@@ -68,7 +68,7 @@ function _M:counting()
     return self.any_counted
 end
 
---- Read anew who is ejected.
+--- Read again who is ejected.
 function _M:look_at_all()
     for _, l in pairs(self.lives) do
         for _, peers in ipairs({ l.ready, l.draining }) do
@@ -110,7 +110,7 @@ function _M:finished(id, status, get)
     end
 end
 
---- Were there requests since this worker last told so?
+--- Were there requests since this worker last reported so?
 local function used(self, l)
     return l.requests ~= (self.told[l.id] or 0)
 end
@@ -132,7 +132,7 @@ local function renew(self, ids, yield)
 end
 
 --- Bring all that is due to the present, used or not. Runs in a timer.
--- @tparam function exists function(id) tells whether the upstream is still pushed; nil: unchanged
+-- @tparam function exists function(id) reports whether the upstream is still pushed; nil: unchanged
 -- @tparam function yield lets others run
 function _M:sweep(exists, yield)
     if self.counters:events() ~= self.ejections.seen then

@@ -1,5 +1,5 @@
 --- Workers of the load before answer on connections that they had taken when the configuration was
--- loaded anew. A host may then come to need profiles that only the new nginx.conf has: such a
+-- loaded again. A host may then come to need profiles that only the new nginx.conf has: such a
 -- worker goes on with the host as it knew it.
 local find = string.find
 
@@ -13,7 +13,7 @@ end
 --- Make a build function of state:kind("host") that keeps the host as it was when a later load
 -- came into force, as the field before.
 -- @tparam function build
--- @tparam function retired function() tells whether a later load is in force
+-- @tparam function retired function() reports whether a later load is in force
 -- @treturn function
 function _M.keeping(build, retired)
     return function(decoded, name, previous)
@@ -31,7 +31,7 @@ end
 -- @tparam string path
 -- @tparam table route of the host as it is, with a profile
 -- @tparam table|nil captures
--- @treturn table the former route; the one given where its profile is there, or where the former
+-- @treturn table the previous route; the one given where its profile is there, or where the former
 --   one cannot be gone: never in the clear to peers that are now spoken to over TLS, and never
 --   where it is open to other clients, or may lack a step that keeps some out
 -- @treturn table|nil captures

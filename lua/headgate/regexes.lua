@@ -1,8 +1,8 @@
 --- Finds the patterns of a host that may match a path, in their order. To run one takes a
 -- microsecond or many, in which the worker serves nobody else, and a host may have thousands. Most
--- begin with literal text, which the daemon tells (model.LiteralStart): those with other text than
--- the path cost nothing. Of the rest, dozens at a time are joined to one that tells whether any of
--- them matches (model.Joins).
+-- begin with literal text, which the daemon reports (model.LiteralStart): those with other text
+-- than the path cost nothing. Of the rest, dozens at a time are joined to one that reports whether
+-- any of them matches (model.Joins).
 local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
 local concat, min, sort = table.concat, math.min, table.sort
 local ipairs, pairs = ipairs, pairs
@@ -101,7 +101,7 @@ function _M.begin(index, path)
     return n
 end
 
---- Is none of the patterns of a group one that matches? An error tells nothing.
+--- Is none of the patterns of a group one that matches? An error proves nothing.
 local function rules_out(group, path, re_find, options)
     if not group.pattern then
         return false

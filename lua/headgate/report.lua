@@ -1,5 +1,5 @@
---- What one worker tells about itself, for GET /v1/state: the revision that it uses and the objects
--- that it could not decode. Written when the worker sees a new revision and once a second.
+--- What one worker reports about itself, for GET /v1/state: the revision that it uses and the
+-- objects that it could not decode. Written when the worker sees a new revision and once a second.
 local _M = {}
 local mt = { __index = _M }
 

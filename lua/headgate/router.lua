@@ -129,8 +129,8 @@ local known_paths = setmetatable({}, { __mode = "v" })
 -- More than these are not compared: nobody has them twice.
 local MOST_SHARED = 32
 
---- The name of the paths of a host. It tells all of them, each with its length, so that no two have
--- the same.
+--- The name of the paths of a host. It reports all of them, each with its length, so that no two
+-- have the same.
 -- @treturn string|nil nil: they are not to be shared
 local function name_of(decoded)
     if decoded.regex then

@@ -96,7 +96,7 @@ end
 
 --- In a worker: take a slot, and clear those of workers that died.
 -- @tparam number pid of this worker
--- @tparam function alive function(pid) tells whether there is such a worker
+-- @tparam function alive function(pid) reports whether there is such a worker
 -- @treturn boolean false when all are taken: this worker then counts for itself only
 function _M:claim(pid, alive)
     self:reap(pid, alive)
@@ -200,7 +200,7 @@ function _M:set_events(n)
     self.head[EVENTS] = n
 end
 
---- The low 32 bits of the stamp, as far as it was told (see state.lua).
+--- The low 32 bits of the stamp, as far as it knows (see state.lua).
 function _M:stamp()
     return self.head[STAMP]
 end

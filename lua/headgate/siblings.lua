@@ -16,7 +16,7 @@ end
 
 --- Make the test. Where /proc does not show the own process it shows nothing: then all are there.
 -- @tparam function open io.open
--- @treturn function(pid) true unless that is no living child of our own parent
+-- @treturn function(pid) true unless that is not a living child of our own parent
 function _M.new(open)
     local _, parent = read(open, "self")
     return function(pid)

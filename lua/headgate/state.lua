@@ -1,8 +1,9 @@
 --- A worker's view of the pushed state: objects are decoded when they are first used and again
--- when their pointer changed. That a pointer may have changed tells the stamp, and nothing else:
+-- when their pointer changed. That a pointer may have changed updates the stamp, and nothing else:
 -- the shared revision and the number of deletes, which follow the commit and may come in later
 -- parts of the push. Both stand in a dict; a word that all workers share (shared_counters.lua)
--- tells that the stamp changed, for each request asks twice and a read of the dict takes its lock.
+-- reports that the stamp changed, for each request asks twice and a read of the dict takes its
+-- lock.
 local clear = require "table.clear"
 
 local pcall, pairs, tonumber, type = pcall, pairs, tonumber, type
@@ -74,7 +75,7 @@ end
 
 --- The committed revision, by the dict, and tell the other workers of the stamp if nobody has.
 -- Whoever commits or deletes must call this; and whoever answers for all workers, for the one that
--- did may have been killed before it told.
+-- did may have been killed before it reported.
 function _M:refresh()
     local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
@@ -83,7 +84,7 @@ function _M:refresh()
         if counters:stamp() ~= stamp % WORD then
             counters:set_stamp(stamp)
         end
-        -- Whoever came between has told a later one, which was just told over.
+        -- Whoever came between has reported a later one, which was just overwritten.
         told = stamp
         stamp, revision = read_stamp(meta)
     until stamp == told
@@ -198,7 +199,7 @@ end
 --- Get an object only if nothing has to be read for it.
 -- @tparam string name
 -- @tparam number stamp as for get
--- @treturn any|nil the value; nil tells nothing: get knows
+-- @treturn any|nil the value; nil proves nothing: get knows
 function collection:held(name, stamp)
     return self.stamp == stamp and self.fresh[name] or nil
 end
@@ -209,7 +210,7 @@ function collection:forget(name)
     self.values[name], self.hashes[name], self.fresh[name] = nil, nil, nil
 end
 
---- Read an object anew, without keeping it.
+--- Read an object again, without keeping it.
 -- @tparam string name
 -- @treturn[1] table as it was pushed
 -- @treturn[2] nil when there is none that can be decoded

@@ -1,5 +1,5 @@
 --- Reads variables of nginx in ways that LuaJIT compiles, and that do not hash a variable's name
--- anew for each request, as ngx.var does.
+-- again for each request, as ngx.var does.
 -- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts
 -- in it: after some attempts it is blacklisted, and with it whatever calls it (CPU per request 1.36
 -- times static nginx instead of 1.16). So no function of the hot path ends in a call of a built-in.
@@ -41,7 +41,7 @@ end
 -- @tparam table o var: ngx.var; get_request: of resty.core.base; nginx: its functions (ffi.C)
 -- @treturn table functions of the name of a variable, in lower case: get gives the value, or nil;
 --   whole a whole number, seconds those of a time like "0.012", both nil when it holds none; filled
---   tells whether it holds anything; and body, which takes no name. A number is read without
+--   reports whether it holds anything; and body, which takes no name. A number is read without
 --   making a string of Lua: to intern and collect those that differ from request to request costs
 --   more than all else that counts one.
 function _M.open(o)

@@ -149,7 +149,7 @@ local function request_age()
     return seconds
 end
 
---- Is what a series of the metrics tells of still pushed?
+--- Is what a series of the metrics reports on still pushed?
 local function has_route(label)
     local id = metrics.upstream_of(label)
     if id then

@@ -251,7 +251,7 @@ describe("metrics", function()
             left[#left + 1] = key:match("^v/") or key:match("^id/") or key:match("^label/")
         end
         assert.same({}, left)
-        -- Another worker that still holds the entry starts it anew.
+        -- Another worker that still holds the entry starts it again.
         gone[label] = nil
         request(one, label)
         one:tick(false)
@@ -323,7 +323,7 @@ describe("metrics", function()
         request(two, "", { status = 404, upgrade = "websocket", id = false }) -- never handed over
         two:tick(false)
         assert.equal(2, told().headgate_proxy_websockets)
-        two:tick(true) -- on its way out, it tells of itself with each request
+        two:tick(true) -- on its way out, it reports on itself with each request
         assert.equal(2, told().headgate_proxy_websockets)
         request(two, "", { status = 101, upgrade = "websocket" })
         assert.equal(1, told().headgate_proxy_websockets)

@@ -100,7 +100,7 @@ describe("peers", function()
         assert.same({ 5, 10, 20 }, outs)
         -- Each return is told once, though both workers see it.
         assert.equal(6, #proxy.logged)
-        -- It was well for long: the back-off begins anew.
+        -- It was well for long: the back-off begins again.
         clock.at = clock.at + 400
         eject(w, "b:1")
         assert.equal(5, life.ready[2].until_when - clock.at)

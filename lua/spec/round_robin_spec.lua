@@ -71,7 +71,7 @@ describe("round robin", function()
         b = round_robin.new(peers({ { "a", 3 }, { "b", 1 } }), b, FIRST)
         local count = crowd.counts(b, 8)
         assert.is_true(count.a >= 5 and count.a <= 7, count.a)
-        -- Equal ones need no memory, and weights after them begin anew.
+        -- Equal ones need no memory, and weights after them begin again.
         b = round_robin.new(peers({ "a", "b" }), b, FIRST)
         assert.same({ a = 4, b = 4 }, crowd.counts(b, 8))
         b = round_robin.new(peers({ { "a", 3 }, { "b", 1 } }), b, FIRST)

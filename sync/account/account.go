@@ -1,5 +1,5 @@
 // Package account is about whose rights a command has. Root types most commands, and what they work with, nginx and the folders
-// of daemon and proxy, belongs to users with few rights: whoever has broken into one of them must not become root by what he
+// of daemon and proxy, belongs to users with few rights: whoever has broken into one of them must not become root by what it
 // leaves there. So a command of root looks at those files, and runs nginx, with the rights of their owner.
 package account
 
@@ -119,7 +119,7 @@ func (a Account) Look(f func() error) error {
 }
 
 // AsOwner runs read with the rights of the user whose the folders are (see Owner), where this process is root and they are not: a
-// link that he has left in them must not lead to what only root may read.
+// link that this user has left in them must not lead to what only root may read.
 func AsOwner(read func() error, folders ...string) error {
 	if os.Geteuid() != 0 {
 		return read()

@@ -78,7 +78,7 @@ func (a Account) Instead(capabilities []int) error {
 	})
 }
 
-// HasTerminal tells whether this process has a terminal that others could type into by its means.
+// HasTerminal reports whether this process has a terminal that others could type into by its means.
 func HasTerminal() bool {
 	f, err := os.OpenFile("/dev/tty", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// TestProxyMetrics: whatever the proxy says, the daemon's own metrics come; what is no text exposition of its own
+// TestProxyMetrics: whatever the proxy says, the daemon's own metrics come; what is not a text exposition of its own
 // families counts as no answer.
 func TestProxyMetrics(t *testing.T) {
 	const good = "# HELP headgate_proxy_requests_total Requests.\n# TYPE headgate_proxy_requests_total counter\n" +

@@ -13,7 +13,7 @@ import (
 	"headgate/sync/socket"
 )
 
-// Reconfiguration is what became of the configuration file, or would: the keys whose values changed since the daemon read
+// Reconfiguration is what happened to the configuration file, or would: the keys whose values changed since the daemon read
 // them, by what brings them into force.
 type Reconfiguration struct {
 	// File is the one that the daemon reads; "" when it was started without any and the default one does not exist.
@@ -23,7 +23,7 @@ type Reconfiguration struct {
 	Reload     []string `json:"reload"`
 	Restart    []string `json:"restart"`
 	RestartVIP []string `json:"restartVIP"`
-	// Done tells that the keys of Reload are in force now. It is false in the answer to the mere question.
+	// Done reports that the keys of Reload are in force now. It is false in the answer to the mere question.
 	Done bool `json:"done"`
 	// Pending says why the proxy does not have them yet, although they are in force in the daemon; "" when it has.
 	Pending string `json:"pending,omitempty"`
@@ -34,7 +34,7 @@ func (r Reconfiguration) normal() Reconfiguration {
 	return r
 }
 
-// Changed tells whether any key differs.
+// Changed reports whether any key differs.
 func (r Reconfiguration) Changed() bool {
 	return len(r.Reload)+len(r.Restart)+len(r.RestartVIP) > 0
 }
@@ -75,7 +75,7 @@ const (
 	reloadTimeout  = 5 * time.Minute
 )
 
-// ErrNotReloaded tells that the daemon goes on with the configuration that it had, and why.
+// ErrNotReloaded reports that the daemon goes on with the configuration that it had, and why.
 var ErrNotReloaded = errors.New("nothing is changed, the configuration in force stays")
 
 // AskReload has the daemon read its configuration again. The error wraps ErrUnreachable like that of Ask, or ErrNotReloaded

@@ -14,7 +14,7 @@ import (
 
 // PlaceBodies has nginx write bodies and answers that are too large for memory to the disk: nginx.conf names folders in the runtime
 // directory, which is in memory, and these become links to p.Bodies. An nginx that runs already, and may not write there, keeps what it
-// has until it is started anew. Whoever starts nginx calls it. Where its workers cannot reach p.Bodies the folders stay in memory: the
+// has until it is started again. Whoever starts nginx calls it. Where its workers cannot reach p.Bodies the folders stay in memory: the
 // error wraps ErrBodies.
 func PlaceBodies(p Paths, worker Account) error {
 	if worker.User != "" {
@@ -50,10 +50,10 @@ func PlaceBodies(p Paths, worker Account) error {
 	return nil
 }
 
-// ErrBodies tells that large bodies stay in memory.
+// ErrBodies reports that large bodies stay in memory.
 var ErrBodies = errors.New("request bodies too large for memory are not kept on disk")
 
-// reaches tells whether the account may pass through all folders of a path. The zero Account is this process.
+// reaches reports whether the account may pass through all folders of a path. The zero Account is this process.
 func reaches(a Account, path string) bool {
 	if a.User == "" {
 		return unix.Access(path, unix.X_OK) == nil

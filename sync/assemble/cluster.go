@@ -7,7 +7,7 @@ import (
 	"headgate/sync/kubewatch"
 )
 
-// ClusterHealth tells of a cluster in the words of the status. A kubeconfig that cannot be used, or a read
+// ClusterHealth reports on a cluster in the words of the status. A kubeconfig that cannot be used, or a read
 // that the role does not allow, counts as unhealthy: what is served may be old.
 func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 	var errs []string

@@ -19,7 +19,7 @@ type Machine struct {
 	Certificate       defaultcert.Files
 }
 
-// Layout is what nginx.conf is told about this host.
+// Layout is what nginx.conf needs to know about this host.
 func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	format := nginxconf.AccessLogCombined
 	if c.AccessLog.Format == config.JSONLines {

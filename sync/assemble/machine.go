@@ -96,7 +96,7 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 		}
 		err := os.Chmod(f.path, f.mode)
 		if errors.Is(err, unix.EROFS) {
-			continue // it is as it was when it could be written; what cannot be kept there is told by its owner
+			continue // it is as it was when it could be written; what cannot be kept there is reported by its owner
 		}
 		if err != nil {
 			return fmt.Errorf("%s: protect the folder: %w", f.key, err)
@@ -144,7 +144,7 @@ func CheckBinary(path string) error {
 	return nil
 }
 
-// Host tells what this host lacks of what the configuration may ask for. A socket is asked for rather than
+// Host says what this host lacks of what the configuration may ask for. A socket is asked for rather than
 // /proc/net/if_inet6: that file is there, and empty, where IPv6 is only switched off on the interfaces.
 func Host() config.Host {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -155,7 +155,7 @@ func Host() config.Host {
 	return config.Host{}
 }
 
-// Search says where to look for the proxy of c: where several are installed, the one that Prepare was told of since the host was
+// Search says where to look for the proxy of c: where several are installed, the one that Prepare was given since the host was
 // booted is taken again. What was installed meanwhile would not understand what runs, nor the other way round.
 func Search(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}

@@ -15,7 +15,7 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// Reports is what the rooms tell of themselves at one moment.
+// Reports is what the rooms report about themselves at one moment.
 type Reports struct {
 	Loop        reconcile.Status
 	Process     nginxproc.Condition

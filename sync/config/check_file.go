@@ -129,7 +129,7 @@ func sectionNames(section reflect.Type, key string) []string {
 	return append(names, keyNames()...)
 }
 
-// fits tells whether a scalar has the YAML type that the field wants. Sizes and durations are text; the
+// fits reports whether a scalar has the YAML type that the field wants. Sizes and durations are text; the
 // number 0 is a size, too.
 func fits(node *yaml.Node, to reflect.Type) bool {
 	tag := node.ShortTag()

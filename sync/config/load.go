@@ -66,8 +66,8 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	return c, nil
 }
 
-// unrelated leaves out the errors about keys of which others tell already: a value that could not be read is missing,
-// and what follows from that is no mistake of its own. Where something is wrong already, an error about no key is
+// unrelated leaves out the errors about keys of which others report already: a value that could not be read is missing,
+// and what follows from that is not a mistake of its own. Where something is wrong already, an error about no key is
 // viper's own word for it.
 func unrelated(errs, told []*FieldError) []*FieldError {
 	if len(told) == 0 {
@@ -194,7 +194,7 @@ func isTree(err error) bool {
 	return errors.As(err, &d)
 }
 
-// place tells where a key got its value: a flag, a variable, a line of the file, or "" for a default.
+// place says where a key got its value: a flag, a variable, a line of the file, or "" for a default.
 func (l *loading) place(key string) string {
 	bare, _, _ := strings.Cut(key, "[")
 	for _, o := range l.overrides {

@@ -61,6 +61,6 @@ func (s *explainService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "ask the proxy: "+err.Error(), http.StatusBadGateway)
 	default:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(e) // a client that left has nothing to be told
+		_ = json.NewEncoder(w).Encode(e) // a client that left needs no answer
 	}
 }

@@ -63,7 +63,7 @@ func (d *daemon) settleMemory(ctx context.Context) error {
 	}
 }
 
-// differs tells whether it is worth to stop the world for another percentage.
+// differs reports whether it is worth to stop the world for another percentage.
 func differs(now, before int) bool {
 	const enough = 10 // percent of the one before
 	return 100*max(now-before, before-now) > enough*before

@@ -43,7 +43,7 @@ const refusedSuffix = ".refused"
 
 // Ensure gives the pair in stateDir and makes it when there is none. Of one that is damaged, does not fit together
 // or lacks a half, what is there is set aside: it may be somebody's own, and without a certificate the proxy could
-// not start. An expired one of ours is made anew. now is the time of the call.
+// not start. An expired one of ours is made again. now is the time of the call.
 func Ensure(stateDir string, now time.Time) (Files, error) {
 	files := Files{Certificate: filepath.Join(stateDir, "default.crt"), Key: filepath.Join(stateDir, "default.key")}
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)

@@ -121,7 +121,7 @@ func orDefault(d, otherwise time.Duration) time.Duration {
 	return d
 }
 
-// Want sets the names to keep resolved, replacing the former set. It never blocks. Names are spelled as in
+// Want sets the names to keep resolved, replacing the previous set. It never blocks. Names are spelled as in
 // spec.externalName; a trailing dot is fine, and an IP literal is answered by itself.
 func (r *Resolver) Want(names []string) {
 	sorted := slices.Compact(slices.Sorted(slices.Values(names)))

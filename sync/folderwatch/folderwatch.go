@@ -1,4 +1,4 @@
-// Package folderwatch turns what inotify(7) tells of folders and files into one signal: something may have changed, look
+// Package folderwatch turns what inotify(7) reports on folders and files into one signal: something may have changed, look
 // again. It follows a path as the kernel does, so that it sees what is edited, renamed over, removed and made again, and a
 // symbolic link anywhere on the way that comes to point elsewhere: that is how Kubernetes swaps a mounted ConfigMap, and a
 // deployment its "current" release. It reads no content and decides nothing.
@@ -22,7 +22,7 @@ import (
 type Config struct {
 	// Quiet is how long the paths must rest until Settle is content, and Patience bounds its wait. Both may be 0.
 	Quiet, Patience time.Duration
-	// Logger is told once of each folder that cannot be watched; nil discards.
+	// Logger gets one line for each folder that cannot be watched; nil discards.
 	Logger *slog.Logger
 }
 
@@ -78,7 +78,7 @@ func (w *Watch) Follow(paths []string) bool {
 		return false
 	}
 	added := false
-	// Something may appear between the look at the way and the watch, which then tells nothing: so it is looked at again
+	// Something may appear between the look at the way and the watch, which then reports nothing: so it is looked at again
 	// until there was nothing to add.
 	for range 10 {
 		sought := newTrail(paths)

@@ -13,7 +13,7 @@ const maxLinks = 40
 type trail struct {
 	folders map[string]bool // to be watched
 	whole   map[string]bool // those of which everything matters that lies directly in them
-	names   map[string]bool // what else matters: a busy folder such as /tmp tells of much that does not
+	names   map[string]bool // what else matters: a busy folder such as /tmp reports on much that does not
 }
 
 // newTrail follows the paths. They are absolute.
@@ -25,7 +25,7 @@ func newTrail(paths []string) *trail {
 	return t
 }
 
-// concerns tells whether an event about name may mean a change.
+// concerns reports whether an event about name may mean a change.
 func (t *trail) concerns(name string) bool { return t.names[name] || t.whole[filepath.Dir(name)] }
 
 // follow goes the way of one path, up to the first thing on it that does not exist.
@@ -61,8 +61,8 @@ func (t *trail) follow(path string) {
 	t.note(filepath.Dir(at), at)
 }
 
-// note has the folder watched for the name, and for itself: what is inside another folder that takes its place is not told
-// by a watch on the old one. Its parent tells of its removal at once, and not only when nobody has it open any more.
+// note has the folder watched for the name, and for itself: what is inside another folder that takes its place is not reported
+// by a watch on the old one. Its parent reports on its removal at once, and not only when nobody has it open any more.
 func (t *trail) note(folder, name string) {
 	parent := filepath.Dir(folder)
 	t.folders[folder], t.folders[parent] = true, true

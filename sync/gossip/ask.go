@@ -13,7 +13,7 @@ import (
 	"headgate/sync/socket"
 )
 
-// ErrUnreachable tells that no process that gossips answers on the socket, or that the caller may not ask it.
+// ErrUnreachable reports that no process that gossips answers on the socket, or that the caller may not ask it.
 var ErrUnreachable = errors.New("no process that gossips answers")
 
 // maxAnswer bounds what is read of an answer.

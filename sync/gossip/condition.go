@@ -59,7 +59,7 @@ type conditionKey struct {
 	peer string
 }
 
-// conditions tells each once when it begins and once when it ends, and counts.
+// conditions reports each once when it begins and once when it ends, and counts.
 type conditions struct {
 	log *slog.Logger
 

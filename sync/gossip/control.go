@@ -26,7 +26,7 @@ import (
 //
 // A frame is two bytes of length and JSON of envelope. What is sealed is AES-256-GCM under a key that HKDF derives from the
 // secret that the client named and both random values: it is fresh, authentic and secret. The greeting is in the
-// clear, so that a wrong key or cluster can be told by name; from the client it is authenticated with the request.
+// clear, so that a wrong key or cluster can be reported by name; from the client it is authenticated with the request.
 const (
 	controlMagic   = "HGK1"
 	controlLabel   = "gossip control"

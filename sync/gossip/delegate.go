@@ -24,7 +24,7 @@ func (d *delegate) NodeMeta(limit int) []byte {
 	return b[:min(len(b), limit)]
 }
 
-// parseMeta gives what SetMeta got on that host; nil for what is none of ours.
+// parseMeta gives what SetMeta got on that host; nil for what is not one of ours.
 func parseMeta(b []byte) []byte {
 	if len(b) < metaHead || b[0] != metaVersion {
 		return nil

@@ -31,9 +31,9 @@ type Config struct {
 	// Host is the name of this host, of the same letters; no other host may have it.
 	Host string
 	// Bind is where to listen, TCP and UDP. An unspecified address (0.0.0.0, ::) listens on all, and the one that leads to
-	// the first peer is told to the others; with port 0 the kernel chooses (tests).
+	// the first peer is advertised to the others; with port 0 the kernel chooses (tests).
 	Bind netip.AddrPort
-	// Advertise is the address that is told to the others where it is not Bind (NAT). Zero: Bind.
+	// Advertise is the address that is advertised to the others where it is not Bind (NAT). Zero: Bind.
 	Advertise netip.AddrPort
 	// Peers are the other hosts: addresses or DNS names, with or without a port (then Bind's). All addresses of a name
 	// count, and names are looked up again each time. This host's own may be among them.
@@ -44,7 +44,7 @@ type Config struct {
 	// rotating is refused.
 	Keyring string
 	// OnKeys is called with the valid secrets, the first in use, by New and at each change, before any other host
-	// uses a new one. It must not block. nil: nobody is told.
+	// uses a new one. It must not block. nil: nobody is notified.
 	OnKeys func([]Secret)
 	// JoinInterval is the time between two attempts to join the peers that are missing: 100 ms to 10 min. 0: 5 s.
 	JoinInterval time.Duration
@@ -249,7 +249,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	return conf
 }
 
-// advertised is the address to tell.
+// advertised is the address to advertise.
 func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, error) {
 	if g.cfg.Advertise.IsValid() {
 		return g.cfg.Advertise, nil
@@ -274,7 +274,7 @@ func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, 
 	return netip.AddrPort{}, fmt.Errorf("bind %s: no peer shows which address of this host the others reach: write the address instead", g.cfg.Bind)
 }
 
-// Address is what is told to the others.
+// Address is what is advertised to the others.
 func (g *Gossip) Address() netip.AddrPort { return g.address }
 
 // Close ends what New began. A host that runs leaves first, unless its name is another's: leaving would take that
@@ -328,7 +328,7 @@ func (g *Gossip) Members() []Member {
 // panics beyond 512, and small packets carry several).
 const MaxMeta = 180
 
-// SetMeta tells the bytes to the others with the host's membership. It copies them and does not block; of several in a
+// SetMeta sends the bytes to the others with the host's membership. It copies them and does not block; of several in a
 // row only the last may arrive. More than MaxMeta bytes are an error.
 func (g *Gossip) SetMeta(meta []byte) error {
 	if len(meta) > MaxMeta {

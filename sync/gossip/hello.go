@@ -15,7 +15,7 @@ import (
 type Caller struct {
 	Cluster string
 	Secret  Secret
-	// Host is for the peer's log: 1 to 63 printable characters that are no host's name.
+	// Host is for the peer's log: 1 to 63 printable characters that are not a host's name.
 	Host string
 }
 
@@ -23,14 +23,14 @@ type Caller struct {
 type Agreement struct {
 	// Host, Cluster and KeyID are what the peer says of itself: authentic if Agrees, else a claim.
 	Host, Cluster, KeyID string
-	// Agrees tells that both have the secret and the cluster; Kind says what differs otherwise: OtherCluster, WrongKey,
+	// Agrees reports that both have the secret and the cluster; Kind says what differs otherwise: OtherCluster, WrongKey,
 	// RetiredKey, or JoinFailed for a verdict that this version does not know.
 	Agrees bool
 	Kind   Kind
 }
 
 // Hello asks the gossip port at the address whether it has the same cluster and secret, and changes nothing there; a refusal
-// is noted by the peer as one of a host that joins would be. An error tells that the peer cannot be reached, or is no headgate.
+// is noted by the peer as one of a host that joins would be. An error reports that the peer cannot be reached, or is not headgate.
 func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, error) {
 	dialer := net.Dialer{Timeout: controlTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", address.String())

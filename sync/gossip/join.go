@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// keepJoining tries the peers that are no members, at once and then for ever: memberlist never tries a dead one again.
+// keepJoining tries the peers that are not members, at once and then for ever: memberlist never tries a dead one again.
 func (g *Gossip) keepJoining(ctx context.Context) {
 	for first := true; ; first = false {
 		for _, at := range g.missing(ctx) {
@@ -47,7 +47,7 @@ func (g *Gossip) missing(ctx context.Context) []netip.AddrPort {
 	return list
 }
 
-// resolve gives the addresses of a peer; none where the name cannot be looked up, which is told.
+// resolve gives the addresses of a peer; none where the name cannot be looked up, which is reported.
 func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	host, port, err := splitPeer(peer, g.address.Port())
 	if err != nil {
@@ -74,7 +74,7 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	return list
 }
 
-// join says hello first: it tells why a join cannot work, and brings the key in use after an absence.
+// join says hello first: it says why a join cannot work, and brings the key in use after an absence.
 func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 	peer := at.String()
 	who, a, err := g.exchange(ctx, peer, request{Op: opHello})
@@ -121,7 +121,7 @@ func rootOf(err error) error {
 	}
 }
 
-// heed tells what the peer's verdict means for us, fetches keys, and says whether to go on.
+// heed says what the peer's verdict means for us, fetches keys, and says whether to go on.
 func (g *Gossip) heed(peer string, who greeting, a answer) bool {
 	ours := g.ring.Load()
 	switch who.Verdict {

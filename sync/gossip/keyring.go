@@ -149,7 +149,7 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 }
 
 // openKeyring reads the file, or makes it from the configured secrets. When those were changed by hand since, they come
-// first, and what the file held is still accepted. A file that holds no keyring is put aside and told.
+// first, and what the file held is still accepted. A file that holds no keyring is put aside and reported.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
 	fresh := keyring{Secrets: configured, Seed: idList(configured)}
 	if path == "" {

@@ -70,7 +70,7 @@ func lineLevel(word string) slog.Level {
 	case "WARN", "ERR", "ERROR":
 		return slog.LevelWarn
 	}
-	return slog.LevelDebug // members that come and go are told by their own lines
+	return slog.LevelDebug // members that come and go are reported by their own lines
 }
 
 // condition turns lines that mean one into it.
@@ -89,7 +89,7 @@ func (l *lines) condition(text string) bool {
 		l.note(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another cluster")
 		return true
 	case labelPattern.MatchString(text):
-		return true // told by the transport, which sees every label
+		return true // reported by the transport, which sees every label
 	}
 	return false
 }

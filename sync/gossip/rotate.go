@@ -11,7 +11,7 @@ import (
 
 // Outcome is what a step of a rotation did on one host.
 type Outcome struct {
-	// Host is a name, or the address of a peer that is no member.
+	// Host is a name, or the address of a peer that is not a member.
 	Host string `json:"host"`
 	// OK: the host has the new key.
 	OK bool `json:"ok"`
@@ -28,7 +28,7 @@ type Rotation struct {
 	Used bool `json:"used"`
 	// Finished: the old key is accepted no more.
 	Finished bool `json:"finished"`
-	// Hosts tells of each host, this one first.
+	// Hosts reports on each host, this one first.
 	Hosts []Outcome `json:"hosts"`
 }
 
@@ -173,7 +173,7 @@ func done(op operation) string {
 	return "answered"
 }
 
-// away tells of the configured peers that are no members.
+// away reports on the configured peers that are not members.
 func (g *Gossip) away(ctx context.Context) []Outcome {
 	var list []Outcome
 	for _, at := range g.missing(ctx) {

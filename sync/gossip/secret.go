@@ -16,7 +16,7 @@ import (
 const secretBytes = 32
 
 // Secret is what the hosts of a cluster share. No key is the secret itself: each use derives its own. It prints as
-// [redacted]. The zero value is no secret.
+// [redacted]. The zero value is not a secret.
 type Secret struct{ text string }
 
 const redacted = "[redacted]"
@@ -54,7 +54,7 @@ func (s Secret) derive(salt []byte, label string) []byte {
 	return key
 }
 
-// ID names the secret without telling anything about it: eight hexadecimal digits. "" for none.
+// ID names the secret without revealing anything about it: eight hexadecimal digits. "" for none.
 func (s Secret) ID() string {
 	if s.IsZero() {
 		return ""

@@ -30,7 +30,7 @@ type RetiredKeyID struct {
 	At time.Time `json:"at"`
 }
 
-// Status tells how it is.
+// Status says how it is.
 func (g *Gossip) Status() Status {
 	ring := g.ring.Load()
 	s := Status{

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// transport is memberlist's own, with a look at what comes in: packets and streams of another cluster are told with
+// transport is memberlist's own, with a look at what comes in: packets and streams of another cluster are reported with
 // their sender, and our control streams are taken out.
 type transport struct {
 	*memberlist.NetTransport

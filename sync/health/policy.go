@@ -32,7 +32,7 @@ type policy struct {
 	tls  *tls.Config
 }
 
-// errPolicy tells that a check cannot be made into a request.
+// errPolicy reports that a check cannot be made into a request.
 var errPolicy = errors.New("the health check cannot be run")
 
 // newPolicy fills the defaults in. Path and host are looked at once more before they become part of a request.

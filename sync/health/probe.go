@@ -41,7 +41,7 @@ const (
 	down
 )
 
-// count takes one answer in and tells whether the verdict is another one now.
+// count takes one answer in and reports whether the verdict is another one now.
 func (p *probe) count(failure error) bool {
 	p.asked++
 	ill := failure != nil

@@ -26,5 +26,5 @@ func (s *stalls) look(now time.Time) time.Duration {
 // pause forgets the last pulse: until the next one nobody looks.
 func (s *stalls) pause() { s.last = time.Time{} }
 
-// voids tells whether a check with that time-out, begun when total was before, may have failed for want of time here.
+// voids reports whether a check with that time-out, begun when total was before, may have failed for want of time here.
 func (s *stalls) voids(before, timeout time.Duration) bool { return s.total-before >= timeout/4 }

@@ -18,7 +18,7 @@ type teller struct {
 	log    *slog.Logger
 	since  time.Time // when the window began
 	lines  int
-	downs  int // that were not told
+	downs  int // that were not reported
 	backUp int
 }
 

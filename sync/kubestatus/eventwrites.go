@@ -145,7 +145,7 @@ func (w *Writer) createEvent(ctx context.Context, event *eventsv1.Event) (sighti
 	return sighting{}, fmt.Errorf("creating Event %s/%s: %w", event.Namespace, event.Name, err)
 }
 
-// repeatEvent tells that an Event was observed once more; the API server keeps it for another while then.
+// repeatEvent reports that an Event was observed once more; the API server keeps it for another while then.
 func (w *Writer) repeatEvent(ctx context.Context, event *eventsv1.Event, count int) (sighting, error) {
 	seen, err := w.patchEvent(ctx, event, map[string]any{
 		"series": eventsv1.EventSeries{Count: int32(min(count, 1<<20)), LastObservedTime: metav1.NowMicro()}, //nolint:gosec // bounded

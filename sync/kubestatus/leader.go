@@ -175,7 +175,7 @@ func (w *Writer) noteClassless(lease *coordinationv1.Lease) {
 	lease.Annotations[snapshot.ClasslessAnnotation] = text
 }
 
-// leases asks for the client anew each time: it may be replaced. note completes what is written.
+// leases asks for the client again each time: it may be replaced. note completes what is written.
 type leases struct {
 	client func() kubernetes.Interface
 	note   func(*coordinationv1.Lease)
@@ -204,7 +204,7 @@ func (l notedLeases) Update(ctx context.Context, lease *coordinationv1.Lease, op
 	return l.LeaseInterface.Update(ctx, lease, options)
 }
 
-// lock tells of what client-go's election would only log its own way.
+// lock reports on what client-go's election would only log its own way.
 type lock struct {
 	*resourcelock.LeaseLock
 	tell func(l *lock, what string, err error)

@@ -60,7 +60,7 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 	ended := 0
 	for p := range l.seen {
 		if _, still := concerns[concernOf(p)]; still {
-			continue // perhaps in other words, which were told above
+			continue // perhaps in other words, which were reported above
 		}
 		if ended++; ended <= maxLines {
 			l.log.Info("problem is over", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason))

@@ -1,6 +1,6 @@
-// Package kubestatus tells the cluster what became of its objects: the addresses of the gateway in the status of
+// Package kubestatus tells the cluster what happened to its objects: the addresses of the gateway in the status of
 // every served Ingress, and an Event for every Problem. It decides nothing about what is served. Of all edge hosts, the one that
-// holds a Lease writes; the others keep count, so that any of them can take over without repeating what was told.
+// holds a Lease writes; the others keep count, so that any of them can take over without repeating what was reported.
 //
 // It is run by cmd where the source is a cluster and status is enabled. The loop calls Update after each pass. ProblemLog, which
 // needs no cluster, writes the same Problems to the log on every host.
@@ -166,7 +166,7 @@ type Publishing struct {
 	ClearOnStop bool
 }
 
-// Publish replaces what New was told of it. The error is that of New; then nothing changes.
+// Publish replaces what was passed to New. The error is that of New; then nothing changes.
 func (w *Writer) Publish(p Publishing) error {
 	addresses, err := parseAddresses(p.Addresses)
 	if err != nil {

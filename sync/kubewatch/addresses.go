@@ -90,7 +90,7 @@ func (s *serverAddresses) run(ctx context.Context) {
 	}
 }
 
-// resolve keeps the former answer on an error: the dialer and the health check tell of it.
+// resolve keeps the previous answer on an error: the dialer and the health check report on it.
 func (s *serverAddresses) resolve(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()

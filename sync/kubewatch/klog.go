@@ -7,7 +7,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// RouteKlog makes client-go, which logs through the process-wide klog, log to log: its errors as warnings (we tell of
+// RouteKlog makes client-go, which logs through the process-wide klog, log to log: its errors as warnings (we report on
 // them again in our own words where they matter), everything else as debug output. It is called once, by main.
 func RouteKlog(log *slog.Logger) {
 	klog.SetSlogLogger(slog.New(quieter{log.With("room", "client-go").Handler()}))

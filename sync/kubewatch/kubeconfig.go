@@ -21,7 +21,7 @@ const (
 	patience = time.Second
 )
 
-// fingerprint tells one set of credentials from another; zero: none yet.
+// fingerprint distinguishes one set of credentials from another; zero: none yet.
 type fingerprint [sha256.Size]byte
 
 // loaded is what a kubeconfig says.
@@ -34,7 +34,7 @@ type loaded struct {
 
 // loadKubeconfig reads the current context. Certificate files are read along with it: then they are replaced together, and
 // client-go starts no watcher of its own for them. A tokenFile is left to client-go, which reads it each minute: a token
-// that is renewed each hour is no reason to connect anew, unless the one before was refused.
+// that is renewed each hour is no reason to connect again, unless the one before was refused.
 func loadKubeconfig(config Config) (loaded, error) {
 	result := loaded{files: []string{config.Kubeconfig}}
 	raw, err := os.ReadFile(config.Kubeconfig)
@@ -65,7 +65,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 	}
 	cluster.CertFile, cluster.KeyFile, cluster.CAFile = "", "", ""
 	if cluster.BearerTokenFile != "" {
-		// One that cannot be read is refused later, and told then.
+		// One that cannot be read is refused later, and reported then.
 		if token, err := os.ReadFile(cluster.BearerTokenFile); err == nil {
 			result.token = sha256.Sum256(token)
 		}

@@ -13,7 +13,7 @@ import (
 const (
 	// leasePeriod is the time between two looks at the Lease. Hosts that run see for themselves what changes; they only make sure.
 	leasePeriod = 30 * time.Second
-	// leaseRetry follows a look that failed, or that found a former release at work: its word ends when the first host of this one
+	// leaseRetry follows a look that failed, or that found a previous release at work: its word ends when the first host of this one
 	// writes. leasePatience bounds a look: a session that is otherwise complete waits for the first.
 	leaseRetry    = time.Second
 	leasePatience = 5 * time.Second

@@ -32,7 +32,7 @@ func peerKeys() []string { return []string{"ca.crt", "tls.crt", "tls.key"} }
 
 // Want says which Secrets are named besides those of type kubernetes.io/tls, such as those of proxy-ssl-secret, which people
 // make with `kubectl create secret generic`. Of them those of type Opaque are read, one by one and as long as they are wanted: at most 600
-// in all, of which each namespace gets a fair share, the first ones by name. It replaces the former set and gives true once each of them was
+// in all, of which each namespace gets a fair share, the first ones by name. It replaces the previous set and gives true once each of them was
 // read or is known not to be there;
 // Changed gets a value when that becomes true.
 func (s *Source) Want(secrets []snapshot.Key) bool {
@@ -213,7 +213,7 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 }
 
 // namedHandler brings the events of one Secret into the tables, as long as it is wanted: an informer that was ended may be
-// telling of it still.
+// still reporting it.
 type namedHandler struct {
 	handler
 	named *named

@@ -37,7 +37,7 @@ func New(path string, log *slog.Logger) *Keeper {
 	return &Keeper{path: path, log: log, newest: make(chan compose.Kept, 1)}
 }
 
-// Load reads what was kept. A file that cannot be read is set aside, told, and counts as none: it only matters for
+// Load reads what was kept. A file that cannot be read is set aside, reported, and counts as none: it only matters for
 // objects that are broken.
 func (k *Keeper) Load() compose.Kept {
 	kept, err := Read(k.path)
@@ -90,7 +90,7 @@ func (k *Keeper) Keep(kept compose.Kept) {
 	k.newest <- kept
 }
 
-// Run writes until ctx ends, and what waits then. A file that cannot be written is told once for each change.
+// Run writes until ctx ends, and what waits then. A file that cannot be written is reported once for each change.
 func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		select {

@@ -23,7 +23,7 @@ type State struct {
 	Pushed time.Time
 }
 
-// Written tells when the state log at path was written last. It is asked before the log is opened, which may write.
+// Written says when the state log at path was written last. It is asked before the log is opened, which may write.
 func Written(path string) time.Time {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -32,7 +32,7 @@ func Written(path string) time.Time {
 	return info.ModTime()
 }
 
-// ReadState sums up a state log. An error tells of a part that could not be read; the rest is there.
+// ReadState sums up a state log. An error reports on a part that could not be read; the rest is there.
 func ReadState(log Log, written time.Time) (State, error) {
 	pointers, _ := log.Held()
 	held, err := luastate.Sum(pointers, log.Body)

@@ -91,11 +91,11 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(Answer{name(level.Level())}) // a client that left has nothing to be told
+		_ = json.NewEncoder(w).Encode(Answer{name(level.Level())}) // a client that left needs no answer
 	})
 }
 
-// set tells the change at both levels, so that a log that falls silent says why.
+// set reports the change at both levels, so that a log that falls silent says why.
 func set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
 	before := name(level.Level())
 	if before == l {
@@ -105,10 +105,10 @@ func set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
 	level.Set(Of(l))
 }
 
-// ErrUnreachable tells that no process answers on the socket, or that the caller may not ask it.
+// ErrUnreachable reports that no process answers on the socket, or that the caller may not ask it.
 var ErrUnreachable = errors.New("no process answers")
 
-// ErrRefused tells that a process answered, and did not do what it was asked for.
+// ErrRefused reports that a process answered, and did not do what it was asked for.
 var ErrRefused = errors.New("not done")
 
 const timeout = 5 * time.Second

@@ -320,7 +320,7 @@ func TestEndings(t *testing.T) {
 	t.Run("confirmed by a complete reading in good order", func(t *testing.T) {
 		s := hold(t, 30)
 		s.after(troubleLasts + time.Second)
-		s.serves(40, 80) // that it is quiet is no confirmation
+		s.serves(40, 80) // that it is quiet is not a confirmation
 		s.signs.Listed = s.now
 		s.serves(10, 20)
 		ended(t, s, Confirmed)

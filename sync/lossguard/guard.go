@@ -1,5 +1,5 @@
 // Package lossguard stands between a source and the build, and doubts what is too bad to be true: when a source suddenly
-// loses most of its endpoints or routes while its connection is troubled, the old ones are served on, and that is told
+// loses most of its endpoints or routes while its connection is troubled, the old ones are served on, and that is reported
 // loudly. They are let go when they come back, when a complete reading in good order confirms the loss, when the
 // administrator accepts it, or after ten minutes at the latest: addresses of pods are given to other pods. That nothing at all is
 // left is confirmed by no reading. A loss while all is well is passed on at once.
@@ -33,12 +33,12 @@ type Source interface {
 // Config says what to guard. Everything without a note is required.
 type Config struct {
 	Source Source
-	// Signs tells how the source is; it is called often.
+	// Signs says how the source is; it is called often.
 	Signs func() Signs
 	// Relist asks the source to be read as a whole once more; nil: it does so by itself from time to time.
 	Relist func()
 	Limits Limits
-	// MaxAge is how old the last good reading may be before that is told as something out of order; 0: any age.
+	// MaxAge is how old the last good reading may be before that is reported as something out of order; 0: any age.
 	MaxAge time.Duration
 	// File remembers over a restart how much was served, so that a start during an outage cannot lose it; "" does not.
 	File string
@@ -57,7 +57,7 @@ const (
 	savePeriod = 10 * time.Second
 	// stampPeriod is how old the time in the file may get while nothing else changes.
 	stampPeriod = 10 * time.Minute
-	// growthPeriod bounds how often it is told that a held loss grows.
+	// growthPeriod bounds how often it is reported that a held loss grows.
 	growthPeriod = 10 * time.Second
 	fileMode     = 0o640
 )
@@ -70,9 +70,9 @@ type Guard struct {
 
 	mu       sync.Mutex // guards what follows
 	filter   *Filter
-	current  time.Time // when what the source told was last known to be the newest
+	current  time.Time // when what the source reported was last known to be the newest
 	seen     bool      // the source was complete
-	tooOld   bool      // told
+	tooOld   bool      // reported
 	holds    uint64
 	relisted time.Time
 	given    *snapshot.Snapshot // what Snapshot returned last
@@ -82,7 +82,7 @@ type Guard struct {
 	// These belong to Run.
 	saved    record
 	savedAt  time.Time
-	unsaveds bool // that it could not be saved was told
+	unsaveds bool // that it could not be saved was reported
 }
 
 // record is the content of the file.
@@ -92,7 +92,7 @@ type record struct {
 	Sizes  Sizes     `json:"sizes"`
 }
 
-// New makes a guard; it starts nothing. A file that cannot be used is told, and nothing is remembered.
+// New makes a guard; it starts nothing. A file that cannot be used is reported, and nothing is remembered.
 func New(config Config) *Guard {
 	g := &Guard{config: config, log: config.Logger, changed: make(chan struct{}, 1), current: time.Now()}
 	if g.log == nil {
@@ -144,7 +144,7 @@ func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 	return out, complete
 }
 
-// pass judges the newest snapshot and tells what is new about it.
+// pass judges the newest snapshot and says what is new about it.
 func (g *Guard) pass(now time.Time) (*snapshot.Snapshot, bool) {
 	s, complete := g.config.Source.Snapshot()
 	signs := g.config.Signs()
@@ -183,7 +183,7 @@ func (g *Guard) tell(now time.Time, before, after Report) {
 // renewed notes that the source is known to be current.
 func (g *Guard) renewed(now time.Time) { g.current, g.seen = now, true }
 
-// age tells when the source has not been known to be current for too long.
+// age says when the source has not been known to be current for too long.
 func (g *Guard) age(now time.Time) {
 	if g.config.MaxAge <= 0 {
 		return
@@ -224,19 +224,19 @@ func (g *Guard) SetLimits(limits Limits, maxAge time.Duration) {
 	signal(g.changed)
 }
 
-// Condition is what a Guard tells of itself.
+// Condition is what a Guard reports on itself.
 type Condition struct {
 	Report
 	// Age is how old the last good reading of the source is; 0 while it is current.
 	Age time.Duration
-	// MaxAge is that of Config, and TooOld tells that Age exceeds it.
+	// MaxAge is that of Config, and TooOld reports that Age exceeds it.
 	MaxAge time.Duration
 	TooOld bool
 	// Holds counts how often something was held since the start.
 	Holds uint64
 }
 
-// Condition tells how the guard is.
+// Condition says how the guard is.
 func (g *Guard) Condition() Condition {
 	healthy := g.config.Signs().Healthy
 	now := time.Now()
@@ -305,7 +305,7 @@ func (g *Guard) record() (r record, ok bool) {
 	return record{Source: g.config.Identity, Seen: g.current, Sizes: sizes}, ok
 }
 
-// worthSaving tells whether the file says something else.
+// worthSaving reports whether the file says something else.
 func (g *Guard) worthSaving() bool {
 	next, ok := g.record()
 	return ok && (next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= stampPeriod)

@@ -40,7 +40,7 @@ func (s *fakeSource) Signs() Signs {
 	return s.signs
 }
 
-// Relist reads everything anew, which works.
+// Relist reads everything again, which works.
 func (s *fakeSource) Relist() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

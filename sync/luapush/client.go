@@ -120,7 +120,7 @@ func (c *Client) call(ctx context.Context, req request) (answer, error) {
 	}
 }
 
-// retired tells that a worker of the past refused ("exiting" in the contract).
+// retired reports that a worker of the past refused ("exiting" in the contract).
 func (a answer) retired() bool {
 	if a.status != http.StatusServiceUnavailable {
 		return false

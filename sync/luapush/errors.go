@@ -31,9 +31,9 @@ type Refused struct {
 	Kind error
 	// Status is the HTTP status.
 	Status int
-	// Revision is the one that the proxy holds; 0 when the answer does not tell.
+	// Revision is the one that the proxy holds; 0 when the answer does not say.
 	Revision uint64
-	// Pusher names who pushed last, or who holds the lock; "" when the answer does not tell.
+	// Pusher names who pushed last, or who holds the lock; "" when the answer does not say.
 	Pusher string
 	// Detail is the proxy's own text.
 	Detail string

@@ -18,7 +18,7 @@ import (
 	"headgate/sync/socket"
 )
 
-// Explainer asks the proxy what becomes of a request. Its requests run through nginx's own parser and
+// Explainer asks the proxy what happens to a request. Its requests run through nginx's own parser and
 // the router that serves clients, on sockets where the peer is an echo. It is safe for concurrent use.
 type Explainer struct {
 	// HTTP and HTTPS are the paths of the two unix sockets; required.
@@ -39,10 +39,10 @@ type Probe struct {
 	Header []string
 }
 
-// ErrProbe tells that a Probe cannot be written as one request.
+// ErrProbe reports that a Probe cannot be written as one request.
 var ErrProbe = errors.New("the request cannot be sent")
 
-// Sighting is what became of a Probe.
+// Sighting is what happened to a Probe.
 type Sighting struct {
 	// Status is that of the proxy's own answer. It means nothing when Sent is set: a peer would answer.
 	Status int
@@ -68,7 +68,7 @@ type RouterView struct {
 	Name string `json:"name"`
 	// Host is the host entry that serves Name ("" is the one for any host); nil when there is none.
 	Host *string `json:"host"`
-	// Broken tells that there is an entry, and the worker could not decode it.
+	// Broken reports that there is an entry, and the worker could not decode it.
 	Broken bool `json:"broken"`
 	// Path is the path that was matched: decoded and normalised.
 	Path string `json:"path"`
@@ -94,7 +94,7 @@ type RouteView struct {
 	Policy string
 	// Profile names the location; "" is the default one.
 	Profile string
-	// Redirects and Rewrites tell of filters.
+	// Redirects and Rewrites describe filters.
 	Redirects, Rewrites bool
 	// Backends are the upstreams that share the requests.
 	Backends []string
@@ -108,7 +108,7 @@ type UpstreamView struct {
 	Algorithm string `json:"algorithm"`
 }
 
-// Explain sends p and returns what became of it. The error is ErrUnreachable when no proxy with such
+// Explain sends p and returns what happened to it. The error is ErrUnreachable when no proxy with such
 // sockets runs, ErrProbe when p holds what would make it two requests.
 func (e Explainer) Explain(ctx context.Context, p Probe) (Sighting, error) {
 	head, err := p.head()

@@ -14,7 +14,7 @@ type UpstreamPeers struct {
 	Revision  uint64 `json:"revision"`
 	Pool      string `json:"pool"`
 	Algorithm string `json:"algorithm"`
-	// Panic tells that so many peers are out that all are used.
+	// Panic reports that so many peers are out that all are used.
 	Panic  bool       `json:"panic"`
 	Queued int        `json:"queued"` // requests that wait for a peer
 	Peers  []PeerView `json:"peers"`
@@ -38,7 +38,7 @@ type PeerView struct {
 	EWMAMs float64 `json:"ewmaMs"`
 }
 
-// UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON. A share that is not told is the whole.
+// UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON. A share that is not given is the whole.
 func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
 	type plain UpstreamPeers
 	v := struct {
@@ -62,7 +62,7 @@ func (p *PeerView) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// Overview are the upstreams that some worker has used, or that have something to tell (GET /v1/peers).
+// Overview are the upstreams that some worker has used, or that have something to report (GET /v1/peers).
 type Overview struct {
 	Revision  uint64            `json:"revision"`
 	Upstreams []UpstreamSummary `json:"upstreams"`
@@ -102,7 +102,7 @@ func (c *Client) View(ctx context.Context, upstream string) (UpstreamPeers, erro
 	return v, c.askPeers(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &v)
 }
 
-// Overview asks for the upstreams that the proxy has something to tell about.
+// Overview asks for the upstreams that the proxy has something to report about.
 func (c *Client) Overview(ctx context.Context) (Overview, error) {
 	var o Overview
 	return o, c.askPeers(ctx, "/v1/peers", &o)

@@ -12,7 +12,7 @@ import (
 
 // State is what the proxy says of itself (GET /v1/state).
 type State struct {
-	// Boot changes whenever the shared dict was made anew: proxy start, or a reload that resized it.
+	// Boot changes whenever the shared dict was made again: proxy start, or a reload that resized it.
 	Boot string `json:"boot"`
 	// Schema is the schema number of pushed state that the Lua code understands.
 	Schema int `json:"schema"`
@@ -20,7 +20,7 @@ type State struct {
 	LuaBuild string `json:"luaBuild"`
 	// Generation is nginxconf.Config.Generation of the configuration that was loaded last.
 	Generation string `json:"generation"`
-	// Listeners is how many listeners that configuration has; nil of a proxy that does not tell.
+	// Listeners is how many listeners that configuration has; nil of a proxy that does not say.
 	Listeners *int `json:"listeners,omitempty"`
 	// Revision is the committed revision; 0 while nothing was pushed.
 	Revision uint64 `json:"revision"`
@@ -46,7 +46,7 @@ type Worker struct {
 	SeenMs int64 `json:"seenMs"`
 	// Errors are objects that the worker could not decode, by pointer.
 	Errors []string `json:"errors"`
-	// Leaving tells that the worker takes no new connections: a later load of the configuration is in force.
+	// Leaving reports that the worker takes no new connections: a later load of the configuration is in force.
 	Leaving bool `json:"leaving"`
 }
 
@@ -56,7 +56,7 @@ type Dict struct {
 	Free     int64 `json:"free"`
 }
 
-// Loaded tells what the proxy loaded when it made its dict.
+// Loaded says what the proxy loaded when it made its dict.
 type Loaded struct {
 	// From is "log" (the state log) or "empty".
 	From     string `json:"from"`
@@ -75,7 +75,7 @@ func lenientList[T any](raw json.RawMessage) ([]T, error) {
 	return list, err
 }
 
-// UnmarshalJSON implements json.Unmarshaler. Lua's JSON encoder cannot tell an empty list from an
+// UnmarshalJSON implements json.Unmarshaler. Lua's JSON encoder cannot distinguish an empty list from an
 // empty object: both stand for no workers.
 func (s *State) UnmarshalJSON(b []byte) error {
 	type plain State

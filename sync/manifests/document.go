@@ -65,7 +65,7 @@ func looksLikeJSON(content []byte) bool {
 	return ok && bytes.HasPrefix(bytes.TrimSpace(inner), []byte(`"`))
 }
 
-// meantAsJSON tells what somebody who made a mistake wanted to write: a file that is named after YAML may hold JSON, but
+// meantAsJSON says what somebody who made a mistake wanted to write: a file that is named after YAML may hold JSON, but
 // no mark between documents then.
 func meantAsJSON(name string, content []byte) bool {
 	return filepath.Ext(name) == ".json" || len(split(content)) == 1 && !onlyYAML.Match(content)

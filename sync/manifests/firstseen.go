@@ -49,7 +49,7 @@ type storedEntry struct {
 	Seen      time.Time `json:"seen"`
 }
 
-// resumeFirstSeen is loadFirstSeen for who serves: a file that cannot be used is set aside and told, and every object
+// resumeFirstSeen is loadFirstSeen for who serves: a file that cannot be used is set aside and reported, and every object
 // counts as new. Which of two that conflict is the older may then turn over; to serve nothing would be worse.
 func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	f, err := loadFirstSeen(stateDir)

@@ -45,7 +45,7 @@ type parsed struct {
 	ignored kindCount
 }
 
-// stamp tells one content of a file from another. The inode change time cannot be set back by touch(1).
+// stamp distinguishes one content of a file from another. The inode change time cannot be set back by touch(1).
 type stamp struct {
 	device, inode  uint64
 	size           int64
@@ -69,7 +69,7 @@ func (f *folder) scan() {
 	f.doubt = "the folder " + f.path + " cannot be read"
 }
 
-// identityOnDisk tells a folder from another one of the same path.
+// identityOnDisk distinguishes a folder from another one of the same path.
 type identityOnDisk struct{ device, inode uint64 }
 
 // recognise doubts a folder that is not the one it was, and one that has become empty: that is how a mount looks that is

@@ -41,7 +41,7 @@ func ReloadUnit(ctx context.Context, unit string) error {
 	}
 }
 
-// Stopping tells whether systemd is stopping a unit for good: somebody wants it so, or the host is going down. It is not
+// Stopping reports whether systemd is stopping a unit for good: somebody wants it so, or the host is going down. It is not
 // when the unit is restarted, or when its process has died.
 func Stopping(ctx context.Context, unit string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)

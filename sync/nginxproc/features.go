@@ -31,7 +31,7 @@ func (b build) features() Features {
 	}
 }
 
-// atLeast compares versions of nginx such as "1.25.1". What is no number counts as 0.
+// atLeast compares versions of nginx such as "1.25.1". What is not a number counts as 0.
 func atLeast(version, oldest string) bool {
 	return slices.Compare(numbers(version), numbers(oldest)) >= 0
 }

@@ -89,7 +89,7 @@ func TestFiles(t *testing.T) {
 	b.eventually("the generation before", b.serves("three"))
 	expect("gone back", "c.pem")
 
-	// A file that was damaged is written anew, and a leftover goes.
+	// A file that was damaged is written again, and a leftover goes.
 	for _, name := range []string{"c.pem", "leftover"} {
 		if err := os.WriteFile(filepath.Join(b.path("tls"), name), []byte("damaged"), 0o600); err != nil {
 			t.Fatal(err)

@@ -55,7 +55,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// succession tells whether two masters share the work: ours with its successor, or with its predecessor.
+// succession reports whether two masters share the work: ours with its successor, or with its predecessor.
 // A worker that was forked a moment ago still has its master's title, but no workers.
 func (p *Proxy) succession() (before, after process, ok bool) {
 	for _, c := range children(p.master.pid) {
@@ -99,7 +99,7 @@ func retirements(mode Mode) []unix.Signal {
 	return []unix.Signal{unix.SIGWINCH, unix.SIGQUIT}
 }
 
-// accepts tells whether a master has a worker that takes requests. A worker gives itself its title when
+// accepts reports whether a master has a worker that takes requests. A worker gives itself its title when
 // it begins to, and another when it is shutting down.
 func accepts(master process) bool {
 	for _, c := range children(master.pid) {

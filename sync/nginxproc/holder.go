@@ -114,7 +114,7 @@ func (p *Proxy) occupied(addresses []place) []Taken {
 	return found
 }
 
-// holds tells whether it is our nginx that listens. One whose process is not known counts as ours: nobody else is to be blamed
+// holds reports whether it is our nginx that listens. One whose process is not known counts as ours: nobody else is to be blamed
 // for nothing.
 func (p *Proxy) holds(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
@@ -176,10 +176,10 @@ type listener struct {
 	only6   bool // IPV6_V6ONLY
 	inode   uint32
 	user    uint32
-	cgroup  uint64 // 0: not told (Linux before 5.9)
+	cgroup  uint64 // 0: not reported (Linux before 5.9)
 }
 
-// excludes tells whether nobody else can listen on a while the socket does (ip(7), ipv6(7); SO_REUSEPORT is not in use).
+// excludes reports whether nobody else can listen on a while the socket does (ip(7), ipv6(7); SO_REUSEPORT is not in use).
 func (l listener) excludes(a place) bool {
 	have, want := l.address.Addr(), a.Addr()
 	switch {
@@ -262,7 +262,7 @@ func parseListener(b []byte) (listener, bool) {
 	}
 	attributes, err := nl.ParseRouteAttr(b[diagAnswerSize:])
 	if err != nil {
-		return l, ok // the address is known all the same
+		return l, ok // the address is known anyway
 	}
 	for _, a := range attributes {
 		switch {
@@ -390,7 +390,7 @@ func members(dir string) []int {
 	return pids
 }
 
-// oneProgram tells whether all of them run the same: then any of them names it.
+// oneProgram reports whether all of them run the same: then any of them names it.
 func oneProgram(pids []int) bool {
 	for _, pid := range pids {
 		if programOf(pid) != programOf(pids[0]) {

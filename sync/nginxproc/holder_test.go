@@ -148,7 +148,7 @@ func TestUDPPortIsTaken(t *testing.T) {
 	}
 }
 
-// In external mode no log tells why nginx did not take an address. It is told by whom, and before the time-out.
+// In external mode no log says why nginx did not take an address. It is told by whom, and before the time-out.
 func TestAnotherHasTheAddressOfAnExternalProxy(t *testing.T) {
 	b := newBench(t)
 	c := b.config()

@@ -87,7 +87,7 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 			address = "udp " + link
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
-		// nginx would not make the file of a socket anew that it is handed.
+		// nginx would not make the file of a socket again that it is handed.
 		if address == "" || seen[address] || (isUnix && removed(socket)) {
 			_ = unix.Close(copied)
 			continue
@@ -121,7 +121,7 @@ func listensOn(fd int) string {
 	return ""
 }
 
-// receives tells whether it is a socket of UDP that takes packets of anybody, as listeners of QUIC do.
+// receives reports whether it is a socket of UDP that takes packets of anybody, as listeners of QUIC do.
 func receives(fd int) bool {
 	kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
 	if err != nil || kind != unix.SOCK_DGRAM {
@@ -143,7 +143,7 @@ func receives(fd int) bool {
 
 func (l *listeners) none() bool { return len(l.files) == 0 }
 
-// environment is what tells nginx of them.
+// environment is what passes them to nginx.
 func (l *listeners) environment() []string {
 	if l.none() {
 		return nil

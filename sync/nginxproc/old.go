@@ -35,7 +35,7 @@ func (p *Proxy) signalReload(m process) error {
 	return nil
 }
 
-// DrainingLoads tells how many earlier loads of the configuration have workers that are not done yet, and how many may have: beyond
+// DrainingLoads says how many earlier loads of the configuration have workers that are not done yet, and how many may have: beyond
 // that, the oldest are ended with the connections that they have.
 func (p *Proxy) DrainingLoads() (now, most int) {
 	old, present := split(children(p.Condition().MasterPID))

@@ -29,7 +29,7 @@ func (b *bench) hold() net.Conn {
 	return conn
 }
 
-// count tells how many workers have a title.
+// count says how many workers have a title.
 func count(p *Proxy, title string) int {
 	n := 0
 	for _, c := range children(p.Condition().MasterPID) {

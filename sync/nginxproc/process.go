@@ -20,7 +20,7 @@ const (
 	workerTitle = "nginx: worker process" // of one that takes requests
 )
 
-// process is one process of this host. The start time tells it from a later one with the same ID.
+// process is one process of this host. The start time distinguishes it from a later one with the same ID.
 type process struct {
 	pid     int
 	started uint64 // clock ticks since boot (proc(5), field 22)
@@ -57,18 +57,18 @@ func inspect(pid int) (process, bool) {
 	return p, true
 }
 
-// alive tells whether p still runs (and is not another process by now).
+// alive reports whether p still runs (and is not another process by now).
 func (p process) alive() bool {
 	now, ok := inspect(p.pid)
 	return ok && now.started == p.started
 }
 
-// same tells whether p and q are one process, whatever its title is by now.
+// same reports whether p and q are one process, whatever its title is by now.
 func (p process) same(q process) bool { return p.pid == q.pid && p.started == q.started }
 
 func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) }
 
-// runs tells whether p is a master that was started with our configuration file.
+// runs reports whether p is a master that was started with our configuration file.
 func (p process) runs(conf string) bool {
 	return p.isMaster() && strings.Contains(p.title+" ", " -c "+conf+" ")
 }

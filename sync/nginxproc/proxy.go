@@ -33,7 +33,7 @@ const (
 	Managed Mode = "managed"
 )
 
-// StopMode says what becomes of a managed nginx when Run ends.
+// StopMode says what happens to a managed nginx when Run ends.
 type StopMode string
 
 // The stop modes.
@@ -71,7 +71,7 @@ type Config struct {
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
 	// PIDFile is where nginx writes its process ID, given on its command line because the configuration names none:
-	// then whoever may not write that file can have nginx check a configuration all the same. "" when the
+	// then whoever may not write that file can have nginx check a configuration anyway. "" when the
 	// configuration names it.
 	PIDFile string
 	// ReloadUnit has an external nginx reloaded by whoever runs it, where this process may not signal it because
@@ -92,11 +92,11 @@ type Observer interface {
 	State(ctx context.Context) (luapush.State, error)
 }
 
-// ErrNotRunning tells that no nginx runs with our configuration, in external mode: it was written and
+// ErrNotRunning reports that no nginx runs with our configuration, in external mode: it was written and
 // waits for somebody to start nginx.
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
-// ErrSocketGone tells that nginx runs and its control socket was removed, in external mode. No reload
+// ErrSocketGone reports that nginx runs and its control socket was removed, in external mode. No reload
 // brings it back: nginx keeps the listeners that it has.
 var ErrSocketGone = errors.New("systemctl restart headgate-proxy, or restart nginx in whatever way it was started")
 
@@ -150,7 +150,7 @@ type Condition struct {
 	Err error
 }
 
-// Condition tells how the process is. It never waits.
+// Condition says how the process is. It never waits.
 func (p *Proxy) Condition() Condition { return *p.condition.Load() }
 
 func (p *Proxy) publish() {
@@ -287,7 +287,7 @@ func (p *Proxy) find(ctx context.Context) bool {
 	return true
 }
 
-// usable finds the living master, and tells whether it can be spoken to. One whose control socket was
+// usable finds the living master, and reports whether it can be spoken to. One whose control socket was
 // removed is of no use: a managed one is ended, and its workers serve on until the master that takes
 // its place has their listeners.
 func (p *Proxy) usable(ctx context.Context) (bool, error) {
@@ -315,7 +315,7 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// unheard tells whether somebody listens on the control socket and its file is not there any more. (A
+// unheard reports whether somebody listens on the control socket and its file is not there any more. (A
 // master that shuts down has closed the socket as well.)
 func (p *Proxy) unheard() bool {
 	if !removed(p.cfg.Sockets[0]) {
@@ -376,7 +376,7 @@ func (p *Proxy) watch(m process, child *os.Process) {
 // forget drops a dead master, and reaps it when it was our child.
 func (p *Proxy) forget() {
 	if p.child != nil {
-		_, _ = p.child.Wait() // it has ended: how is told by its error log
+		_, _ = p.child.Wait() // it has ended: how is reported by its error log
 	}
 	p.master, p.child = process{}, nil
 	p.publish()
@@ -426,7 +426,7 @@ func (p *Proxy) watched(ctx context.Context) (process, context.Context, context.
 func (p *Proxy) buried(m process) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.master == m { // else it was followed by another one already, which is told
+	if p.master == m { // else it was followed by another one already, which is reported
 		p.cfg.Log.Error("proxy master ended", "pid", m.pid)
 		p.forget()
 	}

@@ -190,7 +190,7 @@ func (b *bench) startElsewhere(c Conf) {
 	}
 	b.eventually("nginx", b.serves(c.Generation))
 	_ = in.Close()
-	_ = parent.Wait() // read has met the end: that is no success
+	_ = parent.Wait() // read has met the end: that is not a success
 }
 
 // get asks the proxy, on a fresh connection.
@@ -468,8 +468,8 @@ func TestAdopt(t *testing.T) {
 	}
 	b.apply(second, b.conf("two", "", ""))
 	b.eventually("the new generation", b.serves("two"))
-	// The adopted master is no child of the second daemon (here it is one of the test): its death is
-	// seen all the same.
+	// The adopted master is not a child of the second daemon (here it is one of the test): its death is
+	// seen anyway.
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -614,7 +614,7 @@ func TestProcessWait(t *testing.T) {
 }
 
 // The control socket of a living master is removed: another master takes its place, makes the socket
-// anew, and nobody is refused meanwhile.
+// again, and nobody is refused meanwhile.
 func TestSocketRemoved(t *testing.T) {
 	for name, child := range map[string]bool{"our child": true, "adopted": false} {
 		t.Run(name, func(t *testing.T) {

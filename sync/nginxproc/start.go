@@ -18,7 +18,7 @@ import (
 	"headgate/sync/luapush"
 )
 
-// ReloadError tells that nginx accepted a configuration in nginx -t and yet no worker reported it.
+// ReloadError reports that nginx accepted a configuration in nginx -t and yet no worker reported it.
 type ReloadError struct {
 	// Doing is "start" or "reload".
 	Doing string
@@ -162,7 +162,7 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 // workers may serve already: they are left to the next one, as any orphans.
 func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error {
 	if !m.alive() {
-		_, _ = child.Wait() // why it failed is told by its error log
+		_, _ = child.Wait() // why it failed is reported by its error log
 		return nil
 	}
 	// Its workers are in its process group, and nobody else is: it was made a session of its own.
@@ -172,7 +172,7 @@ func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error
 	if m.wait(ctx) != nil {
 		err = errors.Join(err, unix.Kill(-m.pid, unix.SIGKILL))
 	}
-	_, _ = child.Wait() // why it failed is told by its error log
+	_, _ = child.Wait() // why it failed is reported by its error log
 	if errors.Is(err, unix.ESRCH) {
 		err = nil
 	}
@@ -351,7 +351,7 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 type tails struct {
 	paths   []string
 	offsets []int64
-	// binds are the addresses that nginx listens on from then on: in external mode no log tells where it cannot.
+	// binds are the addresses that nginx listens on from then on: in external mode no log says where it cannot.
 	binds []place
 }
 

@@ -14,7 +14,7 @@ import (
 const asidePrefix = ".aside-"
 
 // OwnFolder makes dir, and has each folder in it belong to this user, who runs nginx. An nginx -t of another user, such as the
-// daemon's before nginx was ever started, makes nginx's temporary folders as his own, and that of root gives them to nobody: then
+// daemon's before nginx was ever started, makes nginx's temporary folders as its own, and that of root gives them to nobody: then
 // the workers cannot write to them, and each request whose body is larger than its buffer gets 500. nginx may run meanwhile. The
 // names of the folders that another user had are in repaired.
 func OwnFolder(dir string) (repaired []string, err error) {

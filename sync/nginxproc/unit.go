@@ -54,7 +54,7 @@ func (p *Proxy) ClearSockets(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// ErrRunning tells that there is a master already.
+// ErrRunning reports that there is a master already.
 var ErrRunning = errors.New("nginx runs already")
 
 // Launch starts a master that detaches itself, and returns once one of its workers reports. Workers whose master
@@ -149,7 +149,7 @@ func (p *Proxy) launched(ctx context.Context, child process) (process, error) {
 }
 
 // named is the living master whose process ID stands in PIDFile. A stale file names none: another process that
-// has the number by now is no nginx.
+// has the number by now is not nginx.
 func (p *Proxy) named() (process, bool) {
 	text, err := os.ReadFile(p.cfg.PIDFile)
 	if err != nil {
@@ -164,7 +164,7 @@ func (p *Proxy) named() (process, bool) {
 }
 
 // fits refuses a master of another program than the one that the configuration on disk is made for, as where proxy.binary has changed:
-// it would not understand it, and an upgrade starts the program anew that runs.
+// it would not understand it, and an upgrade starts the program again that runs.
 func (p *Proxy) fits() error {
 	m, ok := p.named()
 	if !ok || SameProgram(m.program(), p.cfg.Binary) {
@@ -228,7 +228,7 @@ func (p *Proxy) Abandon(ctx context.Context) error {
 // Upgrade replaces the running master by one of the binary and modules that lie on disk now
 // (https://nginx.org/en/docs/control.html#upgrade), without refusing a connection: the new one starts on the same
 // listeners and loads the state log, and the old one takes no more requests from then on, and ends when its last
-// connection does. It returns once the new one serves alone, and tells whether the old one still has connections.
+// connection does. It returns once the new one serves alone, and reports whether the old one still has connections.
 // The error is a *ConfError when the new binary does not accept the configuration, a *ReloadError when it did not
 // come up (the old one serves on then), ErrNotRunning when there is no master.
 func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {

@@ -28,7 +28,7 @@ func Send(message string) error {
 	return nil
 }
 
-// Run tells what changes until ctx ends. The watchdog is fed once a second while beats counts up: with a loop that
+// Run says what changes until ctx ends. The watchdog is fed once a second while beats counts up: with a loop that
 // hangs systemd hears nothing, and after WatchdogSec ends the process. An error of send is final: whoever listened is
 // gone for good.
 func Run(ctx context.Context, status func() admin.Status, beats func() uint64, send func(message string) error) error {

@@ -488,7 +488,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// daemon makes the daemon's part anew, over what the one before left on disk.
+// daemon makes the daemon's part again, over what the one before left on disk.
 func (w *world) daemon(name string) {
 	w.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
 	w.builder.settings = model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 20}

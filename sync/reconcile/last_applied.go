@@ -6,7 +6,7 @@ import (
 	"headgate/sync/nginxproc"
 )
 
-// LastApplied renders the configuration that was applied last, anew for this binary and host: with it a proxy
+// LastApplied renders the configuration that was applied last, again for this binary and host: with it a proxy
 // serves the state in the log before any daemon runs. It uses Layout, Settings, Listeners and MemoryFile of cfg. Where
 // nothing was applied yet, ok is false, and the configuration is one that nobody reaches but through its control
 // socket.

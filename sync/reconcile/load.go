@@ -15,7 +15,7 @@ import (
 )
 
 // failedLoad keeps a configuration that did not come up from being tried over and over: each try
-// makes nginx start workers anew, and that closes every client's idle connection.
+// makes nginx start workers again, and that closes every client's idle connection.
 type failedLoad struct {
 	generation string
 	err        error
@@ -99,7 +99,7 @@ func (l *Loop) keptParts() parts {
 }
 
 // startFromLog starts a proxy for the state in the log: no source is complete yet, so the
-// configuration is the remembered one, rendered anew for this binary and host.
+// configuration is the remembered one, rendered again for this binary and host.
 func (l *Loop) startFromLog(ctx context.Context) error {
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: l.cfg.Listeners}
 	if l.memory.Generation != "" {
@@ -245,7 +245,7 @@ func (l *Loop) await(ctx context.Context, timeout time.Duration, wanted func(lua
 	}
 }
 
-// takenError tells of addresses that other processes listen on, in terms of the configuration.
+// takenError reports on addresses that other processes listen on, in terms of the configuration.
 type takenError struct {
 	message string
 	cause   error

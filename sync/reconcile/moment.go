@@ -29,7 +29,7 @@ type Moment struct {
 	Verdicts []snapshot.Verdict
 }
 
-// ErrBusy tells that the loop did not find the time to answer.
+// ErrBusy reports that the loop did not find the time to answer.
 var ErrBusy = errors.New("the loop is busy with a pass, or does not run: ask again")
 
 // Moment asks Run's goroutine, which answers between two passes. The error is ErrBusy when ctx ends before.

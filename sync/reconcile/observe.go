@@ -71,8 +71,8 @@ func (l *Loop) foreign(pusher string) bool {
 // errRival is a pass given up because another daemon pushes to the same proxy.
 var errRival = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// encounter tells whether another daemon has pushed since we last looked, and steps back before it.
-// Who pushed before we ever saw this dict is no rival: most likely our own predecessor.
+// encounter reports whether another daemon has pushed since we last looked, and steps back before it.
+// Who pushed before we ever saw this dict is not a rival: most likely our own predecessor.
 func (l *Loop) encounter(s luapush.State) bool {
 	if s.Boot != l.applied.BootID || s.Revision == l.applied.Revision || !l.foreign(s.Pusher) {
 		return false

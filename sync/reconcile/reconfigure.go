@@ -17,7 +17,7 @@ type request struct {
 	answer chan error // capacity 1, so that the loop never waits for who asked
 }
 
-// ErrPending tells that a changed configuration is in force in the loop, and that the proxy could not be brought to it yet:
+// ErrPending reports that a changed configuration is in force in the loop, and that the proxy could not be brought to it yet:
 // that is tried again.
 var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon as that is possible")
 
@@ -78,7 +78,7 @@ func (l *Loop) passNow(ctx context.Context) error {
 	return l.run(ctx, now)
 }
 
-// refuses tells that it is the configuration that the proxy does not take, and not that it cannot be asked.
+// refuses reports that it is the configuration that the proxy does not take, and not that it cannot be asked.
 func refuses(err error) bool {
 	var conf *nginxproc.ConfError
 	var load *nginxproc.ReloadError

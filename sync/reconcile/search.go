@@ -38,7 +38,7 @@ type findings struct {
 // errSearching is a reload that waits for the end of a search.
 var errSearching = errors.New("the profiles that nginx does not accept are being looked for")
 
-// configured tells that there is a proxy whose configuration is known: pushes can go on without a reload.
+// configured reports that there is a proxy whose configuration is known: pushes can go on without a reload.
 func (l *Loop) configured() bool { return l.applied.Known && l.applied.Config.Generation != "" }
 
 // searchFor begins a search for what nginx refused in full.
@@ -268,7 +268,7 @@ func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 	return luastate.State{Objects: objects}
 }
 
-// lacks tells that the proxy does not run a profile.
+// lacks reports that the proxy does not run a profile.
 func (l *Loop) lacks(m *model.Model, p model.Profile) bool {
 	if p == m.Settings.DefaultProfile {
 		return false

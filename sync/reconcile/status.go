@@ -13,12 +13,12 @@ import (
 
 // Status is a moment of the loop. It is never changed once it is published.
 type Status struct {
-	// Synced tells that the source has been read whole.
+	// Synced reports that the source has been read whole.
 	Synced bool
-	// Ready tells that the proxy was seen to hold everything that the last pass wanted, but for what waits until profiles
+	// Ready reports that the proxy was seen to hold everything that the last pass wanted, but for what waits until profiles
 	// that nginx does not accept are found.
 	Ready bool
-	// LastKnownGood tells that the proxy serves the state log's state, and no source was complete yet.
+	// LastKnownGood reports that the proxy serves the state log's state, and no source was complete yet.
 	LastKnownGood bool
 	// Desired is the newest revision that was made, Applied the one that the proxy committed.
 	Desired, Applied uint64

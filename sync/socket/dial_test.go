@@ -27,7 +27,7 @@ func asked(t *testing.T, h http.HandlerFunc) (p place, end func()) {
 	return p, p.serve(t, h)
 }
 
-// TestRootFollowsNobody: a link to a socket that its owner may not ask leads nowhere, and one that he may ask answers him.
+// TestRootFollowsNobody: a link to a socket that its owner may not ask leads nowhere, and one that the user may ask answers.
 func TestRootFollowsNobody(t *testing.T) {
 	const somebody = 4711
 	p, end := asked(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })

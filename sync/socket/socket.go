@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HeldError tells that another process holds the lock.
+// HeldError reports that another process holds the lock.
 type HeldError struct {
 	Lock string // its path
 	PID  string // as the holder wrote it down; "" when it has not yet
@@ -146,7 +146,7 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // a client that left has nothing to be told
+	_, _ = w.Write(append(body, '\n')) // a client that left needs no answer
 }
 
 // Question is a request to the process that listens at Socket.

@@ -16,7 +16,7 @@ func openLog(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, unix.EROFS) || errors.Is(err, os.ErrPermission) {
 		// What the proxy may hold is worth knowing even where nothing can be written. The first
-		// write fails and tells.
+		// write fails and reports.
 		f, err = os.Open(path) //nolint:gosec // the administrator's own path
 	}
 	if err != nil {

@@ -184,7 +184,7 @@ func readFrom(r io.ReaderAt, total int64) (contents, error) {
 	}
 }
 
-// errBroken stands for bytes that are no whole push.
+// errBroken stands for bytes that are not a whole push.
 var errBroken = errors.New("no whole push")
 
 // push is one read push; bodies are left in the file.
@@ -320,7 +320,7 @@ func (c *contents) apply(p push) bool {
 	return true
 }
 
-// fits tells whether every pointer of p names a body that is there.
+// fits reports whether every pointer of p names a body that is there.
 func (c *contents) fits(p push) bool {
 	fresh := make(map[string]bool)
 	for _, r := range p.records {

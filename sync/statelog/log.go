@@ -30,7 +30,7 @@ type Config struct {
 	CompactBytes int64
 }
 
-// ErrLocked tells that another process writes this log.
+// ErrLocked reports that another process writes this log.
 var ErrLocked = errors.New("another process holds the state log")
 
 // errDetached is the state after a failed write: the file no longer follows the memory.
@@ -70,11 +70,11 @@ type tail struct {
 	places map[string]int64
 }
 
-// Recovery tells what Open found.
+// Recovery says what Open found.
 type Recovery struct {
 	// Revision of the last whole push; 0 for a fresh log.
 	Revision uint64
-	// CutBytes is the length of the tail that was no whole push and was cut off.
+	// CutBytes is the length of the tail that was not a whole push and was cut off.
 	CutBytes int64
 	// Refused says why a file was not understood; it was moved to RefusedPath and a fresh log begun.
 	Refused     error
@@ -82,7 +82,7 @@ type Recovery struct {
 }
 
 // Open reads the log at cfg.Path and takes it over for writing. It always gives a usable Log: where
-// the file cannot be opened or written, Condition tells why, and Run keeps trying. The caller calls
+// the file cannot be opened or written, Condition says why, and Run keeps trying. The caller calls
 // Close when Run has ended.
 func Open(cfg Config) (*Log, Recovery) {
 	if cfg.Log == nil {
@@ -322,14 +322,14 @@ func (p place) read(f io.ReaderAt) ([]byte, error) {
 	return b, nil
 }
 
-// Condition is nil while every push reaches the file; otherwise it tells why none does.
+// Condition is nil while every push reaches the file; otherwise it says why none does.
 func (l *Log) Condition() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
 }
 
-// Stat tells how large the log is and how it went.
+// Stat says how large the log is and how it went.
 type Stat struct {
 	// Revision of the newest push, in memory.
 	Revision uint64

@@ -478,7 +478,7 @@ func TestLargePushIsSeveralBatches(t *testing.T) {
 	if err := again.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// Without its last batch the push is none.
+	// Without its last batch the push is invalid.
 	if err := os.Truncate(path, size-1); err != nil {
 		t.Fatal(err)
 	}

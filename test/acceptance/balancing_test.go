@@ -283,8 +283,8 @@ func bodyBuffer(t *testing.T, g *gateway) {
 	}
 }
 
-// bodiesOnDisk gives a function that tells whether a body went to a file since. Such a file loses its name at once: the time of its folder
-// tells of it.
+// bodiesOnDisk gives a function that reports whether a body went to a file since. Such a file loses its name at once: the time of its folder
+// reports on it.
 func (g *gateway) bodiesOnDisk() func() bool {
 	g.t.Helper()
 	folder, long := filepath.Join(g.dir, "state", "bodies", "client_body"), time.Unix(0, 0)

@@ -30,7 +30,7 @@ type echoed struct {
 	Header http.Header `json:"header"`
 }
 
-// echo is a backend that tells who it is and what it was asked; it also speaks a WebSocket-like upgrade,
+// echo is a backend that says who it is and what it was asked; it also speaks a WebSocket-like upgrade,
 // after which it sends back each line.
 type echo struct {
 	name    string

@@ -24,7 +24,7 @@ func (g *gateway) problemsOf(ingress string) []problem {
 	return list
 }
 
-// TestRowsNotServedYet runs the rows whose annotations are not served: each is told on its Ingress, with what becomes of it, and
+// TestRowsNotServedYet runs the rows whose annotations are not served: each is told on its Ingress, with what happens to it, and
 // nothing is open that was closed. A row that gets served leaves this list for a case of its own.
 func TestRowsNotServedYet(t *testing.T) {
 	g := start(t, "")

@@ -18,7 +18,7 @@ import (
 
 const module = "headgate"
 
-// pkg is what `go list -json` tells of a package of the main module.
+// pkg is what `go list -json` reports on a package of the main module.
 type pkg struct {
 	Dir, ImportPath, Name, Doc                   string
 	GoFiles, TestGoFiles, XTestGoFiles, CgoFiles []string

@@ -255,7 +255,7 @@ func (h *host) state(t *testing.T, unit string) string {
 	return strings.TrimSpace(out)
 }
 
-// reboot has the host boot anew.
+// reboot has the host boot again.
 func (h *host) reboot(t *testing.T, l lab) {
 	t.Helper()
 	_, _ = h.run(t.Context(), "systemctl", "reboot") // the answer may not come any more

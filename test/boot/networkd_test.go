@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// networkd has systemd-networkd configure the owner's interface anew, in every way that administrators and packages let it. It
+// networkd has systemd-networkd configure the owner's interface again, in every way that administrators and packages let it. It
 // takes off addresses that it does not know. The VIP process hears that from the kernel and adds its own again: nothing is lost,
 // and the VIP stays where it is.
 func (p *pair) networkd(t *testing.T) {

@@ -65,7 +65,7 @@ func (h *host) rootsCommands(t *testing.T) {
 	h.write(t, "/var/lib/headgate/headgate.yaml", accepted)
 	h.must(t, "mv /usr/sbin/nginx.real /usr/sbin/nginx && rm -r /var/lib/headgate/nginx /run/ran-nginx /root/site /root/recorder /root/bundle && headgate proxy upgrade")
 
-	// An nginx -t that root has typed is noticed, and mended.
+	// An nginx -t that root has typed is noticed, and fixed.
 	h.must(t, takeTemporary)
 	if out := h.fails(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> headgate proxy repair") {
 		t.Errorf("doctor does not tell of folders that nginx cannot write to:\n%s", out)

@@ -28,7 +28,7 @@ var standIns = [][3]string{
 	{"bash", "5.1.8", "/bin/sh"},
 }
 
-// red is a host on which the rpm is installed by dnf. It is a Debian all the same: systemd, rpm and dnf are real, and
+// red is a host on which the rpm is installed by dnf. It is a Debian anyway: systemd, rpm and dnf are real, and
 // nginx is the distribution's, which the rpm's stand-in only promises.
 type red struct{ *host }
 

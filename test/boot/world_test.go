@@ -187,7 +187,7 @@ func serves(t *testing.T, address string, limit time.Duration) time.Duration {
 	return time.Since(from)
 }
 
-// refuses tells whether nobody listens there.
+// refuses reports whether nobody listens there.
 func refuses(address, port string) error {
 	conn, err := net.DialTimeout("tcp", net.JoinHostPort(address, port), time.Second)
 	if err == nil {

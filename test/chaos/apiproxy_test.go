@@ -77,7 +77,7 @@ func startAPIProxy(t *testing.T, c *harness.Cluster) *apiProxy {
 	return p
 }
 
-// look counts the answers that make a client list anew: status 410, or an event of that code within a watch.
+// look counts the answers that make a client list again: status 410, or an event of that code within a watch.
 func (p *apiProxy) look(res *http.Response) error {
 	if res.StatusCode == http.StatusGone {
 		p.gone.Add(1)

@@ -133,7 +133,7 @@ func absurdLoss(w *world) {
 		return h != nil && h.Before.Routes >= many && h.Now.Routes < many/2 && len(s.Degraded()) > 0
 	})
 	w.serves(target{"http://doubtful-0.test/", "b"})
-	w.serves(target{"http://" + w.changeHost() + "/", "b"}) // what is new is served all the same
+	w.serves(target{"http://" + w.changeHost() + "/", "b"}) // what is new is served anyway
 	accepted, err := admin.AskAccept(w.t.Context(), w.runtimeDir)
 	if err != nil {
 		w.t.Fatal(err)
@@ -214,7 +214,7 @@ func tooManyRequests(w *world) {
 	l := w.load()
 	w.api.busy.Store(true)
 	before := w.api.refused.Load()
-	w.api.network.cut() // so that watches must be asked for anew
+	w.api.network.cut() // so that watches must be asked for again
 	w.api.network.flow()
 	w.awaitStatus("the refusals are told", unwell)
 	w.change()

@@ -169,7 +169,7 @@ func (f *folder) restartAlone() {
 	f.startNginx()
 }
 
-// diskReadOnly: the disk went read-only, as a file system does on an error. The daemon that starts then serves all the same.
+// diskReadOnly: the disk went read-only, as a file system does on an error. The daemon that starts then serves anyway.
 func diskReadOnly(f *folder) {
 	f.disk()
 	f.start()

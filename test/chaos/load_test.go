@@ -113,7 +113,7 @@ func (l *traffic) stop() {
 		s.Requests, excused, outage, down.Round(time.Millisecond))
 }
 
-// under tells whether a request was on its way within one of the intervals.
+// under reports whether a request was on its way within one of the intervals.
 func under(list []interval, f load.Answer) bool {
 	for _, i := range list {
 		if i.touches(f.Sent, f.Came) {

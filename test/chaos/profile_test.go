@@ -14,7 +14,7 @@ import (
 )
 
 // identity is an Ingress whose peers are spoken to with a certificate of its own: nginx.conf needs a profile for it, and that
-// a file with a private key. The size of its buffers tells which one it is.
+// a file with a private key. The size of its buffers says which one it is.
 func (f *folder) identity(n int) []string {
 	return []string{
 		secret("peers", certificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
@@ -81,7 +81,7 @@ func (f *folder) list(name string) []string {
 }
 
 // killedBeforeReload: the daemon is killed between the first file of a new configuration and its reload. What lies on disk then
-// is whole: nginx alone, started anew, serves the old state or the new one; and when a daemon was there again, nothing is left
+// is whole: nginx alone, started again, serves the old state or the new one; and when a daemon was there again, nothing is left
 // that only the dead one knew, keys least of all.
 func killedBeforeReload(f *folder) {
 	f.start()

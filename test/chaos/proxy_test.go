@@ -240,7 +240,7 @@ func pushCut(w *world) {
 	w.awaitStatus("the push after", well)
 }
 
-// twoDaemons: a second one is told to go away; one that pushes all the same is seen, and does not break anything.
+// twoDaemons: a second one is told to go away; one that pushes anyway is seen, and does not break anything.
 func twoDaemons(w *world) {
 	l := w.load()
 	second := w.run(w.t.Context())

@@ -88,7 +88,7 @@ func TestAnAbsurdLoss(t *testing.T) {
 	passes(t, guard, 0)
 }
 
-// TestRelistReadsEverythingOnceMore: the new reading is a later one, is no sign of trouble, and keeps what did not change.
+// TestRelistReadsEverythingOnceMore: the new reading is a later one, is not a sign of trouble, and keeps what did not change.
 func TestRelistReadsEverythingOnceMore(t *testing.T) {
 	c := harness.Start(t)
 	shop := c.Namespace(t, "shop")

@@ -69,7 +69,7 @@ func TestNamedSecretsAreRead(t *testing.T) {
 	c.Apply(t, generic(shop, "missing", "Opaque", "found"))
 	sees(t, source, hasSecrets("missing Opaque found", "peers Opaque two", usual))
 
-	// Gone, and made anew with the other type, and back: the watch for the one must not take away what the other sees.
+	// Gone, and made again with the other type, and back: the watch for the one must not take away what the other sees.
 	c.Delete(t, generic(shop, "missing", "Opaque", ""))
 	sees(t, source, hasSecrets("peers Opaque two", usual))
 	c.Delete(t, generic(shop, "peers", "Opaque", "two"))

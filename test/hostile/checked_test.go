@@ -58,7 +58,7 @@ func (m *manyPeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// open lets the requests go that wait, and tells how many waited at most.
+// open lets the requests go that wait, and says how many waited at most.
 func (m *manyPeers) open() (most int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,7 +135,7 @@ func TestThousandsOfChecks(t *testing.T) {
 		return h.Up == many-many/10 && h.Down == many/10 && h.Unknown == 0
 	})
 	g.await("the proxy has all verdicts", func() bool {
-		g.get("many.test", "/") // it tells of upstreams that are used
+		g.get("many.test", "/") // it reports on upstreams that are used
 		told, err := g.scrape()
 		return err == nil && told.sum("headgate_proxy_upstream_peers", `upstream="default/many/80"`, `state="down"`) == many/10
 	})

@@ -85,7 +85,7 @@ func TestHostileControl(t *testing.T) {
 		"a pointer to nothing":        {push(), append(record('P', "host/one.test", strings.Repeat("0", 32)), record('R', "", "99")...)},
 		"a pointer of another kind":   {push(), append(record('P', "boot", hash), record('R', "", "99")...)},
 		"a pointer into the bodies":   {push(), append(record('P', "body/x", hash), record('R', "", "99")...)},
-		"a body that is not a hash":      {push(), append(record('B', "host/one.test", "{}"), record('R', "", "99")...)},
+		"a body that is not a hash":   {push(), append(record('B', "host/one.test", "{}"), record('R', "", "99")...)},
 		"a delete before the commit":  {push(), append(record('D', "host/one.test", ""), record('R', "", "99")...)},
 		"a delete of what is ours":    {push("X-Headgate-Revision", "97"), append(record('R', "", "98"), record('D', "boot", "")...)},
 		"schema of tomorrow":          {push("X-Headgate-Schema", "2"), record('R', "", "99")},

@@ -96,7 +96,7 @@ func (g *gateway) expecting(t *testing.T, head, body string) string {
 		if res.Close {
 			return strings.Join(statuses, " ")
 		}
-		if asks && len(statuses) == 1 { // it may send the body all the same, which must not be taken for a request
+		if asks && len(statuses) == 1 { // it may send the body anyway, which must not be taken for a request
 			if _, err := io.WriteString(conn, body); err != nil {
 				return strings.Join(append(statuses, err.Error()), " ")
 			}

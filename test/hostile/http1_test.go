@@ -379,7 +379,7 @@ func TestHTTP1(t *testing.T) {
 	}
 }
 
-// stillWell tells whether the site is served as before and no worker had to be started anew or complains.
+// stillWell reports whether the site is served as before and no worker had to be started again or complains.
 func (g *gateway) stillWell(t *testing.T, host, want string) {
 	t.Helper()
 	g.wants(host, "/", want)

@@ -138,7 +138,7 @@ func TestNoStringOfTheModelInTheConfiguration(t *testing.T) {
 	}
 }
 
-// stateHolds tells whether the pushed objects are JSON that holds the string as it is.
+// stateHolds reports whether the pushed objects are JSON that holds the string as it is.
 func stateHolds(tb testing.TB, s string) {
 	tb.Helper()
 	m := hostileModel(s)
@@ -159,7 +159,7 @@ func stateHolds(tb testing.TB, s string) {
 			tb.Errorf("%q: %v", cut(s, 80), err)
 			continue
 		}
-		// encoding/json replaces what is no UTF-8; Lua's decoder compares bytes.
+		// encoding/json replaces what is not UTF-8; Lua's decoder compares bytes.
 		if want := strings.ToValidUTF8(s, "\ufffd"); strings.ToValidUTF8(host.Name, "\ufffd") != want && strings.ToValidUTF8(s, "") == s {
 			tb.Errorf("%q became %q", s, host.Name)
 		}
@@ -187,7 +187,7 @@ func FuzzModelStrings(f *testing.F) {
 	})
 }
 
-// A scheme that is none is the one string of the model that Render itself must refuse; the layout's are the
+// A scheme that is invalid is the one string of the model that Render itself must refuse; the layout's are the
 // administrator's, and refused where they are not plain.
 func TestLayoutRefusesSyntax(t *testing.T) {
 	dir := product.PublicDir(t)
@@ -511,7 +511,7 @@ func TestHostileRewrites(t *testing.T) {
 	for i := range n {
 		host := fmt.Sprintf("w%d.test", i)
 		for _, target := range []string{"/a", "/%20%0d%0aX:y%3f%23", "/a?b=c%20d", "/\xff?\xfe"} {
-			// An annotation that is refused costs its Ingress; the backend itself refuses what is no request.
+			// An annotation that is refused costs its Ingress; the backend itself refuses what is not a request.
 			if got := g.get(host, target); got != "200 good" && got != "503" && got != "404" {
 				t.Errorf("%s %q: got %s; %v", host, target, got, g.problemsOf(host))
 			}

@@ -244,7 +244,7 @@ func TestOddFiles(t *testing.T) {
 }
 
 // A regex may take its match limit on each request: then that request gets 503 after as many steps, the
-// worker tells which host it was, and no other is served something else.
+// worker says which host it was, and no other is served something else.
 func TestCatastrophicRegexes(t *testing.T) {
 	g := start(t, "")
 	goodSite(g)

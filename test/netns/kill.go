@@ -14,7 +14,7 @@ const ChildRuns = "runs"
 
 // KillAfter runs the test's own binary once more, inside the namespace and with one more variable in its environment, for which
 // TestMain must look. It kills the child, with -9, a while after that began; a child that ended by itself fails the test, and
-// what it said then is told.
+// what it said then is reported.
 func (n *Namespace) KillAfter(t testing.TB, variable, value string, after time.Duration) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")

@@ -74,7 +74,7 @@ func (l *LAN) Join(t testing.TB, n *Namespace, iface string, addresses ...netip.
 	}
 }
 
-// Cut makes the LAN drop all frames from and to the interface, while its carrier stays: nobody is told.
+// Cut makes the LAN drop all frames from and to the interface, while its carrier stays: nobody is notified.
 // It asserts that the kernel took it.
 func (l *LAN) Cut(t testing.TB, n *Namespace, iface string) {
 	t.Helper()

@@ -253,7 +253,7 @@ func (n *Namespace) AddRoute(t testing.TB, iface string, dst netip.Prefix, gatew
 	}
 }
 
-// Eventually waits until the condition holds and fails the test after the limit. The kernel tells nobody
+// Eventually waits until the condition holds and fails the test after the limit. The kernel notifies nobody
 // when a neighbour entry changes or an address expires, so it asks each millisecond.
 func Eventually(t testing.TB, limit time.Duration, what string, condition func() bool) {
 	t.Helper()

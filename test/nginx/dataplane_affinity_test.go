@@ -110,7 +110,7 @@ func afClients(n int) []*afClient {
 	return out
 }
 
-// afNear tells whether n is what chance gives for want, within five standard deviations of it and slack.
+// afNear reports whether n is what chance gives for want, within five standard deviations of it and slack.
 func afNear(n int, want, slack float64) bool {
 	return math.Abs(float64(n)-want) <= 5*math.Sqrt(want)+slack*want
 }
@@ -395,7 +395,7 @@ func TestStickyCookieFailure(t *testing.T) {
 	}
 }
 
-// afRevive brings the dead peer back at its address: it gets the clients back that were not bound anew.
+// afRevive brings the dead peer back at its address: it gets the clients back that were not bound again.
 func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, first map[*afClient]string) {
 	t.Helper()
 	l, err := net.Listen("tcp", dead.address.String())
@@ -472,7 +472,7 @@ func TestClientIPAffinity(t *testing.T) {
 	afLeave(t, p, first, clients)
 }
 
-// TestClientIPEnds: a client that was idle for the time may be bound anew, and no other one is.
+// TestClientIPEnds: a client that was idle for the time may be bound again, and no other one is.
 func TestClientIPEnds(t *testing.T) {
 	const timeout = 2 * time.Second
 	backends := afBackends(t, 2)

@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestRoutesOfWorkersOfTheLoadBefore: a client has connected when the configuration is loaded anew, and sends its request when the
-// new routes are pushed. The worker that has its connection goes the former way, but never in the clear where TLS is wanted now.
+// TestRoutesOfWorkersOfTheLoadBefore: a client has connected when the configuration is loaded again, and sends its request when the
+// new routes are pushed. The worker that has its connection goes the previous way, but never in the clear where TLS is wanted now.
 func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 	ca := dpNewCA(t, "former")
 	secure := &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}}

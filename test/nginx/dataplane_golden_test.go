@@ -68,7 +68,7 @@ func dpWriteIdentities(t *testing.T, conf, dir string) {
 		if _, err := os.Stat(name + ".key"); err != nil {
 			t.Fatal(err)
 		}
-		// Written anew for each mention: the pair that is there last fits together.
+		// Written again for each mention: the pair that is there last fits together.
 	}
 }
 

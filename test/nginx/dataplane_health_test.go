@@ -86,7 +86,7 @@ func TestEjectedPeerReturns(t *testing.T) {
 	}
 }
 
-// TestStatusesEject: answers are failures only by chosen statuses, and reach the client all the same.
+// TestStatusesEject: answers are failures only by chosen statuses, and reach the client anyway.
 func TestStatusesEject(t *testing.T) {
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
 	bad.status.Store(503)

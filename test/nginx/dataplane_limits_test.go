@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// waitInFlight waits until the proxy tells that so many requests are in flight to the peers.
+// waitInFlight waits until the proxy reports that so many requests are in flight to the peers.
 func (p *dpProxy) waitInFlight(n int) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests in flight", n), func() error {

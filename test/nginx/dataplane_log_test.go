@@ -132,7 +132,7 @@ func TestAccessLogIsOpenedAnew(t *testing.T) {
 }
 
 // TestCombinedAccessLog: what begins each line is what nginx's own format says of the same request, but for queries and
-// for what is no HTTP.
+// for what is not HTTP.
 func TestCombinedAccessLog(t *testing.T) {
 	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
 	own := p.dir + "/own.log"

@@ -20,7 +20,7 @@ import (
 )
 
 // TestWorkersKilledInPush: workers die while parts of pushes arrive. Whatever was acknowledged stays, a push that was cut
-// is made anew, and each host always leads to its own peers.
+// is made again, and each host always leads to its own peers.
 func TestWorkersKilledInPush(t *testing.T) {
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	b := dpNewBackend(t, "b")
@@ -103,7 +103,7 @@ func TestFullPeersDict(t *testing.T) {
 	}
 	held := []<-chan dpEnd{p.start(dpGet())}
 	p.waitHeld(peer, 1)
-	// A failure is counted in the dict all the same, and what it forgets for that must be nothing of the above.
+	// A failure is counted in the dict anyway, and what it forgets for that must be nothing of the above.
 	both := u
 	both.Peers = dpWirePeers(peer, bad)
 	p.model.Upstreams = []*model.Upstream{crowd, &both}
@@ -192,7 +192,7 @@ func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 			t.Errorf("after a jump by %s: %+v", jump, s)
 		}
 	}
-	// The upstream begins anew, with another peer that falls.
+	// The upstream begins again, with another peer that falls.
 	short := dpNewWirePeer(t, dpResets)
 	p.setUpstream(&model.Upstream{Peers: dpWirePeers(good, short), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond}})
 	p.push()

@@ -294,7 +294,7 @@ func (p *dpProxy) call(method, path string, header map[string]string, body []byt
 		if err != nil || !retired || time.Now().After(deadline) {
 			return a, err
 		}
-		time.Sleep(5 * time.Millisecond) // nothing tells when the old workers are gone
+		time.Sleep(5 * time.Millisecond) // nothing says when the old workers are gone
 	}
 }
 

@@ -150,7 +150,7 @@ func TestNoMemory(t *testing.T) {
 	if got := p.get("a.test", "/"); got.status != 200 {
 		t.Errorf("the old state: %d", got.status)
 	}
-	// A reload with a larger dict makes it anew; what was served goes on from the log.
+	// A reload with a larger dict makes it again; what was served goes on from the log.
 	p.model.Hosts = small
 	p.writeLog(1, p.fullRecords(1))
 	p.model.Settings.StateMemoryBytes = 8 << 20

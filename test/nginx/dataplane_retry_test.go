@@ -205,7 +205,7 @@ func TestKeptConnectionsThatPeersClose(t *testing.T) {
 	}
 }
 
-// takesRetriesBack tells whether this nginx grants no try after a connection that the peer had closed, once the workers know it.
+// takesRetriesBack reports whether this nginx grants no try after a connection that the peer had closed, once the workers know it.
 func (p *dpProxy) takesRetriesBack() bool {
 	p.t.Helper()
 	client := &http.Client{Timeout: dpDeadline, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

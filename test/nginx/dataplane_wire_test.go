@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// dpScript treats one request, of which the head was read, byte by byte, and tells whether the connection goes on.
+// dpScript treats one request, of which the head was read, byte by byte, and reports whether the connection goes on.
 type dpScript func(conn net.Conn, r *bufio.Reader, head string) bool
 
 // dpScripted starts a peer that does what script says.
@@ -129,13 +129,13 @@ func dpHostilePeers() map[string]dpHostilePeer {
 			tells: "upstream sent too big header"},
 		"a NUL in the head": {script: dpSays(head("X: a\x00b\r\nContent-Length: 0"), true), answers: twice("502 "), statuses: map[int]int{502: 2}, failures: 2,
 			tells: "upstream sent invalid header"},
-		// nginx takes what is no HTTP/1 for HTTP/0.9, which has neither status nor head: 9 stands for it.
+		// nginx takes what is not HTTP/1 for HTTP/0.9, which has neither status nor head: 9 stands for it.
 		"no HTTP": {script: dpSays("hello\r\n\r\n", false), answers: "broken", statuses: map[int]int{9: 2}, failures: 2, tells: "upstream sent no valid HTTP/1.0 header"},
 	}
 }
 
 // TestHostilePeers: what a peer sends beside an answer never becomes an answer to somebody, each failure is counted with
-// its status and charged to the peer, and the error log tells which one it was and what it did.
+// its status and charged to the peer, and the error log says which one it was and what it did.
 func TestHostilePeers(t *testing.T) {
 	settings := dpSettings()
 	settings.RequestMetrics = true
@@ -233,7 +233,7 @@ func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 	}
 }
 
-// dpUnframed are answers whose status is none (RFC 9110 section 15): nginx passes them on, and what follows has no framing. smuggled
+// dpUnframed are answers whose status is invalid (RFC 9110 section 15): nginx passes them on, and what follows has no framing. smuggled
 // stands in each of them where a client would look for the next answer.
 func dpUnframed() map[string]string {
 	const smuggled = "HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsmuggled"

@@ -97,7 +97,7 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 	}
 }
 
-// treat deals with one request and tells whether the connection goes on.
+// treat deals with one request and reports whether the connection goes on.
 func (p *dpWirePeer) treat(conn net.Conn) bool {
 	// Before it is counted: whoever sees the count may release it.
 	p.mu.Lock()
@@ -177,7 +177,7 @@ func dpWirePeers(peers ...*dpWirePeer) []model.Peer {
 	return list
 }
 
-// dpPeers is what the proxy tells of an upstream.
+// dpPeers is what the proxy reports on an upstream.
 type dpPeers struct {
 	Panic  bool
 	Queued int

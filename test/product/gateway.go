@@ -163,7 +163,7 @@ func Complaints(dir string) string {
 	return bad.String()
 }
 
-// ErrorLogs gives all that proxies with their files below dir have told so far.
+// ErrorLogs gives all that proxies with their files below dir have reported so far.
 func ErrorLogs(dir string) string {
 	var all strings.Builder
 	_ = filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {

@@ -97,7 +97,7 @@ func portTaken(t *testing.T, proxy *lab.Proxy) {
 	}
 }
 
-// attack is a machine that is none of ours.
+// attack is a machine that is not one of ours.
 type attack struct {
 	namespace *netns.Namespace
 	arp       *arp.Link
@@ -275,7 +275,7 @@ func addressDeleted(t *testing.T, proxy *lab.Proxy) {
 	}
 }
 
-// networkd, when it configures an interface again, removes what it does not know and adds its own addresses anew.
+// networkd, when it configures an interface again, removes what it does not know and adds its own addresses again.
 func reconfigured(t *testing.T, proxy *lab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
@@ -365,7 +365,7 @@ func mtu(t *testing.T, n *netns.Namespace, bytes int) {
 	}
 }
 
-// The hosts have no address of IPv4, and share VIPs of both families all the same.
+// The hosts have no address of IPv4, and share VIPs of both families anyway.
 func ipv6Only(t *testing.T, proxy *lab.Proxy) {
 	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true"), NoIPv4: true})
 	e.Start(t)

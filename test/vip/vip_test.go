@@ -85,7 +85,7 @@ func open(t *testing.T, proxy *lab.Proxy, c lab.Config) *edge {
 	c.Binary, c.Proxy = headgate, proxy
 	e := &edge{Lab: lab.New(t, c)}
 	for _, h := range e.Hosts {
-		// A busy machine's nginx is no hung one.
+		// A busy machine's nginx is not a hung one.
 		h.Settings = append(h.Settings, "proxyTimeout: 2s")
 	}
 	e.kernel = e.Watch(t)
@@ -206,7 +206,7 @@ func (e *edge) alone(h *lab.Host) bool {
 	return slices.Equal(e.kernel.Holders(lab.Web4()), one) && slices.Equal(e.kernel.Holders(lab.Web6()), one)
 }
 
-// has tells whether a host has both addresses, whoever else has.
+// has reports whether a host has both addresses, whoever else has.
 func (e *edge) has(h *lab.Host) bool {
 	return slices.Contains(e.kernel.Holders(lab.Web4()), h.Name) && slices.Contains(e.kernel.Holders(lab.Web6()), h.Name)
 }

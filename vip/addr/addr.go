@@ -1,5 +1,5 @@
 // Package addr keeps the VIPs of this host in the kernel: it turns a desired set of addresses into netlink
-// requests, refreshes their lifetimes, and tells when somebody else changed an address or a link. It never
+// requests, refreshes their lifetimes, and says when somebody else changed an address or a link. It never
 // decides who owns a VIP, announces nothing, and removes only what its state file says is its own. The
 // speaker's process runs it; [Cleanup] is for whatever stops that process.
 package addr
@@ -48,7 +48,7 @@ func (a Address) String() string {
 // Link is the state of an interface.
 type Link struct {
 	Name         string
-	Index        int  // changes when the interface is made anew
+	Index        int  // changes when the interface is made again
 	Up           bool // set up, and the carrier is there
 	HardwareAddr net.HardwareAddr
 	MTU          int // bytes
@@ -77,11 +77,11 @@ type Set struct {
 	mu    sync.Mutex      // guards what follows
 	owned ledger          // as in the state file
 	given map[entry]term  // what the kernel was given last
-	links map[string]Link // what was last told of the interfaces that somebody asked for; Index 0: not there
+	links map[string]Link // what was last reported on the interfaces that somebody asked for; Index 0: not there
 }
 
 // New reads the state file, if there is one, and opens the netlink sockets in the network namespace of the
-// calling thread. A state file that cannot be read as one is moved to its name with ".refused" and told in the
+// calling thread. A state file that cannot be read as one is moved to its name with ".refused" and reported in the
 // log; the addresses that it named are then somebody else's until they expire. The caller closes the Set.
 func New(c Config) (*Set, error) {
 	owned, err := loadOrRefuse(c.StateFile, c.Log)
@@ -324,7 +324,7 @@ func (s *Set) Held() ([]Address, error) {
 // Run must run.
 func (s *Set) Changes() <-chan struct{} { return s.changes }
 
-// Link tells the state of an interface now. The error wraps [ErrNoLink] if there is none.
+// Link returns the state of an interface now. The error wraps [ErrNoLink] if there is none.
 func (s *Set) Link(name string) (Link, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -572,7 +572,7 @@ func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *ch
 			}
 		}
 		if have.partial && !keepsAt(keep, e) {
-			// It may be there and not be listed. If it is not, to remove it is no error.
+			// It may be there and not be listed. If it is not, to remove it is not an error.
 			unlisted, ofUnlisted = append(unlisted, e.asKernel()), append(ofUnlisted, i)
 		}
 	}
@@ -691,7 +691,7 @@ func request(w placed) *netlink.Addr {
 	return a
 }
 
-// Run reads what the kernel tells of addresses and links, until ctx ends or the Set is closed. It returns nil
+// Run reads what the kernel reports on addresses and links, until ctx ends or the Set is closed. It returns nil
 // then, and an error if the socket breaks.
 func (s *Set) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, s.closeEvents)

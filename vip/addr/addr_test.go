@@ -363,7 +363,7 @@ func TestCleanupRemovesAllAndTheFile(t *testing.T) {
 	h := newHost(t, host4)
 	h.apply(on(vip4), on(vip6))
 	h.set.Close()
-	for range 2 { // the second finds nothing, and that is no error
+	for range 2 { // the second finds nothing, and that is not an error
 		if err := h.Do(func() error { return addr.Cleanup(h.state) }); err != nil {
 			t.Fatal(err)
 		}

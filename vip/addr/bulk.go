@@ -79,7 +79,7 @@ func (b *bulk) do(requests []*nl.NetlinkRequest, rest func()) []answer {
 	return answers
 }
 
-// once makes one call. Only the last request asks to be acknowledged; what fails is told in any case. The error is about the
+// once makes one call. Only the last request asks to be acknowledged; what fails is reported in any case. The error is about the
 // socket.
 func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 	var text []byte

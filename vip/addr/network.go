@@ -165,7 +165,7 @@ func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	return iface + " has neither an IPv4 address of its own nor a route", nil
 }
 
-// Recheck makes Changes tell of a change.
+// Recheck makes Changes report on a change.
 func (s *Set) Recheck() { s.notify() }
 
 // route is the request for a route to the network; source is a VIP in it.

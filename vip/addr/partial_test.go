@@ -10,7 +10,7 @@ import (
 	"headgate/test/netns"
 )
 
-// Where the kernel could not list all addresses because too much changed, what is not listed is removed all the same.
+// Where the kernel could not list all addresses because too much changed, what is not listed is removed anyway.
 func TestRemovingWhatIsNotListed(t *testing.T) {
 	n := netns.New(t)
 	netns.Veth(t, netns.End{Namespace: n, Interface: "eth0"}, netns.End{Namespace: netns.New(t), Interface: "eth0"})

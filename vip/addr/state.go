@@ -56,7 +56,7 @@ func (l ledger) add(e entry) {
 func (l ledger) has(e entry) bool { return slices.Contains(l[e.IP], e) }
 
 // owns says whether the kernel's address is ours. An interface that was renamed keeps its index, one that was
-// made anew its name.
+// made again its name.
 func (l ledger) owns(p kernelAddress) bool {
 	return slices.ContainsFunc(l[p.ip], func(e entry) bool { return e.names(p) })
 }
@@ -111,7 +111,7 @@ type stateFile struct {
 	Addresses []entry `json:"addresses"`
 }
 
-// errState says that a file is no state file of ours.
+// errState says that a file is not a state file of ours.
 var errState = errors.New("not a state file of VIP addresses")
 
 // load reads the state file; without one nothing is ours.

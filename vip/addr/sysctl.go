@@ -24,7 +24,7 @@ type Sysctl struct {
 	path string
 }
 
-// Complaint is what to tell the administrator, with the command that mends it; "" if all is well.
+// Complaint is what to tell the administrator, with the command that fixes it; "" if all is well.
 func (s Sysctl) Complaint() string {
 	if s.Err == nil {
 		return ""

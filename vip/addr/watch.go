@@ -36,7 +36,7 @@ func subscribe() (*listener, error) {
 	return conn, nil
 }
 
-// withoutNewAddresses is a filter (bpf(4)) for all but RTM_NEWADDR, which is no news here: a thousand addresses that are refreshed would
+// withoutNewAddresses is a filter (bpf(4)) for all but RTM_NEWADDR, which is not news here: a thousand addresses that are refreshed would
 // wake this process a thousand times.
 func withoutNewAddresses() []bpf.RawInstruction {
 	const typeAt = 4 // in a struct nlmsghdr, in the host's byte order; the filter reads the network's
@@ -85,7 +85,7 @@ func (s *Set) notify() {
 }
 
 // concerns says whether the event is about something of ours. What Apply does is not: an address that it
-// removes is no longer in the ledger when the event is read, and additions are no events at all.
+// removes is no longer in the ledger when the event is read, and additions are not events at all.
 func (s *Set) concerns(m events.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,7 +143,7 @@ func (s *Set) lost(data []byte) bool {
 
 func parseLink(m events.Message) (Link, bool) {
 	if len(m.Data) < unix.SizeofIfInfomsg || nl.DeserializeIfInfomsg(m.Data).Family != unix.AF_UNSPEC {
-		// A bridge tells of its ports with the same message and another family.
+		// A bridge reports on its ports with the same message and another family.
 		return Link{}, false
 	}
 	header := unix.NlMsghdr{Len: m.Header.Length, Type: uint16(m.Header.Type), Flags: uint16(m.Header.Flags), Seq: m.Header.Sequence, Pid: m.Header.PID}
@@ -154,7 +154,7 @@ func parseLink(m events.Message) (Link, bool) {
 	return linkOf(link.Attrs()), true
 }
 
-// linkChanged compares the link with what was last told of it. An interface that was renamed is gone under
+// linkChanged compares the link with what was last reported on it. An interface that was renamed is gone under
 // its old name.
 func (s *Set) linkChanged(now Link) bool {
 	changed := false

@@ -1,5 +1,5 @@
 // Package arp speaks ARP for VIPs on one interface: it announces a VIP, asks whether anybody has one, and
-// hears when somebody else says that one is his (RFC 826, RFC 5227). It sets no address and decides nothing.
+// hears when somebody else claims one (RFC 826, RFC 5227). It sets no address and decides nothing.
 // The speaker's process runs it.
 package arp
 
@@ -23,7 +23,7 @@ import (
 // Conflict is the claim of somebody else on a watched VIP.
 type Conflict = rivals.Conflict
 
-// ErrNotIPv4 says that the address is none that ARP is for.
+// ErrNotIPv4 says that the address is not one that ARP is for.
 var ErrNotIPv4 = errors.New("ARP is for IPv4 addresses")
 
 const (
@@ -36,7 +36,7 @@ const (
 	frameBytes = 128
 )
 
-// Link is ARP on one interface. It follows the interface's name: deleted and made anew, it goes on. It needs no
+// Link is ARP on one interface. It follows the interface's name: deleted and made again, it goes on. It needs no
 // IPv4 address there. Its methods may be called from any goroutine.
 type Link struct {
 	log    *slog.Logger
@@ -59,7 +59,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	return l, nil
 }
 
-// Close ends what Open started and returns when it has ended. Closing twice is no error.
+// Close ends what Open started and returns when it has ended. Closing twice is not an error.
 func (l *Link) Close() error {
 	var err error
 	l.once.Do(func() {
@@ -79,7 +79,7 @@ func (l *Link) Announce(vip netip.Addr) error {
 }
 
 // Probe asks whether anybody has the VIP, by two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
-// It returns the hardware address of the first who says that it is his and true, or false if nobody does.
+// It returns the hardware address of the first who claims it and true, or false if nobody does.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
 	answer, stop := l.book.Probe(vip.Unmap())
 	defer stop()
@@ -171,7 +171,7 @@ const (
 	protocol    = 4 // bytes
 )
 
-// claim reads who says that which address is his: the sender's addresses of an ARP packet, request or reply.
+// claim reads who claims which address: the sender's addresses of an ARP packet, request or reply.
 // A probe names no sender and claims nothing.
 func claim(frame []byte) (netip.Addr, net.HardwareAddr, bool) {
 	if len(frame) < headerBytes+packetBytes {

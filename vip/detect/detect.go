@@ -1,4 +1,4 @@
-// Package detect tells whether the other hosts of a VIP live, and carries an opaque state between them.
+// Package detect reports whether the other hosts of a VIP live, and carries an opaque state between them.
 //
 // Three detectors run side by side: a TCP session to each member, a broadcast heartbeat on the link (EtherType 0x88B5,
 // IEEE 802 local experimental; it needs no ARP and passes host firewalls), and a unicast heartbeat by UDP. A crash is
@@ -219,14 +219,14 @@ func (d *Detector) Publish(state []byte) error {
 	return nil
 }
 
-// Events tells what changed. A slow reader misses no verdict, but of several states of a host only the newest.
+// Events says what changed. A slow reader misses no verdict, but of several states of a host only the newest.
 // The channel is never closed.
 func (d *Detector) Events() <-chan Event { return d.events }
 
 // Interval is the time between two heartbeats, with the default applied.
 func (d *Detector) Interval() time.Duration { return d.cfg.Interval }
 
-// Status tells how the detectors see each member, by host.
+// Status says how the detectors see each member, by host.
 func (d *Detector) Status() []MemberStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -423,7 +423,7 @@ func TestARedialThatIsGreetedIsNoCrash(t *testing.T) {
 	}
 }
 
-// A firewall that refuses TCP is no crash: the member answers on another detector before that is told.
+// A firewall that refuses TCP is not a crash: the member answers on another detector before that is told.
 func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 	a := start(t, Config{Host: "a", Misses: 50, Confirm: time.Second})
 	w := newWire(t, "w", 7)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Kind says what an Event tells.
+// Kind says what an Event reports.
 type Kind int
 
 // The kinds of events.
@@ -66,7 +66,7 @@ type Event struct {
 	Detector Via
 	// State is the newest that is known, with every kind. The receiver may keep it.
 	State []byte
-	// Incarnation names the process that it is about; another one means that the host's process was started anew.
+	// Incarnation names the process that it is about; another one means that the host's process was started again.
 	Incarnation uint64
 	// Restarted, with Up: a new process of a host that was known. What its predecessor held may still be there.
 	Restarted bool
@@ -105,7 +105,7 @@ type MemberStatus struct {
 	Silences      uint64 `json:"silences"`
 	FalseCrashes  uint64 `json:"falseCrashes"`
 	FalseSilences uint64 `json:"falseSilences"`
-	// Doubts counts crashes that the session spoke for and a challenge refuted before they were told.
+	// Doubts counts crashes that the session spoke for and a challenge refuted before they were reported.
 	Doubts    uint64           `json:"doubts"`
 	Detectors []DetectorStatus `json:"detectors"`
 }

@@ -12,7 +12,7 @@ import (
 const (
 	// nonceLife bounds how old the life is that an answer proves.
 	nonceLife = time.Second
-	// lostMisses is how many intervals one detector must be quiet to be told; more than a TCP retransmission needs.
+	// lostMisses is how many intervals one detector must be quiet to be reported; more than a TCP retransmission needs.
 	lostMisses = 10
 	// keptIncarnations is how many earlier processes of a host are remembered: one that comes back is a clash.
 	keptIncarnations = 8
@@ -43,7 +43,7 @@ type rules struct {
 
 func (r rules) silence() time.Duration { return time.Duration(r.misses) * r.interval }
 
-// doubt is when silence is so near that it is told: early enough that a caller can ask on the wire meanwhile, late enough
+// doubt is when silence is so near that it is reported: early enough that a caller can ask on the wire meanwhile, late enough
 // that heartbeats which are only late rarely get there.
 func (r rules) doubt() time.Duration { return r.silence() - min(r.interval, r.silence()/3) }
 
@@ -73,8 +73,8 @@ type member struct {
 	suspicion string
 	until     time.Time
 
-	doubted bool      // Quiet was told, and nothing was heard since
-	clashed time.Time // when a clash was told last
+	doubted bool      // Quiet was reported, and nothing was heard since
+	clashed time.Time // when a clash was reported last
 
 	crashes, silences, falseCrashes, falseSilences, doubts uint64
 }
@@ -89,7 +89,7 @@ func newJudge(r rules, now time.Time) *judge {
 	return &judge{rules: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, ticked: now}
 }
 
-// resume begins to judge: what happened between newJudge and now was no stall.
+// resume begins to judge: what happened between newJudge and now was not a stall.
 func (j *judge) resume(now time.Time) {
 	j.ticked = now
 	j.grace = now.Add(j.silence())
@@ -276,7 +276,7 @@ func (j *judge) due() (time.Time, bool) {
 	return next, !next.IsZero()
 }
 
-// confirmed tells the crashes that nobody refuted in time. A judge that comes late was stalled itself: the answer may
+// confirmed reports the crashes that nobody refuted in time. A judge that comes late was stalled itself: the answer may
 // lie in a queue, so it waits once more.
 func (j *judge) confirmed(now time.Time) {
 	for _, p := range j.sorted() {
@@ -346,7 +346,7 @@ func (j *judge) listenFor(now time.Time, p *member) {
 	}
 }
 
-// compare tells a detector that is quiet while another one hears the member.
+// compare reports a detector that is quiet while another one hears the member.
 func (j *judge) compare(now time.Time, p *member, e *ear, quiet time.Duration) {
 	mine := now.Sub(later(e.Heard, p.since))
 	switch {
@@ -396,7 +396,7 @@ func (j *judge) challenge(now time.Time, p *member) {
 }
 
 // hearSelf takes an authentic packet of another process that bears our name. It may be a recording of an earlier boot,
-// so that one, too, has to answer before it is told.
+// so that one, too, has to answer before it is reported.
 func (j *judge) hearSelf(now time.Time, p packet) {
 	j.mirror.Host = j.self
 	if p.kind == answer && j.proves(now, &j.mirror, p) {
@@ -406,13 +406,13 @@ func (j *judge) hearSelf(now time.Time, p packet) {
 	j.challenge(now, &j.mirror)
 }
 
-// selfClash tells that another process has proven to bear our name.
+// selfClash reports that another process has proven to bear our name.
 func (j *judge) selfClash(now time.Time) {
 	j.mirror.Host, j.mirror.incarnation, j.mirror.asked = j.self, j.incarnation, time.Time{}
 	j.clash(now, &j.mirror, "another process bears the name of this host: give each host a name of its own")
 }
 
-// clash tells at most once a minute.
+// clash reports at most once a minute.
 func (j *judge) clash(now time.Time, p *member, reason string) {
 	if p.clashed.IsZero() || now.Sub(p.clashed) >= time.Minute {
 		p.clashed = now

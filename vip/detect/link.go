@@ -18,7 +18,7 @@ const (
 	etherType      = 0x88B5
 	ethernetHeader = 14
 	// reopen is how long to wait at most until a link that cannot be opened, or whose interface is gone, is looked at
-	// again; a change that the kernel tells is followed at once.
+	// again; a change that the kernel reports is followed at once.
 	reopen = time.Second
 )
 
@@ -42,7 +42,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err.Error() != told { // the same reason again is no news
+		if err.Error() != told { // the same reason again is not news
 			told = err.Error()
 			d.cfg.Log.Warn("no heartbeat on the link: the other detectors judge", "iface", l.name, "err", err)
 		}
@@ -149,7 +149,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn *rawpacket.Con
 	}
 }
 
-// watchLinks passes on that the kernel told of some interface (rtnetlink(7), RTNLGRP_LINK); where it cannot, reopen
+// watchLinks passes on that the kernel reported on some interface (rtnetlink(7), RTNLGRP_LINK); where it cannot, reopen
 // does alone.
 func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})

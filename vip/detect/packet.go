@@ -75,7 +75,7 @@ type key struct {
 	secret []byte
 }
 
-// newKey derives the identifier from the secret; it tells nothing about it.
+// newKey derives the identifier from the secret; it reveals nothing about it.
 func newKey(secret []byte) key {
 	k := key{secret: append([]byte(nil), secret...)}
 	mac := hmac.New(sha256.New, secret)

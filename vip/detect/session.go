@@ -25,7 +25,7 @@ const (
 	writeTimeout     = time.Second
 	// handshakes bounds the accepted connections that have not proven themselves; more are greeted and closed.
 	handshakes = 32
-	// idleMisses is after how many quiet intervals (but at least idleLeast) a session is given up and dialed anew:
+	// idleMisses is after how many quiet intervals (but at least idleLeast) a session is given up and dialed again:
 	// TCP may need minutes to notice that a cut has healed.
 	idleMisses = 20
 	idleLeast  = 2 * time.Second
@@ -226,7 +226,7 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 	release()
 	if s.host == d.cfg.Host {
 		d.post(func(now time.Time) { d.judged(func(j *judge) { j.selfClash(now) }) })
-		_ = s.conn.Close() // told by the judge
+		_ = s.conn.Close() // reported by the judge
 		return
 	}
 	if d.runSession(ctx, s) == endedByMember {
@@ -367,7 +367,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	return b, nil
 }
 
-// closedByMember tells a FIN or RST from a deadline, from what this side closed, and from bytes that are no frame.
+// closedByMember distinguishes a FIN or RST from a deadline, from what this side closed, and from bytes that are not a frame.
 func closedByMember(err error) bool {
 	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
 		return false

@@ -12,7 +12,7 @@ type Stranger struct {
 	Detector Via `json:"detector"`
 	// From is the address that they came from.
 	From string `json:"from"`
-	// Claims is the name that they bear; nothing proves it. Empty for what is no packet of ours.
+	// Claims is the name that they bear; nothing proves it. Empty for what is not a packet of ours.
 	Claims string `json:"claims,omitempty"`
 	Reason string `json:"reason"`
 	// Count is how many there were, First and Last when.
@@ -28,7 +28,7 @@ const (
 	strangerLog = 10 * time.Minute
 	// strangerBurst bounds the lines about new strangers in strangerLog.
 	strangerBurst = 8
-	// strangerPatience is how long an authentic host may stay unknown until it is told: it may have been started a
+	// strangerPatience is how long an authentic host may stay unknown until it is reported: it may have been started a
 	// moment before SetMembers names it.
 	strangerPatience = 10 * time.Second
 )
@@ -51,7 +51,7 @@ type known struct {
 
 func newStrangers(log *slog.Logger) *strangers { return &strangers{log: log} }
 
-// note counts the packet, and tells a new stranger at once.
+// note counts the packet, and reports a new stranger at once.
 func (s *strangers) note(n Stranger, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -41,7 +41,7 @@ func taken(err error) error {
 }
 
 func (d *Detector) receiveUDP(ctx context.Context) error {
-	buffer := make([]byte, maxPacket+1) // what is longer is none of ours
+	buffer := make([]byte, maxPacket+1) // what is longer is not one of ours
 	for {
 		n, from, err := d.udp.ReadFromUDPAddrPort(buffer)
 		switch {
@@ -60,7 +60,7 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 	}
 }
 
-// passing tells errors of one datagram or one moment from those of the socket.
+// passing recognizes errors of one datagram or one moment from those of the socket.
 func passing(err error) bool {
 	var timeout net.Error
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) ||

@@ -25,11 +25,11 @@ type Candidate struct {
 	Host Host
 	// Priority is from MinPriority to MaxPriority; the highest one wins. 0 counts as DefaultPriority.
 	Priority uint8
-	// Ready tells that the host can serve the VIP: its proxy is ready with a complete revision, its link is up.
+	// Ready reports that the host can serve the VIP: its proxy is ready with a complete revision, its link is up.
 	Ready bool
-	// Draining tells that the administrator wants the host empty. It owns a VIP only when nobody else can.
+	// Draining reports that the administrator wants the host empty. It owns a VIP only when nobody else can.
 	Draining bool
-	// Settled tells that the candidate has been ready for the VIP's preempt delay. The present owner gives the VIP
+	// Settled reports that the candidate has been ready for the VIP's preempt delay. The present owner gives the VIP
 	// to a better candidate only when that one is settled; a VIP without an owner waits for nobody to settle.
 	Settled bool
 }
@@ -72,7 +72,7 @@ func Rank(vip string, candidates []Candidate) []Candidate {
 	return slices.CompactFunc(ready, func(a, b Candidate) bool { return a.Host == b.Host })
 }
 
-// Better tells whether a comes before b for the VIP. It looks at neither readiness nor draining: two hosts that both
+// Better reports whether a comes before b for the VIP. It looks at neither readiness nor draining: two hosts that both
 // own the VIP resolve it by what does not change while they talk.
 func Better(vip string, a, b Candidate) bool {
 	a.Draining, b.Draining = false, false

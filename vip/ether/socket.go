@@ -1,5 +1,5 @@
 // Package ether sends and receives the Ethernet frames of one interface through a packet socket that follows
-// the interface's name: an interface that is deleted and made anew, or changes its hardware address, needs no
+// the interface's name: an interface that is deleted and made again, or changes its hardware address, needs no
 // new socket. It knows nothing of what the frames say. vip/arp and vip/ndp use it.
 package ether
 
@@ -26,7 +26,7 @@ var ErrNotEthernet = errors.New("the interface is not Ethernet")
 const addressBytes = 6
 
 // returnPeriod is how often an interface that went down or away is looked for while somebody receives on it.
-// A packet socket tells when an interface goes and not when it comes.
+// A packet socket says when an interface goes and not when it comes.
 const returnPeriod = 100 * time.Millisecond
 
 // Socket is a packet socket on one interface. Its methods may be called from any goroutine; Receive from one.
@@ -72,7 +72,7 @@ func networkOrder(n uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, n))
 }
 
-// Close closes the socket; a Receive that waits ends. Closing twice is no error.
+// Close closes the socket; a Receive that waits ends. Closing twice is not an error.
 func (s *Socket) Close() error {
 	var err error
 	s.closing.Do(func() {
@@ -114,7 +114,7 @@ func (s *Socket) Receive(buffer []byte) (int, error) {
 	}
 }
 
-// comeBack waits until there is an interface of the name and binds to it: the socket tells no second time that
+// comeBack waits until there is an interface of the name and binds to it: the socket does not report again that
 // one is away. False if the socket was closed.
 func (s *Socket) comeBack() bool {
 	s.unbind()
@@ -126,7 +126,7 @@ func (s *Socket) comeBack() bool {
 	return false
 }
 
-// unbind makes the next Index bind anew, even if the interface that came back has the old index.
+// unbind makes the next Index bind again, even if the interface that came back has the old index.
 func (s *Socket) unbind() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,7 +11,7 @@
 // Where several hosts may have the flow they form a [Circle].
 //
 // What it needs: the hosts on one Ethernet; a proxy that listens on the wildcard address, since a listener on the
-// VIP itself cannot be told from a flow; nftables with socket and dup expressions; a firewall on the new owner that
+// VIP itself cannot be distinguished from a flow; nftables with socket and dup expressions; a firewall on the new owner that
 // lets packets out which connection tracking does not know (untracked).
 package flows
 
@@ -170,7 +170,7 @@ type Circle struct {
 	Hosts int // this one included, at most [MaxHosts]
 	// Copies says that all hosts but the VIP's owner have called Keep for it: so they know a copy when they see one.
 	Copies bool
-	// Take is for a host that took the VIPs in a planned move, another number each time: with it the host tells flows that began
+	// Take is for a host that took the VIPs in a planned move, another number each time: with it the host recognizes flows that began
 	// since then from those that it only remembers. 0: it does not own them, or had them from nobody.
 	Take uint32
 }
@@ -364,7 +364,7 @@ const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPOR
 // answer ARP for it. Calling it again changes the deadline. Each VIP costs itself only.
 //
 // Packets of flows that this host was still forwarding for the VIPs go on being forwarded. Copies of packets that another host
-// answers are told from others from now on: without that they would be reset (Circle).
+// answers are distinguished from others from now on: without that they would be reset (Circle).
 func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 	if err := checkDeadline(until); err != nil {
 		return err
@@ -461,7 +461,7 @@ func (f *Flows) apply() error {
 	return f.loopback.Apply(desired)
 }
 
-// Keeps tells until when connections of VIPs that this host gave away go on here.
+// Keeps says until when connections of VIPs that this host gave away go on here.
 func (f *Flows) Keeps() map[netip.Addr]time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -404,7 +404,7 @@ func TestFlowsDieWithoutIt(t *testing.T) {
 	})
 }
 
-// While the new owner's proxy does not listen, its flows go on all the same.
+// While the new owner's proxy does not listen, its flows go on anyway.
 func TestFlowsSurviveWithoutAListenerThere(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)

@@ -147,7 +147,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	})
 }
 
-// flush removes all tables, as a firewall that is loaded anew does.
+// flush removes all tables, as a firewall that is loaded again does.
 func (e *edge) flush() {
 	e.t.Helper()
 	e.do(func() error {

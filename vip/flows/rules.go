@@ -116,7 +116,7 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 //	chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
 //	chain away { the same;  ip ttl > 1 dup to ip daddr map @old_owner drop }
 //
-// The kernel tells a handshake from a flow in TIME_WAIT nowhere. The latter may be of a connection that was here before, from
+// The kernel distinguishes a handshake from a flow in TIME_WAIT nowhere. The latter may be of a connection that was here before, from
 // the same port of the client as one that is at another host now. So a host notes which flows began since it took the VIP: their
 // packets are its own. Others it answers, too, and the other hosts get a copy. What a socket in TIME_WAIT answers to a packet
 // of another flow is an ACK that the client ignores. Where a host might reset a copy, what was not noted goes there instead.

@@ -78,7 +78,7 @@ func parseLocal(text string, index int) netip.Addr {
 	return netip.IPv6Unspecified()
 }
 
-// unusable tells that nobody answers for an address: it is tentative, or somebody else has it. An answer that is sent to
+// unusable reports that nobody answers for an address: it is tentative, or somebody else has it. An answer that is sent to
 // it would wait for that.
 func unusable(flags string) bool {
 	set, err := strconv.ParseUint(flags, 16, 32)

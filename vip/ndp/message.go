@@ -61,7 +61,7 @@ func frame(own net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([
 	return append(f, payload...), nil
 }
 
-// claim reads who says that which address is his: the target of a neighbor advertisement with its link-layer
+// claim reads who claims which address: the target of a neighbor advertisement with its link-layer
 // address, or the source of a neighbor solicitation with its own. Without such an option a message changes no
 // neighbour's cache and claims nothing.
 func claim(text []byte, from netip.Addr) (netip.Addr, net.HardwareAddr, bool) {

@@ -1,5 +1,5 @@
 // Package ndp speaks Neighbor Discovery for VIPs on one interface: it announces a VIP, asks whether anybody has
-// one, and hears when somebody else says that one is his (RFC 4861, RFC 4862). It sets no address and decides
+// one, and hears when somebody else claims one (RFC 4861, RFC 4862). It sets no address and decides
 // nothing. The speaker's process runs it.
 //
 // It sends whole frames and listens on a raw ICMPv6 socket that is bound to no address. So it needs no
@@ -29,7 +29,7 @@ import (
 // Conflict is the claim of somebody else on a watched VIP.
 type Conflict = rivals.Conflict
 
-// ErrNotIPv6 says that the address is none that Neighbor Discovery is for.
+// ErrNotIPv6 says that the address is not one that Neighbor Discovery is for.
 var ErrNotIPv6 = errors.New("neighbor discovery is for IPv6 addresses")
 
 const (
@@ -42,7 +42,7 @@ const (
 	messageBytes = 1500
 )
 
-// Link is Neighbor Discovery on one interface. It follows the interface's name: deleted and made anew, it goes
+// Link is Neighbor Discovery on one interface. It follows the interface's name: deleted and made again, it goes
 // on. Its methods may be called from any goroutine.
 type Link struct {
 	log      *slog.Logger
@@ -108,7 +108,7 @@ func rawSocket() (net.PacketConn, error) {
 	return conn, errors.Join(err, file.Close()) // the connection has a descriptor of its own
 }
 
-// Close ends what Open started and returns when it has ended. Closing twice is no error.
+// Close ends what Open started and returns when it has ended. Closing twice is not an error.
 func (l *Link) Close() error {
 	var err error
 	l.once.Do(func() {
@@ -138,7 +138,7 @@ func (l *Link) Announce(vip netip.Addr) error {
 
 // Probe asks whether anybody has the VIP, by two neighbor solicitations (RFC 4861 section 7.2.2) from the
 // interface's link-local address, or without one as duplicate address detection does (RFC 4862 section 5.4.2), and
-// waits 20 ms after each. It returns the hardware address of the first who says that it is his and true, or false
+// waits 20 ms after each. It returns the hardware address of the first who claims it and true, or false
 // if nobody does.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
 	answer, stop := l.book.Probe(vip)

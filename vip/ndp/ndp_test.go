@@ -171,7 +171,7 @@ func TestProbe(t *testing.T) {
 	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
-	// Being the owner ourselves is no answer.
+	// Being the owner ourselves is not an answer.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 128))
 	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
 	if by, found, err = link.Probe(t.Context(), vip); err != nil || found {

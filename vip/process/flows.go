@@ -51,7 +51,7 @@ type keeper struct {
 type lead struct {
 	to     election.Host
 	circle flows.Circle
-	at     time.Time // when the kernel was told
+	at     time.Time // when the kernel was updated
 }
 
 // order is where the kernel is to send packets. It is void once there is another one for the VIP.
@@ -188,12 +188,12 @@ func (k *keeper) share(vip string, holders []speaker.Holder) {
 	}
 }
 
-// circles tells that the hosts of a VIP form a circle.
+// circles reports that the hosts of a VIP form a circle.
 func (k *keeper) circles(vip string) bool {
 	return k.holders[vip] != nil && len(k.holders[vip]) < flows.MaxHosts
 }
 
-// takesPart tells that this host owns the VIP, or answers connections of when it did.
+// takesPart reports that this host owns the VIP, or answers connections of when it did.
 func (k *keeper) takesPart(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -221,7 +221,7 @@ func (k *keeper) follow(vip string, carryOut func(order)) {
 	}
 }
 
-// othersKeep tells that all other hosts of the circle but the owner have said that they gave the VIP away.
+// othersKeep reports that all other hosts of the circle but the owner have said that they gave the VIP away.
 func (k *keeper) othersKeep(vip string) bool {
 	owners := 0
 	for _, h := range k.holders[vip] {
@@ -232,7 +232,7 @@ func (k *keeper) othersKeep(vip string) bool {
 	return owners == 0 || owners == 1 && !k.owns(vip)
 }
 
-// followCrashed takes half a millisecond a family, but 15 where what an earlier crash left must be written anew: clients that open
+// followCrashed takes half a millisecond a family, but 15 where what an earlier crash left must be written again: clients that open
 // connections do not wait for that.
 func (k *keeper) followCrashed(o order) {
 	if k.forwards(k.vips[o.vip]) {
@@ -269,7 +269,7 @@ func (k *keeper) forwards(vips []netip.Addr) bool {
 	return k.has(vips, func(f flows.Flow) bool { return f.Role == flows.Forwarding })
 }
 
-// forward tells the kernel, unless that has just been done: a VIP may be a thousand addresses.
+// forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
 func (k *keeper) forward(vip string, to election.Host, c flows.Circle, carryOut func(order)) {
 	const recent = time.Second
 	next, before := lead{to, c, time.Now()}, k.led[vip]
@@ -310,7 +310,7 @@ func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
 	return err
 }
 
-// has tells that there is such a second chance of one of the VIPs, of which there may be a thousand.
+// has reports that there is such a second chance of one of the VIPs, of which there may be a thousand.
 func (k *keeper) has(vips []netip.Addr, such func(flows.Flow) bool) bool {
 	mine := make(map[netip.Addr]bool, len(vips))
 	for _, vip := range vips {
@@ -363,7 +363,7 @@ func (k *keeper) status() []Flow {
 	}
 	for _, f := range k.flows.Status() {
 		// The owner has kept the address on its loopback since it had the VIP last, and the others pass packets on: that is how it works,
-		// and not what becomes of connections.
+		// and not what happens to connections.
 		if owner := k.owner(f.VIP); owner != (f.Role == flows.Forwarding) {
 			continue
 		}

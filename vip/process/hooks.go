@@ -24,7 +24,7 @@ type hooks struct {
 }
 
 const (
-	// maxWaiting bounds the changes that wait for a slow program; beyond it the newest are lost and told.
+	// maxWaiting bounds the changes that wait for a slow program; beyond it the newest are lost and reported.
 	maxWaiting = 256
 	hookLimit  = 30 * time.Second
 	// stopGrace is well below the TimeoutStopSec= of headgate-vip.service: a program that hangs must not make a stop fail.

@@ -117,7 +117,7 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	return link, nil
 }
 
-// again is when an interface is looked at again from which VIPs answer nobody: the kernel's events do not tell that it got an address.
+// again is when an interface is looked at again from which VIPs answer nobody: the kernel's events do not say that it got an address.
 const again = time.Second
 
 // muted says why clients of the IPv4 VIPs on an interface would get no answer from this host, and how to help it; "" when they would.

@@ -31,7 +31,7 @@ type members struct {
 	known map[string]member
 }
 
-// member is a host that gossip told once. One that it tells no more is watched on: gossip may be blocked while
+// member is a host that gossip reported once. One that it no longer reports is still watched: gossip may be blocked while
 // the heartbeats are not.
 type member struct {
 	address netip.AddrPort // of its detector
@@ -67,7 +67,7 @@ func (m *members) tell() {
 	m.told = text
 }
 
-// memberOf reads what a host told: its detector listens on its address of gossip.
+// memberOf reads what a host reported: its detector listens on its address of gossip.
 func memberOf(g gossip.Member, standard uint16) member {
 	m := member{address: netip.AddrPortFrom(g.Address.Addr(), standard)}
 	text, found := strings.CutPrefix(string(g.Meta), portMeta)
@@ -86,7 +86,7 @@ func memberOf(g gossip.Member, standard uint16) member {
 	return m
 }
 
-// addresses are those at which a host takes connections of which it was the owner; nil when it told none.
+// addresses are those at which a host takes connections of which it was the owner; nil when it reported none.
 func (m *members) addresses(host string) []netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +154,7 @@ func (m *members) follow(ctx context.Context) {
 	}
 }
 
-// heard tells that the detectors hear the host.
+// heard reports that the detectors hear the host.
 func (m *members) heard(name string) bool {
 	return slices.ContainsFunc(m.detector.Status(), func(s detect.MemberStatus) bool { return s.Host == name && s.Verdict == detect.Up })
 }
@@ -171,7 +171,7 @@ func (m *members) pass(ctx context.Context, e detect.Event) {
 		out.Kind = speaker.MemberQuiet
 	case detect.Silent:
 		out.Kind = speaker.MemberSilent
-	case detect.Lost, detect.Regained, detect.Clash: // told in the log and the status
+	case detect.Lost, detect.Regained, detect.Clash: // reported in the log and the status
 		return
 	default:
 		return

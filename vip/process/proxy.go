@@ -117,7 +117,7 @@ func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 	return speaker.Health{Why: speaker.Silent, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
 }
 
-// wait waits one timeout for an answer. in tells that the timer fired in time.
+// wait waits one timeout for an answer. in reports that the timer fired in time.
 func (p *proxyCheck) wait(ctx context.Context, answers <-chan answer) (a answer, in, answered bool) {
 	begin := time.Now()
 	timer := time.NewTimer(p.timeout)

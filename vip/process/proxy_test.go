@@ -151,6 +151,6 @@ func eventually(t *testing.T, what string, so func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not within 10 s", what)
 		}
-		time.Sleep(time.Millisecond) // nothing tells that it is so
+		time.Sleep(time.Millisecond) // nothing reports that it is so
 	}
 }

@@ -55,7 +55,7 @@ func realtimeThreads() (bool, error) {
 	return changed, nil
 }
 
-// isRealtime tells whether this process goes before all that do not.
+// isRealtime reports whether this process goes before all that do not.
 func isRealtime() bool {
 	attr, err := unix.SchedGetAttr(os.Getpid(), 0)
 	return err == nil && (attr.Policy == unix.SCHED_RR || attr.Policy == unix.SCHED_FIFO)

@@ -3,7 +3,7 @@ package process
 import "time"
 
 // passes is how long an interface from which VIPs answered may have no address of the host: systemd-networkd takes it off for a
-// moment when it configures the interface anew, and a VIP that moved for that would move back at once.
+// moment when it configures the interface again, and a VIP that moved for that would move back at once.
 const passes = 2 * time.Second
 
 // silence is for how long the VIPs on an interface have answered nobody.

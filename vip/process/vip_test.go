@@ -301,7 +301,7 @@ func TestHooks(t *testing.T) {
 		h.tell(tr)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // what waits is told all the same
+	cancel() // what waits is told anyway
 	if err := h.run(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package rivals is the book of who says on the wire that an address is his: it turns claims that vip/arp and
+// Package rivals is the book of who says on the wire that an address is theirs: it turns claims that vip/arp and
 // vip/ndp heard into conflicts and into answers of a probe. It reads no socket and decides nothing.
 package rivals
 

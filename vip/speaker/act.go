@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// reconcile makes the kernel hold what is decided: addresses on before they are announced, off before it is told.
+// reconcile makes the kernel hold what is decided: addresses on before they are announced, off before it is reported.
 func (m *machine) reconcile(now time.Time) {
 	if m.fresh && slices.ContainsFunc(m.units, func(u *unit) bool { return u.state == Init }) {
 		return // what the run before left is neither refreshed nor removed until it is clear whose it is
@@ -68,7 +68,7 @@ func (m *machine) wantedLifetime() time.Duration {
 	return m.Timing.Lasting
 }
 
-// lacks tells that the kernel lost an address that it should hold.
+// lacks reports that the kernel lost an address that it should hold.
 func (m *machine) lacks(desired []Address) bool {
 	held, err := m.Kernel.Held()
 	return err == nil && slices.ContainsFunc(desired, lackedBy(held))

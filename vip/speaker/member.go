@@ -36,7 +36,7 @@ func newMember(host election.Host, now time.Time) *member {
 	return &member{host: host, id: hostID(host), since: now, able: map[uint32]time.Time{}, claiming: map[uint32]time.Time{}, keeping: map[uint32]time.Time{}}
 }
 
-// hear takes a state; the answer is the state before it, and false when the new one is no news.
+// hear takes a state; the answer is the state before it, and false when the new one is not news.
 func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 	old := p.state
 	if old != nil {
@@ -67,7 +67,7 @@ func note(since map[uint32]time.Time, id uint32, now time.Time, while func() boo
 	}
 }
 
-// can tells that the host could own the VIP of e, wherever it is now.
+// can reports that the host could own the VIP of e, wherever it is now.
 func (p *member) can(e *entry) bool {
 	return e != nil && p.state.Ready && !p.state.Leaving && e.Able
 }
@@ -88,7 +88,7 @@ func (p *member) fall(now time.Time, reason string) {
 	clear(p.claiming)
 }
 
-// has tells whether a hardware address is one of the member's.
+// has reports whether a hardware address is one of the member's.
 func (p *member) has(hardware net.HardwareAddr) bool {
 	return p.state != nil && slices.ContainsFunc(p.state.Hardware, func(a net.HardwareAddr) bool { return bytes.Equal(a, hardware) })
 }

@@ -20,13 +20,13 @@ const (
 	MaxVIPs = 64
 	// maxSuccessors is how many other hosts can be named as successors in one message.
 	maxSuccessors = 7
-	// maxHardware is how many of its hardware addresses a host tells; the conflicts of others are known by them.
+	// maxHardware is how many of its hardware addresses a host reports; the conflicts of others are known by them.
 	maxHardware = 8
 	// maxRequests is how many moves can be asked for at the same time.
 	maxRequests = 4
 )
 
-// version is the first byte of a message. A host of another version is not understood, and told.
+// version is the first byte of a message. A host of another version is not understood, and reported.
 const version = 1
 
 // claimState is what a host says of itself and one VIP.
@@ -52,7 +52,7 @@ type entry struct {
 	Manual  bool // the administrator asked for it: the successor keeps the VIP against a better candidate
 }
 
-// claiming tells that the host is about to take the VIP, if nothing speaks against it.
+// claiming reports that the host is about to take the VIP, if nothing speaks against it.
 func (e *entry) claiming() bool { return e.Claim == claimProbing || e.Claim == claimAdopting }
 
 // request asks the owner of a VIP to give it to a host.
@@ -172,7 +172,7 @@ func (e entry) append(b []byte, successors []uint32) []byte {
 	return binary.AppendUvarint(b, uint64(e.Term))
 }
 
-// errMessage tells that a member's state cannot be read: it is of another version, or cut short.
+// errMessage reports that a member's state cannot be read: it is of another version, or cut short.
 var errMessage = errors.New("the state of another host cannot be read")
 
 // reader takes a message apart; after the first fault all it gives is zero.

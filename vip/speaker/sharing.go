@@ -64,17 +64,17 @@ func (m *machine) sharing(u *unit, now time.Time) []Holder {
 	return holders
 }
 
-// gave tells that the host's speaker ended while it handed the VIP of e over, and that somebody took it: its last word may be lost.
+// gave reports that the host's speaker ended while it handed the VIP of e over, and that somebody took it: its last word may be lost.
 func (p *member) gave(e *entry, top uint32) bool {
 	return p.proven && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && top > e.Term
 }
 
-// keeps tells that the host goes on answering connections of the VIP of e, which it gave away.
+// keeps reports that the host goes on answering connections of the VIP of e, which it gave away.
 func (p *member) keeps(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 
-// tellSharing tells who may hold connections of a VIP, when that changed.
+// tellSharing says who may hold connections of a VIP, when that changed.
 func (m *machine) tellSharing(u *unit, now time.Time) {
 	if m.Share == nil || m.KeepFlows == 0 || !m.settled { // who just started has not heard of everybody
 		return
@@ -87,7 +87,7 @@ func (m *machine) tellSharing(u *unit, now time.Time) {
 	m.Share(u.Name, holders)
 }
 
-// answersOn tells that connections of a VIP that this host gave away go on here.
+// answersOn reports that connections of a VIP that this host gave away go on here.
 func (m *machine) answersOn(u *unit, now time.Time) bool {
 	return u.state != Active && now.Before(u.keepsTill)
 }

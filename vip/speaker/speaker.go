@@ -6,7 +6,7 @@
 // The rules, in short:
 //
 //   - A VIP has one owner, and the owner alone decides to give it away: it offers the VIP to a successor, which takes
-//     it (address on, announced, told) before the owner lets go. No connection is refused.
+//     it (address on, announced, reported) before the owner lets go. No connection is refused.
 //   - Whoever takes a VIP does it with a higher term than any it has heard of. Of two owners the lower term lets go
 //     at once; equal terms are resolved by rank.
 //   - A VIP whose owner fell silent is taken only when nobody answers a probe for it (RFC 5227). The probe begins when
@@ -53,7 +53,7 @@ type Kernel interface {
 	Apply(desired []Address, lifetime time.Duration) error
 	// Held gives those of our addresses that the kernel has.
 	Held() ([]Address, error)
-	// Link tells how an interface is; an error is as good as down.
+	// Link says how an interface is; an error is as good as down.
 	Link(name string) (Link, error)
 }
 
@@ -81,7 +81,7 @@ const (
 	MemberHeard   MemberKind = iota // it lives; State holds what it published, or nil if that did not change
 	MemberSilent                    // nothing was heard of it for too long, on any way
 	MemberCrashed                   // its speaker ended without a word: proven, while its host answers
-	MemberGone                      // it is no member any more
+	MemberGone                      // it is not a member any more
 	MemberQuiet                     // nothing was heard of it for almost as long as MemberSilent takes; it may follow, or not
 )
 
@@ -94,20 +94,20 @@ type MemberEvent struct {
 	Reason string // for people
 }
 
-// Conflict tells that somebody else announced one of our addresses.
+// Conflict reports that somebody else announced one of our addresses.
 type Conflict struct {
 	IP           netip.Addr
 	HardwareAddr net.HardwareAddr
 }
 
-// Health tells whether the proxy can serve.
+// Health reports whether the proxy can serve.
 type Health struct {
 	Ready  bool
 	Why    Lack   // of a proxy that is not ready
 	Reason string // for people: why not, or what is served
 }
 
-// Lack is why a proxy is not ready. It decides what becomes of a VIP that no other host can serve either.
+// Lack is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
 type Lack int
 
 // The lacks.
@@ -151,7 +151,7 @@ type Config struct {
 	// says until when it does for VIPs that the run before gave away.
 	KeepFlows time.Duration
 	Kept      map[string]time.Time
-	// Share is told which other hosts may hold connections of a VIP, by name, whenever that changes, from the goroutine of Run
+	// Share records which other hosts may hold connections of a VIP, by name, whenever that changes, from the goroutine of Run
 	// and before a transition that follows from it. nil holders: there is a host of an older version, and no circle. nil: nobody.
 	Share func(vip string, holders []Holder)
 
@@ -248,7 +248,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// The longest time that the loop sleeps, so that a gap tells that the process was stopped or starved.
+// The longest time that the loop sleeps, so that a gap reports that the process was stopped or starved.
 const maxSleep = 100 * time.Millisecond
 
 // together is how long conflicts are collected: another host announces a thousand addresses at once, and to judge all VIPs after
@@ -313,7 +313,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 	}
 }
 
-// errEnded tells that a command came after the end of Run.
+// errEnded reports that a command came after the end of Run.
 var errEnded = errors.New("the VIP speaker has stopped")
 
 func (s *Speaker) order(ctx context.Context, do func(now time.Time) error) error {
@@ -339,12 +339,12 @@ func (s *Speaker) Undrain(ctx context.Context) error {
 }
 
 // Move asks the owner of a VIP, this host or another, to give it to a host, which then keeps it for as long as it can
-// serve it. It returns once that is asked for; Status tells how it went. The error says why it cannot be asked for.
+// serve it. It returns once that is asked for; Status says how it went. The error says why it cannot be asked for.
 func (s *Speaker) Move(ctx context.Context, vip string, to election.Host) error {
 	return s.order(ctx, func(now time.Time) error { return s.machine.move(now, vip, to) })
 }
 
-// Release gives a VIP up, to another host if one can serve it, else to nobody. This host is no candidate for it until
+// Release gives a VIP up, to another host if one can serve it, else to nobody. This host is not a candidate for it until
 // Undrain, a Move to it, or the next start.
 func (s *Speaker) Release(ctx context.Context, vip string) error {
 	return s.order(ctx, func(time.Time) error { return s.machine.release(vip) })

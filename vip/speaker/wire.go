@@ -16,7 +16,7 @@ func (m *machine) startProbe(u *unit) probing {
 	return probing{token: m.token}
 }
 
-// probed learns what came of a probe. One that was given up meanwhile is no news.
+// probed learns what came of a probe. One that was given up meanwhile is not news.
 func (m *machine) probed(now time.Time, r probeResult) {
 	for _, u := range m.units {
 		switch {
@@ -77,7 +77,7 @@ func (m *machine) probedFree(u *unit, now time.Time, r probeResult) {
 	}
 }
 
-// foreign gives a hardware address that answered and is none of this host's; nil for none.
+// foreign gives a hardware address that answered and does not belong to this host; nil for none.
 func (m *machine) foreign(r probeResult) net.HardwareAddr {
 	for _, a := range r.answers {
 		if !m.own(a.hardware) {
@@ -165,7 +165,7 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 	}
 }
 
-// outranks tells that the member's word puts it above this host's claim.
+// outranks reports that the member's word puts it above this host's claim.
 func (m *machine) outranks(u *unit, p *member) bool {
 	e := p.state.find(u.id)
 	return e != nil && e.Claim == claimActive && e.Term > u.term
@@ -211,7 +211,7 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 	u.occupant, u.nextProbe = hardware, now.Add(probePause)
 }
 
-// keeps tells that this host keeps a VIP for which another machine answers, which is p or none of ours. Of two the one keeps it that
+// keeps reports that this host keeps a VIP for which another machine answers, which is p or none of ours. Of two the one keeps it that
 // can serve it, then the better rank. A stranger is yielded to only by a host that cannot serve: it may be a host of ours that was
 // never heard, and whatever it is, it answers.
 func (m *machine) keeps(u *unit, p *member) bool {

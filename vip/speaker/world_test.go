@@ -43,7 +43,7 @@ type world struct {
 
 	loss, duplicates float64
 	slowest          time.Duration           // of a message
-	foreign          map[netip.Addr]bool     // addresses that a machine that is none of us has
+	foreign          map[netip.Addr]bool     // addresses that a machine that is not one of our hosts has
 	cache            map[netip.Addr]*simHost // of a client: who announced the address last
 	trace            []string
 	transitions      int
@@ -173,7 +173,7 @@ func (w *world) run(d time.Duration) {
 	w.look()
 }
 
-// until lets the world go on until so, and tells how long that took. It fails after most.
+// until lets the world go on until so, and says how long that took. It fails after most.
 func (w *world) until(what string, most time.Duration, so func() bool) time.Duration {
 	w.t.Helper()
 	begin := w.now
@@ -235,7 +235,7 @@ func (w *world) lookAt(v VIP) {
 	w.gaps[v.Name] = max(w.gaps[v.Name], w.now-w.gapFrom[v.Name])
 }
 
-// knows tells that one of the two has heard of the other. Hosts that never did take each other for strangers, to which
+// knows reports that one of the two has heard of the other. Hosts that never did take each other for strangers, to which
 // neither gives way: then a probe alone keeps a VIP with one owner.
 func (h *simHost) knows(other *simHost) bool {
 	knows := func(a, b *simHost) bool {
@@ -304,7 +304,7 @@ func (h *simHost) speaksFor(v VIP) bool {
 	return len(h.kernel) > 0 && h.running() && h.unit(v).state == Active && h.holds(v.Addresses[0].IP)
 }
 
-// serves tells that a client that sends to this host is served.
+// serves reports that a client that sends to this host is served.
 func (h *simHost) serves(v VIP) bool {
 	return h.holds(v.Addresses[0].IP) && h.fit() && h.linkUp && !h.off && !h.vanished
 }
@@ -364,7 +364,7 @@ func (h *simHost) observe(t Transition) {
 	h.w.lastChange = h.w.now
 }
 
-// helps tells that it is of use when this host lets a VIP go for its proxy: another host said that it is ready, or the
+// helps reports that it is of use when this host lets a VIP go for its proxy: another host said that it is ready, or the
 // own proxy serves nobody for sure and there is a host that might be ready unheard.
 func (h *simHost) helps(vip string) bool {
 	u, _ := h.machine.unit(vip)
@@ -456,7 +456,7 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 	})
 }
 
-// detect tells who fell silent.
+// detect says who fell silent.
 func (h *simHost) detect(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return
@@ -488,7 +488,7 @@ func (h *simHost) checkProxy(boot uint64) {
 	h.w.after(50*time.Millisecond, func() { h.checkProxy(boot) })
 }
 
-// fit tells that the proxy serves.
+// fit reports that the proxy serves.
 func (h *simHost) fit() bool { return h.proxy && !h.hangs }
 
 func (h *simHost) health() Health {

@@ -25,7 +25,7 @@ type CertificateSpec struct {
 	// NotBefore and NotAfter are RFC 3339; without them the certificate is in its time at Now.
 	NotBefore string `json:"notBefore"`
 	NotAfter  string `json:"notAfter"`
-	// Edition tells a renewed certificate from the one before.
+	// Edition distinguishes a renewed certificate from the one before.
 	Edition string `json:"edition"`
 	// Fault breaks the Secret: "type", "no-key", "other-key", "garbage", "encrypted", "leaf-last", "too-long".
 	Fault string `json:"fault"`

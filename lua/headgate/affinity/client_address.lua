@@ -14,7 +14,7 @@ local _M = {}
 local mt = { __index = _M }
 
 local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
--- A binding is written anew after this part of its time, not with each request.
+-- A binding is written again after this part of its time, not with each request.
 local REFRESH_PART = 16
 
 --- @tparam table o kind, id, ready, draining, previous, key, timeout: seconds; get; now; crc32;
@@ -28,7 +28,7 @@ function _M.new(o)
         refresh = max(1, floor(o.timeout / REFRESH_PART)),
         territory = territory.new(o.ready, o.draining, previous and previous.territory, o.crc32),
     }
-    -- A binding that was not written anew must not end early.
+    -- A binding that was not written again must not end early.
     self.life = o.timeout + self.refresh
     for _, list in ipairs({ o.ready, o.draining }) do
         for _, peer in ipairs(list) do

@@ -1,5 +1,5 @@
 --- Sticky cookie, mode "persistent": the cookie names the peer, and the session stays with it as
--- long as it is there. The name is a keyed hash of the address: it tells a client nothing of where
+-- long as it is there. The name is a keyed hash of the address: it reveals nothing about where
 -- pods are, and every proxy knows it.
 local eligible = require "headgate.balancer.eligible"
 local hashed = require "headgate.affinity.hashed"

@@ -45,7 +45,7 @@ function _M.new(o, reply)
         }, "peers", list))
     end
 
-    --- Describe the upstreams that are used, or have something to tell.
+    --- Describe the upstreams that are used, or have something to report.
     local function used_upstreams()
         local list = {}
         for i, id in ipairs(o.peers:used()) do

@@ -10,7 +10,7 @@ local life = base.class
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
 local OWN_STATUS = base.OWN_STATUS
 
--- nginx hands on what is no HTTP as an answer of HTTP/0.9, which it logs with this status.
+-- nginx hands on what is not HTTP as an answer of HTTP/0.9, which it logs with this status.
 local NO_HTTP = 9
 local PLUS, REFUSED = byte("+"), byte("-")
 --- The mark of a request that the upstream let in and no peer has yet.
@@ -19,7 +19,7 @@ _M.ADMITTED = "+"
 _M.REFUSED = "-"
 --- What stands before it when the last try had timed out. nginx.conf looks for both.
 _M.TIMED_OUT = "t"
---- nginx's status of what is no HTTP/1, which it takes for HTTP/0.9.
+--- nginx's status of what is not HTTP/1, which it takes for HTTP/0.9.
 _M.NO_HTTP = NO_HTTP
 
 --- Count a request to a peer, if it takes one.
@@ -140,7 +140,7 @@ local function count_failure(self, p)
     end
 end
 
---- The mark of a request tells what it is counted in: "" nothing, "+" the upstream, then the
+--- The mark of a request says what it is counted in: "" nothing, "+" the upstream, then the
 -- address of the peer; or that all that is done.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS

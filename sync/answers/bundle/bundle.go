@@ -1,4 +1,4 @@
-// Package bundle gathers what somebody needs who is to find out what is wrong with a host: configuration, state, status,
+// Package bundle collects the diagnostics of a host: configuration, state, status,
 // problems, logs, versions, nginx.conf, VIPs, the kernel's view of the network, metrics; as one tar.gz. Secrets appear as
 // hashes, and nothing turns that off: each part is written without them, and everything is searched for them once more before
 // it goes into the file. It changes nothing. What cannot be had is named in manifest.json, and the rest is there all the
@@ -54,7 +54,7 @@ type gathering struct {
 	scrubber *scrubber
 }
 
-// errNone tells that there is nothing of the kind on this host, which is no fault.
+// errNone reports that there is nothing of the kind on this host, which is not a fault.
 var errNone = errors.New("there is none")
 
 // partTimeout bounds the gathering of a file; doctor waits for hosts that do not answer.

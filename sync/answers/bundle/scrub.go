@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// scrubber puts hashes in the place of secrets: of those that it was told, in every form that they are written in, and of what
+// scrubber puts hashes in the place of secrets: of those that it has learned, in every form that they are written in, and of what
 // looks like one. The hashes are keyed with random bytes that nobody keeps: equal secrets are seen to be equal within one
 // bundle, and not even a short password can be guessed from its hash.
 type scrubber struct {
@@ -33,7 +33,7 @@ func newScrubber() *scrubber {
 // written in the first place.
 const leastSecret = 6
 
-// learn takes a secret. Each line of a longer text is one of its own: a key is sometimes wrapped anew.
+// learn takes a secret. Each line of a longer text is one of its own: a key is sometimes wrapped again.
 func (s *scrubber) learn(secret string) {
 	secret = strings.TrimSpace(secret)
 	forms := []string{

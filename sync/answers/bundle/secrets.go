@@ -23,8 +23,8 @@ import (
 	"headgate/vip/process"
 )
 
-// learnSecrets tells the scrubber every secret of this host that can be read. What cannot be read by whoever makes the bundle
-// cannot be in what he can read, either, but for what the processes tell; and those redact it themselves.
+// learnSecrets gives the scrubber every secret of this host that can be read. What cannot be read by whoever makes the bundle
+// cannot be in what that user can read, either, but for what the processes report; and those redact it themselves.
 func learnSecrets(s *scrubber, c config.Config) {
 	learnRing(s, c.Gossip.KeyFile)
 	_ = account.AsOwner(func() error { // what cannot be read is left out
@@ -64,7 +64,7 @@ func learnFile(s *scrubber, path string) {
 	}
 }
 
-// learnKeys learns the private keys of a file that may hold certificates as well, which are no secret.
+// learnKeys learns the private keys of a file that may hold certificates as well, which are not a secret.
 func learnKeys(s *scrubber, path string) {
 	text, err := file(path)
 	if err != nil {

@@ -87,7 +87,7 @@ func (r *run) secretFile(path, what string) {
 	}
 	var stat unix.Stat_t
 	if err := unix.Stat(path, &stat); err != nil {
-		return // told by whoever has read it
+		return // reported by whoever has read it
 	}
 	word := shell.Word(path)
 	fix, others := "chmod 0600 "+word, stat.Mode&0o077
@@ -102,7 +102,7 @@ func (r *run) secretFile(path, what string) {
 	}
 }
 
-// readable tells whether the daemon can read a file, and says so when not. What else is wrong with the file is told elsewhere.
+// readable reports whether the daemon can read a file, and says so when not. What else is wrong with the file is reported elsewhere.
 func (r *run) readable(daemon account.Account, path, what string) bool {
 	if err := access(daemon, path, unix.R_OK); !errors.Is(err, unix.EACCES) {
 		return true

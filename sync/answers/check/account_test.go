@@ -160,7 +160,7 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 	r.folder(dir, private)
 	says(t, r, "ok "+dir+" is writable, mode 0750")
 
-	// A chown of a link that the daemon's user has made would give him what it leads to.
+	// A chown of a link that the daemon's user has made would give that user what it leads to.
 	link := filepath.Join(dir, "proxy")
 	if err := errors.Join(os.Symlink("/etc", link), os.Lchown(link, 4711, 4712)); err != nil {
 		t.Fatal(err)

@@ -1,5 +1,5 @@
 // Package check looks at a configuration and at the host it is meant for, and says what is missing and which
-// command mends it: proxy, ports, privileges, folders, limits, credentials, rights in the cluster, manifests, name
+// command fixes it: proxy, ports, privileges, folders, limits, credentials, rights in the cluster, manifests, name
 // servers. It changes nothing: what it must write to try something lies in a temporary folder that it removes. It
 // never shows a secret. `headgate check` prints what Run finds; `headgate doctor` what Doctor does, which also looks at the
 // network around this host.
@@ -21,10 +21,10 @@ import (
 	"headgate/sync/config"
 )
 
-// Verdict is what became of one look.
+// Verdict is what happened to one look.
 type Verdict string
 
-// The verdicts. Warn is worth a look and keeps nothing from working; Fail must be mended.
+// The verdicts. Warn is worth a look and keeps nothing from working; Fail must be fixed.
 const (
 	OK   Verdict = "ok"
 	Warn Verdict = "warn"
@@ -36,7 +36,7 @@ type Line struct {
 	Area    string  `json:"area"` // "proxy", "listeners", …
 	Verdict Verdict `json:"verdict"`
 	Message string  `json:"message"`
-	// Fix is the command or the edit that mends it; "" when all is well.
+	// Fix is the command or the edit that fixes it; "" when all is well.
 	Fix string `json:"fix,omitempty"`
 }
 
@@ -45,7 +45,7 @@ type Report struct {
 	Lines []Line `json:"lines"`
 }
 
-// Count tells how many lines have that verdict.
+// Count says how many lines have that verdict.
 func (r Report) Count(v Verdict) int {
 	n := 0
 	for _, l := range r.Lines {

@@ -105,7 +105,7 @@ func (r *run) filesIn(kubeconfig string) namedFiles {
 	return n
 }
 
-// credentials tells when they end. What a token holds beside is not looked at, and never shown.
+// credentials says when they end. What a token holds beside is not looked at, and never shown.
 func (r *run) credentials(client *rest.Config) {
 	found := false
 	if len(client.CertData) > 0 {

@@ -73,7 +73,7 @@ func (r *run) taken(a netip.AddrPort, h holder) {
 	}
 }
 
-// takenUnseen asks the kernel, which tells everybody the unit of a socket.
+// takenUnseen asks the kernel, which shows everybody the unit of a socket.
 func (r *run) takenUnseen(a netip.AddrPort) {
 	h, ok := nginxproc.HolderOf(a)
 	if r.Host.Root != "" || !ok {
@@ -147,7 +147,7 @@ func (r *run) mayBind() bool {
 	return err == nil && found && set&(1<<unix.CAP_NET_BIND_SERVICE) != 0
 }
 
-// ours tells whether a process is a proxy with our configuration file.
+// ours reports whether a process is a proxy with our configuration file.
 func (r *run) ours(commandLine string) bool {
 	return strings.Contains(commandLine, " -c "+assemble.PathsOf(r.Config).Conf+" ")
 }

@@ -11,7 +11,7 @@ import (
 	"headgate/sync/manifests"
 )
 
-// manifests reads each folder once. What is wrong with an object in itself is told by `headgate render`.
+// manifests reads each folder once. What is wrong with an object in itself is reported by `headgate render`.
 func (r *run) manifests(context.Context) {
 	if len(r.Config.Manifests) == 0 {
 		return

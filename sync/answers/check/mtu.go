@@ -37,7 +37,7 @@ func (r *run) pathMTU(ctx context.Context) {
 	if len(r.Config.VIP.All()) == 0 || len(r.Config.Gossip.Peers) == 0 {
 		return
 	}
-	peers, _ := r.peers(ctx) // the part before has told
+	peers, _ := r.peers(ctx) // the part before has reported
 	results := make([]int, len(peers))
 	errs := make([]error, len(peers))
 	var asked sync.WaitGroup
@@ -134,7 +134,7 @@ func openPinger(to netip.Addr) (*pinger, error) {
 	return &pinger{conn: conn, to: to, id: uint16(os.Getpid())}, nil //nolint:gosec // any 16 bits do
 }
 
-// ping tells whether a packet of size bytes in all is answered. One that is larger than the interface allows is not.
+// ping reports whether a packet of size bytes in all is answered. One that is larger than the interface allows is not.
 func (p *pinger) ping(ctx context.Context, size int) (bool, error) {
 	for range pings {
 		p.sequence++
@@ -196,7 +196,7 @@ func (p *pinger) await(ctx context.Context) (bool, error) {
 	}
 }
 
-// answers tells whether the packet is the answer to the last ping (RFC 792, RFC 4443 section 4.2).
+// answers reports whether the packet is the answer to the last ping (RFC 792, RFC 4443 section 4.2).
 func (p *pinger) answers(packet []byte) bool {
 	kind := byte(0) // echo reply
 	if p.to.Is6() {

@@ -168,8 +168,8 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	return nginxproc.New(cfg).Test(ctx, nginxproc.Conf{Text: conf.Text})
 }
 
-// replacedFiles tells of programs and libraries that the running nginx has loaded and that an upgrade has replaced on disk:
-// what they mend is not in force yet, and modules that nginx loads at a reload may not fit it any more.
+// replacedFiles reports on programs and libraries that the running nginx has loaded and that an upgrade has replaced on disk:
+// what they fix is not in force yet, and modules that nginx loads at a reload may not fit it any more.
 func (r *run) replacedFiles() {
 	if r.Config.Proxy.Mode != config.External {
 		return // a managed nginx is the daemon's
@@ -221,7 +221,7 @@ func deleted(maps string) []string {
 	return all
 }
 
-// stockServices tells of the services that the packages of nginx and OpenResty start and enable. Our package has drop-ins that keep
+// stockServices reports on the services that the packages of nginx and OpenResty start and enable. Our package has drop-ins that keep
 // them off.
 func (r *run) stockServices() {
 	for _, name := range []string{"nginx.service", "openresty.service"} {

@@ -25,7 +25,7 @@ func rivals() []rival {
 	}
 }
 
-// services looks for others that get in the way. Who holds a port of the listeners is told there.
+// services looks for others that get in the way. Who holds a port of the listeners is reported there.
 func (r *run) services(context.Context) {
 	before := len(r.lines)
 	names := r.processNames()
@@ -68,7 +68,7 @@ func (r *run) networkd() {
 	for _, name := range r.Config.VIP.Interfaces() {
 		link, err := net.InterfaceByName(name)
 		if err != nil {
-			continue // told with the VIP
+			continue // reported with the VIP
 		}
 		text, err := os.ReadFile(r.path("/run/systemd/netif/links/" + strconv.Itoa(link.Index)))
 		if err != nil || !strings.Contains(string(text), "NETWORK_FILE=") {

@@ -188,7 +188,7 @@ func holderOf(a netip.AddrPort, all []listening, ours func(commandLine string) b
 	return found
 }
 
-// conflict tells whether a socket on have keeps one off want. The wildcard of IPv6 may also take IPv4 (unless
+// conflict reports whether a socket on have keeps one off want. The wildcard of IPv6 may also take IPv4 (unless
 // IPV6_V6ONLY, which /proc does not show; nginx sets it, and our own does not count).
 func conflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {

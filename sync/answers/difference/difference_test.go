@@ -312,7 +312,7 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 func TestObjectsThatMovedOn(t *testing.T) {
 	d := serves(t, folder(t, site))
 	a := d.answer()
-	d.moment.State = luastate.State{} // it has built anew since
+	d.moment.State = luastate.State{} // it has built again since
 	report, err := Compare(t.Context(), a, []string{folder(t, strings.Replace(site, "192.0.2.10", "192.0.2.11", 1))}, d, now)
 	if err != nil || len(report.Pushes) != 1 || report.Pushes[0].Action != Edit || len(report.Pushes[0].Details) > 0 {
 		t.Errorf("%+v, %v", report.Pushes, err)
@@ -346,7 +346,7 @@ func TestHandlerRefuses(t *testing.T) {
 	}
 }
 
-// TestNoKeyLeaves looks at all that the daemon tells of a certificate.
+// TestNoKeyLeaves looks at all that the daemon reports on a certificate.
 func TestNoKeyLeaves(t *testing.T) {
 	d := serves(t, folder(t, site))
 	const key = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n"

@@ -128,7 +128,7 @@ func (p profiles) identity(id model.IdentityID) []luastate.Setting {
 	onOff := map[bool]string{true: "on", false: "off"}
 	i, known := p.identities[id]
 	if !known {
-		i.Content = string(id) // an older daemon does not tell more
+		i.Content = string(id) // an older daemon does not say more
 	}
 	secret := i.Content
 	if secret != "" {

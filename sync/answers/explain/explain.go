@@ -1,4 +1,4 @@
-// Package explain puts into words what becomes of a request: the proxy's own account (its router decides, over
+// Package explain puts into words what happens to a request: the proxy's own account (its router decides, over
 // the sockets that it has for this), and what the daemon knows of the objects behind it. It decides nothing
 // about requests itself. `headgate explain` prints it.
 package explain
@@ -21,7 +21,7 @@ import (
 	"headgate/sync/luapush"
 )
 
-// Outcome is what becomes of a request.
+// Outcome is what happens to a request.
 type Outcome string
 
 // The outcomes.
@@ -50,7 +50,7 @@ const (
 	Unexplained      Reason = "Unexplained"      // none of these
 )
 
-// Explanation is what becomes of one request and why. Its JSON is what `headgate explain -o json` prints;
+// Explanation is what happens to one request and why. Its JSON is what `headgate explain -o json` prints;
 // fields are only ever added.
 type Explanation struct {
 	Request Request `json:"request"`
@@ -148,7 +148,7 @@ type Certificate struct {
 	Subject  string    `json:"subject"`
 	Names    []string  `json:"names"`
 	NotAfter time.Time `json:"notAfter"`
-	// Fits tells whether it is made for the host of the URL; Expired that its time is over.
+	// Fits reports whether it is made for the host of the URL; Expired that its time is over.
 	Fits    bool `json:"fits"`
 	Expired bool `json:"expired"`
 }
@@ -170,7 +170,7 @@ type Knowledge struct {
 }
 
 // Explain asks the proxy and puts the answer into words. The error wraps ErrQuestion or luapush.ErrProbe when
-// q is no request, luapush.ErrUnreachable when the proxy does not answer.
+// q is not a request, luapush.ErrUnreachable when the proxy does not answer.
 func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explanation, error) {
 	p, err := q.parse()
 	if err != nil {
@@ -342,7 +342,7 @@ func (e *explainer) modelRoute() *model.Route {
 	return route
 }
 
-// leadsTo tells whether a path of the model is the one that the proxy found.
+// leadsTo reports whether a path of the model is the one that the proxy found.
 func leadsTo(p model.PathMatch, found *luapush.RouteView) bool {
 	value := p.Value
 	if p.Type == model.PathPrefix {
@@ -362,7 +362,7 @@ func (e *explainer) ingress(key snapshot.Key) *snapshot.Ingress {
 	return e.Snapshot.Ingresses[at]
 }
 
-// certificate tells what the handshake showed.
+// certificate says what the handshake showed.
 func (e *explainer) certificate() {
 	leaf := e.seen.Certificate
 	if leaf == nil {

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// outcome says what becomes of the request, and why if it is an error.
+// outcome says what happens to the request, and why if it is an error.
 func (e *explainer) outcome() {
 	if e.seen.Sent != nil && e.Upstream != nil {
 		e.Outcome = Backend

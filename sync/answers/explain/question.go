@@ -42,7 +42,7 @@ func nobody(like netip.Addr) netip.Addr {
 	return netip.MustParseAddr("192.0.2.1")
 }
 
-// Check tells what is wrong with q without asking anybody.
+// Check says what is wrong with q without asking anybody.
 func (q Question) Check() error {
 	_, err := q.parse()
 	return err

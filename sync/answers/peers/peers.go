@@ -1,4 +1,4 @@
-// Package peers tells how the proxy sees the peers of an upstream: who is up, draining, down by its health check or ejected,
+// Package peers says how the proxy sees the peers of an upstream: who is up, draining, down by its health check or ejected,
 // and for how long. The daemon knows which upstreams there are, the proxy the rest; nothing is changed. `headgate peers`
 // prints it.
 package peers
@@ -39,7 +39,7 @@ type List struct {
 	Upstreams []Upstream `json:"upstreams"` // sorted by name
 }
 
-// ErrUnknown tells that a name stands for no upstream, or for several.
+// ErrUnknown reports that a name stands for no upstream, or for several.
 var ErrUnknown = errors.New("no such upstream")
 
 // Handler answers GET /v1/peers with a List, and with ?upstream=NAME with the luapush.UpstreamPeers of that one. known gives the
@@ -56,7 +56,7 @@ func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answer) // a client that left has nothing to be told
+		_ = json.NewEncoder(w).Encode(answer) // a client that left needs no answer
 	})
 }
 
@@ -75,7 +75,7 @@ func answer(ctx context.Context, proxy Proxy, known []*model.Upstream, name stri
 	return view, err
 }
 
-// list joins what is known of all upstreams with what the proxy tells of those that it uses.
+// list joins what is known of all upstreams with what the proxy reports on those that it uses.
 func list(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
 	overview, err := proxy.Overview(ctx)
 	if err != nil {

@@ -64,7 +64,7 @@ func Folder(t *testing.T) string {
 	return bin
 }
 
-// complete tells whether all of it is there.
+// complete reports whether all of it is there.
 func complete(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "complete"))
 	return err == nil

@@ -20,7 +20,7 @@ func classless(name string) string {
 }
 
 // TestTheDefaultClassInACluster brings Ingresses that are created after it. Older ones stay with whoever served them: nobody, or
-// the hosts that run a former release.
+// the hosts that run a previous release.
 func TestTheDefaultClassInACluster(t *testing.T) {
 	product.LookAt(t)
 	cluster := harness.Start(t)

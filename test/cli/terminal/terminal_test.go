@@ -42,7 +42,7 @@ type session struct {
 	master *os.File
 	said   bytes.Buffer // all of it
 	read   int          // how much of that the person has looked at
-	roles  bytes.Buffer // standard output, which is no terminal
+	roles  bytes.Buffer // standard output, which is not a terminal
 }
 
 // openTerminal makes a pseudo-terminal (pts(4)).

@@ -80,7 +80,7 @@ func binaryFor(images []Image, name string) (string, bool) {
 	return "", false
 }
 
-// containerEnv is what the pod asks for and what every program here may rely on. POD_IP tells where to listen,
+// containerEnv is what the pod asks for and what every program here may rely on. POD_IP says where to listen,
 // POD_IMAGE and POD_PORTS (comma-separated containerPorts) let one binary play many roles.
 func containerEnv(pod *corev1.Pod, c corev1.Container, ip string) []string {
 	ports := make([]string, 0, len(c.Ports))

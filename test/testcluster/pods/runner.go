@@ -63,7 +63,7 @@ type Config struct {
 	Client kubernetes.Interface
 	Images []Image
 	LogDir string
-	Ready  func() // called once the node is registered; nil: nobody is told
+	Ready  func() // called once the node is registered; nil: nobody is notified
 }
 
 // Run runs pods until ctx ends; then it kills their processes and leaves the objects to a later start.

@@ -22,7 +22,7 @@ const (
 	restartDelay = time.Second            // constant: a kubelet's growing back-off would only slow tests down
 )
 
-// worker is one pod's life, owned by its run goroutine: bind, start, tell, end.
+// worker is one pod's life, owned by its run goroutine: bind, start, report, end.
 type worker struct {
 	cfg   Config
 	ips   *allocator
@@ -236,7 +236,7 @@ func (w *worker) refuse(ctx context.Context, reason string) {
 	}
 }
 
-// report brings the API server up to date. What it could not tell now it tells at the next event or tick.
+// report brings the API server up to date. What it could not report now it reports at the next event or tick.
 func (w *worker) report(ctx context.Context) {
 	patch := w.statusPatch(w.status())
 	if patch == w.sent {

@@ -70,7 +70,7 @@ func NewClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval time.Du
 	return NewPatientClient(t, n, ip, interval, attemptLimit)
 }
 
-// NewPatientClient is NewClient with attempts that may take longer: on a busy machine what hangs can be told from what is slow.
+// NewPatientClient is NewClient with attempts that may take longer: on a busy machine what hangs can be distinguished from what is slow.
 func NewPatientClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval, limit time.Duration) *Client {
 	t.Helper()
 	const port = 80
@@ -381,7 +381,7 @@ func Answered(conns []net.Conn) (int, string) {
 	return answered, why
 }
 
-// Close ends them; twice is no error.
+// Close ends them; twice is not an error.
 func (f *Flows) Close() {
 	f.mu.Lock()
 	select {

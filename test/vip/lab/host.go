@@ -87,7 +87,7 @@ func (h *Host) AwaitVIP(t testing.TB) {
 	}
 }
 
-// Running tells whether the VIP process lives.
+// Running reports whether the VIP process lives.
 func (h *Host) Running() bool { return h.vip != nil && h.vip.Running() }
 
 // StopVIP ends the VIP process as systemd does and waits for its end; cleanup follows, as in ExecStopPost.
@@ -246,7 +246,7 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	return p
 }
 
-// Running tells whether it lives.
+// Running reports whether it lives.
 func (p *Process) Running() bool {
 	select {
 	case <-p.ended:

@@ -17,7 +17,7 @@ import (
 	"headgate/test/netns"
 )
 
-// Kernel is told of each address that comes to a host and goes, and keeps who had what when. The news of all hosts come through
+// Kernel is notified of each address that comes to a host and goes, and keeps who had what when. The news of all hosts come through
 // one socket, in the order in which they happened: however short a moment is, and however busy the machine, none is missed
 // or swapped with another.
 type Kernel struct {
@@ -215,7 +215,7 @@ func (k *Kernel) fail(err error) {
 	k.failure = err
 }
 
-// note leaves out what is no news: a refresh of an address.
+// note leaves out what is not news: a refresh of an address.
 func (k *Kernel) note(e Event) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -257,7 +257,7 @@ func (k *Kernel) Holders(ip netip.Addr) []string {
 	return list
 }
 
-// Shares tells how often an address was with nobody, and with more than one host, from a moment on, and the longest such time.
+// Shares says how often an address was with nobody, and with more than one host, from a moment on, and the longest such time.
 type Shares struct {
 	Gaps, Overlaps  int
 	Nobody, Several time.Duration

@@ -164,7 +164,7 @@ func (h *Host) SpawnProxy(t testing.TB) {
 	}
 }
 
-// AwaitProxy waits until the proxy's control socket tells of a worker with a complete revision.
+// AwaitProxy waits until the proxy's control socket reports on a worker with a complete revision.
 func (h *Host) AwaitProxy(t testing.TB) {
 	t.Helper()
 	why := error(nil)
