@@ -100,7 +100,7 @@ func knowledge() Knowledge {
 				problemWith("Secret", "tls", problem.CertificateExpired, true),
 				problemWith("Service", "other", problem.PortNotFound, false),
 			},
-			Served: []snapshot.Key{{Namespace: "shop", Name: "late"}, {Namespace: "shop", Name: "web"}},
+			Served: map[string][]snapshot.Key{"Ingress": {{Namespace: "shop", Name: "late"}, {Namespace: "shop", Name: "web"}}},
 		},
 		Snapshot: &snapshot.Snapshot{
 			Ingresses: []*snapshot.Ingress{
