@@ -30,6 +30,25 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
 ---
+# Without this role headgate still serves, but cannot do what its rules are for.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: headgate-optional}
+rules:
+  # Addresses and pod networks of the nodes, for routes to pods and for NodePorts.
+  - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
+  # With Calico: the pod networks of each node, for routes to pods.
+  - {apiGroups: [crd.projectcalico.org], resources: [blockaffinities], verbs: [list, watch]}
+  # With Cilium: the pod networks of each node, for routes to pods.
+  - {apiGroups: [cilium.io], resources: [ciliumnodes], verbs: [list, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: headgate-optional}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate-optional}
+subjects:
+  - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
+---
 # The Secrets of all namespaces. To allow those of some namespaces only: headgate rbac --namespaces a,b
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

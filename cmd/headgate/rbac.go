@@ -29,7 +29,7 @@ ready for kubectl apply. Each rule has its reason beside it.
 
 Without namespaces, the roles apply to the whole cluster. With them (--namespaces, or the key of the configuration),
 there is a Role in each namespace, and headgate can read nothing in any other; the configuration must then list the
-same ones. IngressClasses belong to no namespace and always need one small ClusterRole. With status.enabled
+same ones. IngressClasses and nodes belong to no namespace and keep small ClusterRoles. With status.enabled
 false, headgate gets no permission to write. defaultCertificate adds the one Secret that it names.
 
 'headgate check' asks the API server whether each of these rules is granted.

@@ -151,20 +151,10 @@ func text(p problem.Problem) string {
 // uids are those of all objects in a snapshot.
 func uids(s *snapshot.Snapshot) map[string]bool {
 	set := map[string]bool{}
-	for _, o := range s.Ingresses {
-		set[o.UID] = true
-	}
-	for _, o := range s.IngressClasses {
-		set[o.UID] = true
-	}
-	for _, o := range s.Services {
-		set[o.UID] = true
-	}
-	for _, o := range s.EndpointSlices {
-		set[o.UID] = true
-	}
-	for _, o := range s.Secrets {
-		set[o.UID] = true
+	for _, kind := range snapshot.Kinds() {
+		for o := range kind.All(s) {
+			set[o.Metadata().UID] = true
+		}
 	}
 	return set
 }
@@ -202,12 +192,9 @@ func (n *note) eventName() string {
 }
 
 func regarding(o problem.Object) corev1.ObjectReference {
-	version := map[string]string{
-		"Ingress": "networking.k8s.io/v1", "IngressClass": "networking.k8s.io/v1",
-		"EndpointSlice": "discovery.k8s.io/v1",
-	}[o.Kind]
-	if version == "" {
-		version = "v1"
+	version := "v1"
+	if kind, known := snapshot.KindNamed(o.Kind); known {
+		version = kind.APIVersion()
 	}
 	return corev1.ObjectReference{Kind: o.Kind, APIVersion: version, Namespace: o.Namespace, Name: o.Name, UID: types.UID(o.UID)}
 }

@@ -179,7 +179,7 @@ type observer struct {
 // RoundTrip implements http.RoundTripper.
 func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := o.next.RoundTrip(request)
-	if request.URL.Path == readyPath {
+	if request.URL.Path == readyPath || request.Context().Value(optionalRequest{}) != nil {
 		if err == nil {
 			o.health.contact()
 		}

@@ -2,26 +2,23 @@ package kubewatch
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/tools/cache"
 
 	"headgate/gateway/snapshot"
 )
 
-// The kinds that are read.
+// Secrets are read in more ways than other kinds.
 const (
-	ingressKind = "Ingress"
-	classKind   = "IngressClass"
-	serviceKind = "Service"
-	sliceKind   = "EndpointSlice"
-	secretKind  = "Secret"
+	secretKind = "Secret"
 	// namedKind are Secrets that are read by their names: beside the others, so that what one watch tells of a name says nothing
 	// about what the other knows of it.
 	namedKind = "Secret by name"
@@ -40,14 +37,19 @@ type identity struct {
 type held struct {
 	id      identity
 	uid     types.UID
-	version string // resourceVersion
-	value   any    // pointer to a snapshot type, or nil
+	version string          // resourceVersion
+	value   snapshot.Object // nil for an object that is of no use
 	fault   *snapshot.Fault
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
 func (h *held) GetObjectMeta() metav1.Object {
 	return &metav1.ObjectMeta{Namespace: h.id.key.Namespace, Name: h.id.key.Name, UID: h.uid, ResourceVersion: h.version}
+}
+
+func (h *held) sameAs(other any) bool {
+	o, ok := other.(*held)
+	return ok && h.value == o.value && h.fault == o.fault
 }
 
 // memo converts objects, and gives the same copy again for the same version of the same object: a relist, a reconnect or a
@@ -59,21 +61,32 @@ type memo struct {
 
 func newMemo() *memo { return &memo{known: map[identity]*held{}} }
 
-// transform is a cache.TransformFunc. What is none of our kinds, or was converted before, passes.
-func (m *memo) transform(in any) (any, error) {
-	switch o := in.(type) {
-	case *networkingv1.Ingress:
-		return m.hold(ingressKind, &o.ObjectMeta, func(*held) any { return snapshot.FromIngress(o) }), nil
-	case *networkingv1.IngressClass:
-		return m.hold(classKind, &o.ObjectMeta, func(*held) any { return snapshot.FromIngressClass(o) }), nil
-	case *corev1.Service:
-		return m.hold(serviceKind, &o.ObjectMeta, func(*held) any { return snapshot.FromService(o) }), nil
-	case *corev1.Secret:
-		return m.hold(secretKind, &o.ObjectMeta, func(*held) any { return snapshot.FromSecret(o) }), nil
-	case *discoveryv1.EndpointSlice:
-		return m.hold(sliceKind, &o.ObjectMeta, func(h *held) any { return fromSlice(h, o) }), nil
+// transform converts the objects of one kind. What was converted before passes.
+func (m *memo) transform(kind snapshot.Kind) cache.TransformFunc {
+	return func(in any) (any, error) {
+		o, ok := in.(metav1.Object)
+		if !ok {
+			return in, nil
+		}
+		return m.hold(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
 	}
-	return in, nil
+}
+
+func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
+	custom, ok := in.(*unstructured.Unstructured)
+	if !ok {
+		return kind.Trim(in)
+	}
+	// By way of JSON, whose errors name the field.
+	text, err := custom.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	typed := kind.New()
+	if err := json.Unmarshal(text, typed); err != nil {
+		return nil, fmt.Errorf("this is not a valid %s of %s: %w", kind.Name, kind.APIVersion(), err)
+	}
+	return kind.Trim(typed)
 }
 
 // transformNamed is a cache.TransformFunc for Secrets that are read by their names.
@@ -82,7 +95,7 @@ func (m *memo) transformNamed(in any) (any, error) {
 	if !ok {
 		return in, nil
 	}
-	return m.hold(namedKind, &o.ObjectMeta, func(*held) any {
+	return m.hold(namedKind, o, func() (snapshot.Object, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for _, key := range peerKeys() {
@@ -90,32 +103,26 @@ func (m *memo) transformNamed(in any) (any, error) {
 				out.Data[key] = text
 			}
 		}
-		return out
+		return out, nil
 	}), nil
 }
 
-// fromSlice tells of slices without addresses.
-func fromSlice(h *held, in *discoveryv1.EndpointSlice) any {
-	if out := snapshot.FromEndpointSlice(in); out != nil {
-		return out
-	}
-	h.fault = &snapshot.Fault{
-		Kind: sliceKind, Key: h.id.key,
-		Message: fmt.Sprintf("addressType: slices of type %s have no addresses and are not served: use a Service of type ExternalName", in.AddressType),
-	}
-	return nil
-}
-
-func (m *memo) hold(kind string, in *metav1.ObjectMeta, convert func(*held) any) *held {
-	id := identity{kind, snapshot.Key{Namespace: in.Namespace, Name: in.Name}}
+func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *held {
+	id := identity{kind, snapshot.Key{Namespace: in.GetNamespace(), Name: in.GetName()}}
 	m.mu.Lock()
 	before := m.known[id]
 	m.mu.Unlock()
-	if before != nil && before.uid == in.UID && before.version == in.ResourceVersion {
+	if before != nil && before.uid == in.GetUID() && before.version == in.GetResourceVersion() {
 		return before
 	}
-	fresh := &held{id: id, uid: in.UID, version: in.ResourceVersion}
-	fresh.value = convert(fresh)
+	fresh := &held{id: id, uid: in.GetUID(), version: in.GetResourceVersion()}
+	var err error
+	if fresh.value, err = convert(); err != nil {
+		fresh.fault = &snapshot.Fault{Kind: kind, Key: id.key, Message: err.Error()}
+	}
+	if before != nil && reflect.DeepEqual(before.value, fresh.value) {
+		fresh.value = before.value // nothing changed that is kept, as with the heartbeat of a Node
+	}
 	m.mu.Lock()
 	m.known[id] = fresh
 	m.mu.Unlock()
@@ -160,7 +167,7 @@ func (h *handler) OnAdd(in any, _ bool) {
 
 // OnUpdate implements cache.ResourceEventHandler. A relist brings what did not change, too.
 func (h *handler) OnUpdate(before, in any) {
-	if o, ok := in.(*held); ok && before != in {
+	if o, ok := in.(*held); ok && !o.sameAs(before) {
 		h.tables.put(o)
 		h.changed()
 	}

@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -42,7 +43,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // that was handed out does not change.
 func TestTablesEqualASort(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		table := newTable(func(o *snapshot.Service) snapshot.Key { return o.Key })
+		table := newTables()
 		model := map[snapshot.Key]*snapshot.Service{}
 		keys := rapid.Custom(func(t *rapid.T) snapshot.Key {
 			return snapshot.Key{Namespace: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns"), Name: rapid.StringMatching(`[a-d]{1,2}`).Draw(t, "name")}
@@ -53,17 +54,17 @@ func TestTablesEqualASort(t *testing.T) {
 			switch rapid.IntRange(0, 3).Draw(t, "step") {
 			case 0, 1:
 				o := &snapshot.Service{Meta: snapshot.Meta{Key: key}}
-				table.put(o)
+				table.put(&held{id: identity{"Service", key}, value: o})
 				model[key] = o
 			case 2:
-				table.remove(key)
+				table.remove(identity{"Service", key})
 				delete(model, key)
 			case 3:
-				handed = table.sorted()
+				handed = table.snapshot().Services
 				copied = slices.Clone(handed)
 			}
 		}
-		got := table.sorted()
+		got := table.snapshot().Services
 		if len(got) != len(model) || !slices.IsSortedFunc(got, func(a, b *snapshot.Service) int { return a.Compare(b.Key) }) {
 			t.Fatalf("%d objects, want %d sorted", len(got), len(model))
 		}
@@ -84,7 +85,8 @@ func meta(name, uid, version string) metav1.ObjectMeta {
 
 func convert(t *testing.T, m *memo, in any) *held {
 	t.Helper()
-	out, err := m.transform(in)
+	kind, _ := snapshot.KindNamed(reflect.TypeOf(in).Elem().Name())
+	out, err := m.transform(kind)(in)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +99,7 @@ func TestTheMemoKeepsPointers(t *testing.T) {
 	if again := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "5")}); again != first {
 		t.Error("the same version must give the same copy")
 	}
-	if out, _ := m.transform(first); out != first {
+	if out, _ := m.transform(snapshot.Kind{})(first); out != first {
 		t.Error("what was converted must pass")
 	}
 	newer := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "6")})
@@ -126,7 +128,7 @@ func TestTheMemoKeepsPointers(t *testing.T) {
 func TestTheHandler(t *testing.T) {
 	tables, m := newTables(), newMemo()
 	count := 0
-	h := &handler{kind: serviceKind, tables: tables, memo: m, changed: func() { count++ }}
+	h := &handler{kind: "Service", tables: tables, memo: m, changed: func() { count++ }}
 	web := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "5")})
 	api := convert(t, m, &corev1.Service{ObjectMeta: meta("api", "u3", "5")})
 	names := func() (list []string) {

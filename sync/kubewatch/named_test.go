@@ -62,9 +62,6 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	if keys := slices.Sorted(maps.Keys(named.Data)); !slices.Equal(keys, []string{"ca.crt"}) {
 		t.Errorf("kept %v", keys)
 	}
-	if usual := together([]*snapshot.Secret{named}, nil); len(usual) != 1 {
-		t.Errorf("alone: %v", usual)
-	}
 }
 
 // TestNamedSecretsAreSharedOut: one namespace that names thousands of Secrets takes none away from the others, and each Secret that is not

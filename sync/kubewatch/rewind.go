@@ -4,6 +4,7 @@ import (
 	"context"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 	"k8s.io/client-go/tools/cache"
@@ -13,16 +14,14 @@ import (
 const probeLimit = 1
 
 // version makes a function that asks for the resourceVersion that the API server is at (KEP-5504: they can be compared).
-func version[L interface{ GetResourceVersion() string }](
-	list func(context.Context, metav1.ListOptions) (L, error), selector string,
-) func(context.Context) (string, error) {
+func version(requests *cache.ListWatch) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		// Without a resourceVersion the answer is the newest state, not that of a cache.
-		all, err := list(ctx, metav1.ListOptions{Limit: probeLimit, FieldSelector: selector})
+		all, err := requests.ListWithContext(ctx, metav1.ListOptions{Limit: probeLimit})
 		if err != nil {
 			return "", err
 		}
-		return all.GetResourceVersion(), nil
+		return apimeta.NewAccessor().ResourceVersion(all)
 	}
 }
 

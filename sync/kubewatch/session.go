@@ -2,6 +2,7 @@ package kubewatch
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -11,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
@@ -30,6 +30,8 @@ const slowSync = 10 * time.Second
 type session struct {
 	host      string
 	log       *slog.Logger
+	cluster   *rest.Config
+	memo      *memo
 	client    kubernetes.Interface
 	http      *http.Client
 	tables    *tables
@@ -40,7 +42,7 @@ type session struct {
 	changed func() // what the tables hold is different
 	lease   snapshot.Key
 
-	factories []informers.SharedInformerFactory
+	optionals []*optional
 	lists     []list
 	renew     chan renewal  // capacity 1: a new session has to take over
 	synced    chan struct{} // closed when every list is complete and taken in
@@ -55,6 +57,7 @@ type session struct {
 // list is one informer.
 type list struct {
 	name string
+	run  func(context.Context)
 	done cache.DoneChecker // of its first list
 	// version is the newest resourceVersion that the informer has seen; now asks for the one that the API server is at.
 	version func() string
@@ -85,6 +88,7 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 	cluster = rest.CopyConfig(cluster)
 	cluster.Dial = s.addresses.dial
 	cluster.Wrap(s.health.wrap)
+	s.cluster, s.memo = cluster, memo
 	var err error
 	if s.http, err = rest.HTTPClientFor(cluster); err != nil {
 		return nil, fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", config.Kubeconfig, err)
@@ -96,63 +100,51 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 		client: s.client, log: s.log, tables: s.tables, memo: memo, changed: changed, failed: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{},
 	}
-	if err := s.addInformers(config, memo, changed); err != nil {
+	if err := s.addInformers(config); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// addInformers makes one factory for each combination of namespace and selector.
-func (s *session) addInformers(config Config, memo *memo, changed func()) error {
-	watch := func(kind, where string, informer cache.SharedIndexInformer, now func(context.Context) (string, error)) error {
-		if err := informer.SetWatchErrorHandlerWithContext(s.watchFailed); err != nil {
-			return fmt.Errorf("watching %s: %w", kind, err)
+// addInformers prepares the reading of every kind.
+func (s *session) addInformers(config Config) error {
+	var errs []error
+	for _, kind := range snapshot.KindsFor(config.Features) {
+		if kind.Optional() {
+			errs = append(errs, s.addOptional(kind, config))
+			continue
 		}
-		registration, err := informer.AddEventHandler(&handler{kind: kind, tables: s.tables, memo: memo, changed: changed})
-		if err != nil {
-			return fmt.Errorf("watching %s: %w", kind, err)
+		for _, namespace := range namespacesOf(kind, config) {
+			errs = append(errs, s.addList(kind, namespace, namespace))
 		}
-		s.lists = append(s.lists, list{
-			name: strings.TrimSpace(kind + " " + where), done: registration.HasSyncedChecker(),
-			version: informer.LastSyncResourceVersion, now: now,
-		})
-		return nil
 	}
-	factory := func(options ...informers.SharedInformerOption) informers.SharedInformerFactory {
-		options = append(options, informers.WithTransform(memo.transform))
-		f := informers.NewSharedInformerFactoryWithOptions(s.client, 0, options...)
-		s.factories = append(s.factories, f)
-		return f
-	}
-	networking, core, discovery := s.client.NetworkingV1(), s.client.CoreV1(), s.client.DiscoveryV1()
-	f := factory()
-	errs := []error{watch(classKind, "", f.Networking().V1().IngressClasses().Informer(), version(networking.IngressClasses().List, ""))}
-	namespaces := config.Namespaces
-	if len(namespaces) == 0 {
-		namespaces = []string{metav1.NamespaceAll}
-	}
-	watchSecrets := func(where, namespace string, selector fields.Selector) error {
-		f := factory(informers.WithNamespace(namespace), selecting(selector))
-		return watch(secretKind, where, f.Core().V1().Secrets().Informer(), version(core.Secrets(namespace).List, selector.String()))
-	}
-	for _, namespace := range namespaces {
-		f := factory(informers.WithNamespace(namespace))
-		errs = append(errs,
-			watch(ingressKind, namespace, f.Networking().V1().Ingresses().Informer(), version(networking.Ingresses(namespace).List, "")),
-			watch(serviceKind, namespace, f.Core().V1().Services().Informer(), version(core.Services(namespace).List, "")),
-			watch(sliceKind, namespace, f.Discovery().V1().EndpointSlices().Informer(), version(discovery.EndpointSlices(namespace).List, "")),
-			// Other Secrets, such as helm's releases, stay out of memory, unless they are named (see Source.Want).
-			watchSecrets(namespace, namespace, fields.OneTermEqualSelector("type", string(corev1.SecretTypeTLS))))
-	}
+	secret, _ := snapshot.KindNamed(secretKind)
 	for _, key := range otherSecrets(config) {
-		errs = append(errs, watchSecrets(key.String(), key.Namespace, fields.OneTermEqualSelector("metadata.name", key.Name)))
+		secret.Selector = fields.OneTermEqualSelector("metadata.name", key.Name).String()
+		errs = append(errs, s.addList(secret, key.Namespace, key.String()))
 	}
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
+	return errors.Join(errs...)
+}
+
+// addList adds an informer without which no snapshot is complete. where is for the log.
+func (s *session) addList(kind snapshot.Kind, namespace, where string) error {
+	requests, err := s.listWatch(kind, namespace)
+	if err != nil {
+		return err
 	}
+	informer, listed := s.informer(kind, requests, s.watchFailed)
+	s.lists = append(s.lists, list{
+		name: strings.TrimSpace(kind.Name + " " + where), run: informer.RunWithContext, done: listed,
+		version: informer.LastSyncResourceVersion, now: version(requests),
+	})
 	return nil
+}
+
+func namespacesOf(kind snapshot.Kind, config Config) []string {
+	if !kind.Namespaced || len(config.Namespaces) == 0 {
+		return []string{metav1.NamespaceAll}
+	}
+	return config.Namespaces
 }
 
 func selecting(selector fields.Selector) informers.SharedInformerOption {
@@ -182,8 +174,11 @@ func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) 
 // start starts the informers. stop ends them.
 func (s *session) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
-	for _, f := range s.factories {
-		f.StartWithContext(ctx)
+	for _, l := range s.lists {
+		s.running.Go(func() { l.run(ctx) })
+	}
+	for _, o := range s.optionals {
+		s.running.Go(func() { o.run(ctx) })
 	}
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
@@ -194,9 +189,6 @@ func (s *session) start(ctx context.Context) {
 func (s *session) stop() {
 	s.stopping.Store(true) // what breaks off now is no trouble
 	s.cancel()
-	for _, f := range s.factories {
-		f.Shutdown()
-	}
 	s.named.stop()
 	s.running.Wait()
 	utilnet.CloseIdleConnectionsFor(s.http.Transport)
@@ -220,6 +212,7 @@ func (s *session) awaitSync(ctx context.Context) {
 			}
 		}
 	}
+	s.awaitOptionals(ctx)
 	s.named.begin(ctx)
 	looked := make(chan struct{})
 	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(looked) }) })

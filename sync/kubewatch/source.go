@@ -7,10 +7,12 @@
 // Nothing here ends the daemon. Without an API server, or with a kubeconfig that is missing, broken or refused, the source
 // keeps trying and says so (Health, log); a snapshot that was complete once stays. A kubeconfig that is replaced on disk is
 // tried with a second client and a second set of informers, which take over once they are complete; until then, and when the
-// new one does not work, the old ones stay.
+// new one does not work, the old ones stay. An optional kind that is forbidden or not installed is named in Snapshot.Unread
+// and blocks nothing.
 package kubewatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -33,6 +35,10 @@ type Config struct {
 	Kubeconfig string
 	// Namespaces limits what is read of namespaced kinds; empty means all namespaces.
 	Namespaces []string
+	// Features selects the optional kinds that are read besides the required ones.
+	Features []snapshot.Feature
+	// Recheck is how often an optional kind that is forbidden or not installed is tried again; 0 means 15 s.
+	Recheck time.Duration
 	// Secrets are read besides those of Namespaces, such as the default certificate. With no Namespaces
 	// they are read anyway, if they are of type kubernetes.io/tls.
 	Secrets []snapshot.Key
@@ -77,6 +83,7 @@ func New(config Config) (*Source, error) {
 	if config.Version == "" {
 		config.Version = "dev"
 	}
+	config.Recheck = cmp.Or(config.Recheck, defaultRecheck)
 	config.Namespaces = slices.Compact(slices.Sorted(slices.Values(config.Namespaces)))
 	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), memo: newMemo(), since: time.Now()}
 	if s.log == nil {
@@ -89,7 +96,7 @@ func New(config Config) (*Source, error) {
 // Changed gets a value after Snapshot began to return something else.
 func (s *Source) Changed() <-chan struct{} { return s.changed }
 
-// Snapshot is what the cluster holds, as far as it is known. It is complete once every kind was listed and each listed
+// Snapshot is what the cluster holds, as far as it is known. It is complete once every required kind was listed and each listed
 // object was taken in, and stays so. The result is never nil; an unchanged cluster gives the same pointer.
 func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 	if current := s.current.Load(); current != nil {
@@ -128,7 +135,7 @@ type Health struct {
 	LastError string
 	// LastContact is when the API server last answered anything; zero: never.
 	LastContact time.Time
-	// Forbidden says which reads the API server refuses, a sentence each, with what to add to the role.
+	// Forbidden says which reads of required kinds the API server refuses, a sentence each, with what to add to the role.
 	Forbidden []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
@@ -319,6 +326,9 @@ func (s *Source) swap() {
 	s.mu.Unlock()
 	if !sure && s.current.Load() != nil {
 		s.signs.mark("everything was read over a new connection")
+	}
+	if old := s.current.Load(); old != nil && old.host == fresh.host {
+		fresh.tables.inherit(old.tables.snapshot())
 	}
 	old := s.current.Swap(fresh)
 	s.log.Info("the cluster is read completely", "apiServer", fresh.host, "objects", fresh.tables.size())

@@ -1,38 +1,35 @@
 package kubewatch
 
 import (
+	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
 	"headgate/gateway/snapshot"
 )
 
-// tables hold what one session knows, and make snapshots of it. One changed object costs a copy of its kind's list of
-// pointers (240 KB at 30,000 objects), not a sort.
+// tables hold what one session knows, and make snapshots of it.
 type tables struct {
+	kinds []snapshot.Kind
+
 	mu        sync.Mutex // guards everything below
-	ingresses table[snapshot.Ingress]
-	classes   table[snapshot.IngressClass]
-	services  table[snapshot.Service]
-	slices    table[snapshot.EndpointSlice]
-	secrets   table[snapshot.Secret]
-	named     table[snapshot.Secret] // read by their names
+	objects   map[identity]snapshot.Object
+	changes   map[string]map[snapshot.Key]snapshot.Object // by kind: what lists lacks
+	lists     snapshot.Snapshot
 	faults    map[identity]snapshot.Fault
+	unread    map[string]snapshot.Unread // by kind
 	classless *snapshot.Classless
 	latest    *snapshot.Snapshot // nil when something changed since
 }
 
 func newTables() *tables {
 	return &tables{
-		ingresses: newTable(func(o *snapshot.Ingress) snapshot.Key { return o.Key }),
-		classes:   newTable(func(o *snapshot.IngressClass) snapshot.Key { return o.Key }),
-		services:  newTable(func(o *snapshot.Service) snapshot.Key { return o.Key }),
-		slices:    newTable(func(o *snapshot.EndpointSlice) snapshot.Key { return o.Key }),
-		secrets:   newTable(func(o *snapshot.Secret) snapshot.Key { return o.Key }),
-		named:     newTable(func(o *snapshot.Secret) snapshot.Key { return o.Key }),
-		faults:    map[identity]snapshot.Fault{},
+		kinds:   snapshot.Kinds(),
+		objects: map[identity]snapshot.Object{},
+		changes: map[string]map[snapshot.Key]snapshot.Object{},
+		faults:  map[identity]snapshot.Fault{},
+		unread:  map[string]snapshot.Unread{},
 	}
 }
 
@@ -40,42 +37,40 @@ func newTables() *tables {
 func (t *tables) put(h *held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.latest = nil
-	if h.fault == nil {
-		delete(t.faults, h.id)
-	} else {
+	t.set(h.id, h.value)
+	if h.fault != nil {
 		t.faults[h.id] = *h.fault
-	}
-	switch v := h.value.(type) {
-	case *snapshot.Ingress:
-		t.ingresses.put(v)
-	case *snapshot.IngressClass:
-		t.classes.put(v)
-	case *snapshot.Service:
-		t.services.put(v)
-	case *snapshot.EndpointSlice:
-		t.slices.put(v)
-	case *snapshot.Secret:
-		if h.id.kind == namedKind {
-			t.named.put(v)
-		} else {
-			t.secrets.put(v)
-		}
-	case nil:
-		t.drop(h.id)
 	}
 }
 
 // remove forgets one object.
-func (t *tables) remove(id identity) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (t *tables) remove(id identity) { t.put(&held{id: id}) }
+
+// set replaces an object and drops its fault; nil removes it. t.mu is held.
+func (t *tables) set(id identity, o snapshot.Object) {
 	t.latest = nil
 	delete(t.faults, id)
-	t.drop(id)
+	switch o {
+	case t.objects[id]:
+		return
+	case nil:
+		delete(t.objects, id)
+	default:
+		t.objects[id] = o
+	}
+	if id.kind == secretKind || id.kind == namedKind {
+		// Where both watches know a Secret, it was recreated with the other type and one of them has not heard of it
+		// yet. The usual type counts until it has.
+		id.kind = secretKind
+		o = cmp.Or(t.objects[id], t.objects[identity{namedKind, id.key}])
+	}
+	if t.changes[id.kind] == nil {
+		t.changes[id.kind] = map[snapshot.Key]snapshot.Object{}
+	}
+	t.changes[id.kind][id.key] = o
 }
 
-// note takes in what the Lease says, and tells whether that is new.
+// note takes in what the Lease says, and reports whether that is new.
 func (t *tables) note(c *snapshot.Classless) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,50 +81,67 @@ func (t *tables) note(c *snapshot.Classless) bool {
 	return true
 }
 
-func (t *tables) drop(id identity) {
-	switch id.kind {
-	case ingressKind:
-		t.ingresses.remove(id.key)
-	case classKind:
-		t.classes.remove(id.key)
-	case serviceKind:
-		t.services.remove(id.key)
-	case sliceKind:
-		t.slices.remove(id.key)
-	case secretKind:
-		t.secrets.remove(id.key)
-	case namedKind:
-		t.named.remove(id.key)
+// markUnread records why an optional kind cannot be read, and reports whether that is new.
+func (t *tables) markUnread(u snapshot.Unread) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.unread[u.Kind] == u {
+		return false
+	}
+	t.unread[u.Kind], t.latest = u, nil
+	if u.Cause == snapshot.NotInstalled {
+		t.prune(u.Kind, func(snapshot.Key) bool { return false })
+	}
+	return true
+}
+
+// markRead records that an optional kind was listed, and drops the objects that were deleted while nobody watched.
+func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.unread, kind)
+	t.latest = nil
+	t.prune(kind, exists)
+}
+
+func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
+	gone := func(id identity) bool { return id.kind == kind && !exists(id.key) }
+	maps.DeleteFunc(t.faults, func(id identity, _ snapshot.Fault) bool { return gone(id) })
+	for id := range t.objects {
+		if gone(id) {
+			t.set(id, nil)
+		}
+	}
+}
+
+// inherit takes over what the previous session knew of the kinds that this one cannot read: a reconnect must not
+// take the routes to all pods away.
+func (t *tables) inherit(previous *snapshot.Snapshot) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, kind := range t.kinds {
+		if u, unread := t.unread[kind.Name]; !unread || u.Cause == snapshot.NotInstalled {
+			continue
+		}
+		for o := range kind.All(previous) {
+			if id := (identity{kind.Name, o.Metadata().Key}); t.objects[id] == nil {
+				t.set(id, o)
+			}
+		}
 	}
 }
 
 func (t *tables) has(id identity) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, ok := t.faults[id]; ok {
-		return true
-	}
-	switch id.kind {
-	case ingressKind:
-		return t.ingresses.items[id.key] != nil
-	case classKind:
-		return t.classes.items[id.key] != nil
-	case serviceKind:
-		return t.services.items[id.key] != nil
-	case sliceKind:
-		return t.slices.items[id.key] != nil
-	case secretKind:
-		return t.secrets.items[id.key] != nil
-	case namedKind:
-		return t.named.items[id.key] != nil
-	}
-	return false
+	_, faulty := t.faults[id]
+	return faulty || t.objects[id] != nil
 }
 
 func (t *tables) size() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.ingresses.items) + len(t.classes.items) + len(t.services.items) + len(t.slices.items) + len(t.secrets.items) + len(t.named.items)
+	return len(t.objects)
 }
 
 func (t *tables) snapshot() *snapshot.Snapshot {
@@ -138,91 +150,18 @@ func (t *tables) snapshot() *snapshot.Snapshot {
 	if t.latest != nil {
 		return t.latest
 	}
-	t.latest = &snapshot.Snapshot{
-		Ingresses:      t.ingresses.sorted(),
-		IngressClasses: t.classes.sorted(),
-		Services:       t.services.sorted(),
-		EndpointSlices: t.slices.sorted(),
-		Secrets:        together(t.secrets.sorted(), t.named.sorted()),
-		Faults:         slices.SortedFunc(maps.Values(t.faults), compareFaults),
-		Classless:      t.classless,
+	for _, kind := range t.kinds {
+		kind.Patch(&t.lists, t.changes[kind.Name])
 	}
+	clear(t.changes)
+	next := t.lists
+	next.Faults = slices.SortedFunc(maps.Values(t.faults), compareFaults)
+	next.Unread = slices.SortedFunc(maps.Values(t.unread), func(a, b snapshot.Unread) int { return cmp.Compare(a.Kind, b.Kind) })
+	next.Classless = t.classless
+	t.latest = &next
 	return t.latest
 }
 
-// together merges the two lists of Secrets. Where both know one of a name it was made anew with the other type, and one of the
-// two watches has not heard of that: the usual type counts until it has.
-func together(usual, named []*snapshot.Secret) []*snapshot.Secret {
-	if len(named) == 0 {
-		return usual
-	}
-	all := make([]*snapshot.Secret, 0, len(usual)+len(named))
-	for _, o := range named {
-		at, there := slices.BinarySearchFunc(usual, o.Key, func(u *snapshot.Secret, key snapshot.Key) int { return u.Compare(key) })
-		all = append(all, usual[:at]...)
-		usual = usual[at:]
-		if !there {
-			all = append(all, o)
-		}
-	}
-	return append(all, usual...)
-}
-
 func compareFaults(a, b snapshot.Fault) int {
-	if c := strings.Compare(a.Kind, b.Kind); c != 0 {
-		return c
-	}
-	return a.Key.Compare(b.Key)
-}
-
-// table is the objects of one kind.
-type table[T any] struct {
-	key   func(*T) snapshot.Key
-	items map[snapshot.Key]*T
-	dirty map[snapshot.Key]struct{} // changed since list was made
-	list  []*T                      // sorted; handed out, so never changed in place
-}
-
-func newTable[T any](key func(*T) snapshot.Key) table[T] {
-	return table[T]{key: key, items: map[snapshot.Key]*T{}, dirty: map[snapshot.Key]struct{}{}}
-}
-
-func (t *table[T]) put(o *T) {
-	key := t.key(o)
-	if t.items[key] == o {
-		return
-	}
-	t.items[key] = o
-	t.dirty[key] = struct{}{}
-}
-
-func (t *table[T]) remove(key snapshot.Key) {
-	if t.items[key] == nil {
-		return
-	}
-	delete(t.items, key)
-	t.dirty[key] = struct{}{}
-}
-
-// sorted merges what changed into a new list.
-func (t *table[T]) sorted() []*T {
-	if len(t.dirty) == 0 {
-		return t.list
-	}
-	next := make([]*T, 0, len(t.items))
-	rest := t.list
-	for _, key := range slices.SortedFunc(maps.Keys(t.dirty), snapshot.Key.Compare) {
-		at, found := slices.BinarySearchFunc(rest, key, func(o *T, key snapshot.Key) int { return t.key(o).Compare(key) })
-		next = append(next, rest[:at]...)
-		if found {
-			at++
-		}
-		rest = rest[at:]
-		if o := t.items[key]; o != nil {
-			next = append(next, o)
-		}
-	}
-	t.list = append(next, rest...)
-	clear(t.dirty)
-	return t.list
+	return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Key.Compare(b.Key))
 }

@@ -110,11 +110,7 @@ type Filter struct {
 	remembered        Sizes
 	why               string
 	lastEnding        Ending
-	ingresses         kept[snapshot.Ingress]
-	classes           kept[snapshot.IngressClass]
-	services          kept[snapshot.Service]
-	endpoints         kept[snapshot.EndpointSlice]
-	secrets           kept[snapshot.Secret]
+	kinds             []kept
 	now, before, kept Sizes // what the source has; what it had; what is passed on
 }
 
@@ -129,14 +125,7 @@ type mark struct {
 // NewFilter makes a filter. remembered is what the last process passed on; the zero value when that is not known. A first
 // snapshot that has absurdly less is withheld as a whole.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
-	return &Filter{
-		limits: limits.orDefaults(), remembered: remembered,
-		ingresses: newKept(ingressKey, paths),
-		classes:   newKept(classKey, one[snapshot.IngressClass]),
-		services:  newKept(serviceKey, one[snapshot.Service]),
-		endpoints: newKept(sliceKey, endpoints),
-		secrets:   newKept(secretKey, one[snapshot.Secret]),
-	}
+	return &Filter{limits: limits.orDefaults(), remembered: remembered, kinds: keptOfEachKind()}
 }
 
 // SetLimits replaces the limits; what is held stays held, by the new ones.
@@ -202,11 +191,9 @@ func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsh
 func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
 	before := f.holding()
 	for _, m := range append(slices.Clip(f.marks), mark{out: f.out}) {
-		f.ingresses.lose(m.out.Ingresses, s.Ingresses, now)
-		f.classes.lose(m.out.IngressClasses, s.IngressClasses, now)
-		f.services.lose(m.out.Services, s.Services, now)
-		f.endpoints.lose(m.out.EndpointSlices, s.EndpointSlices, now)
-		f.secrets.lose(m.out.Secrets, s.Secrets, now)
+		for _, k := range f.kinds {
+			k.lose(m.out, s, now)
+		}
 	}
 	if f.holding() == before {
 		return false
@@ -229,12 +216,10 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, signs Signs) bool 
 	confirmed := !f.before.emptied(f.now) && signs.confirms(now, last)
 	keep := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.Hold }
 	back, over := 0, 0
-	count := func(b, o int) { back, over = back+b, over+o }
-	count(f.ingresses.settle(s.Ingresses, keep))
-	count(f.classes.settle(s.IngressClasses, keep))
-	count(f.services.settle(s.Services, keep))
-	count(f.endpoints.settle(s.EndpointSlices, keep))
-	count(f.secrets.settle(s.Secrets, keep))
+	for _, k := range f.kinds {
+		b, o := k.settle(s, keep)
+		back, over = back+b, over+o
+	}
 	if back+over > 0 {
 		f.in = nil
 	}
@@ -255,11 +240,9 @@ func (f *Filter) Accept() {
 	if !f.Holding() {
 		return
 	}
-	clear(f.ingresses.held)
-	clear(f.classes.held)
-	clear(f.services.held)
-	clear(f.endpoints.held)
-	clear(f.secrets.held)
+	for _, k := range f.kinds {
+		clear(k.held)
+	}
 	f.withheld, f.remembered = time.Time{}, Sizes{}
 	f.marks, f.in = nil, nil
 	f.lastEnding = Accepted
@@ -274,11 +257,9 @@ func (f *Filter) over(s *snapshot.Snapshot) *snapshot.Snapshot {
 		return s
 	}
 	out := *s
-	out.Ingresses = f.ingresses.over(s.Ingresses)
-	out.IngressClasses = f.classes.over(s.IngressClasses)
-	out.Services = f.services.over(s.Services)
-	out.EndpointSlices = f.endpoints.over(s.EndpointSlices)
-	out.Secrets = f.secrets.over(s.Secrets)
+	for _, k := range f.kinds {
+		k.addTo(&out)
+	}
 	return &out
 }
 
@@ -315,7 +296,11 @@ func (f *Filter) base() Sizes {
 }
 
 func (f *Filter) holding() int {
-	return len(f.ingresses.held) + len(f.classes.held) + len(f.services.held) + len(f.endpoints.held) + len(f.secrets.held)
+	n := 0
+	for _, k := range f.kinds {
+		n += len(k.held)
+	}
+	return n
 }
 
 // Holding tells whether something is held, or the whole snapshot is withheld.
@@ -326,11 +311,9 @@ func (f *Filter) times() (first, last time.Time) {
 	if !f.withheld.IsZero() {
 		return f.withheld, f.withheld
 	}
-	f.ingresses.times(&first, &last)
-	f.classes.times(&first, &last)
-	f.services.times(&first, &last)
-	f.endpoints.times(&first, &last)
-	f.secrets.times(&first, &last)
+	for _, k := range f.kinds {
+		k.times(&first, &last)
+	}
 	return first, last
 }
 

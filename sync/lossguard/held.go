@@ -1,53 +1,60 @@
 package lossguard
 
 import (
-	"maps"
-	"slices"
 	"time"
 
 	"headgate/gateway/snapshot"
 )
 
 // held is one object that the source has lost, or of which it has lost a part, and that is served all the same.
-type held[T any] struct {
-	object *T
+type held struct {
+	object snapshot.Object
 	since  time.Time
 }
 
 // kept are the held objects of one kind.
-type kept[T any] struct {
-	key    func(*T) snapshot.Key
-	weight func(*T) int // what there is to lose of it
-	held   map[snapshot.Key]held[T]
+type kept struct {
+	kind snapshot.Kind
+	held map[snapshot.Key]held
 }
 
-func newKept[T any](key func(*T) snapshot.Key, weight func(*T) int) kept[T] {
-	return kept[T]{key, weight, map[snapshot.Key]held[T]{}}
+func keptOfEachKind() []kept {
+	var all []kept
+	for _, kind := range snapshot.Kinds() {
+		all = append(all, kept{kind, map[snapshot.Key]held{}})
+	}
+	return all
 }
 
-func one[T any](*T) int { return 1 }
+// weight is how much there is to lose of an object. Most can only be lost as a whole.
+func weight(o snapshot.Object) int {
+	switch o := o.(type) {
+	case *snapshot.Ingress:
+		return paths(o)
+	case *snapshot.EndpointSlice:
+		return endpoints(o)
+	default:
+		return 1
+	}
+}
 
 // lose begins to hold what is in before and not, or smaller, in now.
-func (k *kept[T]) lose(before, now []*T, at time.Time) {
-	snapshot.EachChange(before, now, k.key, func(key snapshot.Key, old, next *T) {
+func (k kept) lose(before, now *snapshot.Snapshot, at time.Time) {
+	k.kind.EachChange(before, now, func(key snapshot.Key, old, next snapshot.Object) {
 		if _, already := k.held[key]; already || old == nil {
 			return
 		}
-		if next == nil || k.weight(next) < k.weight(old) {
-			k.held[key] = held[T]{old, at}
+		if next == nil || weight(next) < weight(old) {
+			k.held[key] = held{old, at}
 		}
 	})
 }
 
 // settle lets go of what came back, and of what was held long enough.
-func (k *kept[T]) settle(now []*T, until func(since time.Time) bool) (back, over int) {
-	if len(k.held) == 0 {
-		return 0, 0
-	}
+func (k kept) settle(now *snapshot.Snapshot, until func(since time.Time) bool) (back, over int) {
 	for key, h := range k.held {
-		at, found := slices.BinarySearchFunc(now, key, func(o *T, key snapshot.Key) int { return k.key(o).Compare(key) })
-		switch {
-		case found && k.weight(now[at]) >= k.weight(h.object):
+		switch found := k.kind.Find(now, key); {
+		case found != nil && weight(found) >= weight(h.object):
 			delete(k.held, key)
 			back++
 		case !until(h.since):
@@ -58,26 +65,17 @@ func (k *kept[T]) settle(now []*T, until func(since time.Time) bool) (back, over
 	return back, over
 }
 
-// over gives the list with the held objects in it.
-func (k *kept[T]) over(list []*T) []*T {
-	if len(k.held) == 0 {
-		return list
+// addTo puts the held objects into a snapshot that is being made.
+func (k kept) addTo(s *snapshot.Snapshot) {
+	objects := make(map[snapshot.Key]snapshot.Object, len(k.held))
+	for key, h := range k.held {
+		objects[key] = h.object
 	}
-	out := make([]*T, 0, len(list)+len(k.held))
-	for _, key := range slices.SortedFunc(maps.Keys(k.held), snapshot.Key.Compare) {
-		at, found := slices.BinarySearchFunc(list, key, func(o *T, key snapshot.Key) int { return k.key(o).Compare(key) })
-		out = append(out, list[:at]...)
-		if found {
-			at++
-		}
-		list = list[at:]
-		out = append(out, k.held[key].object)
-	}
-	return append(out, list...)
+	k.kind.Patch(s, objects)
 }
 
 // times widens [first, last] by when the objects began to be held.
-func (k *kept[T]) times(first, last *time.Time) {
+func (k kept) times(first, last *time.Time) {
 	for _, h := range k.held {
 		if first.IsZero() || h.since.Before(*first) {
 			*first = h.since

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Sizes are what a snapshot serves, as far as its loss would be felt.
+// Sizes are what a snapshot serves, as far as its loss would be felt. They decide when objects are held; those of
+// every kind are held then. Optional kinds do not count: a role that forbids them must not hold anything back.
 type Sizes struct {
 	// Routes are paths of Ingresses whose class exists, default backends included.
 	Routes int `json:"routes"`
@@ -120,7 +121,4 @@ func endpoints(slice *snapshot.EndpointSlice) int {
 }
 
 func ingressKey(o *snapshot.Ingress) snapshot.Key     { return o.Key }
-func classKey(o *snapshot.IngressClass) snapshot.Key  { return o.Key }
-func serviceKey(o *snapshot.Service) snapshot.Key     { return o.Key }
 func sliceKey(o *snapshot.EndpointSlice) snapshot.Key { return o.Key }
-func secretKey(o *snapshot.Secret) snapshot.Key       { return o.Key }

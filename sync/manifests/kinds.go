@@ -1,6 +1,7 @@
 package manifests
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,47 +16,71 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// kind is one kind that is read. read gives a pointer to a snapshot type, or what is wrong.
+// kind is one kind in one API version. read returns the object, or what is wrong; neither for an object of no use.
 type kind struct {
-	name       string
-	namespaced bool
-	old        string // for an old API version: what to write instead
-	read       func(raw []byte) (any, []finding)
+	snapshot.Kind
+	read func(raw []byte) (snapshot.Object, []finding)
 }
 
 // kindOf gives nil for a kind that is none of ours, and a message for one that was meant to be.
 func kindOf(apiVersion, name string) (*kind, string) {
+	known, ok := snapshot.KindNamed(name)
+	if ok && apiVersion == known.APIVersion() {
+		return &kind{known, func(raw []byte) (snapshot.Object, []finding) { return readObject(known, raw) }}, ""
+	}
 	switch apiVersion + " " + name {
-	case "networking.k8s.io/v1 Ingress":
-		return &kind{name: "Ingress", namespaced: true, read: readIngress}, ""
-	case "networking.k8s.io/v1 IngressClass":
-		return &kind{name: "IngressClass", read: readIngressClass}, ""
-	case "v1 Service":
-		return &kind{name: "Service", namespaced: true, read: readService}, ""
-	case "v1 Secret":
-		return &kind{name: "Secret", namespaced: true, read: readSecret}, ""
-	case "discovery.k8s.io/v1 EndpointSlice":
-		return &kind{name: "EndpointSlice", namespaced: true, read: readEndpointSlice}, ""
 	case "networking.k8s.io/v1beta1 Ingress", "extensions/v1beta1 Ingress":
-		return &kind{name: "Ingress", namespaced: true, old: "networking.k8s.io/v1", read: readIngressV1beta1}, ""
+		return &kind{known, readIngressV1beta1}, ""
 	case "networking.k8s.io/v1beta1 IngressClass":
-		return &kind{name: "IngressClass", old: "networking.k8s.io/v1", read: readIngressClassV1beta1}, ""
+		return &kind{known, readIngressClassV1beta1}, ""
 	}
 	return nil, misspelt(apiVersion, name)
+}
+
+func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
+	in, decode := k.New(), strict
+	if k.Custom {
+		decode = lenient
+	}
+	if findings := decode(raw, in); len(findings) > 0 {
+		return nil, findings
+	}
+	if findings := admit(in); len(findings) > 0 {
+		return nil, findings
+	}
+	o, err := k.Trim(in)
+	if err != nil {
+		return nil, []finding{{"", err.Error()}}
+	}
+	return o, nil
+}
+
+// admit sets the defaults and makes the checks of the API server, for the kinds that people write by hand.
+func admit(in any) []finding {
+	switch in := in.(type) {
+	case *networkingv1.Ingress:
+		return checkIngress(in)
+	case *networkingv1.IngressClass:
+		return checkController(in.Spec.Controller)
+	case *corev1.Service:
+		return checkService(in)
+	case *discoveryv1.EndpointSlice:
+		return checkEndpointSlice(in)
+	case *corev1.Node:
+		return checkNode(in)
+	case *corev1.Secret:
+		in.Type = cmp.Or(in.Type, corev1.SecretTypeOpaque)
+	}
+	return nil
 }
 
 // misspelt says what to write where a kind is nearly one of ours. Kinds of other API groups may share our names.
 func misspelt(apiVersion, name string) string {
 	group, _, grouped := strings.Cut(apiVersion, "/")
-	if grouped && !slices.Contains([]string{"networking.k8s.io", "discovery.k8s.io", "extensions", "core", "networking", "discovery"}, group) {
-		return ""
-	}
-	for known, version := range map[string]string{
-		"Ingress": "networking.k8s.io/v1", "IngressClass": "networking.k8s.io/v1", "EndpointSlice": "discovery.k8s.io/v1",
-		"Service": "v1", "Secret": "v1",
-	} {
-		if strings.EqualFold(name, known) {
-			return fmt.Sprintf("there is no kind %s in apiVersion %s: write apiVersion: %s and kind: %s", name, apiVersion, version, known)
+	builtIn := !grouped || slices.Contains([]string{"networking.k8s.io", "discovery.k8s.io", "extensions", "core", "networking", "discovery"}, group)
+	for _, k := range snapshot.Kinds() {
+		if strings.EqualFold(name, k.Name) && (builtIn || group == k.Group) {
+			return fmt.Sprintf("there is no kind %s in apiVersion %s: write apiVersion: %s and kind: %s", name, apiVersion, k.APIVersion(), k.Name)
 		}
 	}
 	return ""
@@ -71,7 +96,7 @@ func checkName(h header, k *kind) []finding {
 	}
 	switch namespace := h.Metadata.Namespace; {
 	case namespace == "":
-	case !k.namespaced:
+	case !k.Namespaced:
 		findings = append(findings, finding{"metadata.namespace", "an object of this kind has no namespace: remove it"})
 	case len(validation.IsDNS1123Label(namespace)) > 0:
 		findings = append(findings, finding{"metadata.namespace", fmt.Sprintf("%q is not a namespace: write lower-case letters, digits and '-', at most 63", namespace)})
@@ -79,15 +104,7 @@ func checkName(h header, k *kind) []finding {
 	return findings
 }
 
-func readIngress(raw []byte) (any, []finding) {
-	var in networkingv1.Ingress
-	if findings := strict(raw, &in); len(findings) > 0 {
-		return nil, findings
-	}
-	return snapshot.FromIngress(&in), checkIngress(&in)
-}
-
-// checkIngress refuses what the API server refuses and gateway/compose could not make sense of. Hosts are build's.
+// checkIngress refuses what the API server refuses and gateway/ingress could not make sense of. Hosts are checked there.
 func checkIngress(in *networkingv1.Ingress) []finding {
 	var findings []finding
 	if in.Spec.DefaultBackend != nil {
@@ -151,14 +168,6 @@ func checkBackend(field string, backend *networkingv1.IngressBackend) []finding 
 
 func isPort(n int32) bool { return n >= 1 && n <= 65535 }
 
-func readIngressClass(raw []byte) (any, []finding) {
-	var in networkingv1.IngressClass
-	if findings := strict(raw, &in); len(findings) > 0 {
-		return nil, findings
-	}
-	return snapshot.FromIngressClass(&in), checkController(in.Spec.Controller)
-}
-
 func checkController(controller string) []finding {
 	if controller == "" {
 		return []finding{{"spec.controller", "is missing: write controller: headgate.io/ingress"}}
@@ -166,12 +175,7 @@ func checkController(controller string) []finding {
 	return nil
 }
 
-// readService defaults what the API server would: the protocol is TCP, the target port is the port.
-func readService(raw []byte) (any, []finding) {
-	var in corev1.Service
-	if findings := strict(raw, &in); len(findings) > 0 {
-		return nil, findings
-	}
+func checkService(in *corev1.Service) []finding {
 	var findings []finding
 	switch in.Spec.Type {
 	case "", corev1.ServiceTypeClusterIP, corev1.ServiceTypeNodePort, corev1.ServiceTypeLoadBalancer:
@@ -185,7 +189,7 @@ func readService(raw []byte) (any, []finding) {
 	default:
 		findings = append(findings, finding{"spec.type", fmt.Sprintf("%q is not a type: write ClusterIP, NodePort, LoadBalancer or ExternalName", in.Spec.Type)})
 	}
-	return snapshot.FromService(&in), append(findings, checkServicePorts(in.Spec.Ports)...)
+	return append(findings, checkServicePorts(in.Spec.Ports)...)
 }
 
 func checkServicePorts(ports []corev1.ServicePort) []finding {
@@ -220,30 +224,35 @@ func checkProtocol(field string, protocol corev1.Protocol) []finding {
 	return []finding{{field, fmt.Sprintf("%q is not a protocol: write TCP, UDP or SCTP", protocol)}}
 }
 
-// readSecret merges stringData and makes the type Opaque where none is given, as the API server would.
-func readSecret(raw []byte) (any, []finding) {
-	var in corev1.Secret
-	if findings := strict(raw, &in); len(findings) > 0 {
-		return nil, findings
+func checkNode(in *corev1.Node) []finding {
+	var findings []finding
+	network := func(field, text string) {
+		if _, err := netip.ParsePrefix(text); err != nil {
+			findings = append(findings, finding{field, fmt.Sprintf("%q is not a network: write one such as 10.244.1.0/24", text)})
+		}
 	}
-	if in.Type == "" {
-		in.Type = corev1.SecretTypeOpaque
+	if in.Spec.PodCIDR != "" {
+		network("spec.podCIDR", in.Spec.PodCIDR)
 	}
-	return snapshot.FromSecret(&in), nil
+	for i, text := range in.Spec.PodCIDRs {
+		network(fmt.Sprintf("spec.podCIDRs[%d]", i), text)
+	}
+	for i, a := range in.Status.Addresses {
+		if _, err := netip.ParseAddr(a.Address); err != nil && (a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP) {
+			findings = append(findings, finding{fmt.Sprintf("status.addresses[%d].address", i), fmt.Sprintf("%q is not an IP address: write one, or correct type", a.Address)})
+		}
+	}
+	return findings
 }
 
-func readEndpointSlice(raw []byte) (any, []finding) {
-	var in discoveryv1.EndpointSlice
-	if findings := strict(raw, &in); len(findings) > 0 {
-		return nil, findings
-	}
+func checkEndpointSlice(in *discoveryv1.EndpointSlice) []finding {
 	var findings []finding
 	switch in.AddressType {
 	case discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6:
 	case discoveryv1.AddressTypeFQDN:
-		return nil, []finding{{"addressType", "slices of type FQDN have no addresses and are not served: write a Service of type ExternalName"}}
+		return []finding{{"addressType", "slices of type FQDN have no addresses and are not served: write a Service of type ExternalName"}}
 	default:
-		return nil, []finding{{"addressType", fmt.Sprintf("%q is not an address type: write IPv4 or IPv6", in.AddressType)}}
+		return []finding{{"addressType", fmt.Sprintf("%q is not an address type: write IPv4 or IPv6", in.AddressType)}}
 	}
 	if in.Labels[discoveryv1.LabelServiceName] == "" {
 		findings = append(findings, finding{"metadata.labels", "says no Service: write the label " + discoveryv1.LabelServiceName + ": NAME"})
@@ -260,7 +269,7 @@ func readEndpointSlice(raw []byte) (any, []finding) {
 	for i, endpoint := range in.Endpoints {
 		findings = append(findings, checkAddresses(i, endpoint.Addresses, in.AddressType)...)
 	}
-	return snapshot.FromEndpointSlice(&in), findings
+	return findings
 }
 
 func checkAddresses(endpoint int, addresses []string, family discoveryv1.AddressType) []finding {
@@ -294,11 +303,14 @@ func (c kindCount) fault() *snapshot.Fault {
 	if len(c) == 0 {
 		return nil
 	}
-	var list []string
+	var list, known []string
+	for _, k := range snapshot.Kinds() {
+		known = append(known, k.Name)
+	}
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		list = append(list, fmt.Sprintf("%s (%d)", name, c[name]))
 	}
 	return &snapshot.Fault{Origin: "manifests", Warning: true,
 		Message: "objects of these kinds are not read: " + strings.Join(list, ", ") +
-			"; headgate reads Ingress, IngressClass, Service, EndpointSlice and Secret"}
+			"; headgate reads " + strings.Join(known, ", ")}
 }

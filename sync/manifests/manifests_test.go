@@ -158,7 +158,7 @@ func TestParse(t *testing.T) {
 		{"YAML that begins like JSON", "{\"apiVersion\": v1, kind: Secret, metadata: {name: a}}", []string{"Secret default/a @f:1"}},
 		{"List", "apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Service\n  metadata: {name: a, namespace: shop}\n  spec: {ports: [{port: 1}]}\n- apiVersion: apps/v1\n  kind: Deployment\n  metadata: {name: a}\n", []string{
 			"Service shop/a @f:4",
-			"warning manifests: objects of these kinds are not read: Deployment (1); headgate reads Ingress, IngressClass, Service, EndpointSlice and Secret",
+			"warning manifests: objects of these kinds are not read: Deployment (1); headgate reads " + kindNames(),
 		}},
 		{"typed list", "apiVersion: networking.k8s.io/v1\nkind: IngressClassList\nmetadata: {}\nitems:\n- metadata: {name: headgate}\n  spec: {controller: headgate.io/ingress}\n", []string{"IngressClass headgate @f:5"}},
 		{"list of nonsense", "apiVersion: v1\nkind: List\nitems: {a: b}\n", []string{"fault f:3 List: items: must be a list of objects"}},
@@ -174,7 +174,7 @@ func TestParse(t *testing.T) {
 			"fault f:1 Ingress a: there is no kind Ingress in apiVersion v1: write apiVersion: networking.k8s.io/v1 and kind: Ingress",
 		}},
 		{"others' kinds of our names", "apiVersion: serving.knative.dev/v1\nkind: Service\nmetadata: {name: a}\n---\napiVersion: serving.knative.dev/v1\nkind: Service\nmetadata: {name: b}\n", []string{
-			"warning manifests: objects of these kinds are not read: Service (2); headgate reads Ingress, IngressClass, Service, EndpointSlice and Secret",
+			"warning manifests: objects of these kinds are not read: Service (2); headgate reads " + kindNames(),
 		}},
 		{"syntax error in the second document", service + "---\na: b: c\n", []string{"fault f:7: this is not YAML: mapping values are not allowed in this context"}},
 		{"key twice", "apiVersion: v1\nkind: Service\nkind: Secret\n", []string{"fault f:3: this is not YAML: key \"kind\" already set in map"}},

@@ -24,10 +24,10 @@ type identity struct {
 	key  snapshot.Key
 }
 
-// object is one good object: value is a pointer to one of the snapshot's types.
+// object is one good object.
 type object struct {
 	id    identity
-	value any
+	value snapshot.Object
 	sum   [sha256.Size]byte // of content and place: equal sums are equal values
 }
 
@@ -193,8 +193,8 @@ func (r *reading) list(name string, d document, h header, element string) {
 }
 
 func (r *reading) object(name string, d document, h header, k *kind) {
-	id := identity{kind: k.name, key: snapshot.Key{Name: h.Metadata.Name}}
-	if k.namespaced {
+	id := identity{kind: k.Name, key: snapshot.Key{Name: h.Metadata.Name}}
+	if k.Namespaced {
 		id.key.Namespace = cmp.Or(h.Metadata.Namespace, "default")
 	}
 	value, findings := k.read(d.json)
@@ -209,9 +209,12 @@ func (r *reading) object(name string, d document, h header, k *kind) {
 		}
 		return
 	}
-	if k.old != "" {
+	if value == nil {
+		return
+	}
+	if h.APIVersion != k.APIVersion() {
 		r.faults = append(r.faults, snapshot.Fault{Origin: at(name, d.line), Kind: id.kind, Key: id.key, Warning: true,
-			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.old})
+			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion()})
 	}
 	o := &object{id: id, value: value, sum: sum(d)}
 	m := o.meta()
@@ -278,6 +281,14 @@ func strict(raw []byte, into any) []finding {
 	return findings
 }
 
+// lenient ignores unknown fields: of a custom resource, only those that are read are known.
+func lenient(raw []byte, into any) []finding {
+	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, into); err != nil {
+		return []finding{wrongType(err)}
+	}
+	return nil
+}
+
 var goStep = regexp.MustCompile(`\b[A-Z]\w*\.`)
 
 func wrongType(err error) finding {
@@ -310,39 +321,7 @@ func jsonName(t reflect.Type) string {
 	}
 }
 
-func (o *object) meta() *snapshot.Meta {
-	switch v := o.value.(type) {
-	case *snapshot.Ingress:
-		return &v.Meta
-	case *snapshot.IngressClass:
-		return &v.Meta
-	case *snapshot.Service:
-		return &v.Meta
-	case *snapshot.EndpointSlice:
-		return &v.Meta
-	case *snapshot.Secret:
-		return &v.Meta
-	default:
-		panic(fmt.Sprintf("no snapshot type: %T", o.value))
-	}
-}
-
-func (o *object) addTo(s *snapshot.Snapshot) {
-	switch v := o.value.(type) {
-	case *snapshot.Ingress:
-		s.Ingresses = append(s.Ingresses, v)
-	case *snapshot.IngressClass:
-		s.IngressClasses = append(s.IngressClasses, v)
-	case *snapshot.Service:
-		s.Services = append(s.Services, v)
-	case *snapshot.EndpointSlice:
-		s.EndpointSlices = append(s.EndpointSlices, v)
-	case *snapshot.Secret:
-		s.Secrets = append(s.Secrets, v)
-	default:
-		panic(fmt.Sprintf("no snapshot type: %T", o.value))
-	}
-}
+func (o *object) meta() *snapshot.Meta { return o.value.Metadata() }
 
 func (o *object) duplicateOf(origin string) snapshot.Fault {
 	return snapshot.Fault{
@@ -351,20 +330,11 @@ func (o *object) duplicateOf(origin string) snapshot.Fault {
 	}
 }
 
-func sortSnapshot(s *snapshot.Snapshot) {
-	slices.SortFunc(s.Ingresses, func(a, b *snapshot.Ingress) int { return a.Compare(b.Key) })
-	slices.SortFunc(s.IngressClasses, func(a, b *snapshot.IngressClass) int { return a.Compare(b.Key) })
-	slices.SortFunc(s.Services, func(a, b *snapshot.Service) int { return a.Compare(b.Key) })
-	slices.SortFunc(s.EndpointSlices, func(a, b *snapshot.EndpointSlice) int { return a.Compare(b.Key) })
-	slices.SortFunc(s.Secrets, func(a, b *snapshot.Secret) int { return a.Compare(b.Key) })
-}
-
 // same compares by pointer: what did not change has kept its own.
 func same(a, b *snapshot.Snapshot) bool {
-	return slices.Equal(a.Ingresses, b.Ingresses) &&
-		slices.Equal(a.IngressClasses, b.IngressClasses) &&
-		slices.Equal(a.Services, b.Services) &&
-		slices.Equal(a.EndpointSlices, b.EndpointSlices) &&
-		slices.Equal(a.Secrets, b.Secrets) &&
-		slices.Equal(a.Faults, b.Faults)
+	equal := slices.Equal(a.Faults, b.Faults)
+	for _, k := range snapshot.Kinds() {
+		k.EachChange(a, b, func(snapshot.Key, snapshot.Object, snapshot.Object) { equal = false })
+	}
+	return equal
 }

@@ -253,6 +253,7 @@ func (s *Source) scan(now time.Time) {
 func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	next := &snapshot.Snapshot{}
 	owners := map[identity]string{}
+	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	var ignored kindCount
 	for _, f := range s.folders {
 		if f.fault != nil {
@@ -270,7 +271,10 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 				if o.meta().Created.IsZero() {
 					o.meta().Created = s.seen.time(o.id, now)
 				}
-				o.addTo(next)
+				if byKind[o.id.kind] == nil {
+					byKind[o.id.kind] = map[snapshot.Key]snapshot.Object{}
+				}
+				byKind[o.id.kind][o.id.key] = o.value
 			}
 		}
 	}
@@ -278,6 +282,8 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	if fault := ignored.fault(); fault != nil {
 		next.Faults = append(next.Faults, *fault)
 	}
-	sortSnapshot(next)
+	for _, k := range snapshot.Kinds() {
+		k.Patch(next, byKind[k.Name])
+	}
 	return next
 }

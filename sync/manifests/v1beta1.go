@@ -12,7 +12,7 @@ import (
 
 // readIngressV1beta1 reads networking.k8s.io/v1beta1 and extensions/v1beta1, which have the same fields. The last
 // API server to convert them was 1.21; the rules here are its rules.
-func readIngressV1beta1(raw []byte) (any, []finding) {
+func readIngressV1beta1(raw []byte) (snapshot.Object, []finding) {
 	var in networkingv1beta1.Ingress
 	if findings := strict(raw, &in); len(findings) > 0 {
 		return nil, findings
@@ -81,7 +81,7 @@ func inV1beta1(findings []finding) []finding {
 	return findings
 }
 
-func readIngressClassV1beta1(raw []byte) (any, []finding) {
+func readIngressClassV1beta1(raw []byte) (snapshot.Object, []finding) {
 	var in networkingv1beta1.IngressClass
 	if findings := strict(raw, &in); len(findings) > 0 {
 		return nil, findings

@@ -42,6 +42,8 @@ func whyOf(role string) string {
 	switch role {
 	case readRole:
 		return "What is served, in all namespaces."
+	case optionalRole:
+		return "Without this role headgate still serves, but cannot do what its rules are for."
 	case secretsRole:
 		return "The Secrets of all namespaces. To allow those of some namespaces only: headgate rbac --namespaces a,b"
 	case statusRole:
@@ -49,7 +51,7 @@ func whyOf(role string) string {
 	case leaseRole:
 		return "Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
 	case classesRole:
-		return "The one thing that belongs to no namespace."
+		return "What is required and belongs to no namespace."
 	case edgeRole:
 		return "Everything that headgate does in this namespace."
 	default:

@@ -1,5 +1,5 @@
 // Package rbac knows what headgate asks of the Kubernetes API and writes the roles that allow just that: for a
-// whole cluster, or for some namespaces of it. It is pure and holds the only list; `headgate rbac` prints the
+// whole cluster, or for some namespaces of it. It is pure; what is read comes from snapshot.Kinds. `headgate rbac` prints the
 // roles, packaging/rbac.yaml is generated from them, and `headgate check` asks the API server for each rule.
 package rbac
 
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/snapshot"
 	"headgate/sync/config"
 )
 
@@ -14,6 +15,8 @@ import (
 type Options struct {
 	// Namespaces limits what is read; empty means the whole cluster.
 	Namespaces []string
+	// Features selects the optional kinds.
+	Features []snapshot.Feature
 	// DefaultCertificate is namespace/name of a Secret that is read whatever the namespaces; "" means none.
 	DefaultCertificate string
 	// Status tells that status and Events are written, by the host that holds the Lease.
@@ -29,7 +32,7 @@ type Account struct{ Namespace, Name string }
 // From takes the options from a configuration. The account is the shipped one.
 func From(c config.Config) Options {
 	return Options{
-		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate,
+		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(),
 		Status: c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
 		Account: Account{Namespace: "headgate-system", Name: "headgate"},
 	}
@@ -39,6 +42,8 @@ func From(c config.Config) Options {
 type Rule struct {
 	// Why says in one sentence what it is for.
 	Why string
+	// Kind names the entry of snapshot.Kinds that the rule lets headgate watch; "" for other rules.
+	Kind string
 	// Namespace is where it holds; "" is the whole cluster.
 	Namespace string
 	// Group is "" for the core group. Resource may name a subresource ("ingresses/status").
@@ -52,13 +57,14 @@ type Rule struct {
 
 // The roles. Those of one namespace are one role.
 const (
-	readRole    = "read"
-	secretsRole = "secrets"
-	statusRole  = "status"
-	leaseRole   = "lease"
-	classesRole = "classes"
-	edgeRole    = "edge"
-	defaultRole = "default-certificate"
+	readRole     = "read"
+	optionalRole = "optional"
+	secretsRole  = "secrets"
+	statusRole   = "status"
+	leaseRole    = "lease"
+	classesRole  = "classes"
+	edgeRole     = "edge"
+	defaultRole  = "default-certificate"
 )
 
 // Rules lists everything, in the order in which it is printed.
@@ -66,17 +72,15 @@ const (
 // Informers list and watch, and get nothing. Servers that stream the first list through the watch (KEP-3157, on by
 // default since Kubernetes 1.34) do not even need list; older ones do, and client-go falls back to it.
 func Rules(o Options) []Rule {
-	classes := Rule{
-		Why:   "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
-		Group: "networking.k8s.io", Resource: "ingressclasses", Verbs: []string{"list", "watch"}, role: classesRole,
-	}
 	var rules []Rule
+	for _, kind := range snapshot.KindsFor(o.Features) {
+		if !kind.Namespaced {
+			rules = append(rules, o.read(kind))
+		}
+	}
 	if len(o.Namespaces) == 0 {
-		classes.role = readRole
-		rules = append(rules, classes)
 		rules = append(rules, o.inOne("")...)
 	} else {
-		rules = append(rules, classes)
 		for _, namespace := range o.Namespaces {
 			for _, r := range o.inOne(namespace) {
 				r.role = edgeRole
@@ -91,22 +95,30 @@ func Rules(o Options) []Rule {
 	return rules
 }
 
+// read is the rule for watching a kind.
+func (o Options) read(kind snapshot.Kind) Rule {
+	r := Rule{Why: kind.Why, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, role: readRole}
+	switch {
+	case kind.Optional():
+		r.role = optionalRole
+	case kind.Name == "Secret":
+		r.role = secretsRole
+	case kind.Name == "Ingress" && o.Status:
+		r.Verbs = []string{"get", "list", "watch"}
+		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
+	case !kind.Namespaced && len(o.Namespaces) > 0:
+		r.role = classesRole
+	}
+	return r
+}
+
 // inOne are the rules of one namespace, or of all with "".
 func (o Options) inOne(namespace string) []Rule {
-	ingresses := []string{"list", "watch"}
-	why := "Hosts, paths and backends."
-	if o.Status {
-		ingresses = []string{"get", "list", "watch"}
-		why += " get: publish.clearOnStop looks again before it takes the addresses out."
-	}
-	rules := []Rule{
-		{Why: why, Group: "networking.k8s.io", Resource: "ingresses", Verbs: ingresses, role: readRole},
-		{Why: "Ports of the backends.", Resource: "services", Verbs: []string{"list", "watch"}, role: readRole},
-		{Why: "Addresses of the pods.", Group: "discovery.k8s.io", Resource: "endpointslices", Verbs: []string{"list", "watch"}, role: readRole},
-		{
-			Why:      "Certificates and their keys. Only those of type kubernetes.io/tls, and of type Opaque those named by proxy-ssl-secret, are asked for; RBAC cannot say so.",
-			Resource: "secrets", Verbs: []string{"list", "watch"}, role: secretsRole,
-		},
+	var rules []Rule
+	for _, kind := range snapshot.KindsFor(o.Features) {
+		if kind.Namespaced {
+			rules = append(rules, o.read(kind))
+		}
 	}
 	if o.Status {
 		rules = append(rules,

@@ -75,7 +75,7 @@ func TestRules(t *testing.T) {
 					t.Errorf("%s: %s %s although nothing is written", name, verb, r.Resource)
 				}
 			}
-			if len(o.Namespaces) > 0 && r.Namespace == "" && r.Resource != "ingressclasses" {
+			if len(o.Namespaces) > 0 && r.Namespace == "" && r.Resource != "ingressclasses" && r.role != optionalRole {
 				t.Errorf("%s: %s in the whole cluster", name, r.Resource)
 			}
 		}

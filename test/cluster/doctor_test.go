@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/snapshot"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
 	"headgate/sync/rbac"
@@ -16,6 +17,7 @@ import (
 // is well.
 func TestDoctorAsksForEachRule(t *testing.T) {
 	c := harness.Start(t)
+	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
 	settings := configured("", []string{shop}, "")
 	// The account alone, without any role.
@@ -26,8 +28,12 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	lines := doctor(t, settings)
 	rules := rbac.Rules(rbac.From(settings))
 	refused := 0
-	for _, l := range lines["rbac"] {
-		if l.Verdict == check.Fail && strings.HasPrefix(l.Message, "may not ") && strings.HasPrefix(l.Fix, "headgate rbac") {
+	for i, l := range lines["rbac"] {
+		want := check.Fail
+		if kind, _ := snapshot.KindNamed(rules[i].Kind); kind.Optional() {
+			want = check.Warn
+		}
+		if l.Verdict == want && strings.HasPrefix(l.Message, "may not ") && strings.HasPrefix(l.Fix, "headgate rbac") {
 			refused++
 		}
 	}

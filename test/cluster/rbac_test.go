@@ -188,6 +188,7 @@ func rights(t *testing.T, c config.Config) []string {
 // lacks. list is left out where a server streams it through the watch, as this one does (see rbac.Rules).
 func TestEachRuleIsNeeded(t *testing.T) {
 	c := harness.Start(t)
+	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	for name, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
@@ -202,7 +203,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 					c.Apply(t, roles(t, options, &rule, without))
 					defer c.Apply(t, roles(t, options, nil, nil))
 					awaitRight(t, client, rule, without, false)
-					told(t, c, kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Version: "test"}, shop, rule, without)
+					told(t, c, kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop, rule, without)
 				})
 				awaitRight(t, client, rule, without, true)
 			}
@@ -312,6 +313,10 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 	if slices.Contains(without, "watch") {
 		source, log := watching(t, read)
 		says(log, "resources: ["+rule.Resource+"], verbs: [list, watch]")
+		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
+			complete(t, source)
+			return
+		}
 		if _, ok := source.Snapshot(); ok {
 			t.Error("half a cluster counts as complete")
 		}

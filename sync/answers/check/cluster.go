@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +21,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"headgate/gateway/shell"
+	"headgate/gateway/snapshot"
+	"headgate/sync/kubewatch"
 	"headgate/sync/rbac"
 )
 
@@ -154,7 +157,10 @@ func adviceOnConnection(err error, host string) string {
 // rights asks for each rule by SelfSubjectAccessReview, which every user may create.
 func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
 	options := rbac.From(r.Config)
-	rules := rbac.Rules(options)
+	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
+		kind, _ := snapshot.KindNamed(rule.Kind)
+		return !kubewatch.Installed(ctx, client, kind)
+	})
 	missing := 0
 	for _, rule := range rules {
 		var verbs []string
@@ -174,7 +180,11 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
 		}
 		if len(verbs) > 0 {
 			missing++
-			r.fail(r.grant(), "may not %s %s: %s", strings.Join(verbs, ", "), where(rule), rule.Why)
+			report := r.fail
+			if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
+				report = r.warn
+			}
+			report(r.grant(), "may not %s %s: %s", strings.Join(verbs, ", "), where(rule), rule.Why)
 		}
 	}
 	if missing == 0 {

@@ -1,0 +1,110 @@
+package snapshot
+
+import (
+	"errors"
+	"slices"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+)
+
+// Kinds is the only list of what headgate reads. Watches, manifests, roles, permission checks, Events and the loss guard
+// all follow from it. Roles are printed in this order.
+func Kinds() []Kind {
+	return []Kind{{
+		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
+		Why:  "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
+		List: listOf(always(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
+	}, {
+		Name: "Ingress", Group: "networking.k8s.io", Version: "v1", Resource: "ingresses", Namespaced: true,
+		Why:  "Hosts, paths and backends.",
+		List: listOf(always(FromIngress), func(s *Snapshot) *[]*Ingress { return &s.Ingresses }),
+	}, {
+		Name: "Service", Version: "v1", Resource: "services", Namespaced: true,
+		Why:  "Ports of the backends.",
+		List: listOf(always(FromService), func(s *Snapshot) *[]*Service { return &s.Services }),
+	}, {
+		Name: "EndpointSlice", Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices", Namespaced: true,
+		Why:  "Addresses of the pods.",
+		List: listOf(sliceOfAddresses, func(s *Snapshot) *[]*EndpointSlice { return &s.EndpointSlices }),
+	}, {
+		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
+		Selector: "type=kubernetes.io/tls", // keeps others, such as helm's releases, out of memory
+		Why:      "Certificates and their keys. Only those of type kubernetes.io/tls, and of type Opaque those named by proxy-ssl-secret, are asked for; RBAC cannot say so.",
+		List:     listOf(always(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
+	}, {
+		Name: "Node", Version: "v1", Resource: "nodes", Feature: NodeAddresses,
+		Why:  "Addresses and pod networks of the nodes, for routes to pods and for NodePorts.",
+		List: listOf(always(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
+	}, {
+		Name: "BlockAffinity", Group: "crd.projectcalico.org", Version: "v1", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
+		Why:  "With Calico: the pod networks of each node, for routes to pods.",
+		List: listOf(always(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
+	}, {
+		Name: "CiliumNode", Group: "cilium.io", Version: "v2", Resource: "ciliumnodes", Custom: true, Feature: PodBlocks,
+		Why:  "With Cilium: the pod networks of each node, for routes to pods.",
+		List: listOf(always(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
+	}}
+}
+
+// Kind describes one kind of Kubernetes object, and gives access to its list in a Snapshot.
+type Kind struct {
+	Name, Group, Version, Resource string // Group is "" for the core group
+	Namespaced                     bool
+	// Custom is true for a custom resource. It may not be installed, and its Go type has only the fields that are read.
+	Custom bool
+	// Selector is a field selector that limits what is watched; "" means everything.
+	Selector string
+	// Feature makes the kind optional: it is watched and granted only where the feature is in use, and a snapshot is
+	// complete without it (see Snapshot.Unread). New kinds need one, because existing roles do not allow them.
+	Feature Feature
+	// Why says what the kind is read for. It is printed above its rule in the roles.
+	Why string
+	List
+}
+
+// Feature is something that an installation may do without.
+type Feature string
+
+// The features.
+const (
+	NodeAddresses Feature = "NodeAddresses" // sending traffic to nodes, or through them
+	PodBlocks     Feature = "PodBlocks"     // programming routes to the pod networks that a CNI assigns itself
+)
+
+// KindsFor returns the required kinds and those of the features.
+func KindsFor(features []Feature) []Kind {
+	return slices.DeleteFunc(Kinds(), func(k Kind) bool { return k.Optional() && !slices.Contains(features, k.Feature) })
+}
+
+// KindNamed looks a kind up by its name, such as "Ingress".
+func KindNamed(name string) (Kind, bool) {
+	for _, k := range Kinds() {
+		if k.Name == name {
+			return k, true
+		}
+	}
+	return Kind{}, false
+}
+
+// Optional reports whether headgate serves without the kind.
+func (k Kind) Optional() bool { return k.Feature != "" }
+
+// APIVersion is the value of apiVersion in a manifest.
+func (k Kind) APIVersion() string {
+	if k.Group == "" {
+		return k.Version
+	}
+	return k.Group + "/" + k.Version
+}
+
+// always adapts a conversion that cannot fail.
+func always[API, T any](convert func(*API) *T) func(*API) (*T, error) {
+	return func(in *API) (*T, error) { return convert(in), nil }
+}
+
+func sliceOfAddresses(in *discoveryv1.EndpointSlice) (*EndpointSlice, error) {
+	if out := FromEndpointSlice(in); out != nil {
+		return out, nil
+	}
+	return nil, errors.New("addressType: slices of type FQDN have no addresses and are not served: use a Service of type ExternalName")
+}

@@ -1,0 +1,45 @@
+package snapshot_test
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
+	lists := 0
+	for field := range reflect.TypeFor[snapshot.Snapshot]().Fields() {
+		if field.Type.Kind() != reflect.Slice || !field.Type.Elem().Implements(reflect.TypeFor[snapshot.Object]()) {
+			continue
+		}
+		lists++
+		element := field.Type.Elem().Elem()
+		kind, found := snapshot.KindNamed(element.Name())
+		if !found {
+			t.Errorf("Snapshot.%s has no entry in Kinds", field.Name)
+			continue
+		}
+		var s snapshot.Snapshot
+		o := reflect.New(element).Interface().(snapshot.Object)
+		kind.Patch(&s, map[snapshot.Key]snapshot.Object{{}: o})
+		if reflect.ValueOf(s).FieldByIndex(field.Index).Len() != 1 || kind.Find(&s, snapshot.Key{}) != o {
+			t.Errorf("the kind %s does not fill Snapshot.%s", kind.Name, field.Name)
+		}
+	}
+	if kinds := len(snapshot.Kinds()); kinds != lists {
+		t.Errorf("%d kinds for %d lists", kinds, lists)
+	}
+}
+
+// The roles of the first release allow these kinds and no others.
+func TestNewKindsAreOptional(t *testing.T) {
+	var required []string
+	for _, kind := range snapshot.KindsFor(nil) {
+		required = append(required, kind.Name)
+	}
+	if want := []string{"IngressClass", "Ingress", "Service", "EndpointSlice", "Secret"}; !slices.Equal(required, want) {
+		t.Errorf("required kinds %v, want %v: give a new kind a Feature", required, want)
+	}
+}

@@ -1,0 +1,9 @@
+package config
+
+import "headgate/gateway/snapshot"
+
+// Features selects the optional kinds that are watched and granted. Nodes are read in every mode, because any Service
+// may ask for NodePorts.
+func (c Config) Features() []snapshot.Feature {
+	return []snapshot.Feature{snapshot.NodeAddresses, snapshot.PodBlocks}
+}

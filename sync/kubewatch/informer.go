@@ -1,0 +1,70 @@
+package kubewatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+
+	"headgate/gateway/snapshot"
+)
+
+// listWatch makes the requests for a kind in one namespace, or in all with "". Built-in kinds travel as protobuf,
+// custom resources as JSON.
+func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWatch, error) {
+	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
+	narrow := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
+	if kind.Custom {
+		client, err := dynamic.NewForConfigAndClient(s.cluster, s.http)
+		if err != nil {
+			return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
+		}
+		resource := client.Resource(version.WithResource(kind.Resource)).Namespace(namespace)
+		return &cache.ListWatch{
+			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+				narrow(&o)
+				return resource.List(ctx, o)
+			},
+			WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+				narrow(&o)
+				return resource.Watch(ctx, o)
+			},
+		}, nil
+	}
+	config := rest.CopyConfig(s.cluster)
+	config.GroupVersion, config.APIPath, config.NegotiatedSerializer = &version, "/apis", scheme.Codecs.WithoutConversion()
+	if kind.Group == "" {
+		config.APIPath = "/api"
+	}
+	client, err := rest.RESTClientForConfigAndClient(config, s.http)
+	if err != nil {
+		return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
+	}
+	return cache.NewFilteredListWatchFromClient(client, kind.Resource, namespace, narrow), nil
+}
+
+// informer brings the objects of a kind into the tables once it runs. listed is done when its first list is there.
+func (s *session) informer(
+	kind snapshot.Kind, requests *cache.ListWatch, failed cache.WatchErrorHandlerWithContext,
+) (informer cache.SharedIndexInformer, listed cache.DoneChecker) {
+	var example runtime.Object = &unstructured.Unstructured{}
+	if !kind.Custom {
+		example = kind.New().(runtime.Object)
+	}
+	informer = cache.NewSharedIndexInformerWithOptions(requests, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
+	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, memo: s.memo, changed: s.changed})
+	// All three fail only on an informer that was started.
+	if err := errors.Join(err, informer.SetTransform(s.memo.transform(kind)), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
+		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))
+	}
+	return informer, registration.HasSyncedChecker()
+}

@@ -1,0 +1,49 @@
+package harness
+
+import (
+	"fmt"
+	"testing"
+
+	"headgate/gateway/snapshot"
+)
+
+// CRD is the definition of a custom kind, with a schema that accepts everything.
+func CRD(kind snapshot.Kind) string {
+	scope := "Cluster"
+	if kind.Namespaced {
+		scope = "Namespaced"
+	}
+	return fmt.Sprintf(`
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: %[1]s.%[2]s}
+spec:
+  group: %[2]s
+  scope: %[3]s
+  names: {plural: %[1]s, kind: %[4]s}
+  versions:
+  - {name: %[5]s, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+`, kind.Resource, kind.Group, scope, kind.Name, kind.Version)
+}
+
+// Install defines the custom ones among the kinds, and waits until discovery lists them.
+func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
+	t.Helper()
+	for _, kind := range kinds {
+		if !kind.Custom {
+			continue
+		}
+		c.Apply(t, CRD(kind))
+		Eventually(t, readyTimeout, func() error {
+			_, lists, _ := c.Client.Discovery().ServerGroupsAndResources()
+			for _, list := range lists {
+				for _, r := range list.APIResources {
+					if list.GroupVersion == kind.APIVersion() && r.Name == kind.Resource {
+						return nil
+					}
+				}
+			}
+			return fmt.Errorf("discovery does not list %s", kind.Resource)
+		})
+	}
+}

@@ -1,0 +1,204 @@
+package cluster
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/check"
+	"headgate/sync/kubewatch"
+	"headgate/sync/manifests"
+	"headgate/sync/rbac"
+	"headgate/test/cluster/harness"
+)
+
+func samples(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile("testdata/kinds.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
+	if kind.Namespaced {
+		return kind.Find(s, snapshot.Key{Namespace: "default", Name: "sample"})
+	}
+	return kind.Find(s, snapshot.Key{Name: "sample"})
+}
+
+func allFeatures() (features []snapshot.Feature) {
+	for _, kind := range snapshot.Kinds() {
+		features = append(features, kind.Feature)
+	}
+	return features
+}
+
+// grant applies the roles for the features, and returns a kubeconfig that has them.
+func grant(t *testing.T, c *harness.Cluster, features []snapshot.Feature) string {
+	t.Helper()
+	options := rbac.From(configured("", nil, ""))
+	options.Features = features
+	c.Apply(t, string(rbac.YAML(options, "test")))
+	kubeconfig := c.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
+	for _, rule := range rbac.Rules(options) {
+		awaitRight(t, clientOf(t, kubeconfig), rule, rule.Verbs, true)
+	}
+	return kubeconfig
+}
+
+// An entry in the table is enough for a kind to be granted, watched, and read from manifests with the same result.
+func TestEveryKindIsRead(t *testing.T) {
+	c := harness.Start(t)
+	c.Install(t, snapshot.Kinds()...)
+	c.Apply(t, samples(t))
+	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, allFeatures()), Features: allFeatures()})
+	watched := sees(t, source, unread(func(snapshot.Kind) snapshot.Cause { return "" }))
+
+	folder, err := manifests.New(manifests.Config{Folders: []string{"testdata"}, StateDir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	start(t, folder.Run)
+	<-folder.Changed()
+	written, _ := folder.Snapshot()
+
+	for _, kind := range snapshot.Kinds() {
+		if sampleOf(kind, watched) == nil {
+			t.Errorf("no %s was read: is there one in testdata/kinds.yaml?", kind.Name)
+		}
+		if diff := cmp.Diff(sampleOf(kind, watched), sampleOf(kind, written),
+			cmpopts.IgnoreTypes(snapshot.Meta{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
+			t.Errorf("%s (-API +manifests):\n%s%v", kind.Name, diff, written.Faults)
+		}
+	}
+
+	t.Run("a heartbeat is no change", func(t *testing.T) {
+		beat := `{"status":{"conditions":[{"type":"DiskPressure","status":"False","lastHeartbeatTime":"2026-01-02T03:04:05Z"}]}}`
+		if _, err := c.Client.CoreV1().Nodes().Patch(t.Context(), "sample", types.MergePatchType, []byte(beat), metav1.PatchOptions{}, "status"); err != nil {
+			t.Fatal(err)
+		}
+		c.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: then}") // comes after it on the same watch
+		if s := sees(t, source, nodes("sample then")); s.Nodes[0] != watched.Nodes[0] {
+			t.Errorf("the node is another object: %+v", s.Nodes[0])
+		}
+	})
+	t.Run("a malformed custom resource costs only itself", func(t *testing.T) {
+		c.Apply(t, "apiVersion: cilium.io/v2\nkind: CiliumNode\nmetadata: {name: odd}\nspec: {ipam: {podCIDRs: 7}}")
+		sees(t, source, func(s *snapshot.Snapshot) error {
+			if len(s.CiliumNodes) != 1 || len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "spec.ipam.podCIDRs") {
+				return fmt.Errorf("%d CiliumNodes, faults %v", len(s.CiliumNodes), s.Faults)
+			}
+			return nil
+		})
+	})
+	c.Delete(t, samples(t))
+	sees(t, source, func(s *snapshot.Snapshot) error {
+		for _, kind := range snapshot.Kinds() {
+			if sampleOf(kind, s) != nil {
+				return fmt.Errorf("the deleted %s is still there", kind.Name)
+			}
+		}
+		return nil
+	})
+}
+
+// unread expects a cause, or "", for each optional kind.
+func unread(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) error {
+	return func(s *snapshot.Snapshot) error {
+		causes := map[string]snapshot.Cause{}
+		for _, u := range s.Unread {
+			causes[u.Kind] = u.Cause
+		}
+		for _, kind := range snapshot.Kinds() {
+			if kind.Optional() && causes[kind.Name] != want(kind) {
+				return fmt.Errorf("unread: %v, want %q for %s", s.Unread, want(kind), kind.Name)
+			}
+		}
+		return nil
+	}
+}
+
+func nodes(want string) func(*snapshot.Snapshot) error {
+	return func(s *snapshot.Snapshot) error {
+		var names []string
+		for _, n := range s.Nodes {
+			names = append(names, n.Name)
+		}
+		if got := strings.Join(names, " "); got != want {
+			return fmt.Errorf("nodes %q, want %q", got, want)
+		}
+		return nil
+	}
+}
+
+func TestOptionalKindsComeAndGo(t *testing.T) {
+	c := harness.Start(t)
+	kubeconfig := grant(t, c, nil) // the roles of the first release
+	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: allFeatures(), Recheck: 200 * time.Millisecond})
+	expect := func(builtIn, custom snapshot.Cause) *snapshot.Snapshot {
+		t.Helper()
+		s := sees(t, source, unread(func(kind snapshot.Kind) snapshot.Cause {
+			if kind.Custom {
+				return custom
+			}
+			return builtIn
+		}))
+		if h := source.Health(); len(h.Forbidden) > 0 || strings.Contains(h.Trouble, "listed anew") {
+			t.Errorf("an optional kind makes the connection look unhealthy: %+v", h)
+		}
+		return s
+	}
+
+	expect(snapshot.Forbidden, snapshot.NotInstalled)
+	lines := doctor(t, configured(kubeconfig, nil, ""))["rbac"]
+	if len(lines) != 1 || lines[0].Verdict != check.Warn || !strings.Contains(lines[0].Message, "may not list, watch nodes") {
+		t.Errorf("doctor should warn about nodes only: %v", lines)
+	}
+	c.Install(t, snapshot.Kinds()...)
+	c.Apply(t, samples(t))
+	expect(snapshot.Forbidden, snapshot.Forbidden)
+	if n := strings.Count(log.String(), "resources: [nodes]"); n != 1 {
+		t.Errorf("the missing rule was logged %d times", n)
+	}
+
+	grant(t, c, allFeatures())
+	if s := expect("", ""); len(s.Nodes) != 1 || len(s.BlockAffinities) != 1 {
+		t.Errorf("readable, but not read: %+v", s)
+	}
+
+	// The role is taken away and the connection renewed: what was read stays.
+	if err := c.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	awaitRight(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
+	source.Relist()
+	if err := nodes("sample")(expect(snapshot.Forbidden, snapshot.Forbidden)); err != nil {
+		t.Error(err)
+	}
+
+	// What was deleted meanwhile is gone once the role is back.
+	c.Delete(t, "apiVersion: v1\nkind: Node\nmetadata: {name: sample}")
+	grant(t, c, allFeatures())
+	expect("", "")
+	sees(t, source, nodes(""))
+
+	for _, kind := range snapshot.Kinds() {
+		if kind.Custom {
+			c.Delete(t, harness.CRD(kind))
+		}
+	}
+	if s := expect("", snapshot.NotInstalled); len(s.BlockAffinities)+len(s.CiliumNodes) > 0 {
+		t.Errorf("objects outlive their definition: %+v", s)
+	}
+}

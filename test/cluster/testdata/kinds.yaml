@@ -1,0 +1,43 @@
+# One object named "sample" of each kind in snapshot.Kinds.
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: sample}
+spec: {controller: headgate.io/ingress}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: sample}
+spec: {defaultBackend: {service: {name: sample, port: {number: 80}}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: sample}
+spec: {clusterIP: 10.96.0.80, ipFamilies: [IPv4], ports: [{port: 80, targetPort: 8080}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: sample, labels: {kubernetes.io/service-name: sample}}
+addressType: IPv4
+ports: [{port: 8080}]
+endpoints: [{addresses: [10.244.1.2], nodeName: sample, targetRef: {kind: Pod, name: web}}]
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: sample}
+type: kubernetes.io/tls
+stringData: {tls.crt: a, tls.key: b}
+---
+apiVersion: v1
+kind: Node
+metadata: {name: sample}
+spec: {podCIDR: 10.244.1.0/24}
+---
+apiVersion: crd.projectcalico.org/v1
+kind: BlockAffinity
+metadata: {name: sample}
+spec: {node: sample, cidr: 10.244.1.0/26, state: confirmed, deleted: "false"}
+---
+apiVersion: cilium.io/v2
+kind: CiliumNode
+metadata: {name: sample}
+spec: {ipam: {podCIDRs: [10.244.1.0/24]}, health: {ipv4: 10.244.1.9}}
