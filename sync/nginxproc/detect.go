@@ -136,6 +136,7 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 type build struct {
 	version     string
 	openResty   bool
+	prefix      string
 	modulesPath string
 	hasLua      bool // built in
 	hasNDK      bool // built in
@@ -155,6 +156,9 @@ func parseVersion(text string) (build, error) {
 	b := build{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
 	for arg := range strings.FieldsSeq(text) {
 		b.hasHTTP3 = b.hasHTTP3 || strings.Trim(arg, "'") == "--with-http_v3_module"
+		if path, ok := strings.CutPrefix(arg, "--prefix="); ok {
+			b.prefix = strings.Trim(path, "'")
+		}
 		if path, ok := strings.CutPrefix(arg, "--modules-path="); ok {
 			b.modulesPath = strings.Trim(path, "'")
 		}
@@ -235,6 +239,10 @@ func (s Search) lua(inst *Installation, b build) error {
 		// OpenResty's lualib is made for its own version of the module; another nginx takes it last.
 		rotate := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
 		places, cPlaces = rotate(places), rotate(cPlaces)
+	} else if filepath.IsAbs(b.prefix) {
+		// Wherever OpenResty is installed, its libraries lie beside the folder of its nginx.
+		own := filepath.Join(b.prefix, "..", "lualib")
+		places, cPlaces = slices.Compact(slices.Insert(places, 0, own)), slices.Compact(slices.Insert(cPlaces, 0, own))
 	}
 	var errs []error
 	if inst.LuaPath == "" {

@@ -101,6 +101,16 @@ func TestDetect(t *testing.T) {
 				LuaCPath: "ROOT/usr/local/openresty/lualib/?.so",
 			},
 		},
+		"OpenResty in another prefix: its own libraries": {
+			nginx: map[string]string{"/opt/resty/bin/openresty": strings.Replace(openRestyVersion, "/usr/local/openresty", "/opt/resty", 1)},
+			files: append(debianFiles(),
+				"/opt/resty/lualib/resty/core.lua", "/opt/resty/lualib/resty/lrucache.lua", "/opt/resty/lualib/cjson.so"),
+			search: Search{Binary: "ROOT/opt/resty/bin/openresty"},
+			want: Installation{
+				Binary: "ROOT/opt/resty/bin/openresty", Version: "1.27.1", Reason: IsSet, OpenResty: true, Features: Features{HTTP2Directive: true, HTTP3: true},
+				LuaPath: "ROOT/opt/resty/lualib/?.lua;ROOT/opt/resty/lualib/?/init.lua", LuaCPath: "ROOT/opt/resty/lualib/?.so",
+			},
+		},
 		"both, Debian's in use": {
 			nginx:  map[string]string{openResty: openRestyVersion, "/usr/sbin/nginx": debianVersion},
 			files:  append(openRestyFiles(), debianFiles()...),
