@@ -113,7 +113,7 @@ func forms(secret []byte) []string {
 }
 
 func TestNoSecretOfAWholeGatewayIsInItsBundle(t *testing.T) {
-	if _, err := os.Stat("/usr/sbin/nginx"); err != nil {
+	if _, err := os.Stat(product.Proxy()); err != nil {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("nginx is missing, and CI skips nothing")
 		}

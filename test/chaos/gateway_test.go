@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"headgate/sync/admin"
 	"headgate/sync/luapush"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // harnessEventually polls f until it is well.
@@ -171,7 +171,7 @@ func lastLines(text string, n int) string {
 func (g *gateway) run(ctx context.Context) *exec.Cmd {
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), g.binary, "run", "--config", g.config())
 	cmd.Dir = g.dir
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "HEADGATE_") })
+	cmd.Env = product.Environment()
 	return cmd
 }
 
@@ -428,7 +428,7 @@ func (g *gateway) startNginx() {
 			g.t.Fatal(err)
 		}
 	}
-	cmd := exec.Command("/usr/sbin/nginx", "-p", g.runtimeDir+"/", "-c", filepath.Join(g.runtimeDir, "nginx.conf"))
+	cmd := exec.Command(product.Proxy(), "-p", g.runtimeDir+"/", "-c", filepath.Join(g.runtimeDir, "nginx.conf"))
 	cmd.Dir = g.runtimeDir
 	cmd.Stdout, cmd.Stderr = g.log, g.log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

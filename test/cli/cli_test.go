@@ -47,6 +47,8 @@ func TestScripts(t *testing.T) {
 		RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("PATH", bin+string(os.PathListSeparator)+env.Getenv("PATH"))
+			env.Setenv("NGINX_BINARY", product.Proxy())
+			env.Vars = append(env.Vars, product.ProxyVariables()...)
 			env.Defer(func() { endProcesses(t, env.WorkDir) })
 			return nil
 		},
@@ -62,7 +64,7 @@ func TestScripts(t *testing.T) {
 		},
 		Condition: func(cond string) (bool, error) {
 			if cond == "nginx" {
-				_, err := os.Stat("/usr/sbin/nginx")
+				_, err := os.Stat(product.Proxy())
 				if err != nil && os.Getenv("CI") == "true" {
 					return false, errors.New("nginx is missing, and CI skips nothing")
 				}

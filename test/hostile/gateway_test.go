@@ -72,17 +72,12 @@ func start(t *testing.T, extra string, variables ...string) *gateway {
 		t.Fatal(err)
 	}
 	p := product.NewGateway(t, extra)
-	p.Env = append(environment(), variables...)
+	p.Env = append(product.Environment(), variables...)
 	p.Start(path)
 	return &gateway{
 		t: t, dir: p.Dir, manifests: p.Manifests, http: p.HTTP, https: p.HTTPS, metrics: p.Metrics,
 		binary: path, cmd: p.Cmd, backends: map[string]*backend{},
 	}
-}
-
-// environment is that of the tests, whose own variables are none of the product's configuration.
-func environment() []string {
-	return slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "HEADGATE_") })
 }
 
 // write puts one file into the folder of manifests, as an editor does: whole, by a rename.
@@ -190,7 +185,7 @@ type problem struct {
 func (g *gateway) status() daemonStatus {
 	g.t.Helper()
 	cmd := exec.CommandContext(context.Background(), g.binary, "status", "-o", "json", "--config", filepath.Join(g.dir, "headgate.yaml"))
-	cmd.Env = environment()
+	cmd.Env = product.Environment()
 	out, err := cmd.Output()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

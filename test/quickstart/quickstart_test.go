@@ -57,7 +57,7 @@ func start(t *testing.T, env ...string) *run {
 	r := &run{tmp: tmp, lines: make(chan string)}
 	r.cmd = exec.Command("scripts/quickstart.sh")
 	r.cmd.Dir = root
-	r.cmd.Env = append(os.Environ(), append(env, "TMPDIR="+tmp)...)
+	r.cmd.Env = append(product.Environment(), append(env, "TMPDIR="+tmp)...)
 	r.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	out, in, err := os.Pipe()
 	if err != nil {

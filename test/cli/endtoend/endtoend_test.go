@@ -75,6 +75,7 @@ runtimeDir: %q
 		t.Fatal(err)
 	}
 	g.cmd = exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", g.config())
+	g.cmd.Env = product.Environment()
 	g.cmd.Stdout, g.cmd.Stderr = g.log, g.log
 	if err := g.cmd.Start(); err != nil {
 		t.Fatal(err)

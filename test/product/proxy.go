@@ -1,0 +1,26 @@
+package product
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"strings"
+)
+
+// Proxy is the nginx under test: the one that HEADGATE_TEST_PROXY names, or Debian's.
+func Proxy() string { return cmp.Or(os.Getenv("HEADGATE_TEST_PROXY"), "/usr/sbin/nginx") }
+
+// ProxyVariables are the environment variables that make headgate use the proxy under test. Without HEADGATE_TEST_PROXY
+// there are none, so that the search for a proxy is tested too.
+func ProxyVariables() []string {
+	if os.Getenv("HEADGATE_TEST_PROXY") == "" {
+		return nil
+	}
+	return []string{"HEADGATE_PROXY_BINARY=" + Proxy()}
+}
+
+// Environment is that of the test, with ProxyVariables as the only variables that configure headgate.
+func Environment() []string {
+	others := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "HEADGATE_") })
+	return append(others, ProxyVariables()...)
+}
