@@ -8,7 +8,7 @@ import (
 
 // forwardingHeaders are those by which a proxy tells a backend who the client is, what it asked for and over what.
 // Frameworks and servers believe them, so only a trusted proxy may send them. headgate writes some of the family itself
-// (peerHeaders); these are the others.
+// (peerHeaders); these are the others. forwarding.lua removes more by their prefixes.
 //
 // Left alone is what clients of common APIs send themselves (Authorization, X-Auth-Token, X-Auth-Key, X-Auth-User, X-Auth-Email),
 // and what is signed, so that backends check it (Cf-Access-Jwt-Assertion, X-Goog-Iap-Jwt-Assertion, X-Amzn-Oidc-Data).

@@ -1,28 +1,56 @@
---- Takes the headers by which proxies tell of clients away from requests of those who are no
--- trusted proxy. Mostly nginx.conf does it alone; this is for routes whose location has headers of
--- its own, and for all where some clients are trusted.
+--- Removes the headers that proxies use to describe a client, unless a trusted proxy sent them.
+-- nginx.conf removes the listed names itself, except where a location has its own headers or some
+-- clients are trusted. It cannot remove headers by prefix.
 local ffi = require "ffi"
 
-local ffi_string = ffi.string
+local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
 local _M = {}
 
---- @tparam table o names: the headers in lower case; get: reads variables of
+-- Families with an open set of names. Each begins with "x-" or "ss": see may_have_prefix.
+local PREFIXES = {
+    "x-forwarded-", "x-auth-request-", "x-webauth-", "x-authentik-", "x-pomerium-claim-",
+    "x-remote-extra-", "ssl-client-", "x-ssl-client-", "x-amzn-mtls-",
+}
+local SHORTEST = #"x-webauth-"
+-- nginx.conf reads or replaces these.
+local REPLACED = {
+    ["x-forwarded-for"] = true, ["x-forwarded-host"] = true, ["x-forwarded-port"] = true,
+    ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
+}
+local X, S = byte("xs", 1, 2)
+
+--- Rule out the usual headers of browsers without making a Lua string of their names.
+local function may_have_prefix(key)
+    return key.len > SHORTEST and (key.data[0] == X or key.data[1] == S)
+end
+
+local function has_prefix(name)
+    for i = 1, #PREFIXES do
+        if sub(name, 1, #PREFIXES[i]) == PREFIXES[i] then
+            return not REPLACED[name]
+        end
+    end
+    return false
+end
+
+--- @tparam table o names: the listed headers in lower case; get: reads variables of
 --   nginx; clear: ngx.req.clear_header; get_request: of resty.core.base; nginx: its functions, as
 --   resty.core.request declares them
--- @treturn function function() for the request at hand
+-- @treturn function function(prefixes_only) for the request at hand. prefixes_only: nobody is
+--   trusted, and nginx.conf removes the listed names
 function _M.new(o)
     local get, clear, get_request, C = o.get, o.clear, o.get_request, o.nginx
-    local family = {}
+    local listed = {}
     for _, name in ipairs(o.names) do
-        family[name] = true
+        listed[name] = true
     end
     local room, truncated = 64, ffi.new("int[1]")
     local headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
 
     -- No pairs and no table of all headers: LuaJIT compiles this (see variable.lua).
-    return function()
-        if get("headgate_trusted") == "1" then
+    return function(prefixes_only)
+        if not prefixes_only and get("headgate_trusted") == "1" then
             return
         end
         local request = get_request()
@@ -36,9 +64,12 @@ function _M.new(o)
         end
         for i = 0, n - 1 do
             local key = headers[i].key
-            local name = ffi_string(key.data, key.len)
-            if family[name] then
-                clear(name)
+            local suspect = may_have_prefix(key)
+            if suspect or not prefixes_only then
+                local name = ffi_string(key.data, key.len)
+                if listed[name] or suspect and has_prefix(name) then
+                    clear(name)
+                end
             end
         end
     end

@@ -320,8 +320,8 @@ function _M.new(o)
             end
         end
         local target = route.rewrite and rewritten(route, captures, path) or nil
-        if not r and (scheme == "forwarded" or o.own_headers[route.profile or ""]) then
-            distrust()
+        if not r then
+            distrust(scheme ~= "forwarded" and not o.own_headers[route.profile or ""])
         end
         return hand_over(route, upstream, id, target, r)
     end

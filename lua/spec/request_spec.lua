@@ -43,7 +43,7 @@ local function run(o)
         identify = function() out.identified = true end, metrics = o.metrics,
         body = function() return tonumber(o.var.content_length) or 0 end, bodies = o.bodies,
         streaming = { known = true }, own_headers = { known = true },
-        distrust = function() out.distrusted = true end,
+        distrust = function(prefixes_only) out.distrusted = not prefixes_only end,
         clients = { get = function(_, name) return o.lists[name] end },
     })(o.scheme or "http")
     out.upstream, out.label = handed.upstream(), handed.label()
@@ -246,9 +246,9 @@ describe("request", function()
             return run({ scheme = scheme, host = HOST, upstream = UP, route = route,
                 var = { host = "h", http_host = "h", headgate_scheme = "https" } }).distrusted
         end
-        assert.is_nil(distrusted("http", {}))
+        assert.is_false(distrusted("http", {}))
         assert.is_true(distrusted("forwarded", {}))
-        assert.is_nil(distrusted("https", { profile = "other" }))
+        assert.is_false(distrusted("https", { profile = "other" }))
         assert.is_true(distrusted("https", { profile = "known" }))
     end)
 

@@ -17,6 +17,8 @@ func dpForged() map[string]string {
 		"X-Forwarded-Uri", "X-Forwarded-Method", "X-Original-Url", "X-Rewrite-Url", "X-Client-Ip", "True-Client-Ip", "X-Forwarded-Email",
 		"X-Forwarded-Groups", "Ssl-Client-Verify", "Cf-Connecting-Ip", "X-Forwarded-Path", "Client-Ip", "X-Original-Host",
 		"X-Ssl-Client-S-Dn", "X-Client-Verify", "X-Userinfo",
+		// No list has these: they belong to a family by their prefix.
+		"X-Forwarded-Roles", "X-Forwarded-Hostname", "X-Auth-Request-Tenant", "Ssl-Client-San", "X-Remote-Extra-Scopes", "X-Webauth-Fullname",
 	} {
 		forged[name] = "forged"
 		forged[strings.ReplaceAll(name, "-", "_")] = "forged"
