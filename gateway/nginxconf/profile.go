@@ -272,7 +272,11 @@ func nextUpstream(w *writer, module literal, p profile) {
 
 // requestBody writes how much body there may be, how much of it is kept in memory, and how long a client may pause in it.
 func (c conf) requestBody(w *writer, p profile) {
-	w.lines(bodyCap(p.BodyClass))
+	if space := c.settings.BodySpaceBytes; p.BodyClass == model.BodyUnlimited && !p.Streams() && space > 0 {
+		w.directive("client_max_body_size", number(space)) // nothing else stops a chunked body before the disk is full
+	} else {
+		w.lines(bodyCap(p.BodyClass))
+	}
 	if pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute); p.Streams() && pause > c.bodyTimeout() {
 		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
 	}

@@ -91,3 +91,27 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		return nil
 	})
 }
+
+// TestABodyOfUnknownLengthIsBounded: on a path without a limit, a chunked body cannot grow beyond the space for all bodies.
+func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
+	settings := dpSettings()
+	settings.BodySpaceBytes = 3 << 20
+	buffered, streamed := dpRoute(model.PathPrefix, "/buffered", "d/a/80"), dpRoute(model.PathPrefix, "/streamed", "d/a/80")
+	buffered.Profile, buffered.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited}, 0
+	streamed.Profile, streamed.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited, RequestUnbuffered: true}, 0
+	p := dpStart(t, settings, buffered.Profile, streamed.Profile)
+	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}
+	p.model.Hosts = []*model.Host{dpHost("a.test", buffered, streamed)}
+	p.push()
+	chunk := fmt.Sprintf("%x\r\n%s\r\n", 1<<20, strings.Repeat("x", 1<<20))
+	for _, c := range []struct {
+		path string
+		mib  int // and one more byte
+		want int
+	}{{"/buffered", 2, 200}, {"/buffered", 3, 413}, {"/streamed", 3, 200}} {
+		body := strings.Repeat(chunk, c.mib) + "1\r\nx\r\n0\r\n\r\n"
+		if res := p.upload("a.test", c.path, "Transfer-Encoding: chunked", body).answer(); res.StatusCode != c.want {
+			t.Errorf("more than %d MiB to %s: %d, want %d", c.mib, c.path, res.StatusCode, c.want)
+		}
+	}
+}
