@@ -67,6 +67,8 @@ const (
 	SettingsWait Reason = "SettingsWait"
 	// TooManyPaths: a host, or the memory of the proxy, has no room for all paths of a namespace.
 	TooManyPaths Reason = "TooManyPaths"
+	// HealthChecksLate: a namespace needs more health checks at the same time than its share.
+	HealthChecksLate Reason = "HealthChecksLate"
 	// TooManyEndpoints: a Service has more endpoints than there is room for; the others get its requests.
 	TooManyEndpoints Reason = "TooManyEndpoints"
 	// ConfigRejected: nginx does not accept what the routes ask of it.

@@ -53,6 +53,7 @@ type Checker struct {
 	changed   chan struct{} // capacity 1: a signal, not a queue
 	wake      chan struct{} // capacity 1: the newest wanted set counts
 	published atomic.Pointer[[]snapshot.Verdict]
+	delayed   atomic.Pointer[[]string]
 	stats     atomic.Pointer[Stats]
 
 	mu     sync.Mutex // guards wanted
@@ -86,6 +87,7 @@ func New(config Config) *Checker {
 		c.log = slog.New(slog.DiscardHandler)
 	}
 	c.published.Store(&[]snapshot.Verdict{})
+	c.delayed.Store(&[]string{})
 	c.stats.Store(&Stats{})
 	return c
 }
@@ -99,7 +101,7 @@ func (c *Checker) Want(checks []compose.Check) {
 	signal(c.wake)
 }
 
-// Changed gets a value after Verdicts began to say something else.
+// Changed gets a value after Verdicts or Delayed began to say something else.
 func (c *Checker) Changed() <-chan struct{} { return c.changed }
 
 // Verdicts are those on the peers that are down, sorted by upstream and address. All others are well, or not yet known
@@ -131,6 +133,8 @@ type work struct {
 	told    teller
 	helped  bool // the lack of means was told
 	tasks   sync.WaitGroup
+
+	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
 }
 
 // watch is one upstream that is checked.
@@ -145,7 +149,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &work{
 		Checker: c, probes: map[key]*probe{}, watched: map[model.UpstreamID]*watch{}, results: make(chan outcome),
-		tenants: map[string]*tenant{}, told: teller{log: c.log},
+		tenants: map[string]*tenant{}, told: teller{log: c.log}, delayedAt: map[string]time.Time{},
 	}
 	defer w.tasks.Wait()
 	defer cancel()
@@ -180,6 +184,7 @@ func (w *work) beat() {
 		w.spread(now)
 	}
 	w.told.beat(now)
+	w.publishDelayed(now)
 	if w.dirty {
 		w.publish()
 	}

@@ -37,6 +37,14 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		if _, most := s.Running(); most > 32 || most < 20 {
 			t.Errorf("%d checks at once", most)
 		}
+		if got := fmt.Sprint(c.Delayed()); got != "[aaa aab]" {
+			t.Errorf("delayed namespaces: %s", got)
+		}
+		s.Slow(0)
+		script.After(2 * delayMemory)
+		if got := c.Delayed(); len(got) > 0 {
+			t.Errorf("delayed although all peers answer at once: %v", got)
+		}
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -16,7 +17,10 @@ type fakeChecker struct {
 	mu      sync.Mutex
 	wanted  []compose.Check
 	known   []snapshot.Verdict
+	delayed []string
 }
+
+func (c *fakeChecker) Delayed() []string { return c.delayed }
 
 func (c *fakeChecker) Changed() <-chan struct{} { return c.changed }
 
@@ -66,4 +70,17 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 			t.Errorf("told %v, %v", m.Verdicts, err)
 		}
 	})
+}
+
+func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
+	s := &snapshot.Snapshot{}
+	for _, key := range []snapshot.Key{{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"}} {
+		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
+	}
+	r := &compose.Result{Checks: []compose.Check{{Upstream: "shop/web/80"}, {Upstream: "slow/web/80"}, {Upstream: "slow/web/443#policy"}}}
+	l := &Loop{cfg: Config{Checker: &fakeChecker{delayed: []string{"slow"}}}}
+	got := l.withLateChecks(r, s).Problems
+	if len(got) != 1 || got[0].Object.UID != "slow/web" || got[0].Reason != problem.HealthChecksLate || !got[0].Warning {
+		t.Errorf("problems: %+v", got)
+	}
 }

@@ -41,6 +41,7 @@ type Checker interface {
 	Changed() <-chan struct{}
 	Want(checks []compose.Check)
 	Verdicts() []snapshot.Verdict
+	Delayed() []string
 }
 
 // Secrets reads Secrets that a source does not read by itself, as soon as they are named; *kubewatch.Source does. They stand in

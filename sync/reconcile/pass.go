@@ -74,7 +74,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if errors.Is(err, errRebuild) {
 			continue
 		}
-		result = l.pace.told(result, snap)
+		result = l.withLateChecks(l.pace.told(result, snap), snap)
 		l.result = result
 		if err != nil {
 			l.now.Ready = false

@@ -1,0 +1,41 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// withLateChecks adds a warning for each checked Service of a namespace that needs more health checks than its share.
+func (l *Loop) withLateChecks(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
+	if l.cfg.Checker == nil {
+		return r
+	}
+	delayed := l.cfg.Checker.Delayed()
+	if len(delayed) == 0 {
+		return r
+	}
+	late := map[snapshot.Key]bool{}
+	for _, check := range r.Checks {
+		namespace, rest, _ := strings.Cut(string(check.Upstream), "/")
+		name, _, _ := strings.Cut(rest, "/")
+		late[snapshot.Key{Namespace: namespace, Name: name}] = slices.Contains(delayed, namespace)
+	}
+	var problems []problem.Problem
+	for _, service := range s.Services {
+		if !late[service.Key] {
+			continue
+		}
+		problems = append(problems, problem.Problem{
+			Object: problem.ObjectOf("Service", &service.Meta), Field: "metadata.annotations[headgate.io/health-check]",
+			Reason: problem.HealthChecksLate, Warning: true,
+			Message: fmt.Sprintf("health checks are late, because namespace %s needs more of them at the same time than its share; "+
+				"write a longer interval or a shorter timeout, or ask the administrator to raise healthChecks.concurrency", service.Namespace),
+		})
+	}
+	return r.With(problems)
+}
