@@ -193,3 +193,23 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 		t.Errorf("the damaged keyring was not put aside: %q, %v", b, err)
 	}
 }
+
+// The sample was written by the first release, with the configured secret retired. Its secrets protect nothing.
+func TestTheKeyringOfTheFirstRelease(t *testing.T) {
+	dir := t.TempDir()
+	key, ring := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "gossip.keyring")
+	if err := errors.Join(os.CopyFS(dir, os.DirFS("testdata/first-release")), os.Chmod(key, 0o600), os.Chmod(ring, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	configured, err := ReadSecretFile(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	k, err := openKeyring(ring, configured, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, retired := k.retiredAt("bfedfa2b"); !retired || k.Turn != 1 || idList(k.Secrets) != "9efa711d,9e685967" {
+		t.Errorf("secrets %s, turn %d, retired %v", idList(k.Secrets), k.Turn, k.Retired)
+	}
+}

@@ -1,0 +1,192 @@
+// Package upgrade starts today's daemon on the files that a released one has stored.
+//
+// testdata/first-release/state was written by the binary of the first release, and must never be regenerated. It served the manifests
+// beside it, at first without the Ingress z-younger, and with good versions of the Ingress broken (for kept.test) and of the Service
+// plain (with p2c). The gossip keyring has its sample in sync/gossip.
+package upgrade
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+const (
+	sample   = "testdata/first-release"
+	patience = 2 * time.Minute
+)
+
+var binary string
+
+func TestMain(m *testing.M) { product.Main(m, &binary) }
+
+// With an empty source, lossguard.json keeps the state log in force, and applied.json brings the profiles that it needs.
+func TestStoredStateIsServedWithoutASource(t *testing.T) {
+	h := newHost(t)
+	h.start(t)
+	h.await(t, `it listed 12 routes, 2 endpoints, 2 services, 1 secrets`, "status")
+	h.await(t, `applied [1-9]`, "status")
+	h.await(t, `serves +6 hosts, 11 routes`, "status")
+	h.servesSample(t)
+}
+
+// With the source, last-good.json stands in for broken objects, and the first-seen times decide a conflict.
+func TestStoredVersionsAndAgesCount(t *testing.T) {
+	h := newHost(t)
+	must(t, os.CopyFS(h.Manifests, os.DirFS(sample+"/manifests")))
+	h.start(t)
+	h.await(t, `belongs to Ingress default/a-older`, "status")
+	h.await(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.servesSample(t)
+}
+
+// What a daemon stores for the same manifests has the modes that docs/security.md promises.
+func TestModesOfStoredSecrets(t *testing.T) {
+	h := newHost(t)
+	must(t, os.RemoveAll(filepath.Join(h.Dir, "state")))
+	must(t, os.CopyFS(h.Manifests, os.DirFS(sample+"/manifests")))
+	h.start(t)
+	h.await(t, `PathConflict`, "status")
+	for pattern, most := range map[string]fs.FileMode{
+		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640, "state/manifests-last-good/*": 0o600,
+		"state/bodies/*": 0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
+	} {
+		var files []string
+		netns.Eventually(t, patience, pattern+" is written", func() bool {
+			files, _ = filepath.Glob(filepath.Join(h.Dir, pattern))
+			return len(files) > 0
+		})
+		for _, file := range files {
+			info, err := os.Stat(file)
+			must(t, err)
+			if mode := info.Mode().Perm(); mode&^most != 0 {
+				t.Errorf("%s has mode %#o, want at most %#o", file, mode, most)
+			}
+		}
+	}
+}
+
+// host has a network of its own, where the ports of the sample's backends are free.
+type host struct {
+	*product.Gateway
+	network *netns.Namespace
+}
+
+func newHost(t *testing.T) host {
+	t.Helper()
+	h := host{product.NewGateway(t, ""), netns.New(t)}
+	must(t, os.CopyFS(filepath.Join(h.Dir, "state"), os.DirFS(sample+"/state")))
+	guard := filepath.Join(h.Dir, "state", "lossguard.json") // it names its source
+	text, err := os.ReadFile(guard)
+	must(t, err)
+	must(t, os.WriteFile(guard, bytes.ReplaceAll(text, []byte("/srv/sample/manifests"), []byte(h.Manifests)), 0o600))
+
+	h.backend(t, "127.0.0.1:8080").Start()
+	secure := h.backend(t, "127.0.0.1:8443")
+	secure.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS12}
+	secure.StartTLS()
+	return h
+}
+
+// backend answers with the path that it was asked for.
+func (h host) backend(t *testing.T, address string) *httptest.Server {
+	t.Helper()
+	s := &httptest.Server{Config: &http.Server{
+		ReadHeaderTimeout: patience,
+		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.URL.Path) }),
+	}}
+	must(t, h.network.Do(func() (err error) {
+		s.Listener, err = net.Listen("tcp", address)
+		return err
+	}))
+	t.Cleanup(s.Close)
+	return s
+}
+
+func (h host) start(t *testing.T) {
+	t.Helper()
+	must(t, h.network.Do(func() error {
+		h.Start(binary)
+		return nil
+	}))
+}
+
+// await repeats a command until its output matches.
+func (h host) await(t *testing.T, pattern string, command ...string) {
+	t.Helper()
+	var out []byte
+	defer func() { t.Logf("headgate %s:\n%s", command, out) }()
+	netns.Eventually(t, patience, pattern, func() bool {
+		out, _ = exec.CommandContext(t.Context(), binary, append(command, "--config", h.Config)...).CombinedOutput() // status exits with 1 while degraded
+		return regexp.MustCompile(pattern).Match(out)
+	})
+}
+
+func (h host) servesSample(t *testing.T) {
+	t.Helper()
+	for url, want := range map[string]string{
+		"http://shop.test/": "308", "https://shop.test/a": "200 /a from shop.test", "http://rewrite.test/api/x": "200 /v1/x",
+		"http://closed.test/": "503", "http://mutual.test/": "200 /", "http://kept.test/": "200 /", "http://moved.test/": "404",
+		"http://contested.test/": "200 /",
+	} {
+		if got := h.get(t, url); got != want {
+			t.Errorf("GET %s: %q, want %q", url, got, want)
+		}
+	}
+	if refused, _ := filepath.Glob(filepath.Join(h.Dir, "state", "*.refused")); len(refused) > 0 {
+		t.Errorf("files were refused: %v", refused)
+	}
+}
+
+// get returns the status and, of a good answer, the body and the name in the certificate.
+func (h host) get(t *testing.T, url string) string {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)
+	must(t, err)
+	listener := map[string]string{"http": h.HTTP, "https": h.HTTPS}[req.URL.Scheme]
+	transport := &http.Transport{
+		DisableKeepAlives: true, ResponseHeaderTimeout: patience,
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
+		DialContext: func(ctx context.Context, network, _ string) (conn net.Conn, err error) {
+			err = h.network.Do(func() (err error) {
+				conn, err = new(net.Dialer).DialContext(ctx, network, listener)
+				return err
+			})
+			return conn, err
+		},
+	}
+	res, err := transport.RoundTrip(req)
+	must(t, err)
+	defer func() { _ = res.Body.Close() }()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Sprint(res.StatusCode)
+	}
+	body, err := io.ReadAll(res.Body)
+	must(t, err)
+	if res.TLS != nil {
+		return fmt.Sprintf("200 %s from %s", body, res.TLS.PeerCertificates[0].Subject.CommonName)
+	}
+	return fmt.Sprintf("200 %s", body)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
