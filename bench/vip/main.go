@@ -24,21 +24,24 @@ type plan struct {
 	flows      int // open connections of each family
 	starts     int // of a cluster
 	takeovers  int // of 1,000 addresses
+	moves      int // planned ones in a row
 	keepalived bool
 }
 
 func main() {
 	p := plan{
-		repeats: 7, rivals: 7, longPause: 10 * time.Second, load: load{lasts: time.Minute, hogs: hogs}, flows: 50, starts: 7, takeovers: 7, keepalived: true,
+		repeats: 7, rivals: 7, longPause: 10 * time.Second, load: load{lasts: time.Minute, hogs: hogs}, flows: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
 	}
 	if stage.Quick() {
 		p.repeats, p.rivals, p.longPause, p.load.lasts, p.starts, p.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1
+		p.moves = 0 // its load would disturb the parts that run beside it
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-vip", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
 		Flags: func(flags *flag.FlagSet) {
 			flags.IntVar(&p.repeats, "repeats", p.repeats, "`times` that each event is played")
 			flags.IntVar(&p.rivals, "rivals", p.rivals, "`times` for keepalived")
+			flags.IntVar(&p.moves, "moves", p.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
 			flags.BoolVar(&p.keepalived, "keepalived", p.keepalived, "measure keepalived, too")
 			flags.DurationVar(&p.load.lasts, "load", p.load.lasts, "`time` under load in which nothing may move")
 			flags.IntVar(&p.load.hogs, "hogs", p.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")

@@ -35,6 +35,7 @@ type survivors struct{ open, alive int }
 type figures struct {
 	ours, theirs *side
 	starts       []float64 // ms
+	moves        moves
 	flaps        int
 	takeovers    []float64 // ms
 	beside       struct{ quiet, taken, back waits }
@@ -78,7 +79,7 @@ func (b *bench) play(t testing.TB) {
 	for _, part := range []struct {
 		key string
 		do  func(testing.TB)
-	}{{"cluster_start", b.clusterStarts}, {"takeover_1000", b.takeovers}} {
+	}{{"cluster_start", b.clusterStarts}, {"takeover_1000", b.takeovers}, {"planned_moves", b.plannedMoves}} {
 		if b.wanted.MatchString(part.key) {
 			parts = append(parts, part.do)
 		}

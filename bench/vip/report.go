@@ -86,16 +86,18 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	result["takeover_1000_others_ms"] = figure.SpreadOf(f.beside.taken.longest).Rounded(1)
 	result["takeover_1000_others_failed"] = f.beside.taken.failed + f.beside.back.failed
 	result["cluster_start_ms"] = figure.SpreadOf(f.starts).Rounded(1)
+	result["planned_moves"] = f.moves
 	result["flows_survived"] = share(f.ours)
 	result["false_failovers"] = f.moved
 	if _, err := fmt.Fprintf(out, `
 open connections that survived planned_stop   headgate %s, keepalived %s
+planned moves among 3 hosts                   %s
 1,000 addresses taken over and announced      %s ms
   longest wait at another address of the host %s; as they go back: %s; before: %s
 3 hosts started at once, first owner          %s ms; moves after that: %d
 under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d
 
-`, counted(f.ours), counted(f.theirs), spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet, spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
+`, counted(f.ours), counted(f.theirs), f.moves, spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet, spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
 		return err //nolint:wrapcheck // the writer's own words
 	}
 	return figure.Result(out, result) //nolint:wrapcheck // the writer's own words

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/bench/figure"
+	"headgate/test/vip/lab"
+	"headgate/vip/process"
+)
+
+const (
+	// requestsPerMove sets the pace: 200 moves are spread over a million requests.
+	requestsPerMove = 5000
+	// hangLimit separates a request that hangs from one that is slow on a busy machine.
+	hangLimit = 10 * time.Second
+)
+
+// moves is what clients noticed of a series of planned moves.
+type moves struct {
+	Moves    int     `json:"moves"`
+	Upgrades int     `json:"proxy_upgrades"`
+	Restarts int     `json:"restarts"` // of the owner's VIP process
+	Requests int     `json:"requests"`
+	Failed   int     `json:"failed"`
+	Gaps     int     `json:"gaps"` // times that no host had the address
+	Longest  float64 `json:"longest_ms"`
+}
+
+func (m moves) String() string {
+	if m.Moves == 0 {
+		return "not measured"
+	}
+	return fmt.Sprintf("%d (%d by restarts), %d upgrades of nginx: %d of %d requests failed, the slowest took %.0f ms; times without an owner: %d",
+		m.Moves, m.Restarts, m.Upgrades, m.Failed, m.Requests, m.Longest, m.Gaps)
+}
+
+func (m *moves) count(t testing.TB, attempts []lab.Attempt) {
+	t.Helper()
+	m.Requests += len(attempts)
+	for _, a := range attempts {
+		m.Longest = max(m.Longest, figure.Milliseconds(a.Ended.Sub(a.Began)))
+		if a.Error != "" {
+			m.Failed++
+			t.Logf("planned_moves: a request that began at %s failed: %s", a.Began.Format(time.StampMicro), a.Error)
+		}
+	}
+}
+
+// plannedMoves moves a VIP among three hosts in random order while their proxies are upgraded. Half of the moves follow the
+// previous one within 200 ms, the others after seconds.
+func (b *bench) plannedMoves(t testing.TB) {
+	t.Helper()
+	if b.plan.moves == 0 {
+		return
+	}
+	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("nopreempt: true")})
+	for _, h := range l.Hosts {
+		h.Upgradable = true
+	}
+	kernel := l.Watch(t)
+	l.Start(t)
+	owner, m := l.Settled(t), &b.figures.moves
+	began := kernel.Mark(t)
+	clients := []*lab.Client{
+		lab.NewPatientClient(t, l.Client, lab.Web4(), 400*time.Microsecond, hangLimit),
+		lab.NewPatientClient(t, l.Client, lab.Web6(), 800*time.Microsecond, hangLimit),
+	}
+	for m.Moves < b.plan.moves {
+		if m.Moves%2 == 0 {
+			l.Hosts[draw(len(l.Hosts))].UpgradeProxy(t)
+			m.Upgrades++
+		}
+		owner = m.move(t, l, kernel, owner)
+		pause(t, draw(200*time.Millisecond))
+		if m.Moves < b.plan.moves && draw(2) == 0 {
+			continue
+		}
+		for m.Requests < m.Moves*requestsPerMove {
+			pause(t, 50*time.Millisecond)
+			for _, c := range clients {
+				m.count(t, c.Cut(t))
+			}
+		}
+	}
+	for _, c := range clients {
+		m.count(t, c.Finish(t))
+	}
+	m.Gaps = kernel.Shares(t, lab.Web4(), began).Gaps + kernel.Shares(t, lab.Web6(), began).Gaps
+}
+
+// move returns the next owner. One move in four is caused by a restart of the VIP process, as in an upgrade of the package.
+func (m *moves) move(t testing.TB, l *lab.Lab, kernel *lab.Kernel, owner *lab.Host) *lab.Host {
+	t.Helper()
+	m.Moves++
+	if draw(4) == 0 {
+		m.Restarts++
+		owner.StopVIP(t)
+		owner.StartVIP(t)
+		return l.Settled(t)
+	}
+	next := l.Hosts[(slices.Index(l.Hosts, owner)+1+draw(len(l.Hosts)-1))%len(l.Hosts)]
+	owner.Order(t, "move", process.Order{VIP: "web", Host: next.Name})
+	until(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(lab.Web4()), []string{next.Name}) })
+	return next
+}
+
+func draw[N int | time.Duration](below N) N { return rand.N(below) } //nolint:gosec // not a secret
