@@ -51,7 +51,24 @@ func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 	if winner.version == nil {
 		return "", false
 	}
+	if oldest := h.entries[0]; winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
+		h.problems = append(h.problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+			"%s is older and serves host %q with the default certificate, which is valid for it, so Secret %s is not used; remove the name of the Secret here",
+			oldest.served.Key(), h.name, winner.secret())))
+		return "", true
+	}
 	return h.certificateOf(winner), true
+}
+
+// reliesOnDefault reports whether the oldest object of the host has working https without configuring TLS, and c would replace its
+// certificate from another namespace.
+func (h *hostBuild) reliesOnDefault(oldest *entry, c tlsClaim) bool {
+	id := h.options.Settings.DefaultCertificate
+	if id == "" || id == certificateID(c.secret()) || oldest.parsed.Meta.Namespace == c.version.Meta.Namespace {
+		return false
+	}
+	cert, _ := h.lookUp(keyOfCertificate(id)) // a broken Secret is reported where it is served
+	return cert != nil && cert.covers(h.name)
 }
 
 // refuseForAny notifies those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that

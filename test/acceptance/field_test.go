@@ -267,6 +267,30 @@ func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	}
 }
 
+// A host that the default certificate is valid for keeps it when another namespace adds a path with its own certificate.
+func TestStrangerLeavesDefaultCertificate(t *testing.T) {
+	g := start(t, "defaultCertificate: default/corp\n")
+	manifests := join(g.service("echo"), tlsSecret(t, "corp", "corp", "*.corp.test"))
+	cases := map[string]struct{ namespace, want string }{
+		"pay.corp.test": {"other", "corp"}, "own.corp.test": {"default", "added"}, "elsewhere.test": {"other", "added"},
+	}
+	for host, c := range cases {
+		manifests = join(manifests,
+			ingress(host, host, "/", "Prefix", "echo", created("2020-01-01T00:00:00Z")),
+			inNamespace(c.namespace, ingress("new."+host, host, "/new", "Prefix", "echo", created("2021-01-01T00:00:00Z"), tlsSection(host, host))),
+			inNamespace(c.namespace, tlsSecret(t, host, "added", host)))
+	}
+	g.apply(manifests)
+	for host, c := range cases {
+		if a := g.wants("https://"+host+"/", "200 echo"); a.leaf != c.want {
+			t.Errorf("%s shows the certificate of %q, want %q", host, a.leaf, c.want)
+		}
+	}
+	if problems := fmt.Sprint(g.problemsOf("new.pay.corp.test")); !strings.Contains(problems, "Ingress default/pay.corp.test is older") {
+		t.Errorf("the problems of the younger Ingress: %s", problems)
+	}
+}
+
 // A younger Ingress of another namespace changes nothing for older paths.
 func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	g := start(t, "")
