@@ -45,6 +45,7 @@ type Config struct {
 
 	Publish      Publish      `mapstructure:"publish"`
 	Upstreams    Upstreams    `mapstructure:"upstreams"`
+	Reach        Reach        `mapstructure:"reach"`
 	Status       Status       `mapstructure:"status"`
 	DNS          DNS          `mapstructure:"dns"`
 	HealthChecks HealthChecks `mapstructure:"healthChecks"`
@@ -259,6 +260,7 @@ func Default() Config {
 			NextUpstream: "error timeout", NextUpstreamTries: 3, RetryBudget: "20%",
 			Eject: true, EjectFailures: 3, EjectTime: Duration(5 * time.Second), EjectMaxTime: Duration(300 * time.Second),
 		},
+		Reach:        defaultReach(),
 		Status:       Status{Enabled: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status"},
 		Metrics:      Metrics{Listen: "127.0.0.1:9790", Requests: true},
 		AccessLog:    AccessLog{Format: Combined},

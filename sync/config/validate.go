@@ -79,6 +79,7 @@ func validate(c *Config) []*FieldError {
 	v.http(c)
 	v.publish(&c.Publish)
 	v.upstreams(&c.Upstreams)
+	v.reach(&c.Reach)
 	v.status(&c.Status)
 	v.dns(&c.DNS)
 	within(v, "healthChecks.concurrency", c.HealthChecks.Concurrency, 1, 65536)

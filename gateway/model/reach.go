@@ -1,0 +1,15 @@
+package model
+
+// ReachMode says which addresses the requests for a Service are sent to.
+type ReachMode string
+
+// The modes. The zero value means ReachAuto.
+const (
+	ReachAuto     ReachMode = "auto"     // pods where they answer, otherwise the NodePort
+	ReachPod      ReachMode = "pod"      // always pods
+	ReachNodePort ReachMode = "nodeport" // the NodePort of nodes
+	ReachService  ReachMode = "service"  // the ClusterIP
+)
+
+// ReachModes lists the modes, the default first.
+func ReachModes() []ReachMode { return []ReachMode{ReachAuto, ReachPod, ReachNodePort, ReachService} }
