@@ -40,6 +40,7 @@ func describeUpstream(f fields) []Part {
 	w = w.add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
 	w = w.add("retries a second that are always allowed", strconv.FormatInt(or[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
 	w = w.add("headgate.io/slow-start", milliseconds(read[int64](f, fieldSlowStartMs)), "0s")
+	w = w.derived("reach.connectTimeout", milliseconds(read[int64](f, fieldReconnectMs)))
 	w = w.derived("endpoints in reserve", strconv.FormatBool(read[bool](f, fieldReserve)))
 	w = w.derived("peers that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
 	return append([]Part{{Settings: w}}, describePeers(f)...)

@@ -49,6 +49,7 @@ const (
 	fieldPeers       = "peers"
 	fieldDraining    = "draining"
 	fieldDown        = "down"
+	fieldReconnectMs = "reconnectMs"
 	fieldReserve     = "reserve"
 	fieldOutside     = "outside"
 

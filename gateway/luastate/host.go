@@ -178,7 +178,7 @@ func lengths(prefix map[string]int) []int64 {
 // encodeRoute leaves out what is the default:
 //
 //	{"backends": [id], "weights": [w], "unavailable": true, "redirect": {"status", "keepSlash"},
-//	 "rewrite": [literal or group number], "policy": "connect,send,read,tries,total" (ms; total 0: no bound),
+//	 "rewrite": [literal or group number], "policy": "connect,send,read,tries,total" (ms; total 0: no bound; then ",1" if connect must not be shortened),
 //	 "maxBody": bytes, "profile": name, "pool": name, "cookiePath": path, "peerHost": host,
 //	 "noLog": true, "source": [kind, namespace, name, service, port]}
 //
@@ -307,6 +307,13 @@ func encodeFilter(j *jsonWriter, f model.Filter) {
 	}
 }
 
+// needsWholeConnectTimeout is true where model.Upstream.Reconnect would do harm: nginx does not try again after a time-out, or the
+// time-out includes a TLS handshake, which a busy peer would have to begin again and again.
+func needsWholeConnectTimeout(p *model.Profile) bool {
+	return p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS ||
+		p.RetryOn != 0 && (p.RetryOn&model.RetryTimeout == 0 || p.RetryOn&model.RetryNever != 0)
+}
+
 // policy is what the balancer is told of a route, "" for the defaults. It is one string because it
 // is handed over in one variable of nginx.
 func policy(r *model.Route) string {
@@ -323,7 +330,8 @@ func policy(r *model.Route) string {
 	connect := milliseconds(r.Timeouts.Connect, defaultConnect)
 	send := milliseconds(r.Timeouts.Send, defaultSend)
 	read := milliseconds(r.Timeouts.Read, defaultRead)
-	if connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() &&
+	patient := needsWholeConnectTimeout(&r.Profile)
+	if !patient && connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() &&
 		read == defaultRead.Milliseconds() && tries == defaultTries && r.Retry.Total <= 0 {
 		return ""
 	}
@@ -332,6 +340,10 @@ func policy(r *model.Route) string {
 		total = milliseconds(r.Retry.Total, 0)
 	}
 	var j jsonWriter
-	j.numbers([]int64{connect, send, read, tries, total})
+	values := []int64{connect, send, read, tries, total}
+	if patient {
+		values = append(values, 1)
+	}
+	j.numbers(values)
 	return string(j.buf[1 : len(j.buf)-1])
 }

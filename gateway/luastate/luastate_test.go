@@ -63,7 +63,7 @@ func TestBodies(t *testing.T) {
 		"everything a route can say": {
 			&model.Host{Name: "", Routes: []*model.Route{tuned}},
 			`{"name":"","exact":{"/x":1},"routes":[{"backends":["d/a/80","d/b/80"],"weights":[1,3],"redirect":{"status":308,"keepSlash":true},` +
-				`"rewrite":["/new/",2],"policy":"1000,60000,90000,2,1500","profile":"` + tuned.Profile.Name() + `","pool":"headgate_https_0123456789ab",` +
+				`"rewrite":["/new/",2],"policy":"1000,60000,90000,2,1500,1","profile":"` + tuned.Profile.Name() + `","pool":"headgate_https_0123456789ab",` +
 				`"maxBody":5242880,"cookiePath":"/x","noLog":true,` + source + `}]}`,
 		},
 		"unavailable": {

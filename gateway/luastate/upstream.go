@@ -11,7 +11,7 @@ import (
 //
 //	{"algorithm", "hash": [[kind, name]], "subset": n, "cookie": {…}, "clientIP": seconds, "limits": {…},
 //	 "ejection": {…}, "budget": {…}, "slowStartMs": ms, "peers": ["10.0.0.1:80"], "weights": [w] (left out when
-//	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true}
+//	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms}
 //
 // Peers are flat strings, which decode five times faster than objects. "down" names some of the others.
 func encodeUpstream(u *model.Upstream) []byte {
@@ -24,6 +24,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		encodeEjection(&j, u.Ejection)
 		encodeBudget(&j, u.Budget)
 		j.milliseconds(fieldSlowStartMs, u.SlowStart)
+		j.milliseconds(fieldReconnectMs, u.Reconnect)
 		encodePeers(&j, u.Peers)
 		if u.Reserve {
 			j.yes(fieldReserve)

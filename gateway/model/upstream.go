@@ -34,6 +34,9 @@ type Upstream struct {
 	Reserve bool
 	// Outside is set where some peers need not be pods: requests to them may come back to the gateway.
 	Outside bool
+	// Reconnect, when > 0, is how long a connection may take before a new one is tried, to the same peer if there is no other. A few of
+	// these count neither as tries nor against the retry budget. Retransmitted SYNs would all go to the same dead pod.
+	Reconnect time.Duration
 }
 
 // SeesEnds tells whether the proxy must see the end of each request to balance this upstream.
@@ -142,6 +145,7 @@ type RetryBudget struct {
 // HealthCheck asks each peer of an upstream whether it is well. Zero values mean the defaults in brackets.
 type HealthCheck struct {
 	Protocol Protocol      // ProtocolHTTP, ProtocolHTTPS (not verified) or ProtocolTCP
+	Port     uint16        `json:",omitzero"` // [that of the peer]
 	Path     string        // of HTTP ["/"]
 	Host     string        // Host header of HTTP [the address]
 	Interval time.Duration // 1 s to 1 h [10 s]

@@ -10,7 +10,7 @@ local round_robin = require "headgate.balancer.round_robin"
 local REFUSED, TIMED_OUT = require("headgate.peers").REFUSED, require("headgate.peers").TIMED_OUT
 
 local format, gmatch, rep = string.format, string.gmatch, string.rep
-local min, tonumber = math.min, tonumber
+local huge, max, min, tonumber = math.huge, math.max, math.min, tonumber
 
 local _M = {}
 
@@ -31,6 +31,11 @@ local CLOSED = "502" -- of a try whose connection broke
 -- worker for seconds with each request.
 local FREE_TRIES = 8
 local ROUNDS = 5
+-- So many connections of a request are given up early where an upstream has reconnect, and are
+-- free, too. If a third of the pods behind a NodePort are dead, 1 of 6500 requests needs more.
+local RECONNECTS = 8
+-- proxy_connect_timeout of nginx.conf, in seconds.
+local CONNECT = 5
 
 local function options(o, decoded)
     return {
@@ -58,7 +63,8 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 -- @tparam table o crc32: function(string) number; random: as math.random; now: function() seconds
 --   of a clock that never jumps; peers: see peers.lua; ngx: for affinity
 -- @treturn function its values have kind, count (of peers), pool, life, ready and draining (nil
---   without peers), affinity (nil without), outside (nil where all peers are pods)
+--   without peers), affinity (nil without), outside (nil where all peers are pods),
+--   reconnect (seconds, or nil: see model.Upstream)
 function _M.builder(o)
     local met = 0
 
@@ -86,6 +92,9 @@ function _M.builder(o)
         end
         if decoded.outside then
             upstream.outside = true
+        end
+        if decoded.reconnectMs then
+            upstream.reconnect = decoded.reconnectMs / 1000
         end
         if #life.draining > 0 then
             upstream.draining = make(algorithm, life.draining, same.draining, opts)
@@ -159,10 +168,13 @@ local function take(upstream, ctx)
     end
 end
 
---- Read a policy: "connect,send,read,tries,total", times in milliseconds.
--- @treturn table tries; connect, send, read, total in seconds, nil for nginx's own or no bound
+--- Read a policy: "connect,send,read,tries,total", times in milliseconds; then ",1" if the
+-- connect time-out must not be shortened.
+-- @treturn table tries; connect, send, read, total in seconds, nil for nginx's own or no bound;
+--   patient: true or nil
 function _M.parse_policy(text)
-    local connect, send, read, tries, total = text:match("^(%d+),(%d+),(%d+),(%d+),?(%d*)$")
+    local connect, send, read, tries, total, patient =
+        text:match("^(%d+),(%d+),(%d+),(%d+),?(%d*),?(1?)$")
     if not tries then
         return DEFAULT_POLICY
     end
@@ -170,7 +182,7 @@ function _M.parse_policy(text)
     return {
         connect = tonumber(connect) / 1000, send = tonumber(send) / 1000,
         read = tonumber(read) / 1000, tries = tonumber(tries),
-        total = total > 0 and total / 1000 or nil,
+        total = total > 0 and total / 1000 or nil, patient = patient == "1" or nil,
     }
 end
 
@@ -226,6 +238,31 @@ function _M.closed(statuses, connect_times, header_times)
         end
     end
     return n
+end
+
+--- How many tries timed out without a connection.
+-- @tparam string statuses $upstream_status
+-- @tparam string connect_times $upstream_connect_time
+-- @treturn number
+-- @treturn boolean the last one did
+function _M.unanswered(statuses, connect_times)
+    local n, last = 0, false
+    local connects = gmatch(connect_times or "", "[%d.-]+")
+    for status in gmatch(statuses or "", "[%d-]+") do
+        local connected = connects() ~= "-"
+        if status ~= "-" then
+            last = not connected and tonumber(status) == GATEWAY_TIMEOUT
+            n = n + (last and 1 or 0)
+        end
+    end
+    return n, last
+end
+
+--- The short connect time-out of an upstream, if the route allows another try after it.
+local function reconnect_of(upstream, policy)
+    local short = upstream.reconnect
+    return short and policy.tries > 1 and not policy.patient
+        and short < min(policy.connect or CONNECT, policy.total or huge) and short
 end
 
 --- Make the function of the balancer phase.
@@ -284,12 +321,14 @@ function _M.new(o)
             return
         end
         local policy = policy_of(life)
-        if policy.connect then
-            api.set_timeouts(policy.connect, policy.send, policy.read)
+        local short = upstream.reconnect and reconnect_of(upstream, policy)
+        if short or policy.connect then
+            api.set_timeouts(short or policy.connect, policy.send, policy.read)
         end
         -- One more at a time, and only while the budget has one: without a try left nginx gives the
         -- client the error as it is, but a try that is refused later always ends in 502.
-        if life:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given) then
+        if life:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
+            or short then
             api.set_more_tries(1)
         end
         return set(life, peer)
@@ -302,21 +341,30 @@ function _M.new(o)
         local policy = policy_of(life)
         local late = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
+        -- Connections that were given up early count for nothing.
+        local short, early, last_early = reconnect_of(upstream, policy), 0, false
+        if short then
+            early, last_early = _M.unanswered(get("upstream_status"), get("upstream_connect_time"))
+            early, last_early = min(early, RECONNECTS), last_early and early <= RECONNECTS
+            unsent = max(0, unsent - early)
+        end
         -- A refused connection cost no peer anything, and the request was sent to none: it may try
         -- some others, and neither tries nor the budget count that. In a rollout, half of the peers
         -- may refuse before anybody tells that they are gone.
         unsent = min(unsent, FREE_TRIES)
-        local free = last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
+        local free = last_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
         -- Where nginx gives no try more for a connection that the peer had closed, first() has
         -- asked for one, and this is what it is for: such a try counts for nothing.
-        local counted = tries
-        if not spare.given then
-            counted = tries - min(1, _M.closed(get("upstream_status"),
-                get("upstream_connect_time"), get("upstream_header_time")))
+        -- With a short time-out it has always asked for one, which other failures must not use.
+        local counted = tries - early
+        if not last_early and (short or not spare.given) then
+            local closed = _M.closed(get("upstream_status"), get("upstream_connect_time"),
+                get("upstream_header_time"))
+            counted = counted - (spare.given and 0 or min(1, closed))
             local before = last_unsent and unsent - 1 or unsent
             -- Where the status of an answer asks for a retry, nginx has dropped that answer: the
             -- client gets what the next try brings.
-            if failure ~= "next"
+            if failure ~= "next" and not (spare.given and closed > 0)
                 and (counted >= upstream.count or counted - before >= policy.tries) then
                 return refuse(mark, status)
             end
@@ -335,9 +383,14 @@ function _M.new(o)
         if not peer then
             return refuse(mark, status)
         end
-        if counted - unsent + 1 < policy.tries and counted + 1 < upstream.count
-            and life:may_retry() then
+        local more = last_early and early < RECONNECTS
+            or counted - unsent + 1 < policy.tries and counted + 1 < upstream.count
+            and life:may_retry()
+        if more then
             api.set_more_tries(1)
+        end
+        if short then
+            api.set_timeouts(more and early < RECONNECTS and short or policy.connect or CONNECT)
         end
         return set(life, peer, mark)
     end

@@ -170,6 +170,30 @@ describe("balancer", function()
         assert.same({ 0, false }, { balancer.unsent(nil) })
     end)
 
+    it("gives a connection up early only if another one can follow", function()
+        local one = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
+        local call = run(one, {})
+        assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
+        for policy, connect in pairs({
+            ["2000,1,1,3,0"] = 0.5, ["2000,1,1,1,0"] = 2, ["2000,1,1,3,0,1"] = 2,
+            ["2000,1,1,3,400"] = 2, ["100,1,1,3,0"] = 0.1,
+        }) do
+            assert.equal(connect, run(one, { policy = policy }).timeouts[1], policy)
+        end
+        local function after(n)
+            return run(one, {
+                failed = "failed", status = 504, addr = ("a:1, "):rep(n), sent = ("0, "):rep(n),
+                statuses = ("504, "):rep(n), connect_time = ("-, "):rep(n),
+            })
+        end
+        for n = 1, 7 do
+            call = after(n)
+            assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
+        end
+        call = after(8)
+        assert.same({ "a:1", nil, { 5 } }, { call.peer, call.more, call.timeouts })
+    end)
+
     it("makes no more tries when the time is over", function()
         local two = build({ peers = { "a:1", "b:1" } }, "u")
         local retry = {

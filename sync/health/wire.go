@@ -45,6 +45,9 @@ func newWire() *wire {
 
 // check asks address once; nil means that it is well. It ends at the policy's time-out, or with ctx.
 func (w *wire) check(ctx context.Context, address netip.AddrPort, p *policy) error {
+	if p.Port != 0 {
+		address = netip.AddrPortFrom(address.Addr(), p.Port)
+	}
 	deadline := time.Now().Add(p.Timeout)
 	err := w.try(ctx, address, p, deadline)
 	if err != nil && ctx.Err() != nil {

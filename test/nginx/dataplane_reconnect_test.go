@@ -1,0 +1,70 @@
+package nginx_test
+
+import (
+	"net"
+	"net/netip"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// dpDeaf is an address on loopback that drops SYNs, as a dead pod does: the queue of its listener is full.
+func dpDeaf(t *testing.T) model.Peer {
+	t.Helper()
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	raw, err := l.SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if failed := raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) }); failed != nil || err != nil {
+		t.Fatal(failed, err)
+	}
+	filler, err := new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { filler.Close() })
+	return model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1}
+}
+
+// Connections that are given up early use up neither the tries nor the budget, and the request is sent once.
+func TestReconnectsAreFree(t *testing.T) {
+	good := dpNewWirePeer(t, dpAnswers)
+	p := dpServeUpstream(t, &model.Upstream{
+		Peers:    append(dpWirePeers(good), dpDeaf(t), dpDeaf(t), dpDeaf(t), dpDeaf(t)),
+		Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}, Reconnect: 20 * time.Millisecond,
+	}, func(r *model.Route) { r.Timeouts.Connect, r.Retry.Tries = time.Hour, 2 })
+	for range 10 {
+		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader("body")}); got.status != 200 {
+			t.Fatalf("status %d", got.status)
+		}
+	}
+	if got := good.requests.Load(); got != 10 {
+		t.Errorf("the peer got %d of 10 requests", got)
+	}
+}
+
+func TestReconnectsEnd(t *testing.T) {
+	u := &model.Upstream{Peers: []model.Peer{dpDeaf(t)}, Reconnect: 10 * time.Millisecond}
+	p := dpServeUpstream(t, u, dpQuick(3))
+	if got := p.get("a.test", "/").status; got != 504 {
+		t.Errorf("the only peer drops SYNs: status %d", got)
+	}
+	u = &model.Upstream{Peers: []model.Peer{{Address: dpDead(t), Weight: 1}}, Reconnect: u.Reconnect}
+	p.setUpstream(u)
+	if got := p.get("a.test", "/").status; got != 502 {
+		t.Errorf("the only peer refuses: status %d", got)
+	}
+	silent := dpNewWirePeer(t, dpSilent)
+	p.setUpstream(&model.Upstream{Peers: dpWirePeers(silent), Reconnect: u.Reconnect})
+	if got := p.get("a.test", "/").status; got != 504 || silent.requests.Load() > 1 {
+		t.Errorf("the only peer is slow: status %d, and it got the request %d times", got, silent.requests.Load())
+	}
+}
