@@ -1,6 +1,3 @@
-// Package reach decides which addresses requests may be sent to. Whoever may write an EndpointSlice or an
-// ExternalName must not be able to point the edge at itself, at the machine's neighbours on the link or at
-// the API server. The package is pure: gateway/compose asks it for every upstream address.
 package reach
 
 import (
@@ -127,6 +124,20 @@ func (l *List) refusePlain(a netip.Addr) Reason {
 		return APIServer
 	}
 	if contains(l.deny, a) {
+		return Denied
+	}
+	return Allowed
+}
+
+// refuseNode is Refuse for a next hop or the address of a NodePort. The API server usually runs on a node, so its address is allowed.
+func (l *List) refuseNode(a netip.Addr) Reason {
+	why := l.Refuse(a)
+	switch {
+	case a.IsLoopback():
+		return Loopback
+	case why != APIServer:
+		return why
+	case contains(l.deny, plain(a)):
 		return Denied
 	}
 	return Allowed

@@ -1,0 +1,145 @@
+// Package planning times gateway/reach for a large cluster, for `make bench-reach`. Kernel and prober are played: nothing touches the
+// network.
+package planning
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/bench/figure"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// The size of the cluster.
+const (
+	Nodes, Endpoints = 1000, 50000
+	podsOfAService   = 5
+	changesOfARun    = 50
+)
+
+// Figures are times of one plan and of choosing the peers that it affects.
+type Figures struct {
+	FullMs     figure.Spread `json:"fullMs"`
+	EndpointMs figure.Spread `json:"endpointMs"` // one endpoint has changed
+	NodeMs     figure.Spread `json:"nodeMs"`     // one Node has changed
+	Routes     int           `json:"routes"`
+	// Churn counts the changes after which the routes were different. None of them gives a cause for that.
+	Churn int `json:"churn"`
+}
+
+// Measure plans from scratch so many times, each followed by changes.
+func Measure(runs int) Figures {
+	var f Figures
+	var full, endpoint, node []float64
+	for range runs {
+		c := newCluster()
+		full = append(full, c.time(nil))
+		for c.plan.Waiting {
+			c.answer()
+			c.time(nil)
+		}
+		routes := c.plan.Desired.Routes
+		for i := range changesOfARun {
+			if i%10 == 9 {
+				c.changeNode(i)
+				node = append(node, c.time(nil))
+			} else {
+				endpoint = append(endpoint, c.time(c.replacePod(i)))
+			}
+			if !slices.Equal(routes, c.plan.Desired.Routes) {
+				f.Churn++
+			}
+		}
+		f.Routes = len(routes)
+	}
+	f.FullMs, f.EndpointMs, f.NodeMs = figure.SpreadOf(full), figure.SpreadOf(endpoint), figure.SpreadOf(node)
+	return f
+}
+
+type cluster struct {
+	in      reach.Input
+	planner *reach.Planner
+	plan    reach.Plan
+}
+
+func nodeName(n int) string { return fmt.Sprintf("node-%04d", n) }
+
+func podAddress(node, pod int) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, byte(128 + node>>8), byte(node), byte(pod)})
+}
+
+func pod(node, number int) reach.Endpoint {
+	return reach.Endpoint{Address: netip.AddrPortFrom(podAddress(node, number), 8080), Node: nodeName(node)}
+}
+
+func newCluster() *cluster {
+	lan := reach.Network{Prefix: netip.MustParsePrefix("10.50.0.0/16"), Interface: "eth0", Source: netip.MustParseAddr("10.50.0.2")}
+	in := reach.Input{
+		Options: reach.Options{Routes: true, WatchNodes: true}, Deny: reach.New(reach.Config{}), Snapshot: &snapshot.Snapshot{},
+		Host: reach.Host{Networks: []reach.Network{lan}}, Now: time.Now(),
+	}
+	for n := range Nodes {
+		in.Snapshot.Nodes = append(in.Snapshot.Nodes, &snapshot.Node{
+			Meta: snapshot.Meta{Key: snapshot.Key{Name: nodeName(n)}}, Ready: true,
+			InternalIPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 50, byte(1 + n>>8), byte(n)})},
+			PodCIDRs:    []netip.Prefix{netip.PrefixFrom(podAddress(n, 0), 24)},
+		})
+	}
+	for first := 0; first < Endpoints; first += podsOfAService {
+		b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(fmt.Sprintf("shop/web-%05d/80", first))}}
+		for e := first; e < first+podsOfAService; e++ {
+			b.Endpoints = append(b.Endpoints, pod(e%Nodes, 2+e/Nodes))
+		}
+		in.Backends = append(in.Backends, b)
+	}
+	return &cluster{in: in, planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}}
+}
+
+// time does what a pass of the daemon does, and returns milliseconds.
+func (c *cluster) time(changed *reach.Backend) float64 {
+	start, old := time.Now(), c.plan.Table
+	if changed != nil {
+		old.Choose(changed)
+	}
+	if c.plan = c.planner.Plan(c.in); c.plan.Table != old {
+		affects := c.plan.Table.Affects(old)
+		for _, b := range c.in.Backends {
+			if affects(b) {
+				c.plan.Table.Choose(b)
+			}
+		}
+	}
+	return figure.Milliseconds(time.Since(start))
+}
+
+// answer installs all routes and lets all probes succeed.
+func (c *cluster) answer() {
+	c.in.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
+	for _, r := range c.plan.Desired.Routes {
+		c.in.Observed.Routes[r.To], c.in.Observed.Neighbours[r.Via] = reach.RouteState{Route: r}, reach.NeighbourAlive
+	}
+	c.in.Probes = map[reach.ProbeKey]reach.Probe{}
+	for key, targets := range c.plan.Targets {
+		c.in.Probes[key] = reach.Probe{Up: true, Attempts: []reach.Attempt{{Target: targets[0], Outcome: reach.ProbeConnected}}}
+	}
+}
+
+// replacePod moves a pod that is being probed to another node: the most that one endpoint can cause.
+func (c *cluster) replacePod(i int) *reach.Backend {
+	b := *c.in.Backends[i]
+	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(Nodes-1-i, 200)})
+	c.in.Backends = slices.Clone(c.in.Backends)
+	c.in.Backends[i] = &b
+	return &b
+}
+
+func (c *cluster) changeNode(i int) {
+	nodes := slices.Clone(c.in.Snapshot.Nodes)
+	nodes[i] = new(*nodes[i])
+	nodes[i].Ready = false
+	c.in.Snapshot = &snapshot.Snapshot{Nodes: nodes}
+}

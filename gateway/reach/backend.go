@@ -1,0 +1,136 @@
+package reach
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Backend is a port of a Service that is served. It is never changed, and keeps its pointer while it stays equal.
+type Backend struct {
+	Terms
+	// Endpoints have passed the deny-list, and are sorted by Endpoint.Compare.
+	Endpoints []Endpoint
+}
+
+// Terms are what a Service says about the ways to one of its ports.
+type Terms struct {
+	Upstream   model.UpstreamID
+	Mode       model.ReachMode
+	NodePort   uint16 // 0: there is none
+	Local      bool   // externalTrafficPolicy: Local
+	PreferIPv6 bool   // IPv6 is its primary family
+}
+
+// Endpoint is one address of a pod that is ready or draining.
+type Endpoint struct {
+	Address netip.AddrPort
+	// Node and Pod are names, or "" where the EndpointSlice has none.
+	Node, Pod string
+	Draining  bool
+	ByHand    bool // see snapshot.EndpointSlice
+}
+
+// Compare sorts by address.
+func (e Endpoint) Compare(o Endpoint) int {
+	if order := e.Address.Compare(o.Address); order != 0 {
+		return order
+	}
+	return cmp.Or(cmp.Compare(e.Node, o.Node), cmp.Compare(e.Pod, o.Pod))
+}
+
+// Equal reports whether two backends, which may be nil, have the same content.
+func (b *Backend) Equal(o *Backend) bool {
+	return b == o || b != nil && o != nil && b.Terms == o.Terms && slices.Equal(b.Endpoints, o.Endpoints)
+}
+
+func (b *Backend) hasIPv6() bool {
+	return len(b.Endpoints) > 0 && b.Endpoints[len(b.Endpoints)-1].Address.Addr().Is6()
+}
+
+func (b *Backend) key() snapshot.Key { return snapshot.Key{Name: string(b.Upstream)} }
+
+// wantsPods is also true where NodePorts are asked for and there is none.
+func (t *Terms) wantsPods() bool { return t.Mode != model.ReachNodePort || t.NodePort == 0 }
+
+func (t *Terms) allowsNodePort() bool { return t.Mode != model.ReachPod && t.NodePort != 0 }
+
+// use is an endpoint of a backend, as its node lists it.
+type use struct {
+	address          netip.AddrPort
+	terms            *Terms
+	draining, byHand bool
+}
+
+// takeBackends updates the lists of the nodes, and touches only those whose endpoints have changed.
+func (p *Planner) takeBackends(next []*Backend) {
+	snapshot.EachChange(p.backends, next, (*Backend).key, func(key snapshot.Key, old, b *Backend) {
+		var gone, added []Endpoint
+		if old != nil {
+			gone = old.Endpoints
+		}
+		if b != nil {
+			added = b.Endpoints
+		}
+		before := p.terms[key.Name]
+		switch {
+		case b == nil:
+			delete(p.terms, key.Name)
+		case old != nil && old.Terms == b.Terms:
+			gone, added = difference(gone, added)
+		default:
+			p.terms[key.Name] = new(b.Terms) // a copy, which does not keep old endpoints alive
+		}
+		p.dropUses(before, gone)
+		p.addUses(p.terms[key.Name], added)
+	})
+	p.backends = next
+}
+
+func (p *Planner) addUses(terms *Terms, endpoints []Endpoint) {
+	for _, e := range endpoints {
+		if n := p.nodes[e.Node]; n != nil {
+			n.uses, n.stale = append(n.uses, use{e.Address, terms, e.Draining, e.ByHand}), true
+		}
+	}
+}
+
+func (p *Planner) dropUses(terms *Terms, endpoints []Endpoint) {
+	gone := map[*node]map[use]int{}
+	for _, e := range endpoints {
+		if n := p.nodes[e.Node]; n != nil {
+			if gone[n] == nil {
+				gone[n] = map[use]int{}
+			}
+			gone[n][use{e.Address, terms, e.Draining, e.ByHand}]++
+		}
+	}
+	for n, counts := range gone {
+		n.stale = true
+		n.uses = slices.DeleteFunc(n.uses, func(u use) bool {
+			if counts[u] == 0 {
+				return false
+			}
+			counts[u]--
+			return true
+		})
+	}
+}
+
+// difference drops what two sorted lists have in common.
+func difference(old, next []Endpoint) (gone, added []Endpoint) {
+	for len(old) > 0 && len(next) > 0 {
+		switch {
+		case old[0] == next[0]:
+			old, next = old[1:], next[1:]
+		case old[0].Compare(next[0]) <= 0:
+			gone, old = append(gone, old[0]), old[1:]
+		default:
+			added, next = append(added, next[0]), next[1:]
+		}
+	}
+	return append(gone, old...), append(added, next...)
+}

@@ -1,0 +1,205 @@
+package reach
+
+import (
+	"cmp"
+	"math"
+	"net/netip"
+	"slices"
+)
+
+// Choice is where the requests of a backend go.
+type Choice struct {
+	Peers []Peer
+	// Unreached are the living nodes with ready pods that are reached in no way, sorted.
+	Unreached []string
+	// Hopeless is set if no peer is reachable. They are kept then: probes can be wrong, and a 503 helps nobody.
+	Hopeless bool
+}
+
+// Peer is a pod, or the NodePort of a node.
+type Peer struct {
+	Address netip.AddrPort `json:"address"`
+	Node    string         `json:"node,omitempty"`
+	Pod     string         `json:"pod,omitempty"`
+	Way     Way            `json:"way"`
+	State   State          `json:"state"`
+	// Weight of a NodePort is the number of ready pods that it stands for.
+	Weight   uint16 `json:"weight"`
+	Draining bool   `json:"draining,omitempty"`
+}
+
+// Choose picks the peers of a backend. Each pod is reached by its best address or else by the NodePort of its node. Peers that are not
+// probed yet are used only while no ready one is up.
+func (t *Table) Choose(b *Backend) Choice {
+	peers := make([]Peer, len(b.Endpoints))
+	for i, e := range b.Endpoints {
+		peers[i] = t.reach(b, e)
+	}
+	peers = t.oneForEachPod(b, peers)
+	var c Choice
+	for _, p := range peers {
+		if n := t.Nodes[p.Node]; p.State == Down && !p.Draining && (n == nil || !n.Dead) {
+			c.Unreached = append(c.Unreached, cmp.Or(p.Node, "(unknown)"))
+		}
+	}
+	slices.Sort(c.Unreached)
+	c.Unreached = slices.Compact(c.Unreached)
+	if len(c.Unreached) > 0 && b.allowsNodePort() && !b.Local {
+		if t.bestReady(peers) == Down.rank() {
+			peers = append(peers, t.spares(b)...)
+		}
+		if slices.ContainsFunc(peers, func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }) {
+			c.Unreached = nil // any node leads to all pods
+		}
+	}
+	c.Hopeless = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
+	if !c.Hopeless {
+		best := t.bestReady(peers)
+		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.State == Down || !p.Draining && t.rank(p) < best })
+	}
+	c.Peers = mergeNodePorts(peers)
+	return c
+}
+
+// reach finds the way to one endpoint.
+func (t *Table) reach(b *Backend, e Endpoint) Peer {
+	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
+	n := t.Nodes[e.Node]
+	if n != nil {
+		pod.Way, pod.State = n.find(e.Address.Addr())
+	}
+	doubtful := t.Blocked && (pod.State == Pending || n == nil && e.Node != "")
+	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !doubtful {
+		return pod
+	}
+	f := familyOf(e.Address.Addr())
+	if n == nil || !n.Addresses[f].IsValid() {
+		if len(t.Spares) > 0 && !b.Local {
+			pod.State = Down
+		}
+		return pod
+	}
+	if b.wantsPods() && n.NodePorts[f] == Down {
+		return pod
+	}
+	port := pod
+	port.Address, port.Way, port.State = netip.AddrPortFrom(n.Addresses[f], b.NodePort), WayNodePort, n.NodePorts[f]
+	return port
+}
+
+func (t *Table) rank(p Peer) int {
+	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].Avoid {
+		return Pending.rank()
+	}
+	return p.State.rank()
+}
+
+func (t *Table) bestReady(peers []Peer) int {
+	best := Down.rank()
+	for _, p := range peers {
+		if !p.Draining {
+			best = max(best, t.rank(p))
+		}
+	}
+	return best
+}
+
+// oneForEachPod keeps the better family of each pod that has both. peers are in the order of the endpoints: IPv4 first.
+func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
+	first6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
+	if first6 <= 0 {
+		return peers
+	}
+	type pod struct{ node, name string }
+	place := make(map[pod]int, first6)
+	for i, p := range peers[:first6] {
+		place[pod{p.Node, p.Pod}] = i
+	}
+	out := peers[:first6]
+	for _, v6 := range peers[first6:] {
+		i, both := place[pod{v6.Node, v6.Pod}]
+		if !both || v6.Pod == "" {
+			out = append(out, v6)
+			continue
+		}
+		merit4, merit6 := t.merit(out[i]), t.merit(v6)
+		switch {
+		case merit4 == merit6 && merit4 <= meritDefaultRoute && v6.Way == WayDirect && t.Nodes[v6.Node] == nil:
+			out = append(out, v6) // nothing says which family works: retries find out
+		case merit6 > merit4 || merit6 == merit4 && b.PreferIPv6:
+			out[i] = v6
+		}
+	}
+	return out
+}
+
+// How promising a peer is, in rising order.
+const (
+	meritDown = iota
+	meritNoRoute
+	meritDefaultRoute
+	meritPendingNodePort
+	meritPendingPod
+	meritNodePort
+	meritPod
+)
+
+func (t *Table) merit(p Peer) int {
+	a := p.Address.Addr()
+	switch {
+	case p.State == Down:
+		return meritDown
+	case p.Way == WayNodePort && p.State == Up:
+		return meritNodePort
+	case p.Way == WayNodePort:
+		return meritPendingNodePort
+	case p.State == Pending:
+		return meritPendingPod
+	case p.Way != WayDirect || a.IsLoopback() ||
+		slices.ContainsFunc(t.Routed, func(to netip.Prefix) bool { return to.Bits() > 0 && to.Contains(a) }):
+		return meritPod
+	case contains(t.Routed, a):
+		return meritDefaultRoute
+	}
+	return meritNoRoute
+}
+
+// spares returns the NodePorts of the spare nodes, each in the better of the backend's families.
+func (t *Table) spares(b *Backend) []Peer {
+	var peers []Peer
+	for _, name := range t.Spares {
+		n, best := t.Nodes[name], Peer{State: Down}
+		for _, e := range []Endpoint{b.Endpoints[0], b.Endpoints[len(b.Endpoints)-1]} {
+			if f := familyOf(e.Address.Addr()); n.NodePorts[f].rank() > best.State.rank() {
+				best = Peer{Address: netip.AddrPortFrom(n.Addresses[f], b.NodePort), Node: name, Way: WayNodePort, State: n.NodePorts[f], Weight: 1}
+			}
+		}
+		if best.State != Down {
+			peers = append(peers, best)
+		}
+	}
+	return peers
+}
+
+// mergeNodePorts lists each NodePort once. It drains only if all of its pods do.
+func mergeNodePorts(peers []Peer) []Peer {
+	place := map[netip.AddrPort]int{}
+	out := peers[:0]
+	for _, p := range peers {
+		if p.Way != WayNodePort {
+			out = append(out, p)
+			continue
+		}
+		p.Pod = ""
+		switch i, listed := place[p.Address]; {
+		case !listed:
+			place[p.Address] = len(out)
+			out = append(out, p)
+		case out[i].Draining:
+			out[i] = p
+		case !p.Draining && out[i].Weight < math.MaxUint16:
+			out[i].Weight++
+		}
+	}
+	return out
+}

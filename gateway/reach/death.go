@@ -1,0 +1,157 @@
+package reach
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// together is how far apart the verdicts on nodes that were lost at the same moment can be, besides the probe interval.
+const together = 5 * time.Second
+
+// witnesses is how many ready nodes are watched even without served pods, so that the death of the only node with pods is not taken
+// for the loss of the whole cluster.
+const witnesses = 5
+
+// watched lists the addresses whose neighbour state is wanted.
+func (p *Planner) watched() []netip.Addr {
+	if !p.in.Options.WatchNodes {
+		return nil
+	}
+	list, ready := make([]netip.Addr, 0, len(p.desired.Watch)), 0
+	for _, n := range p.sorted {
+		if n.object.Ready {
+			ready++
+		}
+		wanted := len(n.uses) > 0 || n.object.Ready && (n.dead || ready <= witnesses)
+		for f := range families {
+			if a := n.sites[f].neighbour; wanted && a.IsValid() {
+				list = append(list, a)
+			}
+		}
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return slices.Compact(list)
+}
+
+// listen takes in the neighbour states of a node.
+func (p *Planner) listen(n *node) {
+	alive := false
+	n.cut = false
+	for f := range families {
+		s := &n.sites[f]
+		state := p.in.Observed.Neighbours[s.neighbour]
+		if n.silent[f] && state != NeighbourDead {
+			n.given(f).state, n.open(f).state = Pending, Pending
+		}
+		n.silent[f] = state == NeighbourDead
+		alive, n.cut = alive || state == NeighbourAlive, n.cut || s.hop.down
+	}
+	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
+}
+
+// liveness is Up or Down by the neighbour state or, without one, by the probes. It is Pending where nothing says either.
+func (p *Planner) liveness(n *node) State {
+	if n.dead || n.cut {
+		return Down
+	}
+	up, waiting, down := false, false, false
+	for f := range families {
+		if p.in.Observed.Neighbours[n.sites[f].neighbour] == NeighbourAlive {
+			return Up
+		}
+		for _, pa := range []*path{n.given(f), n.open(f)} {
+			up = up || pa.state == Up && pa.check.active()
+			down = down || pa.state == Down
+		}
+		if n.ports[f].active() {
+			state := n.state.NodePorts[f]
+			up, waiting, down = up || state == Up, waiting || state == Pending, down || state == Down
+		}
+	}
+	switch {
+	case up:
+		return Up
+	case down && !waiting && n.good != nil:
+		return Down
+	}
+	return Pending
+}
+
+// freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that the cluster, too, has given up do
+// not count.
+func (p *Planner) freeze() {
+	lost, judged := 0, 0
+	for _, n := range p.sorted {
+		state := p.liveness(n)
+		switch {
+		case state != Down:
+			n.lostSince = time.Time{}
+		case n.lostSince.IsZero():
+			n.lostSince = p.in.Now
+		}
+		if state == Up && n.state.serves() {
+			n.good = n.state
+		}
+		if n.object.Ready && state != Pending {
+			judged++
+			if state == Down {
+				lost++
+			}
+		}
+	}
+	if 2*lost <= judged {
+		p.frozen = ""
+		return
+	}
+	if p.frozen == "" {
+		p.frozenSince = p.in.Now
+	}
+	p.frozen = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, judged)
+}
+
+func (s *NodeState) serves() bool {
+	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span Span) bool { return span.State == Up })
+}
+
+// held reports whether a lost node keeps its peers because of a freeze. One that died earlier stays out.
+func (p *Planner) held(n *node) bool {
+	return p.frozen != "" && n.good != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-together-p.in.Options.ProbeInterval))
+}
+
+// toShow is the state that the table gets.
+func (p *Planner) toShow(n *node) *NodeState {
+	switch {
+	case p.held(n):
+		return n.good
+	case n.cut && p.frozen == "":
+		return &NodeState{Dead: true, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
+	}
+	return n.state
+}
+
+// unreachable lists what connections should not wait for.
+func (p *Planner) unreachable() []netip.Prefix {
+	var list []netip.Prefix
+	for _, n := range p.sorted {
+		if n.good == nil && !n.dead || p.held(n) {
+			continue
+		}
+		for i := range n.paths {
+			pa := &n.paths[i]
+			for k := range pa.destinations {
+				if d := &pa.destinations[k]; pa.state == Down && d.refused == "" && d.blocker == "" {
+					list = append(list, d.to)
+				}
+			}
+		}
+		for f, a := range n.state.Addresses {
+			if a.IsValid() && (n.silent[f] || !n.cut && !n.lostSince.IsZero()) {
+				list = append(list, single(a))
+			}
+		}
+	}
+	slices.SortFunc(list, netip.Prefix.Compare)
+	return list
+}

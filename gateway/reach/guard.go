@@ -1,0 +1,82 @@
+package reach
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+)
+
+// guard is the deny-list for routes. It is stricter than that for peers, because a route diverts all traffic of the host:
+// upstreams.allow makes exceptions only from upstreams.deny.
+type guard struct {
+	list     *List
+	podCIDRs []netip.Prefix
+	networks []netip.Prefix // connected or reserved
+	vital    []vital        // sorted
+}
+
+// vital is an address that the host must go on reaching as it does.
+type vital struct {
+	address netip.Addr
+	what    Reason
+}
+
+func (p *Planner) newGuard() *guard {
+	host, list := &p.in.Host, p.in.Deny
+	g := &guard{list: list, podCIDRs: plainPrefixes(p.in.Options.PodCIDRs)}
+	for _, reserved := range []string{"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8"} {
+		g.networks = append(g.networks, netip.MustParsePrefix(reserved))
+	}
+	for _, n := range host.Networks {
+		g.networks = append(g.networks, n.Prefix)
+	}
+	protect := func(what Reason, addresses ...netip.Addr) {
+		for _, a := range addresses {
+			g.vital = append(g.vital, vital{plain(a), what})
+		}
+	}
+	protect(VIP, slices.Collect(maps.Keys(list.vips))...)
+	protect(Own, slices.AppendSeq(slices.Clone(host.Addresses), maps.Keys(list.own))...)
+	protect("an address of an edge host", slices.Collect(maps.Keys(list.edge))...)
+	protect(APIServer, slices.Collect(maps.Keys(list.apiServers))...)
+	protect("a name server of this host", slices.Concat(host.Resolvers, p.in.Options.Resolvers)...)
+	for _, r := range host.Defaults {
+		protect("the default gateway", r.Via)
+	}
+	for _, n := range p.sorted {
+		protect(Reason("the address of node "+n.object.Name), n.sites[ipv4].address, n.sites[ipv6].address)
+	}
+	slices.SortStableFunc(g.vital, func(a, b vital) int { return a.address.Compare(b.address) })
+	return g
+}
+
+// refuse says why there must be no route to a destination, or returns "".
+func (g *guard) refuse(to netip.Prefix) string {
+	coversIt := func(outer netip.Prefix) bool { return covers(outer, to) }
+	if to.Bits() < shortest(to) {
+		return fmt.Sprintf("it is larger than a /%d", shortest(to))
+	}
+	at, _ := slices.BinarySearchFunc(g.vital, to.Addr(), func(v vital, a netip.Addr) int { return v.address.Compare(a) })
+	if at < len(g.vital) && to.Contains(g.vital[at].address) {
+		return fmt.Sprintf("it covers %s, %s", g.vital[at].address, g.vital[at].what)
+	}
+	if i := slices.IndexFunc(g.networks, to.Overlaps); i >= 0 {
+		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.networks[i])
+	}
+	if i := slices.IndexFunc(g.list.deny, to.Overlaps); i >= 0 && !slices.ContainsFunc(g.list.allow, coversIt) {
+		return fmt.Sprintf("it overlaps %s of upstreams.deny", g.list.deny[i])
+	}
+	if len(g.podCIDRs) > 0 && !slices.ContainsFunc(g.podCIDRs, coversIt) {
+		return "it is outside reach.podCIDRs"
+	}
+	return ""
+}
+
+// shortest is the length of the largest block that a node can plausibly have.
+func shortest(of netip.Prefix) int { return [...]int{12, 40}[familyOf(of.Addr())] }
+
+// private includes the shared address space (RFC 6598), which many clusters use for pods.
+func private(a netip.Addr) bool {
+	return a.IsPrivate() || netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64}), 10).Contains(a)
+}

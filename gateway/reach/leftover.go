@@ -1,0 +1,119 @@
+package reach
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// leftover is a route that no path wants any more. It stays while endpoints depend on it, and then for the time to drain.
+type leftover struct {
+	route  Route
+	needed bool      // at the last look
+	until  time.Time // of the next look; zero before the first
+}
+
+// setRoutes replaces the routes of a path by a copy of next.
+func (p *Planner) setRoutes(pa *path, next []Route) {
+	if slices.Equal(pa.routes, next) {
+		return
+	}
+	for _, r := range pa.routes {
+		delete(p.holders, r.To)
+		p.leftovers[r.To] = &leftover{route: r}
+	}
+	for _, r := range next {
+		p.holders[r.To] = pa
+		delete(p.leftovers, r.To)
+	}
+	pa.routes, p.routesChanged, p.unsettled = slices.Clone(next), true, true
+}
+
+// adopt takes over the routes of the daemon before. Only the VIP process knows all of them.
+func (p *Planner) adopt() {
+	if p.adopted {
+		return
+	}
+	p.adopted, p.routesChanged = p.in.Observed.Unavailable == "", true
+	for to, state := range p.in.Observed.Routes {
+		if p.holders[to] == nil && (p.adopted || state.Route.direct()) {
+			p.leftovers[to] = &leftover{route: state.Route}
+		}
+	}
+	if !p.adopted {
+		return
+	}
+	for _, n := range p.sorted {
+		n.open(ipv4).hostWorked, n.open(ipv6).hostWorked = false, false // it may have been these routes that worked
+	}
+}
+
+// sweep removes the leftovers that are drained or in the way.
+func (p *Planner) sweep() {
+	var due prefixMap[*leftover]
+	for to, l := range p.leftovers {
+		switch {
+		case p.harmful(l.route):
+			delete(p.leftovers, to)
+			p.routesChanged = true
+		case !p.before(l.until):
+			due.add(to, l)
+		}
+	}
+	if len(due.values) == 0 {
+		return
+	}
+	needed := p.neededOf(&due)
+	for to, l := range due.values {
+		first := l.until.IsZero()
+		keep := needed[to] || !first && !p.in.Applied
+		if !first && !keep && !l.needed {
+			delete(p.leftovers, to)
+			p.routesChanged = true
+			continue
+		}
+		l.needed, l.until = keep, p.in.Now.Add(p.in.Options.Drain)
+		p.before(l.until)
+	}
+}
+
+// harmful reports whether a route is forbidden, or sends the packets for pods of one node to another.
+func (p *Planner) harmful(r Route) bool {
+	o := &p.in.Options
+	if !o.Routes || !r.direct() && !o.VXLAN || p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed {
+		return true
+	}
+	_, owner := p.blocks.find(r.To)
+	return owner != nil && !slices.Contains(owner.addresses, r.Via) &&
+		slices.ContainsFunc(owner.uses, func(u use) bool { return r.To.Contains(u.address.Addr()) })
+}
+
+// neededOf finds the routes that lead to endpoints for which the planner has no other: their Node is gone or cannot be read, or the
+// link to it is down.
+func (p *Planner) neededOf(routes *prefixMap[*leftover]) map[netip.Prefix]bool {
+	needed := map[netip.Prefix]bool{}
+	for _, b := range p.backends {
+		for _, e := range b.Endpoints {
+			a := e.Address.Addr()
+			if to, l := routes.find(single(a)); l != nil {
+				n := p.nodes[e.Node]
+				needed[to] = needed[to] || n == nil || n.cut || !n.sites[familyOf(a)].route.Via.IsValid()
+			}
+		}
+	}
+	return needed
+}
+
+func (p *Planner) listRoutes() []Route {
+	var routes []Route
+	for _, n := range p.sorted {
+		for i := range n.paths {
+			routes = append(routes, n.paths[i].routes...)
+		}
+	}
+	for _, l := range p.leftovers {
+		routes = append(routes, l.route)
+	}
+	slices.SortFunc(routes, func(a, b Route) int { return a.To.Compare(b.To) })
+	return routes
+}

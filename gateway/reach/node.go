@@ -1,0 +1,243 @@
+package reach
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// node is all that the planner knows of a Node.
+type node struct {
+	object     *snapshot.Node
+	addresses  []netip.Addr // all that it names
+	sites      [families]site
+	ignored    string // why it gets neither routes nor probes
+	blocks     []netip.Prefix
+	blocksFrom string
+	problems   []Problem // of its addresses and blocks
+
+	uses  []use
+	stale bool // its destinations must be found anew
+	paths [2 * families]path
+	ports [families]check // of its NodePorts
+
+	silent    [families]bool // by neighbour state
+	dead      bool           // silent in all families
+	cut       bool           // this host's link to it is down
+	lostSince time.Time
+	// state is what is true, good the last state in which something was up, and shown what the table has.
+	state, good, shown *NodeState
+}
+
+func newNode() *node {
+	n := &node{}
+	for f := range families {
+		*n.given(f) = path{family: f, given: true, state: Pending}
+		*n.open(f) = path{family: f, state: Pending}
+	}
+	return n
+}
+
+// given is the path to the destinations that the host has an exact route to; open is that to all others.
+func (n *node) given(f family) *path { return &n.paths[2*f] }
+func (n *node) open(f family) *path  { return &n.paths[2*f+1] }
+
+func (n *node) refuse(field, message string) {
+	n.problems = append(n.problems, Problem{Node: n.object, Field: field, Refused: true, Message: message})
+}
+
+// mostOfANode bounds the routes to single pods and the candidates for probes that EndpointSlices can cause on one node. A node runs
+// 110 pods by default.
+const mostOfANode = 1024
+
+// destination is a block of a node, or the address of a pod outside its node's blocks.
+type destination struct {
+	to      netip.Prefix
+	hop     hop    // what the host does without a route of headgate's
+	refused string // why there must be no such route
+	lender  *node  // the other node in whose block it lies
+	uses    []use
+	// blocker says why the route is not there although the path uses routes, and waiting that it is on its way.
+	blocker string
+	waiting bool
+}
+
+// place sorts the endpoints of a node into destinations, and these into paths.
+func (p *Planner) place(n *node) {
+	n.stale = false
+	slices.SortFunc(n.uses, func(a, b use) int {
+		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.terms.Upstream, b.terms.Upstream))
+	})
+	var next [len(n.paths)][]destination
+	for _, d := range p.destinations(n) {
+		f := familyOf(d.to.Addr())
+		if d.hop.connected || d.hop.To == d.to {
+			next[2*f] = append(next[2*f], d)
+			continue
+		}
+		same := func(old destination) bool { return old.to == d.to }
+		if open := n.open(f); !slices.ContainsFunc(open.destinations, same) {
+			d.waiting = true
+			// A route that carried traffic was removed: do not lose a second on the default route.
+			open.own = open.own || n.sites[f].route.direct() && slices.ContainsFunc(n.given(f).destinations, same)
+		}
+		next[2*f+1] = append(next[2*f+1], d)
+	}
+	for i := range n.paths {
+		n.paths[i].destinations, n.paths[i].check.stale = next[i], true
+	}
+	n.ports[ipv4].stale, n.ports[ipv6].stale = true, true
+}
+
+func (p *Planner) destinations(n *node) []destination {
+	if n.ignored != "" {
+		return nil
+	}
+	var all []destination
+	add := func(to netip.Prefix) *destination {
+		if at := slices.IndexFunc(all, func(d destination) bool { return d.to == to }); at >= 0 {
+			return &all[at]
+		}
+		d := destination{to: to}
+		_, d.hop = p.hops.find(to)
+		if _, owner := p.blocks.find(to); owner != n {
+			d.lender, d.refused = owner, p.guard.refuse(to)
+			if d.refused == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !private(to.Addr()) {
+				d.refused = "it is a public address in no node's block; list its network in reach.podCIDRs"
+			}
+		}
+		all = append(all, d)
+		return &all[len(all)-1]
+	}
+	if p.in.Options.Mode != model.ReachNodePort { // the route is there before the first pod is
+		for _, block := range n.blocks {
+			add(block)
+		}
+	}
+	for _, u := range n.uses {
+		if to := p.destinationOf(n, u); to.IsValid() && (len(all) < mostOfANode || !to.IsSingleIP()) {
+			d := add(to)
+			d.uses = append(d.uses, u)
+		}
+	}
+	return all
+}
+
+// destinationOf returns zero for an endpoint that is not in the pod network.
+func (p *Planner) destinationOf(n *node, u use) netip.Prefix {
+	a := u.address.Addr()
+	if !u.terms.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
+		return netip.Prefix{}
+	}
+	block, owner := p.blocks.find(single(a))
+	switch {
+	case owner == nil && u.byHand && !contains(p.guard.podCIDRs, a):
+		return netip.Prefix{}
+	case owner != n:
+		return single(a)
+	}
+	if foreign, _ := p.hops.find(single(a)); foreign.Bits() > block.Bits() {
+		return foreign
+	}
+	return block
+}
+
+// runs reports whether a ready pod of this node has the address.
+func (n *node) runs(a netip.Addr) bool {
+	at, _ := slices.BinarySearchFunc(n.uses, a, func(u use, a netip.Addr) int { return u.address.Addr().Compare(a) })
+	for ; at < len(n.uses) && n.uses[at].address.Addr() == a; at++ {
+		if !n.uses[at].draining {
+			return true
+		}
+	}
+	return false
+}
+
+// judge updates the state of a node.
+func (p *Planner) judge(n *node) {
+	p.listen(n)
+	next := NodeState{Dead: n.dead, Avoid: !n.object.Ready || n.object.Excluded, Pods: p.spans[:0]}
+	for i := range n.paths {
+		pa := &n.paths[i]
+		p.follow(n, pa)
+		for i := range pa.destinations {
+			d := &pa.destinations[i]
+			next.Pods = append(next.Pods, Span{d.to, pa.way, pa.stateOf(d)})
+		}
+	}
+	slices.SortStableFunc(next.Pods, func(a, b Span) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
+	p.spans = next.Pods
+	for f := range families {
+		next.Addresses[f], next.NodePorts[f] = n.sites[f].address, p.judgeNodePort(n, f, &next)
+	}
+	if !next.equal(n.state) {
+		n.state = new(next)
+		n.state.Pods = slices.Clone(next.Pods)
+	}
+}
+
+// judgeNodePort probes the NodePorts of a node only while a backend needs them.
+func (p *Planner) judgeNodePort(n *node, f family, pods *NodeState) State {
+	s, c := &n.sites[f], &n.ports[f]
+	if !s.hop.usable() || n.dead || n.silent[f] || n.cut {
+		p.stop(c)
+		return Down
+	}
+	spare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
+	if c.stale || spare || n.state == nil || !slices.Equal(pods.Pods, n.state.Pods) {
+		uses := p.needNodePort(n, f, pods)
+		if spare {
+			uses = append(uses, p.sparePorts[f]...)
+		}
+		for i, u := range uses {
+			uses[i].address = netip.AddrPortFrom(s.address, u.terms.NodePort)
+		}
+		p.aim(c, ProbeKey{n.object.Name, f == ipv6, string(WayNodePort) + " " + s.address.String()}, uses)
+		c.stale = spare // so that it is aimed once more when that is over
+	}
+	state := p.verdict(c)
+	if state == Up && !c.connected {
+		return Down // a reset comes from the node itself: nothing forwards the port
+	}
+	return state
+}
+
+func (p *Planner) needNodePort(n *node, f family, pods *NodeState) []use {
+	var uses []use
+	for _, u := range n.uses {
+		if !u.terms.allowsNodePort() || familyOf(u.address.Addr()) != f {
+			continue
+		}
+		if _, state := pods.find(u.address.Addr()); state == Down || !u.terms.wantsPods() {
+			uses = append(uses, u)
+		}
+	}
+	return uses
+}
+
+// mostSpares is enough to survive the loss of one or two.
+const mostSpares = 3
+
+// findSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
+func (p *Planner) findSpares() bool {
+	var spares []string
+	var ports [families][]use
+	for _, n := range p.sorted {
+		if len(spares) < mostSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
+			spares = append(spares, n.object.Name)
+		}
+		for f := range families {
+			hasPods := n.ports[f].active() || len(n.open(f).destinations)+len(n.given(f).destinations) > 0
+			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(ports[f]) < MaxProbeTargets {
+				ports[f] = append(ports[f], slices.DeleteFunc(p.needNodePort(n, f, n.state), func(u use) bool { return u.terms.Local })...)
+			}
+		}
+	}
+	same := slices.Equal(spares, p.spares) && slices.Equal(ports[ipv4], p.sparePorts[ipv4]) && slices.Equal(ports[ipv6], p.sparePorts[ipv6])
+	p.spares, p.sparePorts = spares, ports
+	return !same
+}

@@ -1,0 +1,255 @@
+package reach
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+const (
+	// trialIntervals is how many probe intervals pass before a route that did not help is tried again. It doubles, at most mostDoublings times.
+	trialIntervals, mostDoublings = 3, 5
+	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap it is back sooner.
+	repairTime = 3 * time.Second
+)
+
+// path is the way to some destinations of one node in one family. It begins with what the host's own routes do, and moves on to routes
+// of headgate's when probes fail.
+type path struct {
+	family       family
+	given        bool // see node.given
+	destinations []destination
+
+	own    bool // it uses routes of headgate's
+	routes []Route
+	// hostWorked and ownWorked are set once probes have succeeded without and with these routes.
+	hostWorked, ownWorked bool
+	trials                int // of routes that did not help
+	nextTrial             time.Time
+	brokenSince           time.Time
+
+	way   Way
+	via   Route // the next hop that the check is about
+	check check
+	state State
+}
+
+// direct reports whether r leads to a node on a connected network.
+func (r Route) direct() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
+
+// hostRoute is the route that the host would take by itself.
+func (pa *path) hostRoute() *hop {
+	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.uses) > 0 })
+	return &pa.destinations[max(at, 0)].hop
+}
+
+func (pa *path) stateOf(d *destination) State {
+	switch {
+	case d.blocker != "":
+		return Down
+	case d.waiting && pa.state == Up:
+		return Pending
+	}
+	return pa.state
+}
+
+// follow takes a path one step further.
+func (p *Planner) follow(n *node, pa *path) {
+	switch {
+	case len(pa.destinations) == 0:
+		p.setRoutes(pa, nil)
+		p.stop(&pa.check)
+		pa.state = Pending
+		return
+	case n.cut: // probes would only show that, and the routes are needed as soon as the link is back
+		p.stop(&pa.check)
+		return
+	}
+	pa.own = pa.own || !pa.given && p.needsRoutes(n, pa)
+	p.route(n, pa)
+	if n.dead || n.silent[pa.family] || pa.way == WayNone {
+		p.stop(&pa.check)
+		pa.state = Down
+		return
+	}
+	switch state := p.probe(n, pa); {
+	case state == Up:
+		pa.state = Up
+		pa.ownWorked, pa.hostWorked = pa.ownWorked || pa.routed(), pa.hostWorked || !pa.own
+	case state == Down:
+		p.fail(n, pa)
+	case pa.state == Down && !slices.ContainsFunc(pa.destinations, func(d destination) bool { return len(d.uses) > 0 }):
+		pa.state = Pending
+	}
+}
+
+func (pa *path) routed() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
+
+func (p *Planner) canRoute(n *node, pa *path) bool {
+	return !pa.given && n.sites[pa.family].route.Via.IsValid() && p.in.Observed.Unavailable == "" &&
+		slices.ContainsFunc(pa.destinations, func(d destination) bool { return d.refused == "" })
+}
+
+// needsRoutes reports whether it is clear without a probe that the host's own routes will not do.
+func (p *Planner) needsRoutes(n *node, pa *path) bool {
+	for i := range pa.destinations {
+		if p.leftovers[pa.destinations[i].to] != nil { // of the daemon before, or of this node before it was added again
+			return true
+		}
+	}
+	if !p.canRoute(n, pa) || p.before(pa.nextTrial) {
+		return false
+	}
+	for i := range pa.destinations {
+		d := &pa.destinations[i]
+		if !d.hop.usable() {
+			return true
+		}
+		if d.lender != nil && (d.lender.open(pa.family).own || slices.Contains(d.lender.addresses, d.hop.Via)) {
+			return true // packets would go to the wrong node
+		}
+	}
+	return pa.trials == 0 && !pa.hostWorked && p.evidence[pa.hostRoute().To] == Down
+}
+
+// route sets the way of a path and the routes that it wants.
+func (p *Planner) route(n *node, pa *path) {
+	h, via := pa.hostRoute(), n.sites[pa.family].route
+	way := WayExisting
+	switch {
+	case pa.own && via.direct():
+		way = WayRoute
+	case pa.own && via.Via.IsValid():
+		way = WayVXLAN
+	case !h.usable():
+		way = WayNone
+	case h.To.Bits() == 0:
+		way = WayDefault
+	}
+	changed := way != pa.way
+	if pa.way = way; !pa.routed() {
+		via = Route{Via: h.Via, Interface: h.Interface}
+	}
+	pa.check.stale, pa.via = pa.check.stale || changed || via != pa.via, via
+	routes, broken := p.routeBuffer[:0], false
+	for i := range pa.destinations {
+		d := &pa.destinations[i]
+		blocker, waiting := "", false
+		if pa.routed() {
+			if blocker = p.obstacle(pa, d); blocker == "" {
+				via.To = d.to
+				routes = append(routes, via)
+				blocker, waiting = p.progress(via)
+				if broken = broken || blocker != ""; blocker != "" && p.repairing(pa) {
+					blocker, waiting = "", d.waiting
+				}
+			}
+		}
+		pa.check.stale = pa.check.stale || blocker != d.blocker || waiting != d.waiting
+		d.blocker, d.waiting = blocker, waiting
+	}
+	if !broken {
+		pa.brokenSince = time.Time{}
+	}
+	p.routeBuffer = routes
+	p.setRoutes(pa, routes)
+}
+
+// obstacle says why a destination gets no route. An EndpointSlice must not be able to take an address away from the pod that has it.
+func (p *Planner) obstacle(pa *path, d *destination) string {
+	if d.refused != "" {
+		return d.refused
+	}
+	if d.lender != nil && d.lender.runs(d.to.Addr()) {
+		return "a pod on node " + d.lender.object.Name + " has the same address"
+	}
+	if holder := p.holders[d.to]; holder != nil && holder != pa {
+		return "another node has the same address"
+	}
+	return ""
+}
+
+// progress says how far the VIP process is with a route.
+func (p *Planner) progress(r Route) (failure string, waiting bool) {
+	switch o := p.in.Observed.Routes[r.To]; {
+	case o.Route == r:
+		return o.Error, false
+	case p.in.Observed.Unavailable != "":
+		return noVIPProcess, false
+	}
+	return "", true
+}
+
+const noVIPProcess = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
+
+func (p *Planner) repairing(pa *path) bool {
+	if pa.brokenSince.IsZero() {
+		pa.brokenSince = p.in.Now
+	}
+	return p.before(pa.brokenSince.Add(repairTime))
+}
+
+// probe judges the pods whose route is in place.
+func (p *Planner) probe(n *node, pa *path) State {
+	c := &pa.check
+	if !pa.brokenSince.IsZero() && p.repairing(pa) {
+		p.stop(c)
+		return Pending
+	}
+	if c.stale {
+		var uses []use
+		for _, d := range pa.destinations {
+			if d.blocker == "" && !d.waiting {
+				uses = append(uses, d.uses...)
+			}
+		}
+		p.aim(c, ProbeKey{n.object.Name, pa.family == ipv6, fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)}, uses)
+	}
+	state := p.verdict(c)
+	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked {
+		return Down
+	}
+	return state
+}
+
+// fail moves on to the other way, if there is one.
+func (p *Planner) fail(n *node, pa *path) {
+	first := pa.state != Down
+	pa.state = Down
+	switch {
+	case !pa.own && p.canRoute(n, pa) && !p.before(pa.nextTrial):
+		pa.own, p.unsettled = true, true
+		if first {
+			pa.state = Pending
+		}
+	case pa.routed() && !pa.ownWorked && (pa.way == WayVXLAN || pa.hostWorked || p.evidence[pa.hostRoute().To] == Up):
+		// The routes did not help, and would hide it when the host's own route works again. They never carried a request.
+		routes := pa.routes
+		p.setRoutes(pa, nil)
+		for _, r := range routes {
+			delete(p.leftovers, r.To)
+		}
+		pa.nextTrial = p.in.Now.Add(trialIntervals * p.in.Options.ProbeInterval << min(pa.trials, mostDoublings))
+		pa.own, p.unsettled = false, true
+		pa.trials++
+	}
+}
+
+// gatherEvidence says for each route of the host whether it leads to pods: Up if it does for some node, Down if only routes of
+// headgate's do. Nodes without pods to probe go by that.
+func (p *Planner) gatherEvidence() map[netip.Prefix]State {
+	evidence := map[netip.Prefix]State{}
+	for _, n := range p.sorted {
+		for f := range families {
+			switch pa := n.open(f); {
+			case pa.state != Up:
+			case !pa.own:
+				evidence[pa.hostRoute().To] = Up
+			case pa.ownWorked && evidence[pa.hostRoute().To] == "":
+				evidence[pa.hostRoute().To] = Down
+			}
+		}
+	}
+	return evidence
+}

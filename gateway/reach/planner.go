@@ -1,0 +1,244 @@
+package reach
+
+import (
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Options are the configuration keys under reach.
+type Options struct {
+	Mode          model.ReachMode
+	Routes, VXLAN bool
+	WatchNodes    bool
+	VXLANPort     uint16
+	PodCIDRs      []netip.Prefix
+	// Resolvers are name servers besides those of the host.
+	Resolvers            []netip.Addr
+	ProbeInterval, Drain time.Duration
+}
+
+// Input is what a plan is made from. The planner keeps it: nothing in it may be changed afterwards.
+type Input struct {
+	Options  Options
+	Deny     *List
+	Snapshot *snapshot.Snapshot
+	Backends []*Backend // sorted by upstream
+	Host     Host
+	Observed Observed
+	Probes   map[ProbeKey]Probe
+	// Applied is true if the proxy has the peers of the last plan. No route counts as drained while it has not.
+	Applied bool
+	Now     time.Time
+}
+
+// Plan is what follows from an Input. Nothing in it is changed later.
+type Plan struct {
+	// Table keeps its pointer while it stays equal.
+	Table *Table
+	// Desired is nil until the VIP process has said which routes there are: they may be carrying traffic.
+	Desired *Desired
+	Targets map[ProbeKey][]netip.AddrPort
+	// Recheck are probes that should not wait for their turn.
+	Recheck  []ProbeKey
+	Problems []Problem
+	// Waiting is set while the first result of a probe, or a route to pods, is outstanding.
+	Waiting bool
+	// Next is when to plan again although nothing has changed; zero: never.
+	Next time.Time
+}
+
+// Problem is what is wrong with a node.
+type Problem struct {
+	Node    *snapshot.Node
+	Field   string
+	Refused bool // by the deny-list; otherwise the node does not answer
+	Message string
+}
+
+// Planner decides how the pods of each node are reached. It is not safe for concurrent use.
+type Planner struct {
+	in   Input
+	last Plan
+
+	backends []*Backend
+	terms    map[string]*Terms // by upstream
+	nodes    map[string]*node
+	sorted   []*node
+
+	hops   prefixMap[hop]
+	blocks prefixMap[*node]
+	guard  *guard
+	routed []netip.Prefix // see Table.Routed
+
+	adopted   bool
+	holders   map[netip.Prefix]*path
+	leftovers map[netip.Prefix]*leftover
+	desired   Desired
+
+	evidence    map[netip.Prefix]State // see gatherEvidence
+	spares      []string
+	sparePorts  [families][]use
+	frozen      string // why
+	frozenSince time.Time
+
+	// Of the plan that is being made.
+	routesChanged, targetsChanged bool
+	unsettled                     bool // a step for one node may have changed something for another
+	recheck                       []ProbeKey
+	next                          time.Time
+	spans                         []Span // buffers
+	routeBuffer                   []Route
+}
+
+// NewPlanner makes a Planner that knows nothing yet.
+func NewPlanner() *Planner {
+	return &Planner{
+		in: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}},
+		terms: map[string]*Terms{}, holders: map[netip.Prefix]*path{}, leftovers: map[netip.Prefix]*leftover{},
+	}
+}
+
+// mostRounds bounds how often the nodes are judged for one plan. Three rounds are the usual maximum.
+const mostRounds = 8
+
+// Plan takes the next step. It looks at every node, but only at the endpoints of those where something has changed.
+func (p *Planner) Plan(in Input) Plan {
+	moved := in.movedSince(&p.in)
+	p.in, p.recheck, p.next = in, nil, time.Time{}
+	if moved {
+		p.survey()
+	}
+	p.takeBackends(in.Backends)
+	p.adopt()
+	for _, n := range p.sorted {
+		if n.stale {
+			p.place(n)
+		}
+	}
+	p.settle()
+	p.freeze()
+	p.sweep()
+	p.last = Plan{
+		Table: p.table(), Desired: p.desire(), Targets: p.targets(), Recheck: p.recheck,
+		Problems: p.problems(), Waiting: slices.ContainsFunc(p.sorted, (*node).waiting), Next: p.next,
+	}
+	p.routesChanged, p.targetsChanged = false, false
+	return p.last
+}
+
+func (in *Input) movedSince(old *Input) bool {
+	a, b := in.Snapshot, old.Snapshot
+	return in.Deny != old.Deny || !slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.BlockAffinities, b.BlockAffinities) ||
+		!slices.Equal(a.CiliumNodes, b.CiliumNodes) || !reflect.DeepEqual(in.Host, old.Host) || !reflect.DeepEqual(in.Options, old.Options)
+}
+
+func (p *Planner) settle() {
+	for range mostRounds {
+		p.unsettled = false
+		for _, n := range p.sorted {
+			p.judge(n)
+		}
+		before := p.evidence
+		p.evidence = p.gatherEvidence()
+		if !p.findSpares() && !p.unsettled && maps.Equal(before, p.evidence) {
+			return
+		}
+	}
+}
+
+// before reports whether t is still to come, and asks for a plan at that time.
+func (p *Planner) before(t time.Time) bool {
+	if !p.in.Now.Before(t) {
+		return false
+	}
+	if p.next.IsZero() || t.Before(p.next) {
+		p.next = t
+	}
+	return true
+}
+
+func (p *Planner) table() *Table {
+	old := p.last.Table
+	changed, up, down := len(old.Nodes) != len(p.sorted), false, false
+	for _, n := range p.sorted {
+		if s := p.toShow(n); s != n.shown && !s.equal(n.shown) {
+			n.shown, changed = s, true
+		}
+		for i := range n.paths {
+			pa := &n.paths[i]
+			up, down = up || pa.state == Up && pa.check.active(), down || pa.state == Down && pa.check.active()
+		}
+	}
+	next := &Table{Spares: p.spares, Blocked: down && !up, Routed: p.routed}
+	if p.frozen != "" {
+		next.Blocked = old.Blocked
+	}
+	if !changed && next.equalButNodes(old) {
+		return old
+	}
+	next.Nodes = make(map[string]*NodeState, len(p.sorted))
+	for name, n := range p.nodes {
+		next.Nodes[name] = n.shown
+	}
+	return next
+}
+
+func (p *Planner) desire() *Desired {
+	if !p.adopted {
+		return nil
+	}
+	d := &p.desired
+	if p.routesChanged {
+		d.Routes = p.listRoutes()
+	}
+	d.Watch = p.watched()
+	d.Unreachable, d.LowerPriority = p.unreachable(), p.frozen
+	return new(*d)
+}
+
+func (n *node) checks() [3 * families]*check {
+	return [...]*check{&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.ports[ipv4], &n.ports[ipv6]}
+}
+
+func (p *Planner) targets() map[ProbeKey][]netip.AddrPort {
+	if !p.targetsChanged {
+		return p.last.Targets
+	}
+	targets := make(map[ProbeKey][]netip.AddrPort, len(p.last.Targets))
+	for _, n := range p.sorted {
+		for _, c := range n.checks() {
+			if c.active() {
+				targets[c.key] = c.targets
+			}
+		}
+	}
+	return targets
+}
+
+func (n *node) waiting() bool {
+	for _, c := range n.checks() {
+		if c.active() && len(c.result.Attempts) == 0 {
+			return true
+		}
+	}
+	waits := func(d destination) bool { return d.waiting && len(d.uses) > 0 }
+	return slices.ContainsFunc(n.open(ipv4).destinations, waits) || slices.ContainsFunc(n.open(ipv6).destinations, waits)
+}
+
+func (p *Planner) problems() []Problem {
+	var problems []Problem
+	for _, n := range p.sorted {
+		problems = append(problems, n.problems...)
+		if n.dead && n.object.Ready && !p.held(n) {
+			problems = append(problems, Problem{Node: n.object, Message: "the node is Ready, but does not answer ARP or neighbor solicitations " +
+				"of the edge host; its pods get no requests while others are left; check the node and its link"})
+		}
+	}
+	return problems
+}

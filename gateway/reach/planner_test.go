@@ -1,0 +1,376 @@
+package reach_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	twoRoutes    = "1.0/24>11 2.0/24>12"
+	allRoutes    = twoRoutes + " 3.0/24>13"
+	allPods      = "1.2 2.2 3.2"
+	allNodePorts = "11:30000 12:30000 13:30000"
+)
+
+func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
+	w := newWorld(t)
+	w.routerKnowsPods = true
+	w.expect("", allPods)
+	w.expectWay("n1", reach.WayDefault, "pods answer")
+	w.drops = pods
+	w.expect("", allPods) // routes were tried, and did not help
+	w.drops, w.routerKnowsPods = nothing, false
+	w.wait(w.plan.Next.Sub(w.Now))
+	w.expect(allRoutes, allPods)
+}
+
+func TestRoutesMadeByHand(t *testing.T) {
+	w := newWorld(t)
+	w.Host.Routes = []reach.ForeignRoute{
+		{To: cidr("10.244.1.0/24"), Via: ip("10.50.0.11")}, {To: cidr("10.244.2.0/24"), Via: ip("10.50.0.99")}, {To: cidr("10.0.0.0/8"), Via: ip("10.50.0.1")},
+	}
+	w.expect("3.0/24>13", "1.2 3.2")
+	w.expectWay("n1", reach.WayExisting, "pods answer")
+	w.expectWay("n2", reach.WayExisting, "remove that to 10.244.2.0/24")
+	w.Host.Routes = nil
+	w.expect(allRoutes, allPods)
+}
+
+func TestRouteThenProbeThenPeer(t *testing.T) {
+	w := newWorld(t)
+	w.expect(allRoutes, allPods)
+	w.cluster.Nodes = append(w.cluster.Nodes, nodeNumber(4), nodeNumber(5))
+	w.addPod("n4", ip("10.244.4.2"))
+	w.replan()
+	w.expectNow(allRoutes, allPods)
+	const more = allRoutes + " 4.0/24>14 5.0/24>15" // n5 has its route before its first pod
+	w.step()
+	w.expectNow(more, allPods)
+	w.step()
+	w.expectNow(more, allPods+" 4.2")
+}
+
+func TestPeerThenDrainThenRoute(t *testing.T) {
+	w := newWorld(t)
+	w.settle()
+	w.cluster.Nodes = w.cluster.Nodes[:2]
+	for range 3 {
+		w.wait(time.Hour)
+		w.expect(allRoutes, allPods)
+	}
+	w.dropPods("n3")
+	w.Applied = false
+	for range 3 {
+		w.wait(time.Hour)
+	}
+	w.Applied = true
+	w.wait(time.Hour)
+	w.wait(59 * time.Second)
+	w.expect(allRoutes, "1.2 2.2")
+	w.wait(time.Second)
+	w.expect(twoRoutes, "1.2 2.2")
+}
+
+func TestARestartChangesNothing(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"plain":                   func(*world) {},
+		"without the VIP process": func(w *world) { w.Observed.Unavailable = "gone" },
+		"without Nodes":           func(w *world) { w.cluster.Nodes = nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.settle()
+			w.restart()
+			change(w)
+			for i := range 12 {
+				if w.Now = w.Now.Add(time.Hour); i == 6 {
+					w.Observed.Unavailable = ""
+				}
+				w.step()
+				w.expectNow(allRoutes, allPods)
+			}
+		})
+	}
+}
+
+func TestStaleRoutes(t *testing.T) {
+	w := newWorld(t)
+	w.Observed.Routes = map[netip.Prefix]reach.RouteState{}
+	for _, to := range []netip.Prefix{cidr("10.244.1.0/24"), cidr("10.244.2.2/32"), cidr("10.244.9.0/24")} {
+		w.Observed.Routes[to] = reach.RouteState{Route: reach.Route{To: to, Via: ip("10.50.0.13")}}
+	}
+	w.expect(allRoutes+" 9.0/24>13", allPods)
+	w.wait(time.Minute)
+	w.expect(allRoutes, allPods)
+	w.Options.Routes = false
+	w.expect("", allPods)
+	w.expectWay("n1", reach.WayDefault, "reach.routes is off")
+}
+
+func TestWithoutTheVIPProcess(t *testing.T) {
+	w := newWorld(t)
+	w.Observed.Unavailable, w.web.NodePort = "gone", 30000
+	w.expect("", allNodePorts)
+	w.expectWay("n1", reach.WayNodePort, "headgate-vip")
+	w.Observed.Unavailable = ""
+	w.expect(allRoutes, allPods)
+}
+
+func TestBlocksByCNI(t *testing.T) {
+	block := []netip.Prefix{cidr("10.244.7.0/26")}
+	for name, c := range map[string]struct {
+		change func(*world)
+		routes string
+	}{
+		"Calico": {func(w *world) { w.cluster.BlockAffinities = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
+		"Cilium": {func(w *world) {
+			w.cluster.CiliumNodes = []*snapshot.CiliumNode{{Meta: nodeNumber(3).Meta, PodCIDRs: block}}
+		}, twoRoutes + " 7.0/26>13"},
+		"OVN":     {func(w *world) { w.cluster.Nodes[2].OVN = &snapshot.OVNNode{Subnets: block} }, twoRoutes + " 7.0/26>13"},
+		"unknown": {func(*world) {}, allRoutes + " 7.2/32>13"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.web.Endpoints = nil
+			w.addPod("n3", ip("10.244.7.2"))
+			c.change(w)
+			w.expect(c.routes, "7.2")
+		})
+	}
+}
+
+func TestABorrowedAddress(t *testing.T) {
+	w := newWorld(t)
+	w.settle()
+	w.addPod("n2", ip("10.244.3.9"), ip("10.244.3.2")) // the second belongs to a pod on n3
+	w.replan()
+	w.expectNow(allRoutes, allPods)
+	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
+	w.dropPods("n2")
+	w.addPod("n3", ip("10.244.3.9"))
+	w.expect(allRoutes, "1.2 3.2 3.9")
+}
+
+func TestAPodInTheHostNetworkProvesNothing(t *testing.T) {
+	w := newWorld(t)
+	w.addPod("n2", ip("10.50.0.12"))
+	w.expect(allRoutes, "12 "+allPods)
+}
+
+func TestABlockedPodNetwork(t *testing.T) {
+	w := newWorld(t)
+	w.settle()
+	w.drops = pods
+	w.expect(allRoutes, allPods)
+	if c := w.choice(); !c.Hopeless || len(c.Unreached) != 3 || len(w.plan.Desired.Unreachable) != 3 {
+		t.Errorf("without a NodePort: %+v, %+v", c, w.plan.Desired)
+	}
+	w.web.NodePort = 30000
+	w.addPod("n3", ip("10.244.3.3"))
+	w.expect(allRoutes, allNodePorts+"*2")
+	w.expectWay("n1", reach.WayNodePort, "NetworkPolicy")
+	w.web.Mode = model.ReachPod
+	w.expect(allRoutes, allPods+" 3.3")
+	w.web.Mode, w.drops = model.ReachAuto, func(a netip.AddrPort) bool { return a.Addr() == ip("10.244.2.2") }
+	w.expect(allRoutes, "1.2 12:30000 3.2 3.3")
+}
+
+func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
+	w := newWorld(t)
+	for i := 3; i <= 9; i++ {
+		w.addPod("n1", ip("10.244.1.%d", i))
+	}
+	w.drops = func(a netip.AddrPort) bool { return cidr("10.244.1.0/29").Contains(a.Addr()) }
+	w.settle()
+	w.expectWay("n1", reach.WayRoute, "pods do not answer") // three more in each interval
+	w.wait(10 * time.Second)
+	w.expectWay("n1", reach.WayRoute, "pods answer")
+}
+
+func TestNodePorts(t *testing.T) {
+	w := newWorld(t)
+	w.Options.Mode, w.web.Mode, w.web.NodePort = model.ReachNodePort, model.ReachNodePort, 30000
+	w.expect("", allNodePorts)
+	w.changeNode(1, func(n *snapshot.Node) { n.Excluded = true })
+	w.dropPods("n3")
+	w.expect("", "12:30000")
+	w.dropPods("n2")
+	w.expect("", "11:30000")
+	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.11") }
+	w.expect("", "12:30000 13:30000")
+	w.web.Local = true
+	w.expect("", "11:30000")
+	w.web.NodePort = 0
+	w.expect("1.0/24>11", "1.2")
+}
+
+func behindARouter(t *testing.T) *world {
+	w := newWorld(t)
+	w.Host, w.web.NodePort = hostOn(60), 30000
+	for i, n := range w.cluster.Nodes {
+		n.Flannel = &snapshot.FlannelNode{Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: n.InternalIPs[0], VNI: 1, MAC: [6]byte{0xa2, 5: byte(i)}}}
+	}
+	return w
+}
+
+func TestVXLAN(t *testing.T) {
+	w := behindARouter(t)
+	w.drops = pods
+	w.expect("", allNodePorts)
+	w.expectWay("n1", reach.WayNodePort, "rp_filter")
+	w.drops = nothing
+	w.wait(30 * time.Second)
+	w.expect(allRoutes, allPods)
+	if r := w.plan.Desired.Routes[1]; r.Tunnel != (reach.Tunnel{VNI: 1, Port: 8472, MAC: "a2:00:00:00:00:01"}) || r.Source != ip("10.60.0.2") {
+		t.Errorf("%+v", r)
+	}
+	w.Options.VXLAN = false
+	w.expect("", allNodePorts)
+}
+
+func TestDeathAndFreeze(t *testing.T) {
+	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
+		t.Run(name, func(t *testing.T) {
+			w := world(t)
+			expect := func(peers, frozen string) {
+				t.Helper()
+				if w.expect(allRoutes, peers); strings.SplitN(w.plan.Desired.LowerPriority, " ready", 2)[0] != frozen {
+					t.Fatalf("%q, want %q", w.plan.Desired.LowerPriority, frozen)
+				}
+			}
+			expect(allPods, "")
+			w.dead = []string{"n1"}
+			expect("2.2 3.2", "")
+			w.dead = []string{"n1", "n2"}
+			expect(allPods, "2 of 3")
+			w.dead = []string{"n1"}
+			w.wait(time.Hour)
+			w.dead = []string{"n1", "n2", "n3"}
+			expect("2.2 3.2", "3 of 3")
+			w.dead = []string{"n1", "n2"}
+			w.changeNode(1, func(n *snapshot.Node) { n.Ready = false })
+			expect("3.2", "")
+			w.dead = nil
+			expect(allPods, "")
+		})
+	}
+}
+
+func TestALinkFlapKeepsRoutesAndPeers(t *testing.T) {
+	w := newWorld(t)
+	w.web.NodePort = 30000
+	w.settle()
+	w.Host = reach.Host{Networks: hostOn(50).Networks[:1]}
+	w.Host.Networks[0].Down, w.drops = true, pods
+	for i := range 10 {
+		if w.Now = w.Now.Add(time.Hour); i == 5 {
+			w.Host, w.drops = hostOn(50), nothing
+		}
+		w.step()
+		w.expectNow(allRoutes, allPods)
+	}
+}
+
+func TestADualStackPodIsOnePeer(t *testing.T) {
+	w := newWorld(t)
+	w.web.Endpoints, w.web.NodePort = nil, 30000
+	w.addPod("n1", ip("10.244.1.2"), ip("fd00:244:1::2"))
+	w.cluster.Nodes[0].PodCIDRs = append(w.cluster.Nodes[0].PodCIDRs, cidr("fd00:244:1::/64"))
+	const routes = allRoutes + " fd00:244:1::/64>fd00:50::11"
+	w.expect(routes, "1.2")
+	w.web.PreferIPv6 = true
+	w.expect(routes, "[fd00:244:1::2]")
+	w.drops = func(a netip.AddrPort) bool { return pods(a) && a.Addr().Is6() }
+	w.expect(routes, "1.2")
+	w.drops = pods
+	w.expect(routes, "[fd00:50::11]:30000")
+	w.cluster.Nodes = nil // then the host's routes decide
+	w.expect(routes, "1.2")
+}
+
+func TestRefusedBlocks(t *testing.T) {
+	for block, why := range map[string]string{
+		"0.0.0.0/0": "larger than", "10.50.9.0/24": "connected", "127.0.0.0/24": "reserved", "169.254.0.0/24": "reserved", "fe80::/64": "reserved",
+		"10.53.0.0/24": "name server", "10.1.0.0/24": "virtual address", "10.2.0.0/24": "API server", "10.3.0.0/24": "an edge host",
+		"10.4.0.0/16": "upstreams.deny", "10.244.1.0/25": "older node n1", "172.16.0.0/24": "reach.podCIDRs",
+	} {
+		w := newWorld(t)
+		w.Options.PodCIDRs = []netip.Prefix{cidr("10.0.0.0/8")}
+		w.Deny = reach.New(reach.Config{
+			VIPs: []netip.Addr{ip("10.1.0.1")}, APIServers: []netip.Addr{ip("10.2.0.1")}, Edge: []netip.Addr{ip("10.3.0.1")}, Deny: []netip.Prefix{cidr("10.4.4.0/24")},
+		})
+		w.cluster.Nodes[2].PodCIDRs = []netip.Prefix{netip.MustParsePrefix(block)}
+		w.dropPods("n3")
+		w.expect(twoRoutes, "1.2 2.2")
+		if p := w.plan.Problems; len(p) != 1 || !strings.Contains(p[0].Message, why) {
+			t.Errorf("%s: %+v, want %q", block, p, why)
+		}
+	}
+}
+
+func TestEndpointsAndNodesCannotSteerTheHost(t *testing.T) {
+	w := newWorld(t)
+	w.addPod("n1", ip("10.53.0.53"), ip("192.0.2.1"))
+	w.expect(allRoutes, allPods)
+	for _, own := range []netip.Addr{ip("10.50.0.2"), ip("127.0.0.1"), ip("169.254.0.1")} {
+		w = newWorld(t)
+		w.cluster.Nodes[2].InternalIPs = []netip.Addr{own}
+		w.expect(twoRoutes, allPods)
+		w.web.Mode, w.web.NodePort = model.ReachNodePort, 30000
+		w.expect(twoRoutes, "11:30000 12:30000")
+	}
+}
+
+// Whatever has happened, once the faults are over every pod is a peer and reachable, and no needless route is left.
+func TestRandomHistories(t *testing.T) {
+	for seed := range uint64(120) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r, w := rand.New(rand.NewPCG(seed, 0)), newWorld(t)
+			if seed%2 == 1 {
+				w = behindARouter(t)
+			}
+			nodes := slices.Clone(w.cluster.Nodes)
+			for i := range 60 {
+				node := fmt.Sprint("n", 1+r.IntN(3))
+				events := []func(){
+					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) },
+					func() { w.dropPods(node) },
+					func() { w.dead = append(w.dead[:r.IntN(len(w.dead)+1)], node) },
+					func() { w.cluster.Nodes = nodes[r.IntN(4):] },
+					func() { w.drops = pods },
+					func() { w.drops, w.dead = nothing, nil },
+					func() { w.web.NodePort, w.web.Mode = uint16(30000*r.IntN(2)), model.ReachModes()[r.IntN(3)] },
+					func() { w.Observed.Unavailable = []string{"", "gone"}[r.IntN(2)] },
+					func() { w.routerKnowsPods = !w.routerKnowsPods },
+					func() { w.Now = w.Now.Add(40 * time.Second) },
+					w.restart, w.step,
+				}
+				events[r.IntN(len(events))]()
+				if w.step(); len(w.choice().Peers) == 0 && len(w.web.Endpoints) > 0 {
+					t.Fatal("no peer is left")
+				}
+				w.planner.Report()
+			}
+			w.drops, w.dead, w.cluster.Nodes, w.Observed.Unavailable, w.web.Mode = nothing, nil, nodes, "", model.ReachAuto
+			for range 4 {
+				w.wait(time.Hour)
+			}
+			peers, report := w.choice().Peers, w.planner.Report()
+			bad := func(p reach.Peer) bool {
+				return !pods(p.Address) || p.State != reach.Up || !w.arrives(p.Node, p.Address)
+			}
+			if len(peers) != len(w.web.Endpoints) || slices.ContainsFunc(peers, bad) || len(report.Leftovers) > 0 || report.Frozen != "" {
+				t.Errorf("%+v\n%+v", peers, report)
+			}
+		})
+	}
+}

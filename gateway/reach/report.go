@@ -1,0 +1,306 @@
+package reach
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Report says how pods are reached. Its JSON is what `headgate reach -o json` prints; fields are only ever added.
+type Report struct {
+	Mode model.ReachMode `json:"mode"`
+	// Frozen says why no peers are removed at present.
+	Frozen string `json:"frozen,omitempty"`
+	// Notes name what is missing, such as the right to read Nodes.
+	Notes []string     `json:"notes,omitempty"`
+	Nodes []NodeReport `json:"nodes"`
+	// Leftovers are routes that are removed once they are drained.
+	Leftovers []Route         `json:"leftovers,omitempty"`
+	Services  []ServiceReport `json:"services"`
+}
+
+// NodeReport is one node in one family. There are two if only some of its blocks have routes that others made.
+type NodeReport struct {
+	Node      string     `json:"node"`
+	Family    string     `json:"family,omitempty"`
+	Address   netip.Addr `json:"address,omitzero"`
+	Neighbour Neighbour  `json:"neighbour,omitempty"`
+	Way       Way        `json:"way"`
+	State     State      `json:"state"`
+	Why       string     `json:"why"`
+	// Pods are its blocks, and the addresses of its pods outside them.
+	Pods       []netip.Prefix `json:"pods,omitempty"`
+	BlocksFrom string         `json:"blocksFrom,omitempty"`
+	Routes     []RouteState   `json:"routes,omitempty"`
+	// Probes and NodePortProbes are the last rounds.
+	Probes         []Attempt `json:"probes,omitempty"`
+	NodePortProbes []Attempt `json:"nodePortProbes,omitempty"`
+}
+
+// ServiceReport is one upstream.
+type ServiceReport struct {
+	Upstream model.UpstreamID `json:"upstream"`
+	Mode     model.ReachMode  `json:"mode"`
+	Peers    []Peer           `json:"peers"`
+	// Unreached are living nodes with pods that are reached in no way. Unreachable is set if that holds for all peers.
+	Unreached   []string `json:"unreached,omitempty"`
+	Unreachable bool     `json:"unreachable,omitempty"`
+}
+
+// Summary counts what a Report lists.
+type Summary struct {
+	Frozen string `json:"frozen,omitempty"`
+	// Ways counts nodes, once for each family. Those that are down count as WayNone.
+	Ways          map[Way]int `json:"ways,omitempty"`
+	DeadNodes     int         `json:"deadNodes"`
+	Routes        int         `json:"routes"`
+	MissingRoutes int         `json:"missingRoutes"`
+}
+
+// Summary describes the last plan.
+func (p *Planner) Summary() Summary {
+	s := Summary{Frozen: p.frozen, Ways: map[Way]int{}}
+	p.EachWay(func(_, _ string, way Way, state State) {
+		if state == Down {
+			way = WayNone
+		}
+		s.Ways[way]++
+	})
+	for _, n := range p.sorted {
+		if n.dead {
+			s.DeadNodes++
+		}
+	}
+	for _, r := range p.desired.Routes {
+		if p.in.Observed.Installed(r) {
+			s.Routes++
+		} else {
+			s.MissingRoutes++
+		}
+	}
+	return s
+}
+
+// EachWay visits the nodes of a Report without the cost of describing them.
+func (p *Planner) EachWay(visit func(node, family string, way Way, state State)) {
+	for _, n := range p.sorted {
+		for i := range n.paths {
+			if pa := &n.paths[i]; n.lists(pa) {
+				way, state := n.outcome(pa)
+				visit(n.object.Name, pa.family.String(), way, state)
+			}
+		}
+	}
+}
+
+// lists reports whether a path has a line in the report.
+func (n *node) lists(pa *path) bool {
+	f := pa.family
+	return len(pa.destinations) > 0 || !pa.given && len(n.given(f).destinations) == 0 && n.ports[f].active()
+}
+
+// outcome is the way that requests take.
+func (n *node) outcome(pa *path) (Way, State) {
+	state := Down
+	for i := range pa.destinations {
+		if s := pa.stateOf(&pa.destinations[i]); s.rank() > state.rank() && !n.cut {
+			state = s
+		}
+	}
+	port := n.state.NodePorts[pa.family]
+	if len(pa.destinations) == 0 || state == Down && port != Down && n.ports[pa.family].active() {
+		return WayNodePort, port
+	}
+	return cmp.Or(pa.way, WayNone), state
+}
+
+// Report describes the last plan, but for the Services: see Table.Describe.
+func (p *Planner) Report() Report {
+	r := Report{Mode: cmp.Or(p.in.Options.Mode, model.ReachAuto), Frozen: p.frozen, Nodes: []NodeReport{}}
+	for _, u := range p.in.Snapshot.Unread {
+		if u.Cause != snapshot.NotInstalled {
+			r.Notes = append(r.Notes, u.Message)
+		}
+	}
+	if len(p.sorted) == 0 {
+		r.Notes = append(r.Notes, "no Nodes are known: endpoints are used as they are, without routes and probes")
+	} else if why := p.in.Observed.Unavailable; why != "" {
+		r.Notes = append(r.Notes, "routes are not updated, and dead nodes are noticed late: "+why)
+	}
+	for _, n := range p.sorted {
+		listed := len(r.Nodes)
+		for i := range n.paths {
+			if n.lists(&n.paths[i]) {
+				r.Nodes = append(r.Nodes, p.describe(n, &n.paths[i]))
+			}
+		}
+		if len(r.Nodes) == listed {
+			r.Nodes = append(r.Nodes, describeIdle(n))
+		}
+	}
+	for _, route := range p.desired.Routes {
+		if p.leftovers[route.To] != nil {
+			r.Leftovers = append(r.Leftovers, route)
+		}
+	}
+	return r
+}
+
+const silentNode = "the node does not answer ARP or neighbor solicitations"
+
+func describeIdle(n *node) NodeReport {
+	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignored, "nothing on it needs a route or a probe")}
+	if len(n.problems) > 0 {
+		r.Why = n.problems[0].Message
+	}
+	if n.dead {
+		r.Way, r.State, r.Neighbour, r.Why = WayNone, Down, NeighbourDead, silentNode
+	}
+	return r
+}
+
+func (p *Planner) describe(n *node, pa *path) NodeReport {
+	s := &n.sites[pa.family]
+	r := NodeReport{
+		Node: n.object.Name, Family: pa.family.String(), Address: s.address, Neighbour: p.in.Observed.Neighbours[s.neighbour],
+		Why: p.why(n, pa), BlocksFrom: n.blocksFrom, Probes: pa.check.result.Attempts, NodePortProbes: n.ports[pa.family].result.Attempts,
+	}
+	r.Way, r.State = n.outcome(pa)
+	for _, d := range pa.destinations {
+		r.Pods = append(r.Pods, d.to)
+		if pa.routed() {
+			route := RouteState{Route: pa.via, Error: d.blocker}
+			if route.Route.To = d.to; d.blocker == "" && !p.in.Observed.Installed(route.Route) {
+				route.Error = cmp.Or(p.in.Observed.Routes[d.to].Error, "it is being added")
+			}
+			r.Routes = append(r.Routes, route)
+		}
+	}
+	if n.ports[pa.family].active() && n.state.NodePorts[pa.family] == Down {
+		r.Why += "; its NodePorts accept no connection"
+	}
+	if slices.ContainsFunc(slices.Concat(r.Probes, r.NodePortProbes), func(a Attempt) bool { return a.Outcome == ProbeTimedOut }) {
+		r.Why += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
+	}
+	return r
+}
+
+func (p *Planner) why(n *node, pa *path) string {
+	switch {
+	case n.cut:
+		return "the link of this host to the node is down"
+	case n.dead || n.silent[pa.family]:
+		return silentNode
+	case len(pa.destinations) == 0:
+		return "only its NodePorts are needed"
+	}
+	through := pa.describeWay()
+	switch {
+	case pa.way == WayNone:
+		return "this host has no route to the pods; " + p.whyNoRoute(n, pa)
+	case !slices.ContainsFunc(pa.destinations, func(d destination) bool { return d.blocker == "" }):
+		return "no route is added: " + pa.destinations[0].blocker
+	case pa.state == Down && pa.routed():
+		return "pods do not answer through " + through
+	case pa.state == Down:
+		return "pods do not answer through " + through + "; " + p.whyNoRoute(n, pa)
+	case !pa.check.active():
+		return "there is no served pod to probe through " + through
+	case pa.state == Pending:
+		return "pods are being probed through " + through
+	}
+	return "pods answer through " + through
+}
+
+func (pa *path) describeWay() string {
+	switch h := pa.hostRoute(); {
+	case pa.way == WayRoute:
+		return "headgate's route to the node, which is on the link " + pa.via.Interface
+	case pa.way == WayVXLAN:
+		return "flannel's VXLAN"
+	case pa.way == WayDefault:
+		return "the default route"
+	case h.Via.IsValid():
+		return fmt.Sprintf("the existing route %s via %s (%s)", h.To, h.Via, h.Protocol)
+	default:
+		return fmt.Sprintf("the existing route %s dev %s", h.To, h.Interface)
+	}
+}
+
+func (p *Planner) whyNoRoute(n *node, pa *path) string {
+	switch s := &n.sites[pa.family]; {
+	case pa.given:
+		return "headgate never overrides a route to the same destination: correct or remove that to " + pa.hostRoute().To.String()
+	case s.noRoute != "":
+		return "no route is added: " + s.noRoute
+	case p.in.Observed.Unavailable != "":
+		return noVIPProcess
+	case pa.trials == 0:
+		return "no route is added: " + pa.destinations[0].refused
+	case s.route.direct():
+		return "a route through the node did not help"
+	}
+	return fmt.Sprintf("no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way",
+		p.in.Options.VXLANPort)
+}
+
+// Describe says how the peers that an upstream has in the end are reached.
+func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
+	c := t.Choose(b)
+	r := ServiceReport{Upstream: u.ID, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
+	if !u.Reserve {
+		r.Unreached, r.Unreachable = c.Unreached, c.Hopeless
+	}
+	chosen := make(map[netip.AddrPort]Peer, len(c.Peers))
+	for _, peer := range c.Peers {
+		chosen[peer.Address] = peer
+	}
+	for _, served := range u.Peers {
+		peer, found := chosen[served.Address]
+		if !found {
+			peer = Peer{Address: served.Address, Way: WayService, State: Up}
+		}
+		if peer.Weight, peer.Draining = served.Weight, served.Draining; served.Down {
+			peer.State = Down
+		}
+		r.Peers = append(r.Peers, peer)
+	}
+	return r
+}
+
+// Only keeps what concerns one node, or one Service: "namespace/name", with or without "/port".
+func (r Report) Only(name string) Report {
+	nodes := map[string]bool{name: true}
+	services := []ServiceReport{}
+	for _, s := range r.Services {
+		if id := string(s.Upstream); id == name || strings.Contains(name, "/") && strings.HasPrefix(id, name+"/") {
+			for _, peer := range s.Peers {
+				nodes[peer.Node] = true
+			}
+			for _, node := range s.Unreached {
+				nodes[node] = true
+			}
+		} else {
+			s.Peers = slices.DeleteFunc(slices.Clone(s.Peers), func(p Peer) bool { return p.Node != name })
+			if s.Unreached = nil; len(s.Peers) == 0 {
+				continue
+			}
+		}
+		services = append(services, s)
+	}
+	r.Services, r.Leftovers = services, nil
+	r.Nodes = slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool { return !nodes[n.Node] })
+	return r
+}
+
+// CanRoute reports whether a pod has no route but the default one, and could get one through its node.
+func (p *Planner) CanRoute(node string, pod netip.Addr) bool {
+	n := p.nodes[node]
+	existing, _ := p.hops.find(single(pod))
+	return n != nil && existing.Bits() <= 0 && n.sites[familyOf(pod)].route.Via.IsValid() && p.guard.refuse(single(pod)) == ""
+}

@@ -1,0 +1,224 @@
+package reach
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/snapshot"
+)
+
+// hop is an entry of the host's routing table that is not headgate's.
+type hop struct {
+	ForeignRoute
+	connected, down bool
+}
+
+func (h hop) usable() bool { return h.To.IsValid() && !h.Discards }
+
+func hopsOf(h Host) prefixMap[hop] {
+	var hops prefixMap[hop]
+	for _, down := range []bool{false, true} { // of two links to one network, the working one counts
+		for _, n := range h.Networks {
+			if n.Down == down {
+				hops.add(n.Prefix, hop{ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}, true, down})
+			}
+		}
+	}
+	routes := slices.Concat(h.Routes, h.Defaults)
+	slices.SortStableFunc(routes, func(a, b ForeignRoute) int { return cmp.Compare(a.Metric, b.Metric) })
+	for _, r := range routes {
+		hops.add(r.To, hop{ForeignRoute: r})
+	}
+	return hops
+}
+
+// site is where a node is in one family, seen from this host.
+type site struct {
+	address netip.Addr // for NodePorts; zero if the node has none
+	hop     hop        // to address
+	// route lacks only its destination. It is zero if there can be none, and noRoute says why.
+	route   Route
+	noRoute string
+	// neighbour is the node's address on a connected network, or zero.
+	neighbour netip.Addr
+}
+
+// survey finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
+func (p *Planner) survey() {
+	s := p.in.Snapshot
+	p.hops, p.blocks = hopsOf(p.in.Host), prefixMap[*node]{}
+	p.listNodes(s.Nodes)
+	calico := map[string][]netip.Prefix{}
+	for _, b := range s.BlockAffinities {
+		calico[b.Node] = append(calico[b.Node], b.CIDR)
+	}
+	cilium := map[string]snapshot.CiliumNode{}
+	for _, c := range s.CiliumNodes {
+		cilium[c.Name] = *c
+	}
+	for _, n := range p.sorted {
+		switch o := n.object; {
+		case len(cilium[o.Name].PodCIDRs) > 0:
+			n.blocks, n.blocksFrom = cilium[o.Name].PodCIDRs, "CiliumNode"
+		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
+			n.blocks, n.blocksFrom = calico[o.Name], "BlockAffinity"
+		case o.OVN != nil && len(o.OVN.Subnets) > 0:
+			n.blocks, n.blocksFrom = o.OVN.Subnets, "k8s.ovn.org/node-subnets"
+		default:
+			n.blocks, n.blocksFrom = o.PodCIDRs, "spec.podCIDRs"
+		}
+		n.stale, n.problems = true, nil
+		p.locate(n, cilium[n.object.Name].InternalIPs)
+	}
+	p.guard = p.newGuard()
+	p.assignBlocks()
+	p.routed = nil
+	for to, h := range p.hops.values {
+		if h.usable() && len(p.nodes) == 0 {
+			p.routed = append(p.routed, to)
+		}
+	}
+	slices.SortFunc(p.routed, netip.Prefix.Compare)
+	p.routesChanged, p.targetsChanged = true, true
+}
+
+// listNodes keeps what is known of the nodes that stay.
+func (p *Planner) listNodes(objects []*snapshot.Node) {
+	old := p.nodes
+	p.nodes, p.sorted = map[string]*node{}, make([]*node, len(objects))
+	for i, o := range objects {
+		n := old[o.Name]
+		if n == nil {
+			n = newNode()
+			p.nodes[o.Name] = n
+		}
+		delete(old, o.Name)
+		n.object, p.sorted[i] = o, n
+	}
+	if len(p.nodes) > 0 { // only the new ones so far
+		for _, b := range p.backends {
+			p.addUses(p.terms[string(b.Upstream)], b.Endpoints)
+		}
+	}
+	for _, n := range p.sorted {
+		p.nodes[n.object.Name] = n
+	}
+	for _, n := range old {
+		for i := range n.paths {
+			p.setRoutes(&n.paths[i], nil)
+		}
+	}
+}
+
+// locate picks the addresses of a node. One without a usable address is left alone: its endpoints are used as they are.
+func (p *Planner) locate(n *node, ofCNI []netip.Addr) {
+	o := n.object
+	switch {
+	case o.Flannel != nil:
+		ofCNI = []netip.Addr{o.Flannel.IPv4.PublicIP, o.Flannel.IPv6.PublicIP}
+	case o.Calico != nil:
+		ofCNI = o.Calico.Addresses
+	case o.OVN != nil:
+		ofCNI = o.OVN.Addresses
+	}
+	n.addresses = slices.DeleteFunc(slices.Concat(o.InternalIPs, ofCNI, o.ExternalIPs), func(a netip.Addr) bool { return !a.IsValid() })
+	n.sites, n.ignored = [families]site{}, "the node has no address"
+	var usable []netip.Addr
+	var refused string
+	for _, a := range n.addresses {
+		switch why := p.in.Deny.refuseNode(a); {
+		case why == Loopback || why == Own || slices.Contains(p.in.Host.Addresses, a):
+			n.ignored = fmt.Sprintf("its address %s is one of this host", a)
+			return
+		case why != Allowed:
+			refused = fmt.Sprintf("its address %s is %s", a, why)
+		case slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= shortest(b) }):
+			n.ignored = fmt.Sprintf("its address %s lies in its own pod block", a)
+		default:
+			usable = append(usable, a)
+		}
+	}
+	if len(usable) > 0 {
+		n.ignored = ""
+		for f := range families {
+			n.sites[f] = p.siteOf(o, f, usable)
+		}
+	} else if refused != "" {
+		n.ignored = refused
+		n.refuse("status.addresses", "no route leads through this node, and its NodePorts are not used: "+refused+
+			"; correct the address, or allow it with upstreams.allow")
+	}
+}
+
+func (p *Planner) siteOf(o *snapshot.Node, f family, addresses []netip.Addr) site {
+	var s site
+	for _, a := range addresses {
+		if familyOf(a) != f {
+			continue
+		}
+		_, h := p.hops.find(single(a))
+		// kube-proxy may accept NodePorts on the first address only, while any address will do as a next hop.
+		if !s.hop.usable() {
+			s.address, s.hop = a, h
+		}
+		if h.connected && !s.neighbour.IsValid() {
+			s.neighbour, s.route = a, Route{Via: a, Interface: h.Interface, Source: h.Source}
+		}
+	}
+	switch {
+	case !p.in.Options.Routes:
+		s.route, s.noRoute = Route{}, "reach.routes is off"
+	case !s.address.IsValid():
+		s.noRoute = "the node has no " + f.String() + " address"
+	case !s.hop.usable():
+		s.noRoute = "this host has no route to the node"
+	case !s.neighbour.IsValid():
+		s.route, s.noRoute = p.tunnelTo(o, f, addresses)
+	}
+	return s
+}
+
+// tunnelTo joins only flannel: Calico drops packets of unknown tunnel ends, and Cilium takes the VNI for an identity.
+func (p *Planner) tunnelTo(o *snapshot.Node, f family, allowed []netip.Addr) (Route, string) {
+	const remote = "the node is behind a router"
+	if o.Flannel == nil || o.Flannel.Backend != "vxlan" {
+		return Route{}, remote
+	}
+	if !p.in.Options.VXLAN {
+		return Route{}, remote + ", and reach.vxlan is off"
+	}
+	end := [...]snapshot.FlannelEnd{o.Flannel.IPv4, o.Flannel.IPv6}[f]
+	_, h := p.hops.find(single(end.PublicIP))
+	if end.VNI == 0 || !slices.Contains(allowed, end.PublicIP) || !h.usable() || !h.Source.IsValid() {
+		return Route{}, remote + ", and flannel names no usable tunnel end"
+	}
+	mac := strings.ReplaceAll(fmt.Sprintf("% x", end.MAC), " ", ":")
+	return Route{Via: end.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{end.VNI, p.in.Options.VXLANPort, mac}}, ""
+}
+
+// assignBlocks refuses a block that lies in one of an older node, from which it would take the traffic.
+func (p *Planner) assignBlocks() {
+	byAge := slices.Clone(p.sorted)
+	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
+	for _, n := range byAge {
+		claimed := n.blocks
+		n.blocks = nil
+		for _, block := range claimed {
+			why := p.guard.refuse(block)
+			if outer, owner := p.blocks.find(block); why == "" && owner != nil && owner != n {
+				why = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
+			}
+			switch _, h := p.hops.find(block); {
+			case n.ignored != "":
+			case why == "":
+				n.blocks = append(n.blocks, block)
+				p.blocks.add(block, n)
+			case p.in.Options.Routes && (h.To != block || h.connected || block.Bits() == 0):
+				n.refuse("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, why))
+			}
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package reach_test
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+func ip(format string, args ...any) netip.Addr {
+	return netip.MustParseAddr(fmt.Sprintf(format, args...))
+}
+
+func cidr(format string, args ...any) netip.Prefix {
+	return netip.MustParsePrefix(fmt.Sprintf(format, args...))
+}
+
+// world plays kernel, prober and cluster for a planner: nodes n1 to n3 on the host's link, and a Service with a pod on each.
+type world struct {
+	reach.Input
+	t       *testing.T
+	planner *reach.Planner
+	plan    reach.Plan
+	cluster snapshot.Snapshot
+	web     reach.Backend
+	// routerKnowsPods makes the default route work. dead are nodes, and drops is the firewall.
+	routerKnowsPods bool
+	dead            []string
+	drops           func(netip.AddrPort) bool
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, planner: reach.NewPlanner(), drops: nothing, web: reach.Backend{Terms: reach.Terms{Upstream: "shop/web/80"}}}
+	w.Input = reach.Input{
+		Options: reach.Options{Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, Drain: time.Minute},
+		Deny:    reach.New(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOn(50), Applied: true, Now: time.Unix(1e9, 0),
+	}
+	for i := 1; i <= 3; i++ {
+		w.cluster.Nodes = append(w.cluster.Nodes, nodeNumber(i))
+		w.addPod(fmt.Sprint("n", i), ip("10.244.%d.2", i))
+	}
+	return w
+}
+
+func nothing(netip.AddrPort) bool { return false }
+func pods(a netip.AddrPort) bool  { return a.Port() == 80 }
+
+func hostOn(lan int) reach.Host {
+	source := ip("10.%d.0.2", lan)
+	return reach.Host{
+		Networks: []reach.Network{
+			{Prefix: cidr("10.%d.0.0/16", lan), Interface: "eth0", Source: source},
+			{Prefix: cidr("fd00:%d::/64", lan), Interface: "eth0", Source: ip("fd00:%d::2", lan)},
+		},
+		Defaults:  []reach.ForeignRoute{{To: cidr("0.0.0.0/0"), Via: ip("10.%d.0.1", lan), Interface: "eth0", Source: source}},
+		Addresses: []netip.Addr{source}, Resolvers: []netip.Addr{ip("10.53.0.53")},
+	}
+}
+
+func nodeNumber(i int) *snapshot.Node {
+	return &snapshot.Node{
+		Meta: snapshot.Meta{Key: snapshot.Key{Name: fmt.Sprint("n", i)}}, Ready: true,
+		InternalIPs: []netip.Addr{ip("10.50.0.1%d", i), ip("fd00:50::1%d", i)}, PodCIDRs: []netip.Prefix{cidr("10.244.%d.0/24", i)},
+	}
+}
+
+func (w *world) changeNode(i int, change func(*snapshot.Node)) {
+	w.cluster.Nodes[i-1] = new(*w.cluster.Nodes[i-1])
+	change(w.cluster.Nodes[i-1])
+}
+
+func (w *world) addPod(node string, addresses ...netip.Addr) {
+	for _, a := range addresses {
+		w.web.Endpoints = append(w.web.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(a, 80), Node: node, Pod: addresses[0].String()})
+	}
+	slices.SortFunc(w.web.Endpoints, reach.Endpoint.Compare)
+}
+
+func (w *world) dropPods(node string) {
+	w.web.Endpoints = slices.DeleteFunc(w.web.Endpoints, func(e reach.Endpoint) bool { return e.Node == node })
+}
+
+func (w *world) replan() {
+	w.Snapshot = new(w.cluster)
+	w.Snapshot.Nodes = slices.Clone(w.cluster.Nodes)
+	w.Backends = []*reach.Backend{{Terms: w.web.Terms, Endpoints: slices.Clone(w.web.Endpoints)}}
+	w.plan = w.planner.Plan(w.Input)
+}
+
+func (w *world) nodeAt(a netip.Addr) string {
+	for _, n := range w.cluster.Nodes {
+		if slices.Contains(n.InternalIPs, a) {
+			return n.Name
+		}
+	}
+	return ""
+}
+
+// step lets the VIP process and the prober answer the last plan, and plans again.
+func (w *world) step() {
+	if d := w.plan.Desired; d != nil && w.Observed.Unavailable == "" {
+		w.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
+		for _, r := range d.Routes {
+			w.Observed.Routes[r.To] = reach.RouteState{Route: r}
+		}
+		if len(w.Observed.Routes) != len(d.Routes) {
+			w.t.Fatalf("a destination has two routes: %v", d.Routes)
+		}
+		for _, a := range d.Watch {
+			if w.Observed.Neighbours[a] = reach.NeighbourAlive; slices.Contains(w.dead, w.nodeAt(a)) {
+				w.Observed.Neighbours[a] = reach.NeighbourDead
+			}
+		}
+	}
+	w.Probes = map[reach.ProbeKey]reach.Probe{}
+	for key, targets := range w.plan.Targets {
+		if len(targets) > reach.MaxProbeTargets {
+			w.t.Fatalf("too many targets: %v", targets)
+		}
+		var p reach.Probe
+		for _, target := range targets {
+			outcome := reach.ProbeTimedOut
+			if w.arrives(key.Node, target) {
+				outcome, p.Up = reach.ProbeConnected, true
+			}
+			p.Attempts = append(p.Attempts, reach.Attempt{Target: target, Outcome: outcome})
+		}
+		w.Probes[key] = p
+	}
+	w.replan()
+}
+
+// arrives follows the longest match: packets for a pod arrive only through its own node.
+func (w *world) arrives(node string, to netip.AddrPort) bool {
+	routes := slices.Clone(w.Host.Routes)
+	for _, s := range w.Observed.Routes {
+		routes = append(routes, reach.ForeignRoute{To: s.Route.To, Via: s.Route.Via})
+	}
+	bits, arrives := 0, w.routerKnowsPods || w.nodeAt(to.Addr()) == node
+	for _, r := range routes {
+		if r.To.Contains(to.Addr()) && r.To.Bits() > bits {
+			bits, arrives = r.To.Bits(), w.nodeAt(r.Via) == node
+		}
+	}
+	return arrives && !w.drops(to) && !slices.Contains(w.dead, node)
+}
+
+// settle steps until nothing can be outstanding, and checks that nothing changes any more.
+func (w *world) settle() {
+	w.t.Helper()
+	for range 10 {
+		w.step()
+	}
+	table, routes := w.plan.Table, w.routes()
+	if w.step(); w.plan.Table != table || w.routes() != routes || w.plan.Waiting {
+		w.t.Fatalf("the plans do not come to rest: %+v", w.planner.Report())
+	}
+}
+
+func (w *world) wait(d time.Duration) {
+	w.t.Helper()
+	w.Now = w.Now.Add(d)
+	w.settle()
+}
+
+func (w *world) restart() { w.planner, w.plan = reach.NewPlanner(), reach.Plan{} }
+
+// routes lists those of the kernel as "1.0/24>11", without the usual beginnings of the addresses.
+func (w *world) routes() string {
+	var list []string
+	for _, to := range slices.SortedFunc(maps.Keys(w.Observed.Routes), netip.Prefix.Compare) {
+		list = append(list, fmt.Sprintf("%s>%s", to, w.Observed.Routes[to].Route.Via))
+	}
+	return short(list)
+}
+
+func (w *world) choice() reach.Choice { return w.plan.Table.Choose(&w.web) }
+
+func (w *world) peers() string {
+	var list []string
+	for _, p := range w.choice().Peers {
+		list = append(list, strings.TrimSuffix(fmt.Sprintf("%s*%d", p.Address, p.Weight), "*1"))
+	}
+	return short(list)
+}
+
+func short(list []string) string {
+	return strings.NewReplacer("10.244.", "", "10.50.0.", "", ":80", "").Replace(strings.Join(list, " "))
+}
+
+func (w *world) expectNow(routes, peers string) {
+	w.t.Helper()
+	if w.routes() != routes || w.peers() != peers {
+		w.t.Fatalf("routes %q, want %q\npeers %q, want %q\n%+v", w.routes(), routes, w.peers(), peers, w.planner.Report())
+	}
+}
+
+func (w *world) expect(routes, peers string) {
+	w.t.Helper()
+	w.settle()
+	w.expectNow(routes, peers)
+}
+
+func (w *world) expectWay(node string, way reach.Way, why string) {
+	w.t.Helper()
+	if got := w.planner.Report().Only(node).Nodes[0]; got.Way != way || !strings.Contains(got.Why, why) {
+		w.t.Fatalf("%+v, want %s and %q", got, way, why)
+	}
+}
