@@ -149,6 +149,7 @@ func OfService() []Annotation {
 		maxRequestsPerPeer(),
 		queue(),
 		queueTimeout(),
+		reach(),
 		retryBudget(),
 		slowStart(),
 	}

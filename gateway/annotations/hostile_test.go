@@ -54,6 +54,7 @@ func grammars() map[string]string {
 		"headgate.io/health-check-fall": aNumber, "headgate.io/health-check-host": aName, "headgate.io/health-check-interval": aTime,
 		"headgate.io/health-check-path": aTarget, "headgate.io/health-check-rise": aNumber,
 		"headgate.io/health-check-status":  `[ ,\t\n]*(0*[1-5][0-9]{2}(-0*[1-5][0-9]{2})?[ ,\t\n]*)+`,
+		"headgate.io/reach":                `auto|pod|nodeport|service`,
 		"headgate.io/health-check-timeout": aTime, "headgate.io/load-balance": `round_robin|least_conn|p2c|ewma|random`, "headgate.io/max-requests": aNumber,
 		"headgate.io/max-requests-per-peer": aNumber, "headgate.io/queue": aNumber, "headgate.io/queue-timeout": aTime,
 		"headgate.io/retry-budget": `off|[0-9]+%?`, "headgate.io/slow-start": aTime,

@@ -49,6 +49,7 @@ type Balancing struct {
 	Cookie          model.Cookie     `json:",omitzero"`
 	ServiceUpstream *bool            `json:",omitzero"`
 
+	Reach         model.ReachMode    `json:",omitzero"`
 	Limits        model.Limits       `json:",omitzero"`
 	Eject         *bool              `json:",omitzero"`
 	EjectFailures uint16             `json:",omitzero"`

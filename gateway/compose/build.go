@@ -46,6 +46,9 @@ type Options struct {
 	DefaultMaxBodyBytes int64
 	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
+	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
+	Reach     model.ReachMode
+	Reconnect time.Duration
 	// ProfileName is nginxconf.ProfileName; RejectProfile needs it to know a profile by its name.
 	ProfileName func(model.Profile) string
 }
@@ -61,6 +64,10 @@ type Result struct {
 	ExternalNames []string
 	// Checks are the active health checks to be run, sorted by upstream; the answers belong into Snapshot.Verdicts.
 	Checks []Check
+	// Backends are what the planner of gateway/reach has to find ways for, sorted by upstream. Its answer belongs into UseWays, and
+	// Ways is the one that this build has used.
+	Backends []*reach.Backend
+	Ways     *reach.Table
 	// PeerSecrets are the Secrets that objects name for TLS to their peers, sorted. A source that does not read all Secrets
 	// reads these.
 	PeerSecrets []snapshot.Key
@@ -77,6 +84,7 @@ type Builder struct {
 	// serviceReader reads the annotations of Services.
 	serviceReader *annotations.Reader
 	refuse        *reach.List
+	ways          *reach.Table
 	profile       model.Profile // of routes that ask for nothing else
 	mostProfiles  int           // maxProfiles; tests have less
 	rooms                       // likewise
@@ -125,6 +133,7 @@ func New(o Options) *Builder {
 		readers:       map[string]claim.Reader{},
 		serviceReader: annotations.NewServiceReader(),
 		refuse:        o.refuse(),
+		ways:          &reach.Table{},
 		memory:        newMemory(),
 		mostProfiles:  maxProfiles,
 		rooms:         roomsFor(o.Settings.StateMemoryBytes),

@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 )
 
@@ -27,6 +28,8 @@ type outputs struct {
 	dirtyUpstreams     map[model.UpstreamID]struct{}
 	changedUpstreams   map[model.UpstreamID]*model.Upstream // nil: gone
 	upstreamsOfService index[snapshot.Key, model.UpstreamID]
+	backendList        []*reach.Backend
+	changedBackends    map[model.UpstreamID]*reach.Backend // nil: gone
 	upstreamsOfName    index[string, model.UpstreamID]
 
 	servicePolicies map[snapshot.Key]*claim.Balancing // of Services that have annotations
@@ -62,6 +65,7 @@ func newOutputs() outputs {
 		dirtyUpstreams:      map[model.UpstreamID]struct{}{},
 		changedUpstreams:    map[model.UpstreamID]*model.Upstream{},
 		upstreamsOfService:  index[snapshot.Key, model.UpstreamID]{},
+		changedBackends:     map[model.UpstreamID]*reach.Backend{},
 		upstreamsOfName:     index[string, model.UpstreamID]{},
 		servicePolicies:     map[snapshot.Key]*claim.Balancing{},
 		peerSecrets:         map[snapshot.Key]*peerState{},
@@ -83,6 +87,8 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	b.notes.set("faults", "", faultProblems(s.Faults))
 	b.hostList = merge(b.hostList, b.changedHosts, func(h *model.Host) model.HostName { return h.Name })
 	b.upstreamList = merge(b.upstreamList, b.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
+	b.backendList = merge(b.backendList, b.changedBackends, func(b *reach.Backend) model.UpstreamID { return b.Upstream })
+	clear(b.changedBackends)
 	clear(b.changedHosts)
 	clear(b.changedUpstreams)
 	return &Result{
@@ -100,6 +106,8 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Problems:       b.notes.list(),
 		Served:         b.inputs.served.sorted(),
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
+		Backends:       b.backendList,
+		Ways:           b.ways,
 		Checks:         checksOf(b.upstreamList),
 		PeerSecrets:    slices.SortedFunc(maps.Keys(b.peerSecretUsers), snapshot.Key.Compare),
 		UnknownRegexes: b.unknownRegexes(),

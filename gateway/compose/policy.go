@@ -64,6 +64,7 @@ type policy struct {
 	upstream model.Upstream // without ID and Peers
 	// service takes the address of the Service for the only peer.
 	service bool
+	mode    model.ReachMode
 }
 
 // policyOf joins what the configuration, the Service and the object say; the later wins. service may be nil, and so
@@ -72,7 +73,8 @@ func (b *Builder) policyOf(service *snapshot.Service, over *claim.Balancing) pol
 	d := &b.options.Defaults
 	p := policy{
 		upstream: model.Upstream{Algorithm: d.Algorithm, Ejection: d.Ejection, Budget: d.Budget},
-		service:  d.ServiceUpstream,
+		service:  d.ServiceUpstream || b.options.Reach == model.ReachService,
+		mode:     b.options.Reach,
 	}
 	if service != nil {
 		p.upstream.ClientIP = service.ClientIP
@@ -112,6 +114,9 @@ func (p *policy) lay(a *claim.Balancing) {
 	if a.Affinity {
 		cookie := a.Cookie
 		u.Cookie = &cookie
+	}
+	if a.Reach != "" {
+		p.mode, p.service = a.Reach, a.Reach == model.ReachService
 	}
 	if a.ServiceUpstream != nil {
 		p.service = *a.ServiceUpstream

@@ -42,8 +42,9 @@ type upstreamOutput struct {
 	over     *claim.Balancing // what the objects say, where ref.policy is set
 	users    int              // hosts that send requests to it
 	upstream *model.Upstream
-	external string // name to be resolved, or ""
-	peers    int    // that it asks for
+	backend  *reach.Backend // nil where the peers are not endpoints
+	external string         // name to be resolved, or ""
+	peers    int            // that it asks for
 }
 
 // buildUpstreams makes the upstreams anew that changed inputs reach, and drops those that no host uses.
@@ -64,7 +65,7 @@ func (b *Builder) buildUpstreams() {
 			delete(b.upstreams, id)
 			b.upstreamsOfService.remove(out.ref.service, id)
 			b.notes.set("upstream", string(id), nil)
-			b.changedUpstreams[id] = nil
+			b.changedUpstreams[id], b.changedBackends[id] = nil, nil
 			continue
 		}
 		b.buildUpstream(id, out)
@@ -75,7 +76,7 @@ func (b *Builder) buildUpstreams() {
 }
 
 func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
-	u := &upstreamBuild{Builder: b, service: b.inputs.services[out.ref.service], ref: out.ref}
+	u := &upstreamBuild{Builder: b, service: b.inputs.services[out.ref.service], ref: out.ref, id: id}
 	u.policy = b.policyOf(u.service, out.over)
 	u.build()
 	next := u.policy.upstream
@@ -87,6 +88,9 @@ func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 		out.upstream = &next
 		b.changedUpstreams[id] = &next
 	}
+	if !out.backend.Equal(u.backend) {
+		out.backend, b.changedBackends[id] = u.backend, u.backend
+	}
 	out.external = u.external
 	if out.external != "" {
 		b.upstreamsOfName.add(out.external, id)
@@ -97,18 +101,21 @@ func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 // upstreamBuild is the work on one upstream.
 type upstreamBuild struct {
 	*Builder
-	service  *snapshot.Service // nil while a host still refers to it that is about to change
-	ref      upstreamRef
-	policy   policy
-	peers    map[netip.AddrPort]bool // true: draining
-	reserve  bool                    // the endpoints stand in for the address of the Service
-	outside  bool                    // some peers need not be pods
-	external string
-	problems []problem.Problem
+	service   *snapshot.Service // nil while a host still refers to it that is about to change
+	ref       upstreamRef
+	policy    policy
+	id        model.UpstreamID
+	endpoints []reach.Endpoint
+	backend   *reach.Backend
+	peers     map[netip.AddrPort]model.Peer
+	reserve   bool // the endpoints stand in for the address of the Service
+	outside   bool // some peers need not be pods
+	external  string
+	problems  []problem.Problem
 }
 
 func (u *upstreamBuild) build() {
-	u.peers = map[netip.AddrPort]bool{}
+	u.peers = map[netip.AddrPort]model.Peer{}
 	switch {
 	case u.service == nil:
 	case u.service.Type == snapshot.ServiceExternalName:
@@ -124,11 +131,15 @@ func (u *upstreamBuild) build() {
 // fromService takes the address of the Service itself for a peer. The endpoints serve where it has none, as in ingress-nginx, and
 // where nobody answers there: a host that is no node of the cluster seldom reaches it.
 func (u *upstreamBuild) fromService() {
+	asker := "service-upstream"
+	if u.policy.mode == model.ReachService {
+		asker = "the mode service"
+	}
 	if len(u.service.ClusterIPs) == 0 {
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.UnusedAnnotation, Warning: true,
-			Message: "service-upstream asks for the address of the Service, and it has none; its endpoints are used; " +
-				"take service-upstream back, or give the Service an address",
+			Message: asker + " asks for the address of the Service, and it has none; its endpoints are used; " +
+				"take " + asker + " back, or give the Service an address",
 		})
 		return
 	}
@@ -138,11 +149,11 @@ func (u *upstreamBuild) fromService() {
 		refused[address] = why
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.AddressRefused, Warning: true,
-			Message: "service-upstream asks for the address of the Service: " + refused.message() + "; its endpoints are used",
+			Message: asker + " asks for the address of the Service: " + refused.message() + "; its endpoints are used",
 		})
 		return
 	}
-	u.addPeer(netip.AddrPortFrom(address.Unmap(), u.ref.port), false)
+	u.addPeer(model.Peer{Address: netip.AddrPortFrom(address.Unmap(), u.ref.port), Weight: 1})
 	u.reserve = true
 }
 
@@ -159,8 +170,9 @@ func (u *upstreamBuild) fromSlices() {
 		}
 		u.outside = u.outside || slice.ByHand
 		refused := refusals{}
+		u.endpoints = slices.Grow(u.endpoints, len(slice.Endpoints))
 		for i := range slice.Endpoints {
-			u.addEndpoint(&slice.Endpoints[i], number, refused)
+			u.addEndpoint(slice, &slice.Endpoints[i], number, refused)
 		}
 		if message := refused.message(); message != "" {
 			u.problems = append(u.problems, problem.Problem{
@@ -175,11 +187,12 @@ func (u *upstreamBuild) fromSlices() {
 			})
 		}
 	}
+	u.choosePeers(port)
 }
 
 // addEndpoint takes ready endpoints, and those that still serve while they end. Of several addresses only the first has a
 // meaning (discovery/v1).
-func (u *upstreamBuild) addEndpoint(e *snapshot.Endpoint, port uint16, refused refusals) {
+func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused refusals) {
 	draining := !e.Ready && e.Serving && e.Terminating
 	if !e.Ready && !draining {
 		return
@@ -192,15 +205,16 @@ func (u *upstreamBuild) addEndpoint(e *snapshot.Endpoint, port uint16, refused r
 		refused[address] = why
 		return
 	}
-	u.addPeer(netip.AddrPortFrom(address.Unmap(), port), draining || u.reserve)
+	u.endpoints = append(u.endpoints, reach.Endpoint{
+		Address: netip.AddrPortFrom(address.Unmap(), port), Node: e.Node, Pod: e.Pod, Draining: draining, ByHand: slice.ByHand,
+	})
 }
 
 // addPeer counts an address once; it drains only if every mention of it does.
-func (u *upstreamBuild) addPeer(address netip.AddrPort, draining bool) {
-	if was, known := u.peers[address]; known {
-		draining = draining && was
+func (u *upstreamBuild) addPeer(p model.Peer) {
+	if was, known := u.peers[p.Address]; !known || was.Draining {
+		u.peers[p.Address] = p
 	}
-	u.peers[address] = draining
 }
 
 func (u *upstreamBuild) fromExternalName() {
@@ -246,7 +260,7 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 			refused[a] = why
 			continue
 		}
-		u.addPeer(netip.AddrPortFrom(a.Unmap(), port), false)
+		u.addPeer(model.Peer{Address: netip.AddrPortFrom(a.Unmap(), port), Weight: 1})
 	}
 	if message := refused.message(); message != "" {
 		u.noteService(problem.AddressRefused, message)
@@ -264,9 +278,7 @@ const mostInReserve = 1000
 
 func (u *upstreamBuild) sortedPeers() []model.Peer {
 	peers := make([]model.Peer, 0, len(u.peers))
-	for address, draining := range u.peers {
-		peers = append(peers, model.Peer{Address: address, Weight: 1, Draining: draining})
-	}
+	peers = slices.AppendSeq(peers, maps.Values(u.peers))
 	byAddress := func(a, b model.Peer) int { return a.Address.Compare(b.Address) }
 	if u.reserve && len(peers) > mostInReserve {
 		slices.SortFunc(peers, func(a, b model.Peer) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), byAddress(a, b)) })

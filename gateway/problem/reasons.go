@@ -47,6 +47,14 @@ const (
 	AllPeersDown Reason = "AllPeersDown"
 	// AddressRefused: an upstream address stands on the deny-list.
 	AddressRefused Reason = "AddressRefused"
+	// PodsUnreachable: pods of a Service answer neither directly nor through a NodePort.
+	PodsUnreachable Reason = "PodsUnreachable"
+	// NoNodePort: a Service should be reached through a NodePort, and cannot be.
+	NoNodePort Reason = "NoNodePort"
+	// NodeUnreachable: a node that is Ready does not answer on the link.
+	NodeUnreachable Reason = "NodeUnreachable"
+	// RouteRefused: the address or a pod block of a node is on the deny-list.
+	RouteRefused Reason = "RouteRefused"
 	// UnusedAddress: an endpoint lists more than one address; the first is used.
 	UnusedAddress Reason = "UnusedAddress"
 	// SecretNotFound: a TLS Secret does not exist; the default certificate is served.

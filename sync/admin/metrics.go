@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"headgate/gateway/reach"
 	"headgate/sync/socket"
 )
 
@@ -158,6 +159,17 @@ func metricList() []metric {
 		{"headgate_lossguard_holds_total", "How often lost objects were kept.", counter, "", single(func(s Status) float64 { return float64(s.LossGuard.Holds) })},
 		{"headgate_lossguard_age_seconds", "Age of the last successful reading of the source; 0 while it is current.", gauge, "", single(func(s Status) float64 { return s.LossGuard.AgeSeconds })},
 		{"headgate_lossguard_max_age_seconds", "Value of lossGuard.maxAge; 0: any age.", gauge, "", single(func(s Status) float64 { return s.LossGuard.MaxAgeSeconds })},
+		{"headgate_reach_nodes", "Nodes by the way to their pods, once for each address family: existing, default, route, vxlan, nodeport, none (not reached).", gauge, "way", func(s Status, set func(string, float64)) {
+			for _, way := range []reach.Way{reach.WayExisting, reach.WayDefault, reach.WayRoute, reach.WayVXLAN, reach.WayNodePort, reach.WayNone} {
+				set(string(way), float64(s.Reach.Ways[way]))
+			}
+		}},
+		{"headgate_reach_dead_nodes", "Nodes on the same link that do not answer ARP or neighbor solicitations.", gauge, "", single(func(s Status) float64 { return float64(s.Reach.DeadNodes) })},
+		{"headgate_reach_routes", "Routes to pods that the daemon has asked for, by state: installed, missing.", gauge, "state", func(s Status, set func(string, float64)) {
+			set("installed", float64(s.Reach.Routes))
+			set("missing", float64(s.Reach.MissingRoutes))
+		}},
+		{"headgate_reach_frozen", "1 while more than half of the nodes are lost: their peers are kept, and the VIP priority is lowered.", gauge, "", single(func(s Status) float64 { return truth(s.Reach.Frozen != "") })},
 		{"headgate_build_problems", "Current problems of objects, by reason.", gauge, "reason", func(s Status, set func(string, float64)) {
 			byReason := map[string]int{}
 			for _, p := range s.Problems {

@@ -65,6 +65,8 @@ type Answers struct {
 	Applied http.Handler
 	// Peers answers GET /v1/peers: what `headgate peers` shows; nil: nothing is shown.
 	Peers http.Handler
+	// Reach answers GET /v1/reach: what `headgate reach` shows; nil: nothing is shown.
+	Reach http.Handler
 	// Accept answers POST /v1/accept, which lets go of what is held against a loss; nil: nothing is.
 	Accept http.Handler
 	// Reload answers GET and POST /v1/reload, LogLevel GET and PUT /v1/log-level; nil: neither can be changed.
@@ -92,6 +94,9 @@ func (a Answers) handler() http.Handler {
 	}
 	if a.Peers != nil {
 		mux.Handle("GET /v1/peers", a.Peers)
+	}
+	if a.Reach != nil {
+		mux.Handle("GET /v1/reach", a.Reach)
 	}
 	if a.Accept != nil {
 		mux.Handle("POST /v1/accept", a.Accept)

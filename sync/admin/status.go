@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"headgate/gateway/reach"
 )
 
 // Status is the daemon's own account of itself at one moment. Its JSON is what `headgate status -o json`
@@ -25,8 +27,9 @@ type Status struct {
 	Proxy    Proxy    `json:"proxy"`
 	StateLog StateLog `json:"stateLog"`
 
-	Health    Health    `json:"health"`
-	LossGuard LossGuard `json:"lossGuard"`
+	Health    Health        `json:"health"`
+	LossGuard LossGuard     `json:"lossGuard"`
+	Reach     reach.Summary `json:"reach,omitzero"`
 
 	// LastKnownGood tells that what is served comes from the state log alone: no source has been
 	// complete since the start.
@@ -241,6 +244,7 @@ func (s Status) Degraded() []string {
 	}
 	add(s.LossGuard.TooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
 		seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
+	add(s.Reach.Frozen != "", "%s: their peers are kept, and the VIP priority is lowered; check its link, and see `headgate reach`", s.Reach.Frozen)
 	add(s.LastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
 	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
 	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)

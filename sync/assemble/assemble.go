@@ -225,6 +225,8 @@ func Build(c config.Config) compose.Options {
 		Listeners:           Listeners(c),
 		DefaultMaxBodyBytes: int64(c.MaxBodySize),
 		Defaults:            defaults(c.Upstreams),
+		Reach:               c.Reach.Mode,
+		Reconnect:           time.Duration(c.Reach.ConnectTimeout),
 		ProfileName:         nginxconf.ProfileName,
 	}
 }

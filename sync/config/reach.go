@@ -14,6 +14,7 @@ type Reach struct {
 	VXLAN          bool            `mapstructure:"vxlan"`
 	VXLANPort      int             `mapstructure:"vxlanPort"`
 	PodCIDRs       []netip.Prefix  `mapstructure:"podCIDRs"`
+	WatchNodes     bool            `mapstructure:"watchNodes"`
 	ProbeInterval  Duration        `mapstructure:"probeInterval"`
 	ConnectTimeout Duration        `mapstructure:"connectTimeout"`
 	Drain          Duration        `mapstructure:"drain"`
@@ -21,7 +22,7 @@ type Reach struct {
 
 func defaultReach() Reach {
 	return Reach{
-		Mode: model.ReachAuto, Routes: true, VXLAN: true, VXLANPort: 8472, ProbeInterval: Duration(10 * time.Second),
+		Mode: model.ReachAuto, Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: Duration(10 * time.Second),
 		ConnectTimeout: Duration(500 * time.Millisecond), Drain: Duration(time.Minute),
 	}
 }

@@ -33,6 +33,9 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		Options: difference.Options{Options: options}, Layout: f.layout,
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
 	}
+	if r := d.loop.Status().Result; r != nil {
+		answer.Ways = r.Ways
+	}
 	for _, p := range m.Problems {
 		answer.Problems = append(answer.Problems, assemble.Problem(p))
 	}

@@ -24,6 +24,7 @@ import (
 	"headgate/sync/lossguard"
 	"headgate/sync/luapush"
 	"headgate/sync/nginxproc"
+	"headgate/sync/podreach"
 	"headgate/sync/reconcile"
 	"headgate/sync/statelog"
 	"headgate/vip/process"
@@ -60,6 +61,7 @@ type daemon struct {
 	guard    *lossguard.Guard
 	resolver *externalname.Resolver
 	checker  *health.Checker
+	ways     *podreach.Keeper
 	control  *luapush.Client
 	stateLog *statelog.Log
 	lastGood *lastgood.Keeper
@@ -184,6 +186,12 @@ func (d *daemon) buildLoop(binary string) {
 		Source: d.guard, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, Proxy: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: room(d.log, "reconcile"),
 	}
+	d.ways = podreach.New(podreach.Config{
+		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: room(d.log, "reach"),
+	})
+	if !d.private { // a daemon that only explains leaves the network alone
+		c.Ways, builder.ways = d.ways, d.ways
+	}
 	d.configure(&c, f, builder)
 	d.loop = reconcile.New(c)
 }
@@ -232,6 +240,7 @@ func (d *daemon) status() admin.Status {
 	base.Time = time.Now()
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
 	base.Source = d.source.health()
+	base.Reach = d.ways.Summary()
 	reports := assemble.Reports{Loop: d.loop.Status(), Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = d.logged()

@@ -39,7 +39,9 @@ func (d *daemon) compose(c config.Config) *inForce {
 func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder) {
 	c.Builder, c.Layout, c.Settings, c.Listeners = builder, f.layout, f.options.Settings, f.options.Listeners
 	c.Window, c.MaxDelay = time.Duration(f.config.Reconcile.Window), time.Duration(f.config.Reconcile.MaxDelay)
+	builder.reach = assemble.Reach(f.config)
 	c.Applied = func(p reconcile.Pass) {
+		d.ways.Applied()
 		select {
 		case d.loaded <- struct{}{}:
 		default:

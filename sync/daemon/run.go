@@ -71,7 +71,7 @@ func (d *daemon) run(ctx context.Context) error {
 	defer endFifth()
 	stages.Go(first, g, endSecond, d.loop.Run, d.notifySystemd, d.settleMemory)
 	stages.Go(second, g, endThird, d.source.writer)
-	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.resolver.Run, d.checker.Run, d.stateLog.Run, d.lastGood.Run)
+	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.resolver.Run, d.checker.Run, d.ways.Run, d.stateLog.Run, d.lastGood.Run)
 	stages.Go(fourth, g, endFifth, d.proxy.Run)
 	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveAdmin)
 	err := g.Wait()
@@ -91,7 +91,7 @@ func (d *daemon) notifySystemd(ctx context.Context) error {
 func (d *daemon) serveAdmin(ctx context.Context) error {
 	return d.socket.Serve(ctx, admin.Answers{
 		Status: d.status, Explain: d.explain, Applied: difference.Handler(d.applied),
-		Peers: peers.Handler(d.control, d.upstreams), Accept: admin.AcceptHandler(d.accept),
+		Peers: peers.Handler(d.control, d.upstreams), Reach: admin.ReachHandler(d.reachReport), Accept: admin.AcceptHandler(d.accept),
 		Reload: admin.ReloadHandler(d), LogLevel: loglevel.Handler(d.level, d.log),
 	})
 }

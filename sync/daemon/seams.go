@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/luapush"
+	"headgate/sync/podreach"
 )
 
 // loopBuilder is the loop's Builder. Before each build it looks up which addresses are the host's own and the
@@ -19,6 +21,8 @@ type loopBuilder struct {
 	*compose.Builder
 	apiServers func() []netip.Addr
 	edge       *edgeHosts
+	ways       *podreach.Keeper // nil: nothing is routed or probed
+	reach      reach.Options
 	observe    func(time.Duration)
 	log        *slog.Logger
 	built      *snapshot.Snapshot
@@ -41,7 +45,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	b.built = s
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()
-	return b.Builder.Build(s, now)
+	return b.planWays(b.Builder.Build(s, now), s, now)
 }
 
 // timedControl tells the metrics how long each acknowledged push took.

@@ -96,6 +96,7 @@ type Config struct {
 	Resolver Resolver // nil: ExternalNames stay unresolved
 	Checker  Checker  // nil: all peers are taken for well
 	Secrets  Secrets  // nil: the source has them all
+	Ways     Ways     // nil: nothing is probed
 	Builder  Builder
 	Proxy    Proxy
 	Control  Control
@@ -179,7 +180,7 @@ type Loop struct {
 	// cleared are profiles that a search found nothing in, until nginx runs them.
 	cleared  map[string]bool
 	why      error     // why the proxy cannot answer, as far as that is known; nil once it does
-	waiting  time.Time // since when the first pass waits for ExternalNames
+	waiting  time.Time // since when the first pass waits for ExternalNames or probes
 	asking   asking    // for Secrets
 	debounce debouncer
 	retry    backOff
@@ -238,6 +239,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-l.resolved():
 			l.debounce.change(time.Now())
 		case <-l.judged():
+			l.debounce.change(time.Now())
+		case <-l.waysChanged():
 			l.debounce.change(time.Now())
 		case f := <-l.searched():
 			l.conclude(f)

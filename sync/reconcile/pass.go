@@ -109,7 +109,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if l.cfg.Checker != nil {
 		l.cfg.Checker.Want(r.Checks)
 	}
-	if l.waitForNames(s, r.ExternalNames) || l.waitForSecrets(r.PeerSecrets) {
+	if l.waitForNames(s, r.ExternalNames) || l.waitForSecrets(r.PeerSecrets) || l.waitForWays() {
 		return nil, nil
 	}
 	if len(r.UnknownRegexes) == 0 {
@@ -131,7 +131,10 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 		return nil, fmt.Errorf("check %d regular expressions: %w", len(r.UnknownRegexes), err)
 	}
 	l.cfg.Builder.LearnRegexes(verdicts)
-	return l.cfg.Builder.Build(s, time.Now()), nil
+	if r = l.cfg.Builder.Build(s, time.Now()); l.waitForWays() {
+		return nil, nil
+	}
+	return r, nil
 }
 
 func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
@@ -205,14 +208,16 @@ func (l *Loop) waitForNames(s *snapshot.Snapshot, names []string) bool {
 		})
 		return ok
 	}
-	if !slices.ContainsFunc(names, func(n string) bool { return !known(n) }) {
-		return false
-	}
+	return slices.ContainsFunc(names, func(n string) bool { return !known(n) }) && l.holdFirstPass(resolvePatience)
+}
+
+// holdFirstPass reports whether the first pass may still wait, and has it tried again when that ends.
+func (l *Loop) holdFirstPass(patience time.Duration) bool {
 	now := time.Now()
 	if l.waiting.IsZero() {
 		l.waiting = now
 	}
-	left := resolvePatience - now.Sub(l.waiting)
+	left := patience - now.Sub(l.waiting)
 	if left <= 0 {
 		return false
 	}

@@ -69,6 +69,7 @@ func rooms() []room {
 		}},
 		// Types and errors of the rooms it drives; what they do stays behind its own interfaces.
 		{path: "sync/reconcile", uses: []string{"gateway", "sync/luapush", "sync/nginxproc", "github.com/google/renameio/v2"}},
+		{path: "sync/podreach", uses: []string{"gateway/reach", "sync/hostnet", "sync/nodeprobe", "sync/noderoutes", "golang.org/x/sync"}},
 		{path: "sync/externalname", uses: []string{"gateway/snapshot", "github.com/miekg/dns"}},
 		{path: "sync/health", uses: []string{"gateway/compose", "gateway/model", "gateway/snapshot"}},
 		{path: "sync/lossguard", uses: []string{"gateway/snapshot", "github.com/google/renameio/v2"}},

@@ -53,6 +53,9 @@ func parts() []part {
 		{"peers.json", func(ctx context.Context, g *gathering) ([]byte, error) {
 			return admin.AskPeers(ctx, g.Config.RuntimeDir, "")
 		}, (*scrubber).text},
+		{"reach.json", func(ctx context.Context, g *gathering) ([]byte, error) {
+			return indented(admin.AskReach(ctx, g.Config.RuntimeDir))
+		}, (*scrubber).text},
 		{"goroutines.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
 			return admin.AskGoroutines(ctx, g.Config.RuntimeDir)
 		}, (*scrubber).text},

@@ -199,7 +199,7 @@ func (r *run) greet(ctx context.Context, peers []peer, secret gossip.Secret) {
 			caller := gossip.Caller{Cluster: r.Config.Gossip.Cluster, Secret: secret, Host: "headgate doctor"}
 			results[i].agreement, results[i].err = gossip.Hello(ctx, caller, p.at)
 			if results[i].err == nil {
-				results[i].heartErr = reach(ctx, netip.AddrPortFrom(p.at.Addr(), r.Config.VIP.Listen.Port()))
+				results[i].heartErr = connectTo(ctx, netip.AddrPortFrom(p.at.Addr(), r.Config.VIP.Listen.Port()))
 			}
 		})
 	}
@@ -234,8 +234,8 @@ func disagreement(p peer, a gossip.Agreement, cluster string, secret gossip.Secr
 
 const reachTimeout = 2 * time.Second
 
-// reach makes a TCP connection and ends it.
-func reach(ctx context.Context, to netip.AddrPort) error {
+// connectTo makes a TCP connection and ends it.
+func connectTo(ctx context.Context, to netip.AddrPort) error {
 	dialer := net.Dialer{Timeout: reachTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", to.String())
 	if err != nil {

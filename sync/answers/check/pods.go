@@ -26,9 +26,12 @@ type pod struct {
 	service string // namespace/name
 }
 
-// pods tries whether this host reaches pods: TCP connections to some ready endpoints, on as many nodes as possible.
+// pods tries whether this host reaches pods. Unless the daemon knows, it opens TCP connections to some ready endpoints, on as many nodes as possible.
 func (r *run) pods(ctx context.Context, client kubernetes.Interface) {
 	r.area = "pods"
+	if r.ways(ctx) {
+		return
+	}
 	namespaces := r.Config.Namespaces
 	if len(namespaces) == 0 {
 		namespaces = []string{metav1.NamespaceAll}
@@ -44,6 +47,11 @@ func (r *run) pods(ctx context.Context, client kubernetes.Interface) {
 		}
 		for i := range list.Items {
 			all = append(all, ready(&list.Items[i])...)
+		}
+	}
+	if len(all) > 0 {
+		if all = r.foreseeWays(ctx, client, all); len(all) == 0 {
+			return
 		}
 	}
 	r.tryPods(ctx, sample(all))
@@ -100,7 +108,7 @@ func (r *run) tryPods(ctx context.Context, pods []pod) {
 	errs := make([]error, len(pods))
 	var tried sync.WaitGroup
 	for i, p := range pods {
-		tried.Go(func() { errs[i] = reach(ctx, p.at) })
+		tried.Go(func() { errs[i] = connectTo(ctx, p.at) })
 	}
 	tried.Wait()
 	var reached, lost []string
@@ -111,7 +119,7 @@ func (r *run) tryPods(ctx context.Context, pods []pod) {
 		}
 		lost = append(lost, fmt.Sprintf("%s of %s on node %s (%v)", p.at, p.service, p.node, errs[i]))
 	}
-	const fix = "route the pods' network to the nodes (ip route add PODCIDR via NODE), and let the firewall of the nodes pass connections of this host"
+	const fix = "route the pods' network to the nodes and open firewalls and NetworkPolicies to this host, or give the Services the type NodePort"
 	switch {
 	case len(reached) == 0:
 		r.fail(fix, "no pod is reached from this host: %s", strings.Join(lost, "; "))

@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/admin"
 )
@@ -40,6 +41,7 @@ type Answer struct {
 	Layout      nginxconf.Layout       `json:"layout"`
 	Resolutions []*snapshot.Resolution `json:"resolutions"`
 	Verdicts    []snapshot.Verdict     `json:"verdicts"`
+	Ways        *reach.Table           `json:"ways,omitempty"`
 	StateDir    string                 `json:"stateDir"`
 	LastGood    string                 `json:"lastGood"` // file
 

@@ -131,6 +131,9 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	options := c.answer.Options.Options
 	options.ProfileName = nginxconf.ProfileName
 	builder := compose.New(options)
+	if c.answer.Ways != nil {
+		builder.UseWays(c.answer.Ways, nil)
+	}
 	switch kept, err := lastgood.Read(c.answer.LastGood); {
 	case err == nil:
 		builder.Remember(kept)
@@ -280,7 +283,9 @@ func redact(p plan.Pointer, body []byte) *object {
 func (c *comparison) problems(now []problem.Problem) {
 	have := map[admin.Problem]admin.Problem{}
 	for _, p := range c.answer.Problems {
-		have[identity(p)] = p
+		if r := problem.Reason(p.Reason); r != problem.NodeUnreachable && r != problem.RouteRefused { // only the daemon finds these
+			have[identity(p)] = p
+		}
 	}
 	want := map[admin.Problem]admin.Problem{}
 	for _, p := range now {

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/text"
+	"headgate/sync/admin"
+	"headgate/sync/config"
+)
+
+func newReach() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "reach [NODE | NAMESPACE/SERVICE]",
+		Short: "Show how this host reaches the pods of each node and Service",
+		Long: `reach asks the running daemon of this host. For each node and address family it shows the way that was chosen and why, the
+routes, and the results of the last probes. For each Service it shows the peers and how each is reached. An argument limits
+the answer to one node or Service. Ways:
+
+  existing  a route that somebody else made, or a connected network
+  default   the default route
+  route     a route that headgate added through the node
+  vxlan     a route that headgate added into flannel's VXLAN
+  nodeport  the NodePort of a node
+  service   the ClusterIP
+  direct    used as it is, without probes: pods in the host network, and endpoints of no known node
+  none      there is no way
+
+Exit codes:
+  0  shown
+  1  there is no such node or Service, or the daemon has not read the cluster yet; it is printed
+  2  the daemon does not answer, or this user has no access to it
+  3  wrong usage or configuration`,
+		Example: `  headgate reach
+  headgate reach shop/web
+  headgate reach -o json | jq '.nodes[] | select(.state == "down")'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := loadConfig(cmd, config.NoSource)
+			if err != nil {
+				return err
+			}
+			if len(args) == 1 && args[0] == "" {
+				return usageError(errors.New("the name is empty: write a node, namespace/service, or nothing"))
+			}
+			report, err := admin.AskReach(cmd.Context(), c.RuntimeDir)
+			if err != nil {
+				return asked(err)
+			}
+			if len(args) == 1 {
+				if report = report.Only(args[0]); len(report.Nodes)+len(report.Services) == 0 {
+					return &exitError{exitFailed, fmt.Errorf("%q is neither a node nor a served Service: headgate reach lists them", args[0])}
+				}
+			}
+			return printAnswer(cmd.OutOrStdout(), output, report, text.Reach)
+		},
+	}
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &output)
+	return cmd
+}

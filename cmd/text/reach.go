@@ -1,0 +1,90 @@
+package text
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"headgate/gateway/reach"
+)
+
+// Reach prints how pods are reached.
+func Reach(w io.Writer, r reach.Report) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "mode: %s\n", r.Mode)
+	if r.Frozen != "" {
+		fmt.Fprintf(t, "FROZEN: %s; their peers are kept, and the VIP priority is lowered\n", r.Frozen)
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintf(t, "note: %s\n", note)
+	}
+	for _, route := range r.Leftovers {
+		fmt.Fprintf(t, "removed once it is drained: %s\n", podRoute(reach.RouteState{Route: route}))
+	}
+	if len(r.Nodes) > 0 {
+		fmt.Fprintln(t, "\nNODE\tFAMILY\tWAY\tSTATE\tWHY")
+	}
+	for _, n := range r.Nodes {
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", n.Node, cmp.Or(n.Family, "-"), n.Way, n.State, n.Why)
+		for _, route := range n.Routes {
+			fmt.Fprintf(t, "\t\t\t\troute: %s\n", podRoute(route))
+		}
+		probeRound(t, "probes", n.Probes)
+		probeRound(t, "NodePort probes", n.NodePortProbes)
+	}
+	if len(r.Services) > 0 {
+		fmt.Fprintln(t, "\nSERVICE\tMODE\tPEER\tNODE\tWAY\tSTATE")
+	}
+	for _, s := range r.Services {
+		reachOfService(t, s)
+	}
+	if err := t.Flush(); err != nil {
+		return fmt.Errorf("write the ways to the pods: %w", err)
+	}
+	return nil
+}
+
+func podRoute(s reach.RouteState) string {
+	r := s.Route
+	line := fmt.Sprintf("%s via %s dev %s src %s", r.To, r.Via, r.Interface, r.Source)
+	if r.Tunnel.VNI != 0 {
+		line += fmt.Sprintf(" (VXLAN %d, port %d)", r.Tunnel.VNI, r.Tunnel.Port)
+	}
+	if s.Error != "" {
+		line += " is MISSING: " + s.Error
+	}
+	return line
+}
+
+func probeRound(w io.Writer, title string, attempts []reach.Attempt) {
+	var results []string
+	for _, a := range attempts {
+		results = append(results, fmt.Sprintf("%s %s", a.Target, a.Outcome))
+	}
+	if len(results) > 0 {
+		fmt.Fprintf(w, "\t\t\t\t%s: %s\n", title, strings.Join(results, ", "))
+	}
+}
+
+func reachOfService(w io.Writer, s reach.ServiceReport) {
+	if len(s.Peers) == 0 {
+		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno peers: 503\n", s.Upstream, s.Mode)
+	}
+	for _, p := range s.Peers {
+		state := string(p.State)
+		if p.Draining {
+			state += ", draining"
+		}
+		if s.Unreachable {
+			state += ", kept because no other is left"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", s.Upstream, s.Mode, p.Address, cmp.Or(p.Node, "-"), p.Way, state)
+	}
+	if !s.Unreachable {
+		for _, node := range s.Unreached {
+			fmt.Fprintf(w, "%s\t%s\t-\t%s\t%s\tits pods are left out\n", s.Upstream, s.Mode, node, reach.WayNone)
+		}
+	}
+}

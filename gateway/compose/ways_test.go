@@ -1,0 +1,79 @@
+package compose_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/reach"
+)
+
+// siteOnANode takes the mode of a Service and the rest of its spec.
+const siteOnANode = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {namespace: shop, name: web, annotations: {kubernetes.io/ingress.class: headgate}}
+spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {namespace: shop, name: web, annotations: {headgate.io/reach: %s}}
+spec: {clusterIP: 10.96.0.9, %s}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {namespace: shop, name: web-1, labels: {kubernetes.io/service-name: web}}
+addressType: IPv4
+ports: [{port: 80}]
+endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
+`
+
+func TestPeersFollowTheWays(t *testing.T) {
+	const plain, nodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
+	for _, c := range []struct {
+		mode, spec    string
+		pods          reach.State
+		want, problem string
+	}{
+		{"auto", nodePort, reach.Up, "route 10.244.1.2:80 1s", ""},
+		{"auto", plain + ", sessionAffinity: ClientIP", reach.Up, "route 10.244.1.2:80 0s", ""},
+		{"auto", nodePort, reach.Down, "nodeport 10.50.0.11:30080 1s", ""},
+		{"auto", plain, reach.Down, "route 10.244.1.2:80 1s", "NetworkPolicies), or give the Service the type NodePort"},
+		{"auto", plain + ", type: LoadBalancer, allocateLoadBalancerNodePorts: false", reach.Down, "route 10.244.1.2:80 1s", "allocateLoadBalancerNodePorts"},
+		{"pod", nodePort, reach.Down, "route 10.244.1.2:80 1s", "headgate.io/reach: auto"},
+		{"nodeport", nodePort + ", externalTrafficPolicy: Local, healthCheckNodePort: 31000", reach.Up, "nodeport 10.50.0.11:30080 1s 31000/healthz", ""},
+		{"nodeport", plain, reach.Up, "route 10.244.1.2:80 1s", "port 80 has none"},
+		{"service", plain, reach.Down, "service 10.96.0.9:80 1s", ""},
+		{"NodePort", nodePort, reach.Up, "route 10.244.1.2:80 1s", `"nodeport" or "service"`},
+	} {
+		s, err := composetest.Snapshot(fmt.Appendf(nil, siteOnANode, c.mode, c.spec))
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := composetest.Defaults()
+		o.Reconnect = time.Second
+		b := compose.New(o)
+		before := b.Build(s, composetest.Now())
+		table := &reach.Table{Nodes: map[string]*reach.NodeState{"n1": {
+			Pods:      []reach.Span{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
+			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePorts: [2]reach.State{reach.Up, reach.Down},
+		}}}
+		b.UseWays(table, nil)
+		r := b.Build(s, composetest.Now())
+		u, peer := r.Model.Upstreams[0], r.Services()[0].Peers[0]
+		got := fmt.Sprintf("%s %s %s", peer.Way, peer.Address, u.Reconnect)
+		if u.Check != nil {
+			got += fmt.Sprintf(" %d%s", u.Check.Port, u.Check.Path)
+		}
+		if got != c.want || (len(r.Problems) == 0) != (c.problem == "") || !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
+			t.Errorf("%v: got %s, %v", c, got, r.Problems)
+		}
+		if r.Backends[0] != before.Backends[0] || b.UseWays(table, nil) {
+			t.Errorf("%v: builds and plans would never come to rest", c)
+		}
+	}
+}

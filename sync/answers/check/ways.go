@@ -1,0 +1,115 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/hostnet"
+)
+
+// ways reports what the running daemon has found out about the nodes. It returns false if there is no such answer.
+func (r *run) ways(ctx context.Context) bool {
+	report, err := admin.AskReach(ctx, r.Config.RuntimeDir)
+	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
+		return false
+	}
+	r.judgeWays(report)
+	return true
+}
+
+func (r *run) judgeWays(report reach.Report) {
+	const look = "headgate reach"
+	if report.Frozen != "" {
+		r.fail("check the link of this host to the nodes", "%s: their peers are kept, and the VIP priority is lowered", report.Frozen)
+	}
+	for _, note := range report.Notes {
+		r.warn(look, "%s", note)
+	}
+	working := map[reach.Way][]string{}
+	var down, lost []string
+	for _, n := range report.Nodes {
+		name := strings.TrimSpace(n.Node + " " + n.Family)
+		if n.State == reach.Up {
+			working[n.Way] = append(working[n.Way], name)
+		}
+		if n.State == reach.Down {
+			down = append(down, fmt.Sprintf("%s (%s)", name, n.Why))
+		}
+	}
+	for _, way := range slices.Sorted(maps.Keys(working)) {
+		r.ok("pods are reached by the way %q on %s", way, firstFew(working[way]))
+	}
+	if len(down) > 0 {
+		r.warn(look, "pods are not reached on %s", firstFew(down))
+	}
+	for _, s := range report.Services {
+		if s.Unreachable {
+			lost = append(lost, string(s.Upstream))
+		}
+	}
+	if len(lost) > 0 {
+		r.fail("open the pod network to this host, or give these Services the type NodePort; headgate reach shows the probes",
+			"no peer answers for %s", firstFew(lost))
+	}
+	if len(working)+len(down) == 0 {
+		r.ok("there is no served pod to probe yet")
+	}
+}
+
+func firstFew(list []string) string {
+	const most = 3
+	if len(list) <= most {
+		return strings.Join(list, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(list[:most], ", "), len(list)-most)
+}
+
+// foreseeWays takes out the pods that need not answer before the daemon runs, because it will add routes to them or use NodePorts.
+func (r *run) foreseeWays(ctx context.Context, client kubernetes.Interface, pods []pod) (rest []pod) {
+	asking, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	list, err := client.CoreV1().Nodes().List(asking, metav1.ListOptions{ResourceVersion: "0"})
+	if err != nil {
+		return pods // the check of the roles reports it
+	}
+	if r.Config.Reach.Mode == model.ReachNodePort {
+		r.ok("reach.mode is nodeport: once the daemon runs, headgate reach shows whether the NodePorts answer")
+		return nil
+	}
+	o := assemble.Build(r.Config)
+	host, err := hostnet.Read(o.VIPs)
+	if err != nil {
+		return pods
+	}
+	s := &snapshot.Snapshot{}
+	for i := range list.Items {
+		s.Nodes = append(s.Nodes, snapshot.FromNode(&list.Items[i]))
+	}
+	planner := reach.NewPlanner()
+	planner.Plan(reach.Input{
+		Options: assemble.Reach(r.Config), Deny: reach.New(reach.Config{Deny: o.Deny, Allow: o.Allow, VIPs: o.VIPs}), Snapshot: s, Host: host,
+	})
+	var nodes []string
+	for _, p := range pods {
+		if !planner.CanRoute(p.node, p.at.Addr()) {
+			rest = append(rest, p)
+		} else if !slices.Contains(nodes, p.node) {
+			nodes = append(nodes, p.node)
+		}
+	}
+	if len(nodes) > 0 {
+		r.ok("once it runs, headgate adds the routes that the pods on %s need; headgate reach then shows the probes", firstFew(nodes))
+	}
+	return rest
+}

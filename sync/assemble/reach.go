@@ -1,0 +1,21 @@
+package assemble
+
+import (
+	"time"
+
+	"headgate/gateway/reach"
+	"headgate/sync/config"
+)
+
+// Reach gives the options of the planner.
+func Reach(c config.Config) reach.Options {
+	r := c.Reach
+	o := reach.Options{
+		Mode: r.Mode, Routes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
+		ProbeInterval: time.Duration(r.ProbeInterval), Drain: time.Duration(r.Drain),
+	}
+	for _, server := range c.DNS.Servers {
+		o.Resolvers = append(o.Resolvers, server.Addr())
+	}
+	return o
+}

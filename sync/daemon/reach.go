@@ -1,0 +1,33 @@
+package daemon
+
+import (
+	"errors"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// planWays plans for the backends that a build serves, and builds once more if that changes what is reachable.
+func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time.Time) *compose.Result {
+	if b.ways == nil {
+		return r
+	}
+	plan := b.ways.Plan(reach.Input{Options: b.reach, Deny: b.DenyList(), Snapshot: s, Backends: r.Backends, Now: now})
+	if !b.UseWays(plan.Table, plan.Problems) {
+		return r
+	}
+	return b.Builder.Build(s, now)
+}
+
+// reachReport answers `headgate reach`.
+func (d *daemon) reachReport() (reach.Report, error) {
+	result := d.loop.Status().Result
+	if result == nil {
+		return reach.Report{}, errors.New("it has not read the source and probed the pods yet; routes and peers stay as they were: see headgate status")
+	}
+	r := d.ways.Report()
+	r.Services = result.Services()
+	return r, nil
+}
