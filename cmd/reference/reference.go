@@ -217,8 +217,6 @@ func meanwhile(m annotations.Meanwhile) string {
 	switch m {
 	case annotations.Withhold:
 		return "its paths answer 503, because without the annotation they would be open to everybody"
-	case annotations.LeaveOut:
-		return "is left out, because without the annotation it would take over the paths of its main Ingress (`false`: is served)"
 	case annotations.ServeWithout:
 	}
 	return "is served without it"

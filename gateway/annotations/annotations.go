@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 )
 
 // DefaultPrefix stands before "/" in the names of ingress-nginx's annotations.
@@ -74,11 +75,15 @@ func (a Annotation) Parse(value string, into *Values) error { return a.parse(val
 
 // All lists every annotation of an Ingress that headgate serves, sorted by name.
 func All() []Annotation {
-	return []Annotation{
+	all := []Annotation{
 		affinity(),
 		affinityMode(),
 		allowlist(),
 		backendProtocol(),
+		canary(), canaryByCookie(), canaryByHeader(), canaryByHeaderPattern(), canaryByHeaderValue(), canaryWeight(), canaryWeightTotal(),
+		affinityCanaryBehavior(),
+		authTLSErrorPage(), authTLSMatchCN(), authTLSPassCertificateToUpstream(), authTLSSecret(), authTLSVerifyClient(), authTLSVerifyDepth(),
+		sslCiphers(), sslPreferServerCiphers(),
 		clientBodyBufferSize(),
 		denylist(),
 		enableAccessLog(),
@@ -126,6 +131,8 @@ func All() []Annotation {
 		useRegex(),
 		whitelist(),
 	}
+	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
+	return all
 }
 
 // OfService lists every annotation of a Service, sorted by name.
@@ -165,6 +172,9 @@ type Values struct {
 	ForceSSLRedirect      bool
 	PreserveTrailingSlash bool
 	claim.Settings
+	Canary             Canary
+	ClientCertificates claim.ClientCertificates
+	Ciphers            model.Ciphers
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges
 }
@@ -257,7 +267,7 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			continue
 		}
 		if a, ok := r.known[name]; !ok {
-			faults = append(faults, r.explain(full, name, value))
+			faults = append(faults, r.explain(full, name))
 		} else if err := a.Parse(value, &values); err != nil {
 			faults = append(faults, a.invalid(full, err))
 			readable = readable && a.lenient
@@ -266,8 +276,8 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	if readable {
 		faults = append(faults, r.compare(in, &values)...)
 	}
-	slices.SortFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
-	return values, faults
+	slices.SortStableFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
+	return values, slices.CompactFunc(faults, func(a, b Fault) bool { return a.Name == b.Name && b.Kind != Invalid && a.Kind != Invalid })
 }
 
 // compare looks at each annotation beside the others, which all could be parsed.
@@ -317,9 +327,9 @@ func (r *Reader) Guards(in map[string]string) string {
 	return strings.Join(guards, "")
 }
 
-func (r *Reader) explain(full, name, value string) Fault {
+func (r *Reader) explain(full, name string) Fault {
 	if l, ok := r.later[name]; ok {
-		return l.unsupported(full, value)
+		return l.unsupported(full)
 	}
 	message := fmt.Sprintf("annotation %q is unknown; %s", full, r.without)
 	if near := r.nearest(name); near != "" {
@@ -328,18 +338,13 @@ func (r *Reader) explain(full, name, value string) Fault {
 	return Fault{Name: full, Kind: Unknown, Message: message}
 }
 
-func (l later) unsupported(full, value string) Fault {
+func (l later) unsupported(full string) Fault {
 	f := Fault{Name: full, Kind: Unsupported, Meanwhile: l.meanwhile}
-	if on, err := strconv.ParseBool(value); l.meanwhile == LeaveOut && err == nil && !on {
-		f.Meanwhile = ServeWithout
-	}
 	served := "the Ingress is served without it"
 	switch f.Meanwhile {
 	case ServeWithout:
 	case Withhold:
 		served = "its paths answer 503, for without it they would be open to everybody; remove it if that is what you want"
-	case LeaveOut:
-		served = "the Ingress is left out, for without it it would take over the paths of its main Ingress"
 	}
 	f.Message = fmt.Sprintf("annotation %s is known from ingress-nginx but not served yet; %s", full, served)
 	if l.lacking == passthrough {

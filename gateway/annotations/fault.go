@@ -22,11 +22,10 @@ const (
 type Meanwhile string
 
 // The ways to serve it. Withhold closes its paths (503): without the annotation they would be open to those whom it
-// keeps out. LeaveOut takes it for absent: without the annotation it would claim another Ingress's paths.
+// keeps out.
 const (
 	ServeWithout Meanwhile = ""
 	Withhold     Meanwhile = "withhold"
-	LeaveOut     Meanwhile = "leave-out"
 )
 
 // Fault is one annotation that cannot be served as it is written.

@@ -17,6 +17,7 @@ import (
 const (
 	aBoolean = `1|t|T|TRUE|true|True|0|f|F|FALSE|false|False`
 	aFlag    = `on|off`
+	aMatch   = `\n*[^\x00-\x1f\x7f]+\n*`
 	aNumber  = `[0-9]+`
 	aSize    = `[0-9]+[kKmMgG]?`
 	aTime    = `[0-9]+|([0-9]*\.?[0-9]*(ns|us|µs|μs|ms|s|m|h))+`
@@ -31,6 +32,12 @@ const (
 func grammars() map[string]string {
 	return map[string]string{
 		"allowlist-source-range": networks, "denylist-source-range": networks, "whitelist-source-range": networks,
+		"canary": aBoolean, "canary-weight": aNumber, "canary-weight-total": aNumber, "affinity-canary-behavior": `sticky|legacy`,
+		"canary-by-header": `[ \n]*[A-Za-z0-9_-]+[ \n]*`, "canary-by-cookie": `[ \n]*` + aToken + `[ \n]*`,
+		"canary-by-header-value": aMatch, "canary-by-header-pattern": aMatch, "auth-tls-match-cn": aMatch,
+		"auth-tls-secret": `[\s\pZ]*([a-z0-9-]+/)?[a-z0-9.-]+[\s\pZ]*`, "auth-tls-verify-client": `on|off|optional|optional_no_ca`,
+		"auth-tls-verify-depth": aNumber, "auth-tls-pass-certificate-to-upstream": aBoolean, "auth-tls-error-page": `[ \n]*(https?:/)?/[!#%-~]*[ \n]*`,
+		"ssl-ciphers": `[A-Za-z0-9!+:@=_., \n-]+`, "ssl-prefer-server-ciphers": aBoolean,
 		"affinity": `cookie`, "affinity-mode": `balanced|persistent`, "backend-protocol": `(?i)HTTP|HTTPS|GRPC|GRPCS|FCGI`,
 		"client-body-buffer-size": aSize, "enable-access-log": aBoolean, "fastcgi-index": `[A-Za-z0-9._-]{1,128}`, "force-ssl-redirect": aBoolean,
 		"load-balance": `round_robin|least_conn|p2c|ewma|random`, "preserve-trailing-slash": aBoolean,

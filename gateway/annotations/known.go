@@ -5,7 +5,7 @@ type later struct {
 	name string
 	risk Risk
 	// meanwhile is what its Ingress gets until then. The zero value leaves out the annotation alone: right for
-	// comfort and tuning, wrong where its author keeps somebody out or means another Ingress.
+	// comfort and tuning, wrong where its author keeps somebody out.
 	meanwhile Meanwhile
 	lacking   lacking
 }
@@ -14,9 +14,7 @@ type later struct {
 type lacking string
 
 const (
-	canaries       lacking = "canary Ingresses"
 	authentication lacking = "authentication"
-	clientCerts    lacking = "client certificates"
 	redirection    lacking = "redirects that annotations ask for"
 	headers        lacking = "headers to peers and clients that annotations ask for"
 	configMaps     lacking = "ConfigMaps, which are not read yet"
@@ -28,7 +26,6 @@ const (
 	tracing        lacking = "traces"
 	answers        lacking = "rewritten cookies and Locations of answers"
 	aliases        lacking = "aliases of hosts"
-	hostTLS        lacking = "TLS settings of single hosts"
 	passthrough    lacking = "TLS that is passed through"
 	snippets       lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
 	nothing        lacking = "nothing: it does not do anything in ingress-nginx either; remove it"
@@ -39,7 +36,6 @@ const (
 // sorted by name. An annotation that gets served moves from here to All.
 func notYet() []later {
 	return []later{
-		{"affinity-canary-behavior", Low, ServeWithout, canaries},
 		{"app-root", Medium, ServeWithout, redirection},
 		{"auth-always-set-cookie", Low, ServeWithout, authentication},
 		{"auth-cache-duration", Medium, ServeWithout, authentication},
@@ -58,21 +54,8 @@ func notYet() []later {
 		{"auth-signin", High, ServeWithout, authentication},
 		{"auth-signin-redirect-param", Medium, ServeWithout, authentication},
 		{"auth-snippet", Critical, ServeWithout, snippets},
-		{"auth-tls-error-page", High, ServeWithout, clientCerts},
-		{"auth-tls-match-cn", High, ServeWithout, clientCerts},
-		{"auth-tls-pass-certificate-to-upstream", Low, ServeWithout, clientCerts},
-		{"auth-tls-secret", Medium, Withhold, clientCerts},
-		{"auth-tls-verify-client", Medium, ServeWithout, clientCerts},
-		{"auth-tls-verify-depth", Low, ServeWithout, clientCerts},
 		{"auth-type", Low, Withhold, authentication},
 		{"auth-url", High, Withhold, authentication},
-		{"canary", Low, LeaveOut, canaries},
-		{"canary-by-cookie", Medium, ServeWithout, canaries},
-		{"canary-by-header", Medium, ServeWithout, canaries},
-		{"canary-by-header-pattern", Medium, ServeWithout, canaries},
-		{"canary-by-header-value", Medium, ServeWithout, canaries},
-		{"canary-weight", Low, ServeWithout, canaries},
-		{"canary-weight-total", Low, ServeWithout, canaries},
 		{"configuration-snippet", Critical, ServeWithout, snippets},
 		{"connection-proxy-header", Low, ServeWithout, headers},
 		{"cors-allow-credentials", Low, ServeWithout, cors},
@@ -119,9 +102,7 @@ func notYet() []later {
 		{"satisfy", Low, ServeWithout, authentication},
 		{"server-alias", High, ServeWithout, aliases},
 		{"server-snippet", Critical, ServeWithout, snippets},
-		{"ssl-ciphers", Low, ServeWithout, hostTLS},
 		{"ssl-passthrough", Low, ServeWithout, passthrough},
-		{"ssl-prefer-server-ciphers", Low, ServeWithout, hostTLS},
 		{"stream-snippet", Critical, ServeWithout, snippets},
 		{"temporal-redirect", Medium, ServeWithout, redirection},
 		{"temporal-redirect-code", Low, ServeWithout, redirection},

@@ -42,8 +42,8 @@ type Claim struct {
 	Invalid string
 	// Withheld says why the paths answer 503 even if there is a last good version: their access control is broken or not supported.
 	Withheld string
-	// LeftOut is set if the object must be treated as absent.
-	LeftOut bool
+	// Canary is nil for a claim that serves its paths itself.
+	Canary *Canary
 	// Problems are those that can be seen without looking at other objects.
 	Problems []problem.Problem
 }

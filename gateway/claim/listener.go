@@ -11,8 +11,9 @@ import (
 type Listener struct {
 	// TLS is in the order of the object. SetTLS sets it.
 	TLS []TLS
-	// ClientCertificates is set if the hosts must refuse TLS clients that show no certificate.
-	ClientCertificates bool
+	// ClientCertificates is nil if clients are not asked for a certificate.
+	ClientCertificates *ClientCertificates
+	Ciphers            model.Ciphers
 
 	names []tlsName // sorted by host, then by index
 }
@@ -48,4 +49,20 @@ func (l *Listener) TLSNaming(host model.HostName) *TLS {
 		return nil
 	}
 	return &l.TLS[l.names[at].index]
+}
+
+// ClientCertificates asks the clients of a host for a certificate. See model.ClientCertificate.
+type ClientCertificates struct {
+	// Secret holds the authorities. It has no name if the settings cannot be read.
+	Secret    Ref
+	Verify    model.ClientVerification
+	Depth     int
+	Subject   string
+	ErrorPage string
+	Pass      bool
+}
+
+// Required reports whether clients without a certificate are refused.
+func (c *ClientCertificates) Required() bool {
+	return c.Verify == model.VerifyAlways || c.Subject != ""
 }

@@ -55,6 +55,9 @@ const (
 	SettingPeerSecret                          // PeerTLS.Secret
 	SettingPeerVerify                          // PeerTLS.Verify
 	SettingClientCertificates                  // Listener.ClientCertificates
+	SettingCiphers                             // Listener.Ciphers.List
+	SettingCipherOrder                         // Listener.Ciphers.ClientOrder
+	SettingCanaryPattern                       // Canary.Pattern
 )
 
 // Setting is how an object spells a setting.

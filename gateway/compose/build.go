@@ -157,6 +157,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.shareState()
 	b.preparseSecrets()
 	b.buildHosts()
+	b.limitServers()
 	b.limitProfiles()
 	b.buildUpstreams()
 	b.sharePeers()

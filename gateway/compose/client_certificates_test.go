@@ -14,8 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// TestCertificatesOfTheWholeHost: in ingress-nginx auth-tls-secret holds for all of a host, whoever wrote its paths. What was served to
-// clients with a certificate alone is closed, and nothing else.
+// TestCertificatesOfTheWholeHost: in ingress-nginx auth-tls-secret holds for all of a host, whoever wrote its paths. While the Secret is missing,
+// what only clients with a certificate could reach is closed, and nothing else.
 func TestCertificatesOfTheWholeHost(t *testing.T) {
 	withTLS := func(in *snapshot.Ingress) *snapshot.Ingress {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
@@ -43,7 +43,7 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 				}
 			}
 			told := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
-				return p.Object.Name == "site" && p.Reason == problem.Unsupported && strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
+				return p.Object.Name == "site" && p.Reason == problem.HostConflict && strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
 			})
 			if told != (c.site == "503") {
 				t.Errorf("the author of the site is told: %t; %v", told, r.Problems)

@@ -23,6 +23,8 @@ type hostOutput struct {
 	clients    map[model.ClientsID]*model.Clients
 	// profiles are those of its routes but the default one, each once. Nil for nearly all hosts.
 	profiles []model.Profile
+	// server is nil for the default TLS handshake.
+	server *serverWish
 	// wanted are those that its routes ask for, whether they get them or not: each once for each namespace.
 	wanted []wanted
 	// peerSecrets are those of secrets that are for TLS to peers.
@@ -32,16 +34,15 @@ type hostOutput struct {
 // hostBuild is the work on one host.
 type hostBuild struct {
 	*Builder
-	name     model.HostName
-	entries  []*entry // the oldest first
-	problems []problem.Problem
-	regex    bool      // some paths are regexes
-	elders   bool      // and some are older ones that stay as they are
-	tls      influence // of those that configure TLS
-	// certificates is that of those that ask clients for one; certificateless has those whose paths are closed for it.
-	certificates    influence
-	certificateless map[*entry]struct{}
-	shares          map[upstreamRef]shared
+	name      model.HostName
+	entries   []*entry // the oldest first
+	problems  []problem.Problem
+	regex     bool      // some paths are regexes
+	elders    bool      // and some are older ones that stay as they are
+	tls       influence // of those that configure TLS
+	handshake handshake
+	canaries  map[canaryKey][]candidate // the oldest first
+	shares    map[upstreamRef]shared
 
 	// What was looked at so far, in any order.
 	usedUpstreams []upstreamRef
@@ -71,7 +72,7 @@ func (b *Builder) buildHosts() {
 		entries := b.inputs.byHost[name]
 		if len(entries) == 0 {
 			b.replaceHost(name, nil)
-			b.notes.set("host", string(name), nil)
+			b.notes.set("host", string(name), b.canariesWithoutHost(name))
 			continue
 		}
 		h := &hostBuild{Builder: b, name: name, entries: entries, shares: shares}
@@ -84,6 +85,7 @@ func (b *Builder) buildHosts() {
 
 // replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.
 func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
+	b.servers.set(name, next)
 	last := b.hosts[name]
 	if next != nil {
 		if last != nil && reflect.DeepEqual(last.host, next.host) {
@@ -111,11 +113,8 @@ func (h *hostBuild) build() hostOutput {
 	host := &model.Host{Name: h.name, Regex: h.regex}
 	host.Certificate, host.TLS = h.chooseCertificate()
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.reaches(c.entry) })
-	for _, e := range h.entries {
-		if e.served.Listener.ClientCertificates {
-			h.certificates.add(e)
-		}
-	}
+	h.chooseHandshake()
+	h.matchCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
 	for i := range candidates {
 		host.Routes = append(host.Routes, h.route(&candidates[i]))
@@ -125,6 +124,7 @@ func (h *hostBuild) build() hostOutput {
 	h.dropUnused(profiles)
 	return hostOutput{
 		host:        host,
+		server:      h.handshake.wish,
 		services:    sortedUnique(h.seenServices, snapshot.Key.Compare),
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),
 		peerSecrets: sortedUnique(h.peerSecretKeys, snapshot.Key.Compare),

@@ -233,6 +233,10 @@ func (h *hostBuild) keepUpstreams(host *model.Host) {
 		for _, b := range r.Backends {
 			kept[b.Upstream] = struct{}{}
 		}
+		canaries, _ := model.StepOf[model.Canaries](r.Steps)
+		for i := range canaries.List {
+			kept[canaries.List[i].Upstream] = struct{}{}
+		}
 	}
 	h.usedUpstreams = slices.DeleteFunc(h.usedUpstreams, func(ref upstreamRef) bool {
 		_, keep := kept[ref.id()]

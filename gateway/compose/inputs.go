@@ -22,6 +22,8 @@ type inputs struct {
 
 	// byHost lists the objects that are served for a host, the oldest first.
 	byHost map[model.HostName][]*entry
+	// canariesByHost does the same for canaries, which claim neither a host nor a path.
+	canariesByHost map[model.HostName][]*entry
 	stateShares
 	served servedKeys
 
@@ -68,6 +70,8 @@ func newInputs() inputs {
 		dirtyServices: map[snapshot.Key]struct{}{},
 		dirtyNames:    map[string]struct{}{},
 		dirtySecrets:  map[snapshot.Key]struct{}{},
+
+		canariesByHost: map[model.HostName][]*entry{},
 	}
 }
 
@@ -213,9 +217,9 @@ func (in *inputs) link(e *entry) {
 	}
 	for i := range e.served.Hosts {
 		name := e.served.Hosts[i].Name
-		list := in.byHost[name]
+		list := in.indexOf(e)[name]
 		at, _ := slices.BinarySearchFunc(list, e, compareAge)
-		in.byHost[name] = slices.Insert(list, at, e)
+		in.indexOf(e)[name] = slices.Insert(list, at, e)
 		in.dirtyHosts[name] = struct{}{}
 	}
 }
@@ -226,11 +230,11 @@ func (in *inputs) unlink(e *entry) {
 	}
 	for i := range e.served.Hosts {
 		name := e.served.Hosts[i].Name
-		list := slices.DeleteFunc(in.byHost[name], func(other *entry) bool { return other == e })
+		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {
-			delete(in.byHost, name)
+			delete(in.indexOf(e), name)
 		} else {
-			in.byHost[name] = list
+			in.indexOf(e)[name] = list
 		}
 		in.dirtyHosts[name] = struct{}{}
 	}

@@ -40,6 +40,7 @@ type outputs struct {
 	clients         catalogue[model.ClientsID, model.Clients]
 	profiles        profileCounts
 	wishes          profileWishes
+	servers         tlsServers
 	peerShares      peerShares
 
 	secrets             map[snapshot.Key]*secretState
@@ -75,6 +76,7 @@ func newOutputs() outputs {
 		clients:             newCatalogue[model.ClientsID, model.Clients](),
 		profiles:            newProfileCounts(),
 		wishes:              newProfileWishes(),
+		servers:             newTLSServers(),
 		secrets:             map[snapshot.Key]*secretState{},
 		certificateUsers:    map[snapshot.Key]int{},
 		kept:                map[snapshot.Key]*model.Certificate{},
@@ -102,6 +104,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			FastCGI:      b.fastcgis.sorted(),
 			Clients:      b.clients.sorted(),
 			Profiles:     b.profiles.sorted(),
+			HostTLS:      b.servers.list,
 		},
 		Problems:       b.notes.list(),
 		Served:         b.inputs.served.sorted(),

@@ -131,7 +131,8 @@ func (b *Builder) profileShare() int {
 	for _, profiles := range b.wishes.hosts {
 		asked = append(asked, int64(min(len(profiles), b.mostProfiles)))
 	}
-	return int(min(int64(b.mostProfiles), fairshare.Level(asked, b.profileRoom)))
+	most := min(b.mostProfiles, maxLocations/(1+len(b.servers.list.Servers)))
+	return int(min(int64(most), fairshare.Level(asked, b.profileRoom)))
 }
 
 // oldestWishes lists the profiles of a namespace, those of the oldest objects first.

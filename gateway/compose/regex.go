@@ -18,6 +18,9 @@ func (b *Builder) regexProblems(v *version) []problem.Problem {
 	if len(v.patterns) == 0 {
 		return nil
 	}
+	if v.Canary != nil {
+		return b.canaryPatternProblems(v)
+	}
 	var problems []problem.Problem
 	for i := range v.Hosts {
 		for j := range v.Hosts[i].Paths {

@@ -34,7 +34,7 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 		r.Source.Port = c.path.Backend.Port()
 	}
 	h.tune(r, c.path.Settings)
-	closed := cmp.Or(c.entry.closed, h.heldBack(c.path), h.withoutCertificate(c, r.Filters))
+	closed := cmp.Or(c.entry.closed, h.heldBack(c.path))
 	if r.Elsewhere() {
 		r.Unavailable = closed
 		r.Profile = h.profile // nothing is sent to a backend, nor is one looked for

@@ -15,6 +15,8 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		// Limits and authentication.
 
 		// Connections and backends.
+		(*hostBuild).requireCertificate,
+		(*hostBuild).addCanaries,
 	} {
 		if why := add(h, c, r); why != "" {
 			return why

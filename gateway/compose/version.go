@@ -2,6 +2,7 @@ package compose
 
 import (
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
 
@@ -16,6 +17,12 @@ type version struct {
 
 func newVersion(c *claim.Claim) *version {
 	v := &version{Claim: c}
+	if c.Canary != nil { // its paths are compared with those of others, never run
+		if c.Canary.Pattern != "" {
+			v.patterns = []string{c.Canary.Pattern}
+		}
+		return v
+	}
 	for i := range c.Hosts {
 		for j := range c.Hosts[i].Paths {
 			switch p := &c.Hosts[i].Paths[j]; {
@@ -38,6 +45,10 @@ func (v *version) id() objectID {
 		return objectID{v.Kind, v.Meta.UID}
 	}
 	return objectID{v.Kind, v.Meta.String()}
+}
+
+func (v *version) source() model.Source {
+	return model.Source{Kind: v.Kind, Namespace: v.Meta.Namespace, Name: v.Meta.Name}
 }
 
 func (v *version) hasPatterns() bool { return len(v.patterns)+len(v.lookalikes) > 0 }
@@ -69,8 +80,6 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	problems = append(problems, e.parsed.Problems...) // a copy: messages change below
 	problems = append(problems, b.regexProblems(e.parsed)...)
 	switch {
-	case e.parsed.LeftOut:
-		delete(b.memory.lastGood, id)
 	case e.parsed.Withheld != "":
 		// The last good version may let in whom this one keeps out: it is no substitute.
 		delete(b.memory.lastGood, id)
@@ -79,7 +88,7 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		e.served = e.parsed
 		b.memory.lastGood[id] = e.parsed
 		b.rememberRegexes(e.parsed)
-	case last != nil && (e.parsed.Guards == "" || e.parsed.Guards == last.Guards):
+	case last != nil && (last.Canary == nil || e.parsed.Canary != nil) && (e.parsed.Guards == "" || e.parsed.Guards == last.Guards):
 		e.served, e.clients = last, last.Clients.Within(e.parsed.Clients)
 	default:
 		e.served, e.closed = e.parsed, e.parsed.Invalid
@@ -102,6 +111,8 @@ func (e *entry) meanwhile(r problem.Reason) string {
 		return ""
 	case e.served != e.parsed:
 		return "; until then the last good version of the " + e.parsed.Kind + " is served"
+	case e.served.Canary != nil:
+		return "; until then the canary gets no requests"
 	case e.closed != "":
 		return "; until then its paths answer 503"
 	}

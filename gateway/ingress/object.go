@@ -16,7 +16,7 @@ const (
 	proxySSLSecret = "proxy-ssl-secret" //nolint:gosec // a name
 	proxySSLVerify = "proxy-ssl-verify"
 	authTLSSecret  = "auth-tls-secret" //nolint:gosec // a name
-	authTLSVerify  = "auth-tls-verify-client"
+	authTLSMatchCN = "auth-tls-match-cn"
 )
 
 // object implements claim.Object: it names the fields of an Ingress.
@@ -57,6 +57,12 @@ func (o object) Setting(id claim.SettingID) claim.Setting {
 		name = proxySSLVerify
 	case claim.SettingClientCertificates:
 		name = authTLSSecret
+	case claim.SettingCiphers:
+		name = "ssl-ciphers"
+	case claim.SettingCipherOrder:
+		name = "ssl-prefer-server-ciphers"
+	case claim.SettingCanaryPattern:
+		name = "canary-by-header-pattern"
 	}
 	return claim.Setting{Name: name, Title: "annotation " + o.prefix + name, Field: annotations.Field(o.prefix + name)}
 }

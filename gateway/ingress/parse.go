@@ -3,7 +3,6 @@ package ingress
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"headgate/gateway/annotations"
@@ -26,10 +25,12 @@ type parser struct {
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	in := parser{src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+	completeCanary := in.asCanary(r.annotations)
 	in.readAnnotations(r.annotations)
 	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive
 	in.filters, in.settings = r.filters(&in.values), &settings
 	in.readSteps()
+	completeCanary()
 	in.readRules()
 	in.readDefaultBackend()
 	in.readTLS()
@@ -69,13 +70,8 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		}
 	}
 	in.checkPeerSecret()
-	in.Listener.ClientCertificates = asksCertificates(in.src.Annotations, reader.Prefix())
 	in.Clients = in.values.SourceRanges.Clients()
 	in.Guards = reader.Guards(in.src.Annotations)
-	if in.LeftOut {
-		// That it is served without some other annotation would be untrue.
-		in.Problems = slices.DeleteFunc(in.Problems, func(p problem.Problem) bool { return p.Warning && p.Reason == problem.Unsupported })
-	}
 }
 
 // refuse notes an annotation that keeps this version from being served.
@@ -96,15 +92,13 @@ func (in *parser) checkPeerSecret() {
 		setting.Title, t.SecretNamespace, t.Secret, in.src.Namespace))
 }
 
-// unsupported closes or leaves out an Ingress whose annotation says who may come in, or that it is not an Ingress of its own.
+// unsupported closes an Ingress whose annotation says who may come in.
 func (in *parser) unsupported(field string, f annotations.Fault) problem.Problem {
 	switch f.Meanwhile {
 	case annotations.ServeWithout:
 		return in.Warning(field, problem.Unsupported, f.Message)
 	case annotations.Withhold:
 		in.Withheld = cmp.Or(in.Withheld, f.Message)
-	case annotations.LeaveOut:
-		in.LeftOut = true
 	}
 	return in.Problem(field, problem.Unsupported, f.Message)
 }

@@ -100,7 +100,11 @@ func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {
 		if src.Service == nil && src.Resource != nil {
 			field = "resource"
 		}
-		in.note(in.Problem(backendField(p.Position)+"."+field, problem.InvalidBackend, p.Backend.Invalid+"; the path answers 503"))
+		meanwhile := "; the path answers 503"
+		if in.Canary != nil {
+			meanwhile = "; the canary gets no requests"
+		}
+		in.note(in.Problem(backendField(p.Position)+"."+field, problem.InvalidBackend, p.Backend.Invalid+meanwhile))
 	}
 }
 

@@ -7,4 +7,5 @@ func (in *parser) readSteps() {
 	// Limits and authentication.
 
 	// Connections and backends.
+	in.readHandshake()
 }

@@ -3,7 +3,6 @@ package ingress
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -43,14 +42,4 @@ func (in *parser) servesCovered(name model.HostName) bool {
 		return true
 	}
 	return name.Wildcard() && slices.ContainsFunc(in.Hosts, func(r claim.Host) bool { return name.Covers(string(r.Name)) })
-}
-
-// asksCertificates reports whether ingress-nginx lets nobody without a certificate into the hosts of an Ingress. There that holds for the
-// whole of each host.
-func asksCertificates(annotations map[string]string, prefix string) bool {
-	switch strings.TrimSpace(annotations[prefix+authTLSVerify]) {
-	case "off", "optional", "optional_no_ca":
-		return false
-	}
-	return strings.TrimSpace(annotations[prefix+authTLSSecret]) != ""
 }

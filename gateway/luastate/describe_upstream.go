@@ -93,6 +93,7 @@ func describeCookie(f fields) settingList {
 		secure = strconv.FormatBool(read[bool](c, fieldSecure))
 	}
 	w = w.add("session-cookie-secure", secure, "")
+	w = w.add("mark of the canary in the cookie", read[string](c, fieldMark), "")
 	return w.add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](c, fieldChangeOnFailure)), "false")
 }
 

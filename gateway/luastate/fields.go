@@ -64,6 +64,7 @@ const (
 	fieldConditionalNone = "conditionalNone"
 	fieldSecure          = "secure"
 	fieldChangeOnFailure = "changeOnFailure"
+	fieldMark            = "mark"
 
 	// Of its limits, ejection and retry budget.
 	fieldPeer      = "peer"

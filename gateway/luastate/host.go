@@ -203,10 +203,13 @@ func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 		} else {
 			encodeService(j, r, names)
 		}
-		s := r.Source
-		source := []string{s.Kind, s.Namespace, s.Name, s.Service, s.Port}
-		j.field(fieldSource).array(len(source), func(i int) { j.text(source[i]) })
+		encodeSource(j, r.Source)
 	})
+}
+
+func encodeSource(j *jsonWriter, s model.Source) {
+	source := []string{s.Kind, s.Namespace, s.Name, s.Service, s.Port}
+	j.field(fieldSource).array(len(source), func(i int) { j.text(source[i]) })
 }
 
 // encodeService writes how a route is served, as fields of an object.

@@ -26,6 +26,8 @@ func stepCodecs() []stepCodec {
 		// Limits and authentication.
 
 		// Connections and backends.
+		codecOf(encodeClientCertificate, describeClientCertificate),
+		codecOf(encodeCanaries, describeCanaries),
 	}
 }
 

@@ -70,6 +70,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 		if c.Secure != nil {
 			j.field(fieldSecure).bool(*c.Secure)
 		}
+		j.nonEmpty(fieldMark, c.Mark)
 		if c.ChangeOnFailure {
 			j.yes(fieldChangeOnFailure)
 		}

@@ -26,6 +26,8 @@ type Model struct {
 	FastCGI []*FastCGI
 	// Clients are the lists of client addresses that routes name, sorted by ID.
 	Clients []*Clients
+	// HostTLS are the hosts with client certificates or ciphers of their own.
+	HostTLS HostTLS
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
 	// them; the routes show that.
 	Profiles []Profile

@@ -96,6 +96,8 @@ type Cookie struct {
 	Secure *bool
 	// ChangeOnFailure binds the session to the peer that answered when its own failed.
 	ChangeOnFailure bool
+	// Mark (hex digits) begins the values of a canary, whose cookie has the same name as that of its main upstream.
+	Mark string `json:",omitzero"`
 }
 
 // SameSite is the attribute of a cookie; "" leaves it out.

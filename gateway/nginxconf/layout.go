@@ -116,6 +116,7 @@ type conf struct {
 	listeners []model.Listener
 	profiles  []profile
 	standard  profile // the default one
+	hostTLS   hostTLS
 
 	modules                           []path
 	user, group                       name

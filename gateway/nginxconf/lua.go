@@ -78,6 +78,7 @@ func (c conf) lua(w *writer, generation name) {
 			}
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
+			assignNames(w, "authorities", c.hostTLS.authorities)
 			w.block(func() {
 				for _, p := range c.profiles {
 					w.indent()

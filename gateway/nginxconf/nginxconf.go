@@ -1,6 +1,6 @@
 // Package nginxconf turns the model into the text of nginx.conf: listeners, the control socket and
-// one named location per profile. The text does not grow with the number of hosts, and nothing that
-// came from a Kubernetes object ever stands in it: every value is a number, a size, an address, a
+// one named location per profile. Only hosts with TLS settings of their own are named in it, and nothing
+// from a Kubernetes object stands in it unparsed: every value is a number, a size, an address, a checked name, a
 // constant of this package, or a path of the Layout, which the administrator chose and Render checks.
 // The package does no I/O; sync/nginxproc writes, tests and loads the text.
 package nginxconf
@@ -32,6 +32,8 @@ type Config struct {
 	// Identities and FastCGI are what ProfileList names, sorted by ID (see Layout.KeepIdentities).
 	Identities []*model.Identity
 	FastCGI    []*model.FastCGI
+	// HostTLS is that of the model. Its files are among Files, and its servers may be Refused, by ID.
+	HostTLS model.HostTLS
 	// Files hold the certificates of Identities: the text names them. Sorted by path.
 	Files []File
 	// Refused reports on profiles of the model that are not in the text why they cannot be written, by name: their
@@ -75,6 +77,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	}
 	var refused map[string]string
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
+	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	c.logPhase = m.LogPhase() || l.KeepLogPhase
 
 	text := c.text(generationMark)
@@ -89,6 +92,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
+	config.HostTLS, config.Files = m.HostTLS, c.hostTLS.files
 	config.keepParts(c.profiles, found)
 	for _, li := range c.listeners {
 		config.Listeners = append(config.Listeners, listenerName(li))
@@ -117,7 +121,7 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 
 // globals hashes the text without the parts that have a reason for a reload of their own.
 func (c conf) globals() string {
-	c.profiles, c.logPhase = nil, false
+	c.profiles, c.logPhase, c.hostTLS = nil, false, hostTLS{}
 	// One of each scheme: what is the same in all servers counts.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
 	c.luaDir, c.luaBuild = path{"/lua"}, "0"

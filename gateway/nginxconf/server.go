@@ -7,33 +7,41 @@ import (
 )
 
 func (c conf) server(w *writer, l model.Listener) {
-	c.listener = &l
 	w.block(func() {
 		c.listen(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
-			c.certificates(w)
-			c.hsts(w)
-			c.offerHTTP3(w, l)
+			serverNames(w, c.hostTLS.hosts[""])
 		}
-		w.lines(cookieHeader, c.router("route", l.Scheme))
-		if c.logPhase {
-			w.lines(`log_by_lua_block { headgate.log() }`)
-		}
-		if c.settings.StrictAnswers {
-			w.lines(`header_filter_by_lua_block { headgate.check_answer() }`)
-		}
-		w.lines("error_page 502 = @headgate_refused;")
-		if !c.trusts() {
-			requestHeaders(w, slices.Concat(c.peerHeaders(), cleared()))
-		}
-		w.block(func() { c.directives(w, c.standard) }, "location /")
-		for _, p := range c.profiles {
-			c.profile(w, p)
-		}
-		w.block(func() { refusedRetry(w) }, "location @headgate_refused")
-		c.stepLocations(w)
+		c.serverBody(w, l)
 	}, "server")
+}
+
+// serverBody writes what all servers of a listener have in common.
+func (c conf) serverBody(w *writer, l model.Listener) {
+	c.listener = &l
+	if l.Scheme == model.HTTPS {
+		c.certificates(w)
+		c.hsts(w)
+		c.offerHTTP3(w, l)
+	}
+	w.lines(cookieHeader, c.router("route", l.Scheme))
+	if c.logPhase {
+		w.lines(`log_by_lua_block { headgate.log() }`)
+	}
+	if c.settings.StrictAnswers {
+		w.lines(`header_filter_by_lua_block { headgate.check_answer() }`)
+	}
+	w.lines("error_page 502 = @headgate_refused;")
+	if !c.trusts() {
+		requestHeaders(w, slices.Concat(c.peerHeaders(), cleared()))
+	}
+	w.block(func() { c.directives(w, c.standard) }, "location /")
+	for _, p := range c.profiles {
+		c.profile(w, p)
+	}
+	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
+	c.stepLocations(w)
 }
 
 // refusedRetry gives the client the error that there was: where the balancer refuses a retry, nginx knows none but 502

@@ -26,6 +26,7 @@ func (c conf) text(generation name) []byte {
 			for _, l := range c.listeners {
 				c.server(w, l)
 			}
+			c.tlsServers(w)
 		}
 		c.controlServer(w)
 		c.unavailableServers(w)
@@ -136,7 +137,10 @@ func (c conf) tls(w *writer) {
 			"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:"+
 			"DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384;",
 		"ssl_ecdh_curve auto;",
-		"ssl_session_cache shared:headgate_tls:10m;",
+	)
+	// A new name empties the cache. A resumed session would keep the verdict of former authorities and revocation lists.
+	w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":10m")})
+	w.lines(
 		"ssl_session_timeout 10m;",
 		"ssl_session_tickets off;",
 		"ssl_buffer_size 4k;",

@@ -26,6 +26,8 @@ const (
 	NewProfile Reason = "new-profile"
 	// NewIdentity: peers are spoken to with a TLS certificate, CA, name or setting that is not in nginx.conf.
 	NewIdentity Reason = "new-identity"
+	// HostTLS: the client authorities or the ciphers of a host changed.
+	HostTLS Reason = "host-tls"
 	// LogPhase: the proxy must see the end of requests, to count them or for an upstream's balancing or health.
 	LogPhase Reason = "log-phase"
 	// GlobalSetting: a native directive of the whole proxy changed.
@@ -36,7 +38,7 @@ const (
 
 // Reasons lists all of them.
 func Reasons() []Reason {
-	return []Reason{FirstStart, LuaVersion, Listener, NewProfile, NewIdentity, LogPhase, GlobalSetting, Resize}
+	return []Reason{FirstStart, LuaVersion, Listener, NewProfile, NewIdentity, HostTLS, LogPhase, GlobalSetting, Resize}
 }
 
 // Applied is what was observed of the proxy.
@@ -118,6 +120,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 		profile, identity := newProfiles(a.Config, d.Config)
 		add(NewProfile, profile)
 		add(NewIdentity, identity)
+		add(HostTLS, len(ChangedHandshakes(a.Config.HostTLS, d.Config.HostTLS)) > 0)
 		// One that is needed no more costs a little until the next reload, and less than that.
 		add(LogPhase, d.Config.LogPhase && !a.Config.LogPhase)
 		add(GlobalSetting, a.Config.Globals != d.Config.Globals)

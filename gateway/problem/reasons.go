@@ -35,6 +35,8 @@ const (
 	HostConflict Reason = "HostConflict"
 	// PathConflict: an older object holds the same path of a host.
 	PathConflict Reason = "PathConflict"
+	// CanaryUnmatched: no object in the namespace of a canary serves its path.
+	CanaryUnmatched Reason = "CanaryUnmatched"
 	// BackendNotFound: a backend's service does not exist.
 	BackendNotFound Reason = "BackendNotFound"
 	// PortNotFound: a backend's service has no such TCP port.

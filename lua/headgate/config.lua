@@ -5,6 +5,7 @@ local _M = {
     profiles = {}, -- a set
     streaming = {}, -- the set of those that pass bodies on as they come
     own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
+    authorities = {}, -- by host with a server of its own: see steps/client_certificate.lua
     listeners = 0, -- how many there are
     metrics = false, -- requests are counted
     log_phase = false, -- the end of each request is seen

@@ -31,6 +31,10 @@ return function(o)
             config[set][name] = true
         end
     end
+    for _, pair in ipairs(o.authorities or {}) do
+        local host, authority = pair:match("^(.*)=(.*)$")
+        config.authorities[host] = authority
+    end
     assert(boot.start({
         dict = ngx.shared.headgate_state, meta = ngx.shared.headgate_meta,
         state_log = o.state_log, open = io.open, crc32 = ngx.crc32_long,

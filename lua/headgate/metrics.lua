@@ -471,6 +471,12 @@ function _M.has_label(host, label)
         if route.label == label then
             return true
         end
+        local canaries = route.steps and route.steps.canary
+        for _, canary in ipairs(canaries and canaries.list or {}) do
+            if _M.label(host.name, canary.source) == label then
+                return true
+            end
+        end
     end
     return false
 end

@@ -9,6 +9,7 @@ local mt = { __index = _M }
 local NAME = "INGRESSCOOKIE"
 -- Ours have 16 bytes, those of ingress-nginx some 60, which serve as keys, too.
 local MAX_VALUE_BYTES = 128
+local MARK_END = 9
 local MAX_AGENT_BYTES = 512
 
 --- @tparam table cookie as pushed: name, path, domain, expires, maxAge (seconds), sameSite,
@@ -22,12 +23,21 @@ function _M.new(cookie, o)
     }, mt)
 end
 
+--- A canary shares the cookie with its main upstream. Its values begin with "~" and its mark.
+-- @treturn string|nil the mark of a value
+function _M.mark_of(value)
+    return sub(value, 1, 1) == "~" and sub(value, 2, MARK_END) or nil
+end
+
 --- The value that the client sent; of several the first, as nginx has it.
--- @treturn string|nil nil when there is none, or one that is too long to be ours
+-- @treturn string|nil nil when there is none, or one that is too long or of another upstream
 function _M:read()
     local value = self.get(self.variable)
     if value and value ~= "" and #value <= MAX_VALUE_BYTES then
-        return value
+        local mark = self.cookie.mark
+        if _M.mark_of(value) == mark then
+            return mark and sub(value, MARK_END + 1) or value
+        end
     end
 end
 
@@ -76,7 +86,7 @@ end
 -- @tparam string value of cookie-octets
 function _M:send(value)
     local cookie, ngx = self.cookie, self.ngx
-    local t, n = { self.name, "=", value }, 3
+    local t, n = { self.name, cookie.mark and "=~" .. cookie.mark or "=", value }, 3
     local function add(name, attribute)
         t[n + 1], t[n + 2], n = name, attribute, n + 2
     end

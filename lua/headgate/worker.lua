@@ -13,6 +13,7 @@ require "resty.core.request" -- for forwarding.lua
 local balancer = require "headgate.balancer"
 local bodies = require "headgate.bodies"
 local certificate = require "headgate.certificate"
+local client_certificate = require "headgate.steps.client_certificate"
 local clients = require "headgate.clients"
 local config = require "headgate.config"
 local control = require "headgate.control"
@@ -183,7 +184,7 @@ local own_steps = steps.new({
     kinds = steps.load({
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
         clients = client_lists, peers = own_peers, counters = own_counters, config = config,
-        report = own_report, now = steady, random = math.random,
+        report = own_report, now = steady, random = math.random, handover = handed,
     }),
 })
 
@@ -285,6 +286,9 @@ _M.choose_certificate = certificate.new({
     end),
     log = function(...) ngx.log(ngx.ERR, ...) end,
 })
+
+--- content_by_lua for clients whose certificate nginx has refused.
+_M.refuse_certificate = client_certificate.refusal({ ngx = ngx, router = own_router, state = view })
 
 --- content_by_lua of the control socket.
 _M.control = control.new({

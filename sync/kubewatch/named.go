@@ -28,7 +28,7 @@ const maxNamed = 600
 const namedPatience = 5 * time.Second
 
 // peerKeys are what is kept of a Secret that is read by its name; whatever else it holds is none of our business.
-func peerKeys() []string { return []string{"ca.crt", "tls.crt", "tls.key"} }
+func peerKeys() []string { return []string{"ca.crl", "ca.crt", "tls.crt", "tls.key"} }
 
 // Want says which Secrets are named besides those of type kubernetes.io/tls, such as those of proxy-ssl-secret, which people
 // make with `kubectl create secret generic`. Of them those of type Opaque are read, one by one and as long as they are wanted: at most 600

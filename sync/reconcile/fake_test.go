@@ -328,6 +328,7 @@ func (s session) size(records []luastate.Record) int64 {
 // fakeBuilder makes a host of each Ingress. The name says what is special: "big-…" has a profile of
 // its own, "regex(…)" a regular expression, "keep-…" a certificate whose Secret is broken.
 type fakeBuilder struct {
+	hostTLS   model.HostTLS
 	settings  model.Settings
 	listeners []model.Listener
 	verdicts  map[string]string
@@ -359,7 +360,7 @@ func special(body model.BodyClass, buffering bool) model.Profile {
 
 func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	b.builds++
-	r := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners}, ExternalNames: b.names}
+	r := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.names}
 	for _, i := range s.Ingresses {
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/" + strings.Repeat("x", int(i.Generation))}},

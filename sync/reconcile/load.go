@@ -101,7 +101,7 @@ func (l *Loop) keptParts() parts {
 // startFromLog starts a proxy for the state in the log: no source is complete yet, so the
 // configuration is the remembered one, rendered again for this binary and host.
 func (l *Loop) startFromLog(ctx context.Context) error {
-	m := &model.Model{Settings: l.cfg.Settings, Listeners: l.cfg.Listeners}
+	m := &model.Model{Settings: l.cfg.Settings, Listeners: l.cfg.Listeners, HostTLS: l.memory.HostTLS}
 	if l.memory.Generation != "" {
 		m.Settings.DefaultProfile = l.memory.Default
 	}

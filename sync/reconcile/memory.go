@@ -24,6 +24,7 @@ type memory struct {
 	// Identities and FastCGI are what ProfileList names.
 	Identities []identity       `json:"identities,omitempty"`
 	FastCGI    []*model.FastCGI `json:"fastcgi,omitempty"`
+	HostTLS    model.HostTLS    `json:"hostTLS,omitzero"`
 	// Default is the default profile, which is inlined.
 	Default    model.Profile `json:"default"`
 	Listeners  []string      `json:"listeners"`
@@ -35,7 +36,7 @@ type memory struct {
 func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) memory {
 	m := memory{
 		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: standard,
-		Listeners: c.Listeners, LogPhase: c.LogPhase, Globals: c.Globals, StateBytes: stateBytes,
+		Listeners: c.Listeners, LogPhase: c.LogPhase, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
 	for _, i := range c.Identities {
 		m.Identities = append(m.Identities, identity{*i, i.Certificate, i.Key, i.CA})
@@ -60,7 +61,7 @@ func (m memory) parts() parts {
 
 func (m memory) config() nginxconf.Config {
 	return nginxconf.Config{
-		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList,
+		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS,
 		FastCGI: m.FastCGI, Identities: m.parts().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Globals: m.Globals,
 	}
 }

@@ -48,6 +48,7 @@ func (l *Loop) moment() Moment {
 	// Who asks compares; the secrets are nobody's.
 	m.Applied.State = luastate.State{}
 	m.Applied.Config.Text, m.Applied.Config.Files, m.Applied.Config.Identities = nil, nil, nil
+	m.Applied.Config.HostTLS.Servers = nil // large, and the hosts name them by hash
 	m.Applied.Pointers, m.Applied.Bodies = maps.Clone(l.applied.Pointers), maps.Clone(l.applied.Bodies)
 	if l.result != nil {
 		m.State, m.Problems = l.encoder.Encode(l.result.Model), l.result.Problems

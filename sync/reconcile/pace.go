@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"headgate/gateway/compose"
@@ -28,6 +29,12 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	}
 	lacks := func(profile model.Profile) bool { return l.lacks(m, profile) }
 	asking := plan.Asking(m, lacks)
+	handshakes := plan.WaitingHandshakes(l.applied.Config.HostTLS, m.HostTLS)
+	for _, w := range handshakes {
+		asking = append(asking, w.Source.Namespace)
+	}
+	slices.Sort(asking)
+	asking = slices.Compact(asking)
 	now := time.Now()
 	draining, most := l.cfg.Proxy.DrainingLoads()
 	wait := l.pace.Wait(asking, draining, most, now)
@@ -37,7 +44,8 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	}
 	l.retry.soon(now, wait)
 	next, waiting := plan.Postpone(m, l.pace.last, lacks)
-	l.pace.waiting = waiting
+	next.HostTLS = l.applied.Config.HostTLS
+	l.pace.waiting = slices.Concat(waiting, handshakes)
 	return next
 }
 

@@ -32,7 +32,10 @@ type search struct {
 type findings struct {
 	culprits []culprit
 	cleared  []model.Profile
-	err      error
+	// servers and clearedServers are the same for TLS servers.
+	servers        []serverCulprit
+	clearedServers []string
+	err            error
 }
 
 // errSearching is a reload that waits for the end of a search.
@@ -47,7 +50,8 @@ func (l *Loop) searchFor(ctx context.Context, m *model.Model, p plan.Plan, full 
 	s := &search{generation: full.Generation, reasons: p.Reload, refused: refused, done: make(chan findings, 1), cancel: cancel}
 	suspects, others := l.suspects(full)
 	try := l.trial(ctx, m, p.StateBytes, full)
-	go func() { s.done <- find(suspects, others, try) }()
+	withServers := l.serverSearch(ctx, m, p.StateBytes, full)
+	go func() { s.done <- withServers(find(suspects, others, try)) }()
 	l.search = s
 	l.log.Warn("nginx does not accept the configuration: hosts that need new profiles wait until those at fault are found",
 		"profiles", len(suspects), "err", refused.Message)
@@ -82,6 +86,9 @@ func (l *Loop) conclude(f findings) {
 	for _, p := range f.cleared {
 		l.cleared[nginxconf.ProfileName(p)] = true
 	}
+	for _, id := range f.clearedServers {
+		l.cleared[id] = true
+	}
 	l.debounce.change(time.Now())
 }
 
@@ -90,10 +97,11 @@ func (l *Loop) conclude(f findings) {
 func (l *Loop) reject(ctx context.Context, m *model.Model, size int64, full nginxconf.Config, refused *nginxproc.ConfError) error {
 	suspects, others := l.suspects(full)
 	try := l.trial(ctx, m, size, full)
-	return l.rejectAll(find(suspects, others, func(profiles []model.Profile) error {
+	withServers := l.serverSearch(ctx, m, size, full)
+	return l.rejectAll(withServers(find(suspects, others, func(profiles []model.Profile) error {
 		l.beats.Add(1)
 		return try(profiles)
-	}), refused)
+	})), refused)
 }
 
 // rejectAll has the builder leave the culprits out: then the error is errRebuild.
@@ -101,10 +109,13 @@ func (l *Loop) rejectAll(f findings, refused *nginxproc.ConfError) error {
 	for _, c := range f.culprits {
 		l.rejectProfile(nginxconf.ProfileName(c.profile), c.why)
 	}
+	for _, c := range f.servers {
+		l.rejectProfile(c.id, c.why)
+	}
 	switch {
 	case f.err != nil:
 		return f.err
-	case len(f.culprits) == 0:
+	case len(f.culprits)+len(f.servers) == 0:
 		return refused
 	}
 	return errRebuild
@@ -168,36 +179,37 @@ func find(suspects, others []model.Profile, try func([]model.Profile) error) fin
 	return findings{culprits: found, cleared: slices.DeleteFunc(slices.Clone(suspects), isCulprit)}
 }
 
-// culprits bisects: it returns the profiles each of which nginx does not accept alone. Any error of
-// try but a *nginxproc.ConfError ends the search.
-func culprits(profiles []model.Profile, try func([]model.Profile) error) ([]culprit, error) {
-	if len(profiles) == 0 {
-		return nil, nil
+// culprits returns the profiles each of which nginx does not accept alone.
+func culprits(profiles []model.Profile, try func([]model.Profile) error) (found []culprit, err error) {
+	err = bisect(profiles, try, func(p model.Profile, why string) { found = append(found, culprit{p, why}) })
+	return found, err
+}
+
+// bisect calls found for each part that nginx does not accept alone. Any error of try but a *nginxproc.ConfError ends the search.
+func bisect[T any](parts []T, try func([]T) error, found func(part T, why string)) error {
+	if len(parts) == 0 {
+		return nil
 	}
-	err := try(profiles)
 	var refused *nginxproc.ConfError
-	switch {
-	case err == nil:
-		return nil, nil
-	case !errors.As(err, &refused):
-		return nil, err
-	case len(profiles) == 1:
-		return []culprit{{profiles[0], strings.TrimSpace(refused.Message)}}, nil
+	if err := try(parts); !errors.As(err, &refused) {
+		return err
 	}
-	half := len(profiles) / 2
-	first, err := culprits(profiles[:half], try)
-	if err != nil {
-		return first, err
+	if len(parts) == 1 {
+		found(parts[0], strings.TrimSpace(refused.Message))
+		return nil
 	}
-	second, err := culprits(profiles[half:], try)
-	return append(first, second...), err
+	half := len(parts) / 2
+	if err := bisect(parts[:half], try, found); err != nil {
+		return err
+	}
+	return bisect(parts[half:], try, found)
 }
 
 // withoutNew gives the reasons of a reload that do not wait for the end of a search: what they ask for can be had with
 // the profiles that the proxy has.
 func withoutNew(reasons []plan.Reason) []plan.Reason {
 	return slices.DeleteFunc(slices.Clone(reasons), func(r plan.Reason) bool {
-		return r == plan.NewProfile || r == plan.NewIdentity
+		return r == plan.NewProfile || r == plan.NewIdentity || r == plan.HostTLS
 	})
 }
 
@@ -214,13 +226,14 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
-	if len(layout.KeepProfiles) == len(runs.ProfileList) {
+	handshakes := l.handshakesMeanwhile(m.HostTLS)
+	if len(layout.KeepProfiles) == len(runs.ProfileList) && len(plan.ChangedHandshakes(runs.HostTLS, handshakes)) == 0 {
 		p.Reload = withoutNew(p.Reload)
 	}
 	if len(p.Reload) == 0 {
 		return errSearching
 	}
-	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners}, p.StateBytes, layout)
+	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: handshakes}, p.StateBytes, layout)
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,11 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 		if strings.Contains(strings.Join(pairs, " "), "backend-protocol") {
 			backend = "mute" // the backend speaks HTTP alone
 		}
-		return ingress(name, host, prefix("/", backend), annotated(pairs...))
+		winner := ""
+		if strings.HasSuffix(pairs[0], "/ssl-ciphers") { // see proxy-ssl-ciphers in beside; TestCiphersOfOneHost has an unknown list
+			winner = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
+		}
+		return winner + ingress(name, host, prefix("/", backend), annotated(pairs...))
 	})
 	add("s", annotations.OfService(), func(name, host string, pairs []string) string {
 		return ingress(name, host, prefix("/", name)) + g.dressed(name, "good", pairs...)
@@ -192,7 +196,7 @@ func TestHostileAnnotations(t *testing.T) {
 		}
 	}
 	for reason := range status.Reloads {
-		if reason != "first-start" && reason != "new-profile" && reason != "new-identity" {
+		if reason != "first-start" && reason != "new-profile" && reason != "new-identity" && reason != "host-tls" {
 			t.Errorf("reloads for other reasons than profiles: %v", status.Reloads)
 		}
 	}

@@ -27,6 +27,12 @@ func Dump(r *compose.Result) []byte {
 	for _, i := range r.Model.Identities {
 		dumpIdentity(&w, i)
 	}
+	for _, s := range r.Model.HostTLS.Servers {
+		fmt.Fprintf(&w, "tls server %s ca=%d depth=%d ciphers=%+v\n", s.ID, strings.Count(s.CA, "BEGIN"), s.Depth, s.Ciphers)
+	}
+	for _, h := range r.Model.HostTLS.Hosts {
+		fmt.Fprintf(&w, "tls host %s server=%q authority=%q\n", h.Name, h.Server, h.Authority)
+	}
 	for _, f := range r.Model.FastCGI {
 		fmt.Fprintf(&w, "fastcgi %s index=%q\n", f.ID, f.Index)
 	}

@@ -198,6 +198,12 @@ func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 			}
 			slices.Sort(names)
 			detail = strings.Join(names, ", ")
+		case plan.HostTLS:
+			var names []string
+			for _, h := range plan.ChangedHandshakes(c.answer.Config.HostTLS, d.Config.HostTLS) {
+				names = append(names, string(h.Name))
+			}
+			detail = strings.Join(names, ", ")
 		case plan.Listener:
 			detail = strings.Join(changes(c.answer.Config.Listeners, d.Config.Listeners), ", ")
 		case plan.Resize:

@@ -35,6 +35,11 @@ func stepsOfEverything() []model.Step {
 		// Limits and authentication.
 
 		// Connections and backends.
+		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
+		model.Canaries{Session: "route", List: []model.Canary{{
+			CanaryRule: model.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
+			Upstream:   "shop/new/80", Session: "route", Mark: "ab", Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "new"},
+		}}},
 	}
 }
 

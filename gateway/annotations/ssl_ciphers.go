@@ -1,0 +1,36 @@
+package annotations
+
+import (
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+func sslCiphers() Annotation {
+	return Annotation{
+		Name: "ssl-ciphers",
+		Doc: "Ciphers that clients of the host may use up to TLS 1.2. Only the namespace of the host's oldest Ingress can set them. " +
+			"A change reloads nginx.",
+		Values:  `a cipher list of OpenSSL: names separated by ":", "," or spaces`,
+		Default: "ECDHE with AES-GCM or ChaCha20", Example: "ECDHE+AES256:!SHA1", Risk: Low, Scope: Host,
+		lenient: true,
+		parse: func(value string, into *Values) error {
+			words := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(":, \n", r) })
+			list, err := model.ParseCiphers(strings.Join(words, ":"))
+			if err == nil {
+				into.Ciphers.List = list
+			}
+			return err
+		},
+	}
+}
+
+func sslPreferServerCiphers() Annotation {
+	return Annotation{
+		Name:   "ssl-prefer-server-ciphers",
+		Doc:    "Chooses the cipher by the order of ssl-ciphers instead of the client's order. The same rules apply as to ssl-ciphers.",
+		Values: boolValues, Default: "true", Example: "false", Risk: Low, Scope: Host,
+		lenient: true,
+		parse:   inBooleans(func(v *Values, on bool) { v.Ciphers.ClientOrder = !on }),
+	}
+}

@@ -1,0 +1,12 @@
+package claim
+
+import "headgate/gateway/model"
+
+// Canary marks a claim that serves no path itself. Its backends get some requests of the same paths of other claims in its namespace.
+type Canary struct {
+	model.CanaryRule
+	// IgnoreSessions neither inherits the sticky cookie of the main path nor keeps clients on the canary.
+	IgnoreSessions bool
+	// Guarded is set if the object asks for access control, which only the main path can have.
+	Guarded bool
+}

@@ -1,0 +1,207 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	// maxCanaries bounds the canaries of one path: each request is compared with all of them.
+	maxCanaries = 100
+	// defaultCookieName is what an empty model.Cookie.Name means.
+	defaultCookieName = "INGRESSCOOKIE"
+	markDigits        = 8
+)
+
+// canaryKey is what a canary and its main path have in common.
+type canaryKey struct {
+	namespace, path string
+	exact, fallback bool
+}
+
+func (c *candidate) canaryKey() canaryKey {
+	key := canaryKey{c.version.Meta.Namespace, c.path.Value, c.path.Exact, c.path.IsFallback()}
+	if !key.exact {
+		key.path = withoutSlash(key.path)
+	}
+	return key
+}
+
+// indexOf returns the index by host that a served entry belongs in.
+func (in *inputs) indexOf(e *entry) map[model.HostName][]*entry {
+	if e.served.Canary != nil {
+		return in.canariesByHost
+	}
+	return in.byHost
+}
+
+// canariesWithoutHost reports the canaries of a host that nobody serves.
+func (b *Builder) canariesWithoutHost(name model.HostName) []problem.Problem {
+	h := &hostBuild{Builder: b, name: name}
+	h.matchCanaries(nil)
+	return h.problems
+}
+
+// matchCanaries indexes the canaries of the host by their paths.
+func (h *hostBuild) matchCanaries(served []candidate) {
+	entries := h.inputs.canariesByHost[h.name]
+	if len(entries) == 0 {
+		return
+	}
+	h.canaries = map[canaryKey][]candidate{}
+	for _, e := range entries {
+		if e.closed != "" || !h.accepted(e.served) {
+			continue
+		}
+		host := e.served.Host(h.name)
+		for i := range host.Paths {
+			h.listCanary(h.candidate(e, &host.Paths[i]))
+		}
+		if host.Fallback != nil {
+			h.listCanary(h.candidate(e, host.Fallback))
+		}
+	}
+	h.reportLoneCanaries(served)
+}
+
+func (h *hostBuild) listCanary(c candidate) {
+	key := c.canaryKey()
+	switch list := h.canaries[key]; {
+	case len(list) > 0 && list[len(list)-1].entry == c.entry: // it names the path twice
+	case len(list) == maxCanaries:
+		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.TooManyPaths,
+			fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)))
+	default:
+		h.canaries[key] = append(list, c)
+	}
+}
+
+// reportLoneCanaries reports the canaries that belong to none of the paths that are served.
+func (h *hostBuild) reportLoneCanaries(served []candidate) {
+	mains := map[canaryKey]bool{}
+	for i := range served {
+		mains[served[i].canaryKey()] = true
+	}
+	var lone []problem.Problem
+	for key, list := range h.canaries {
+		if mains[key] {
+			continue
+		}
+		for _, c := range list {
+			lone = append(lone, c.version.Problem(c.fields().Match, problem.CanaryUnmatched, fmt.Sprintf(
+				"no other %s in namespace %s serves path %s (%s) of host %q, so this canary gets no requests; "+
+					"write the host, path and path type of the main %[1]s, and put the canary into its namespace",
+				c.version.Kind, key.namespace, problem.Quote(c.path.Value), typeName(c.path), h.name)))
+		}
+	}
+	slices.SortFunc(lone, problem.Compare)
+	h.problems = append(h.problems, lone...)
+}
+
+// addCanaries never closes the route: a canary that cannot be used is left out.
+func (h *hostBuild) addCanaries(main *candidate, r *model.Route) string {
+	if len(h.canaries) == 0 || r.Elsewhere() {
+		return ""
+	}
+	step := model.Canaries{Session: sessionName(main.path.Settings.Balancing)}
+	const all = 1 + 1e-9 // allows for rounding
+	shares := 0.0
+	for _, c := range h.canaries[main.canaryKey()] {
+		canary, usable := h.canaryOf(&c, main, r)
+		if !usable {
+			continue
+		}
+		step.List = append(step.List, canary)
+		if shares += float64(canary.Weight) / float64(canary.Total); shares > all && canary.Weight > 0 {
+			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.PathConflict,
+				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
+		}
+		if c.version.Canary.Guarded && main.version.Guards == "" && main.entry.clients == nil {
+			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
+				"access control on a canary has no effect, and %s has none; move these annotations there", main.version.Key())))
+		}
+	}
+	if len(step.List) > 0 {
+		r.Steps = append(r.Steps, step)
+	}
+	return ""
+}
+
+func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (model.Canary, bool) {
+	service, port := h.canaryService(c)
+	if service == nil {
+		return model.Canary{}, false
+	}
+	balancing := canaryBalancing(c, main)
+	choice := h.choosePolicy(balancing, service)
+	if choice.cookie && main.matching != byPattern {
+		r.CookiePath = cookiePath(main.value)
+	}
+	ref := upstreamRef{service: service.Key, port: port, policy: choice.policy}
+	h.usedUpstreams = append(h.usedUpstreams, ref)
+	canary := model.Canary{CanaryRule: c.version.Canary.CanaryRule, Upstream: ref.id(), Source: c.version.source()}
+	canary.Source.Service, canary.Source.Port = service.Name, strconv.Itoa(int(port))
+	if name := sessionName(balancing); name != "" && !c.version.Canary.IgnoreSessions {
+		canary.Session, canary.Mark = name, balancing.Cookie.Mark
+	}
+	return canary, true
+}
+
+// canaryService finds the backend of a canary, or reports why there is none and returns nil.
+func (h *hostBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
+	const meanwhile = "; until then the canary gets no requests"
+	if c.path.Backend.Invalid != "" {
+		return nil, 0
+	}
+	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: c.path.Backend.Service}
+	h.seenServices = append(h.seenServices, key)
+	service := h.inputs.services[key]
+	if service == nil {
+		h.problems = append(h.problems, c.version.Problem(c.fields().Service, problem.BackendNotFound,
+			fmt.Sprintf("there is no Service %s; create it or write the name of one that exists%s", key, meanwhile)))
+		return nil, 0
+	}
+	port, why := findPort(service, c.path.Backend)
+	if why != "" {
+		h.problems = append(h.problems, c.version.Problem(c.fields().Port, problem.PortNotFound, why+meanwhile))
+		return nil, 0
+	}
+	return service, port
+}
+
+// canaryBalancing adds the sticky cookie of the main path to the canary's own settings, and marks its values.
+func canaryBalancing(c, main *candidate) *claim.Balancing {
+	b := *cmp.Or(c.path.Settings.Balancing, &claim.Balancing{})
+	if inherited := main.path.Settings.Balancing; sessionName(inherited) != "" && !c.version.Canary.IgnoreSessions {
+		b.Affinity, b.Cookie = true, inherited.Cookie
+	}
+	if b.Affinity {
+		b.Cookie.Mark = hashOfTexts(c.version.Key().String())[:markDigits]
+	}
+	return &b
+}
+
+// sessionName is the name of the sticky cookie, or "" if there is none.
+func sessionName(b *claim.Balancing) string {
+	if b == nil || !b.Affinity {
+		return ""
+	}
+	return cmp.Or(b.Cookie.Name, defaultCookieName)
+}
+
+// canaryPatternProblems reports a header pattern that the proxy has rejected.
+func (b *Builder) canaryPatternProblems(v *version) []problem.Problem {
+	verdict := b.memory.verdicts[v.Canary.Pattern]
+	if verdict == "" {
+		return nil
+	}
+	return []problem.Problem{v.Problem(v.Object.Setting(claim.SettingCanaryPattern).Field, problem.InvalidRegex, fmt.Sprintf(
+		"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(v.Canary.Pattern), verdict))}
+}

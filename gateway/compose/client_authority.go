@@ -1,0 +1,96 @@
+package compose
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// authority is what one version of a Secret holds to verify clients. There is no last good version: it could admit a client
+// that has been revoked since.
+type authority struct {
+	src     *snapshot.Secret
+	ca, crl string // PEM, written anew
+	hash    string // of both
+	err     error
+}
+
+func parseAuthority(s *snapshot.Secret) *authority {
+	ca, err := parseCAs(s.Data["ca.crt"])
+	if err != nil {
+		return &authority{src: s, err: fmt.Errorf("ca.crt %w", err)}
+	}
+	crl, err := parseCRLs(s.Data["ca.crl"])
+	return &authority{src: s, ca: string(ca), crl: crl, hash: hashOfTexts(string(ca), crl), err: err}
+}
+
+// parseCRLs reads revocation lists in PEM, or a single one in DER.
+func parseCRLs(data []byte) (string, error) {
+	var lists [][]byte
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
+		lists = append(lists, block.Bytes)
+	}
+	if len(lists) != bytes.Count(data, []byte("-----BEGIN")) { // pem.Decode skips damaged blocks
+		return "", errors.New("ca.crl holds a damaged PEM block; write the revocation lists again")
+	}
+	if len(lists) == 0 && len(data) > 0 {
+		lists = [][]byte{data}
+	}
+	var out []byte
+	for i, der := range lists {
+		//nolint:staticcheck // ParseRevocationList refuses version 1, which "openssl ca -gencrl" writes without a crlnumber
+		if _, err := x509.ParseDERCRL(der); err != nil {
+			return "", fmt.Errorf("list %d in ca.crl cannot be read; write revocation lists in PEM", i+1)
+		}
+		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
+	}
+	return string(out), nil
+}
+
+// authorityOf reads the Secret that a version names for client certificates, or reports why it cannot and returns nil.
+func (h *hostBuild) authorityOf(v *version) *authority {
+	key := v.Listener.ClientCertificates.Secret.In(v.Meta.Namespace)
+	if key.Name == "" {
+		return nil // reported by the source
+	}
+	if key.Namespace != v.Meta.Namespace {
+		h.refuseCertificates(v, problem.InvalidAnnotation,
+			fmt.Sprintf("Secret %s is in another namespace; copy it into namespace %s and write its name here", key, v.Meta.Namespace))
+		return nil
+	}
+	h.seenSecrets, h.peerSecretKeys = append(h.seenSecrets, key), append(h.peerSecretKeys, key)
+	src := h.inputs.secrets[key]
+	if src == nil {
+		h.refuseCertificates(v, problem.SecretNotFound, fmt.Sprintf("there is no Secret %s; create it with the key ca.crt", key))
+		return nil
+	}
+	a := h.servers.authorities[key]
+	if a == nil || a.src != src {
+		a = parseAuthority(src)
+		h.servers.authorities[key] = a
+	}
+	if a.err != nil {
+		h.refuseCertificates(v, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, a.err))
+		return nil
+	}
+	return a
+}
+
+func (h *hostBuild) refuseCertificates(v *version, reason problem.Reason, message string) {
+	field := v.Object.Setting(claim.SettingClientCertificates).Field
+	h.problems = append(h.problems, v.Problem(field, reason, message+"; until then the paths answer 503"))
+}
+
+// hashOfTexts returns the first 128 bits of a SHA-256 in hexadecimal.
+func hashOfTexts(texts ...string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", texts))
+	return hex.EncodeToString(sum[:16])
+}

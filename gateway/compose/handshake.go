@@ -1,0 +1,149 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// handshake is how the TLS handshake of one host differs from the default. All paths of a host share it, so only the namespace of
+// its oldest object may change it.
+type handshake struct {
+	askers    []*entry        // those that ask for client certificates, the oldest first
+	verified  map[*entry]bool // those of them whose authorities the server has
+	authority string          // see model.ClientCertificate
+	wish      *serverWish     // nil for the default handshake
+}
+
+// serverWish is the server that a host asks for, whether it gets it or not.
+type serverWish struct {
+	server    *model.TLSServer
+	authority string
+	by        *version
+}
+
+// chooseHandshake settles what the objects of a host ask of its handshake.
+func (h *hostBuild) chooseHandshake() {
+	trusted, verifier := h.chooseAuthority()
+	ciphers, author := h.chooseCiphers()
+	if verifier == nil && author == nil {
+		return
+	}
+	server := h.newServer(trusted, verifier, ciphers)
+	if why, rejected := h.memory.rejected[server.ID]; rejected && author != nil {
+		h.ignoreCiphers(author, problem.ConfigRejected, "nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
+		if author = nil; verifier == nil {
+			return
+		}
+		server = h.newServer(trusted, verifier, model.Ciphers{})
+	}
+	if why, rejected := h.memory.rejected[server.ID]; rejected {
+		h.verifyNobody(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
+		return
+	}
+	h.handshake.wish = &serverWish{server, h.handshake.authority, cmp.Or(verifier, author)}
+	if h.servers.denied[h.name] {
+		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on %d hosts, and %d for "+
+			"all namespaces; each wildcard host counts as one); use the settings of an older host",
+			h.handshake.wish.by.Meta.Namespace, maxServers, maxServerHosts, maxServersOfAll)
+		h.verifyNobody(problem.TooManySettings, message)
+		if author != nil {
+			h.ignoreCiphers(author, problem.TooManySettings, message)
+		}
+	}
+}
+
+func (h *hostBuild) newServer(trusted *authority, verifier *version, ciphers model.Ciphers) *model.TLSServer {
+	s := &model.TLSServer{Ciphers: ciphers}
+	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
+	if verifier != nil {
+		s.CA, s.CRL, s.Depth = trusted.ca, trusted.crl, verifier.Listener.ClientCertificates.Depth
+		parts = append(parts, trusted.hash, strconv.Itoa(s.Depth))
+	}
+	if h.name.Wildcard() {
+		parts = append(parts, string(h.name)) // nginx tries wildcards one by one, so each counts against the limit
+	}
+	s.ID = hashOfTexts(parts...)
+	return s
+}
+
+// mayNotChange says why a version may not change the handshake, or "".
+func (h *hostBuild) mayNotChange(v *version) string {
+	switch oldest := h.entries[0].served; {
+	case h.name == model.AnyHost:
+		return "TLS settings need a host name; write one into each rule"
+	case oldest.Meta.Namespace != v.Meta.Namespace:
+		return fmt.Sprintf("the TLS handshake of host %q belongs to the namespace of %s, the oldest that names the host; "+
+			"write the same settings there, or use another host", h.name, oldest.Key())
+	}
+	return ""
+}
+
+// chooseAuthority picks the oldest usable authority of those that may set one. Others are served if they name the same.
+func (h *hostBuild) chooseAuthority() (trusted *authority, verifier *version) {
+	var named []*authority
+	for _, e := range h.entries {
+		if e.served.Listener.ClientCertificates == nil {
+			continue
+		}
+		a := h.authorityOf(e.served)
+		h.handshake.askers, named = append(h.handshake.askers, e), append(named, a)
+		if trusted == nil && a != nil && h.mayNotChange(e.served) == "" {
+			trusted, verifier = a, e.served
+			h.handshake.authority, h.handshake.verified = hashOfTexts(a.src.Namespace, a.src.Name), map[*entry]bool{}
+		}
+	}
+	for i, e := range h.handshake.askers {
+		switch {
+		case named[i] == nil:
+		case trusted == nil:
+			h.refuseCertificates(e.served, problem.HostConflict, h.mayNotChange(e.served))
+		case named[i].hash != trusted.hash:
+			h.refuseCertificates(e.served, problem.HostConflict, fmt.Sprintf(
+				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", h.name, verifier.Key()))
+		default:
+			h.handshake.verified[e] = true
+		}
+	}
+	return trusted, verifier
+}
+
+func (h *hostBuild) verifyNobody(reason problem.Reason, message string) {
+	for _, e := range h.handshake.askers {
+		if h.handshake.verified[e] {
+			h.refuseCertificates(e.served, reason, message)
+		}
+	}
+	h.handshake.verified = nil
+}
+
+// chooseCiphers picks the oldest ciphers of those that may set them.
+func (h *hostBuild) chooseCiphers() (ciphers model.Ciphers, author *version) {
+	for _, e := range h.entries {
+		v := e.served
+		if v.Listener.Ciphers == (model.Ciphers{}) || v.Listener.Ciphers == ciphers {
+			continue
+		}
+		switch why := h.mayNotChange(v); {
+		case why != "":
+			h.ignoreCiphers(v, problem.HostConflict, why)
+		case author != nil:
+			h.ignoreCiphers(v, problem.HostConflict, fmt.Sprintf("the ciphers of host %q are set by %s, which is older; write the same", h.name, author.Key()))
+		default:
+			ciphers, author = v.Listener.Ciphers, v
+		}
+	}
+	return ciphers, author
+}
+
+func (h *hostBuild) ignoreCiphers(v *version, reason problem.Reason, message string) {
+	setting := claim.SettingCiphers
+	if v.Listener.Ciphers.List == "" {
+		setting = claim.SettingCipherOrder
+	}
+	h.problems = append(h.problems, v.Warning(v.Object.Setting(setting).Field, reason, message+"; until then this setting is ignored"))
+}

@@ -1,0 +1,72 @@
+package model
+
+// HostTLS holds the hosts whose TLS handshake differs from the default one. nginx must have them in its file.
+type HostTLS struct {
+	Servers []*TLSServer `json:",omitempty"` // sorted by ID
+	Hosts   []TLSHost    `json:",omitempty"` // sorted by name
+}
+
+// TLSServer is one combination of handshake settings. It contains no secrets.
+type TLSServer struct {
+	// ID is a hash of the content: 32 hex digits.
+	ID string
+	// CA and CRL (PEM) verify client certificates. Without CA, clients are not asked for one.
+	CA, CRL string `json:",omitempty"`
+	Depth   int    `json:",omitempty"`
+	Ciphers
+}
+
+// Ciphers select the cipher of a connection. The zero value means the default.
+type Ciphers struct {
+	List        string `json:",omitempty"` // passed ParseCiphers; applies up to TLS 1.2
+	ClientOrder bool   `json:",omitempty"` // the client's preference counts, not the server's
+}
+
+// TLSHost assigns a host to a server.
+type TLSHost struct {
+	Name HostName
+	// Server is "" for a host that keeps the default handshake although a wildcard above it has a server.
+	Server string `json:",omitempty"`
+	// Authority is ClientCertificate.Authority of the host's routes, or "".
+	Authority string `json:",omitempty"`
+	// Source is the object that asks for the server.
+	Source Source
+}
+
+// ClientCertificate is the step that checks the result of the handshake, and passes it on to the peer.
+type ClientCertificate struct {
+	// Authority is a hash of the name of the Secret: 32 hex digits. A worker whose configuration has another one for the host
+	// answers 503. It does not change with the content, so that a new revocation list fails no request.
+	Authority string
+	Verify    ClientVerification
+	// Subjects are PCREs. Each must match the subject of the certificate (RFC 2253).
+	Subjects []string `json:",omitzero"`
+	// ErrorPage is where clients without a valid certificate are redirected; "" answers 400.
+	ErrorPage string `json:",omitzero"`
+	// Pass sends the certificate itself to the peer.
+	Pass bool `json:",omitzero"`
+	// Cleartext serves requests over http, which have no certificate.
+	Cleartext bool `json:",omitzero"`
+}
+
+// Kind implements Step.
+func (ClientCertificate) Kind() string { return "client_certificate" }
+
+// ClientVerification says which clients are let in.
+type ClientVerification string
+
+// The modes, named as in nginx's ssl_verify_client.
+const (
+	VerifyAlways  ClientVerification = "on"             // those with a valid certificate
+	VerifyIfSent  ClientVerification = "optional"       // also those without any
+	VerifyAnyCA   ClientVerification = "optional_no_ca" // also those whose issuer is unknown
+	VerifyNothing ClientVerification = "off"
+)
+
+// Stricter returns the mode that lets fewer clients in. Neither may be VerifyNothing.
+func (v ClientVerification) Stricter(other ClientVerification) ClientVerification {
+	if other == VerifyAlways || v == VerifyAnyCA {
+		return other
+	}
+	return v
+}

@@ -1,0 +1,177 @@
+package nginxconf
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// hostTLS is a checked model.HostTLS. docs/design/0012-tls-of-one-host.md explains what is written for it.
+type hostTLS struct {
+	servers []tlsServer
+	// hosts are the names of each server by its ID; "" has those that the default server must claim.
+	hosts map[string][]model.HostName
+	// authorities are "host=authority" for each of the hosts.
+	authorities []name
+	// sessions changes with everything that the verification of a client depends on; "" if no client is verified.
+	sessions name
+	files    []File
+}
+
+type tlsServer struct {
+	*model.TLSServer
+	ca, crl path
+}
+
+var contentHash = regexp.MustCompile(`^[0-9a-f]{32}$`)
+
+// newHostTLS checks again what compose has checked. Servers that do not pass are left out and added to refused.
+func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
+	t := hostTLS{hosts: map[string][]model.HostName{"": nil}}
+	file := func(name, content string) path {
+		p := path{dir.text + "/" + name}
+		if content != "" {
+			t.files = append(t.files, File{Path: p.text, Content: model.Secret(content)})
+		}
+		return p
+	}
+	for _, s := range m.Servers {
+		if err := checkServer(s, dir); err != nil {
+			refused[s.ID] = err.Error()
+			continue
+		}
+		t.hosts[s.ID] = nil
+		t.servers = append(t.servers, tlsServer{s, file(s.ID+".clients", s.CA), file(s.ID+".crl", s.CRL)})
+	}
+	var verified []byte
+	for _, h := range m.Hosts {
+		host, err := model.ParseHostName(string(h.Name))
+		if _, known := t.hosts[h.Server]; !known || err != nil || host == model.AnyHost || strings.Trim(h.Authority, "0123456789abcdef") != "" {
+			continue
+		}
+		t.hosts[h.Server] = append(t.hosts[h.Server], host)
+		t.authorities = append(t.authorities, name(string(host)+"="+h.Authority))
+		if h.Authority != "" || m.Hosts[0].Name.Wildcard() { // wildcards sort first, and cover what is not listed
+			verified = fmt.Appendf(verified, "%s %s\n", string(host), h.Server)
+		}
+	}
+	if len(verified) > 0 {
+		t.sessions = name("_" + shortHash(verified))
+	}
+	return t
+}
+
+func checkServer(s *model.TLSServer, dir path) error {
+	switch {
+	case !contentHash.MatchString(s.ID):
+		return errors.New("the ID of the TLS server is not a hash")
+	case s.CA != "" && dir.text == "":
+		return errNoTLSDir
+	case s.List == "":
+		return nil
+	}
+	_, err := model.ParseCiphers(s.List)
+	return err
+}
+
+// serverNames writes one directive for each host. A wildcard of nginx would match several labels, so it becomes a regex.
+func serverNames(w *writer, hosts []model.HostName) {
+	for _, h := range hosts {
+		if parent, wildcard := strings.CutPrefix(string(h), "*"); wildcard {
+			w.directive("server_name", join{literal("~^[^.]+"), name(strings.ReplaceAll(parent, ".", "[.]")), literal("$")})
+		} else {
+			w.directive("server_name", name(h))
+		}
+	}
+}
+
+// tlsServers writes a copy of the https servers for each combination of handshake settings.
+func (c conf) tlsServers(w *writer) {
+	if len(c.hostTLS.servers) == 0 {
+		return
+	}
+	w.lines("server_names_hash_bucket_size 2048;", "server_names_hash_max_size 32768;")
+	for _, group := range c.equalListeners() {
+		body := &writer{depth: w.depth + 1}
+		c.serverBody(body, group[0])
+		for _, s := range c.hostTLS.servers {
+			if len(c.hostTLS.hosts[s.ID]) == 0 {
+				continue
+			}
+			w.block(func() {
+				c.listenAgain(w, group)
+				serverNames(w, c.hostTLS.hosts[s.ID])
+				s.handshake(w)
+				w.buf = append(w.buf, body.buf...)
+			}, "server")
+		}
+	}
+}
+
+// equalListeners groups the https listeners whose servers differ in nothing but the address.
+func (c conf) equalListeners() [][]model.Listener {
+	var groups [][]model.Listener
+	for _, l := range c.listeners {
+		if l.Scheme != model.HTTPS {
+			continue
+		}
+		at := slices.IndexFunc(groups, func(g []model.Listener) bool {
+			return g[0].Address.Port() == l.Address.Port() && g[0].HTTP2 == l.HTTP2 && g[0].HTTP3 == l.HTTP3
+		})
+		if at < 0 {
+			at, groups = len(groups), append(groups, nil)
+		}
+		groups[at] = append(groups[at], l)
+	}
+	return groups
+}
+
+// listenAgain joins listeners whose socket options the default server has set.
+func (c conf) listenAgain(w *writer, group []model.Listener) {
+	for _, l := range group {
+		flags := literal("ssl")
+		if l.HTTP2 && !c.http2Directive {
+			flags = "ssl http2"
+		}
+		w.directive("listen", address(l.Address), flags)
+		if l.HTTP3 {
+			w.directive("listen", address(l.Address), literal("quic"))
+		}
+	}
+	if group[0].HTTP2 && c.http2Directive {
+		w.lines("http2 on;")
+	}
+}
+
+func (s tlsServer) handshake(w *writer) {
+	if s.List != "" {
+		w.directive("ssl_ciphers", name(s.List))
+	}
+	if s.ClientOrder {
+		w.lines("ssl_prefer_server_ciphers off;")
+	}
+	if s.CA == "" {
+		return
+	}
+	w.directive("ssl_client_certificate", s.ca)
+	if s.CRL != "" {
+		w.directive("ssl_crl", s.crl)
+	}
+	w.directive("ssl_verify_depth", number(max(1, s.Depth)))
+	w.lines(
+		"# nginx verifies; each route decides what it accepts.",
+		"ssl_verify_client optional_no_ca;",
+		"# Sessions are resumed by the default server, which takes no tickets. So a session",
+		"# of TLS 1.3 that began here cannot be resumed under another name.",
+		"ssl_session_tickets on;",
+		"error_page 495 = @headgate_bad_certificate;",
+		"location @headgate_bad_certificate {",
+		"    keepalive_timeout 0;",
+		"    content_by_lua_block { headgate.refuse_certificate() }",
+		"}",
+	)
+}

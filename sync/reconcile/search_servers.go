@@ -1,0 +1,80 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+)
+
+// serverSearch returns a function that adds to the findings about profiles the new TLS servers that nginx does not accept. It may
+// be called beside the loop.
+func (l *Loop) serverSearch(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func(findings) findings {
+	suspects := slices.DeleteFunc(slices.Clone(full.HostTLS.Servers), l.acceptedServer)
+	profiles, _ := l.suspects(full)
+	layout, proxy := l.layout(nil), l.cfg.Proxy
+	try := func(servers []*model.TLSServer) error {
+		bare := &model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: full.HostTLS.Hosts}}
+		c, err := renderFor(bare, size, layout)
+		if err != nil {
+			return err
+		}
+		return proxy.Test(ctx, confOf(c))
+	}
+	return func(f findings) findings {
+		if f.err != nil {
+			return f
+		}
+		f.err = bisect(suspects, try, func(s *model.TLSServer, why string) { f.servers = append(f.servers, serverCulprit{s.ID, why}) })
+		if f.err != nil || len(f.servers)+len(f.culprits) == 0 {
+			return f
+		}
+		if len(f.culprits) == 0 {
+			f.cleared = profiles
+		}
+		for _, s := range suspects {
+			if !slices.ContainsFunc(f.servers, func(c serverCulprit) bool { return c.id == s.ID }) {
+				f.clearedServers = append(f.clearedServers, s.ID)
+			}
+		}
+		return f
+	}
+}
+
+type serverCulprit struct{ id, why string }
+
+// acceptedServer reports whether nginx runs a server, or has accepted it in a search.
+func (l *Loop) acceptedServer(s *model.TLSServer) bool {
+	return l.cleared[s.ID] || slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(runs *model.TLSServer) bool { return runs.ID == s.ID })
+}
+
+// handshakesMeanwhile returns the desired handshakes as far as nginx is known to accept them. Other hosts keep the one they have.
+// So bad settings that keep coming cannot hold up the revocation list of another host.
+func (l *Loop) handshakesMeanwhile(desired model.HostTLS) model.HostTLS {
+	runs := l.applied.Config.HostTLS
+	accepted, former := map[string]*model.TLSServer{}, map[model.HostName]model.TLSHost{}
+	for _, s := range slices.Concat(runs.Servers, desired.Servers) {
+		if l.acceptedServer(s) {
+			accepted[s.ID] = s
+		}
+	}
+	for _, h := range runs.Hosts {
+		former[h.Name] = h
+	}
+	var next model.HostTLS
+	for _, h := range desired.Hosts {
+		if h.Server != "" && accepted[h.Server] == nil {
+			if h = former[h.Name]; h.Name == "" {
+				continue
+			}
+		}
+		next.Hosts = append(next.Hosts, h)
+		if s := accepted[h.Server]; s != nil && !slices.Contains(next.Servers, s) {
+			next.Servers = append(next.Servers, s)
+		}
+	}
+	slices.SortFunc(next.Servers, func(a, b *model.TLSServer) int { return cmp.Compare(a.ID, b.ID) })
+	return next
+}

@@ -1,0 +1,132 @@
+package acceptance
+
+import (
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// scene runs a subtest whose failures the gateway's helpers report.
+func (g *gateway) scene(name string, run func(t *testing.T)) {
+	g.owner.Run(name, func(t *testing.T) {
+		g.t = t
+		defer func() { g.t = g.owner }()
+		run(t)
+	})
+}
+
+// awaitProblem waits for a problem of an Ingress.
+func (g *gateway) awaitProblem(ingress, reason, text string) {
+	g.t.Helper()
+	g.await(ingress+" has the problem "+reason+": "+text, func() bool {
+		return slices.ContainsFunc(g.problemsOf(ingress), func(p problem) bool { return p.reason == reason && strings.Contains(p.message, text) })
+	})
+}
+
+// explainSays checks the output of `headgate explain`.
+func (g *gateway) explainSays(url, want string) {
+	g.t.Helper()
+	out, err := exec.CommandContext(g.t.Context(), binary, "explain", "-o", "json", "--config", filepath.Join(g.dir, "headgate.yaml"), url).CombinedOutput()
+	if !strings.Contains(string(out), want) {
+		g.t.Errorf("explain %s lacks %q (%v):\n%s", url, want, err, out)
+	}
+}
+
+func canaryIngress(host, service string, pairs ...string) string {
+	return ingress(host+"-"+service, host+".test", "/", "Prefix", service, created("2020-01-01T00:00:00Z"), annotations(append(pairs, "canary", "true")...))
+}
+
+// wantsShares compares the shares of backends, in percent. The tolerance is more than six standard deviations.
+func (g *gateway) wantsShares(host string, want map[string]int, header ...string) {
+	g.t.Helper()
+	requests, tolerance := 1000, 10
+	if len(want) == 1 {
+		requests, tolerance = 50, 0
+	}
+	got := map[string]int{}
+	for range requests {
+		got[g.ask(request{url: "http://" + host + ".test/", header: header}).echoed.Name]++
+	}
+	for name, percent := range want {
+		if off := 100*got[name]/requests - percent; off > tolerance || off < -tolerance || len(got) != len(want) {
+			g.t.Fatalf("%s %q: got %v of %d requests, want %v percent", host, header, got, requests, want)
+		}
+	}
+}
+
+func TestCanaries(t *testing.T) {
+	g := start(t, "")
+	services := join(g.service("main"), g.service("new"), g.service("next"), "apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
+	main := func(host string, pairs ...string) string {
+		return ingress(host, host+".test", "/", "Prefix", "main", annotations(pairs...))
+	}
+	g.scene("K01 K02 header and cookie", func(*testing.T) {
+		g.apply(join(services,
+			main("a"), canaryIngress("a", "new", "canary-by-header", "X-Try", "canary-by-cookie", "Try"),
+			main("b"), canaryIngress("b", "new", "canary-by-header", "X", "canary-by-header-value", "DoCanary", "canary-by-header-pattern", "."),
+			main("c"), canaryIngress("c", "new", "canary-by-header", "X", "canary-by-header-pattern", "^be(?!e)"), canaryIngress("c", "next", "canary-weight", "100"),
+			main("d"), canaryIngress("d", "new", "canary-by-header", "X", "canary-by-cookie", "c", "canary-weight", "100")))
+		for _, c := range [][]string{
+			{"a", "new", "X-Try: always"}, {"a", "main", "X-Try: never"}, {"a", "main", "X-Try: other"}, {"a", "main"},
+			{"a", "new", "X-Try: other", "Cookie: x=1; Try=always"}, {"a", "main", "X-Try: never", "Cookie: Try=always"},
+			{"b", "new", "X: DoCanary"}, {"b", "main", "X: always"}, {"b", "main", "X: never"},
+			{"c", "new", "X: beta"}, {"c", "next", "X: bee"}, {"c", "next", "X: Beta"},
+			{"d", "new"}, {"d", "main", "X: never"}, {"d", "main", "Cookie: c=never"},
+		} {
+			g.wants("http://"+c[0]+".test/", "200 "+c[1], c[2:]...)
+		}
+		g.explainSays("http://d.test/", "default/new/80")
+	})
+	g.scene("K05 weights", func(*testing.T) {
+		g.apply(join(services,
+			main("a"), canaryIngress("a", "new", "canary-weight", "0"), main("b"), canaryIngress("b", "new", "canary-weight", "100"),
+			main("c"), canaryIngress("c", "new", "canary-weight", "100", "canary-weight-total", "200"), canaryIngress("c", "next", "canary-weight", "25"),
+			main("d"), canaryIngress("d", "new", "canary-weight", "100"), canaryIngress("d", "next", "canary-weight", "100")))
+		g.wantsShares("a", map[string]int{"main": 100})
+		g.wantsShares("b", map[string]int{"new": 100})
+		g.wantsShares("c", map[string]int{"new": 50, "next": 25, "main": 25})
+		g.wantsShares("d", map[string]int{"new": 50, "next": 50})
+	})
+	g.scene("K06 a canary that cannot be used costs only itself", func(*testing.T) {
+		g.apply(join(services, canaryIngress("alone", "new", "canary-weight", "100"),
+			main("a"), canaryIngress("a", "empty", "canary-weight", "100"), main("b"), canaryIngress("b", "missing", "canary-weight", "100"),
+			main("e"), canaryIngress("e", "new", "canary-weight", "100", "canary-by-header", "X", "canary-by-header-pattern", "(")))
+		g.wants("http://alone.test/", "404")
+		for _, host := range []string{"a", "b", "e"} {
+			g.wants("http://"+host+".test/", "200 main")
+		}
+		g.awaitProblem("alone-new", "CanaryUnmatched", "gets no requests")
+		g.awaitProblem("e-new", "InvalidRegex", "the canary gets no requests")
+	})
+	g.scene("the settings of the main Ingress apply", func(t *testing.T) {
+		g.apply(join(services,
+			main("a", "allowlist-source-range", "192.0.2.0/24"), canaryIngress("a", "new", "canary-weight", "100", "allowlist-source-range", "0.0.0.0/0"),
+			main("b", "rewrite-target", "/main"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
+		g.wants("http://a.test/", "403")
+		if uri := g.wants("http://b.test/x", "200 new").echoed.URI; uri != "/main" {
+			t.Errorf("the canary got %s", uri)
+		}
+	})
+	for _, mode := range []string{"balanced", "persistent"} {
+		g.scene("sticky sessions, "+mode, func(t *testing.T) {
+			sticky := join(services, main("a", "affinity", "cookie", "affinity-mode", mode, "session-cookie-name", "route"))
+			session := func(backend string, header ...string) string {
+				cookie, _, _ := strings.Cut(g.wants("http://a.test/", "200 "+backend, header...).header.Get("Set-Cookie"), ";")
+				return cookie
+			}
+			g.apply(join(sticky, canaryIngress("a", "new", "canary-weight", "50", "canary-by-header", "X")))
+			onMain, onCanary := "Cookie: "+session("main", "X: never"), "Cookie: "+session("new", "X: always")
+			g.wantsShares("a", map[string]int{"main": 100}, onMain, "X: always")
+			g.wantsShares("a", map[string]int{"new": 100}, onCanary)
+			if again := session("new", onCanary); again != "" {
+				t.Errorf("the canary does not recognise its cookie and sets %s", again)
+			}
+			g.apply(join(sticky, canaryIngress("a", "new", "canary-by-header", "X", "affinity-canary-behavior", "legacy")))
+			if session("new", "X: always") != "" || session("main", onCanary) == "" {
+				t.Error("with legacy, only the main backend must begin sessions")
+			}
+		})
+	}
+}

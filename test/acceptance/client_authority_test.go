@@ -1,0 +1,126 @@
+package acceptance
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"math/big"
+	"net"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+)
+
+// issue makes a certificate that can sign others. Without an issuer it is a root.
+func issue(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
+	t.Helper()
+	public, key, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature,
+	}
+	if issuer == nil {
+		issuer = &tls.Certificate{Leaf: template, PrivateKey: key}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, issuer.Leaf, public, issuer.PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaf, err := x509.ParseCertificate(der)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &tls.Certificate{Certificate: append([][]byte{der}, issuer.Certificate...), PrivateKey: key, Leaf: leaf}
+}
+
+func pemText(kind string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+}
+
+// authoritySecret is a Secret with ca.crt, and with ca.crl if a certificate is revoked.
+func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
+	t.Helper()
+	crl := ""
+	if revoked != nil {
+		der, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
+			Number: big.NewInt(1), ThisUpdate: ca.Leaf.NotBefore, NextUpdate: ca.Leaf.NotAfter,
+			RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: revoked.Leaf.SerialNumber, RevocationTime: ca.Leaf.NotBefore}},
+		}, ca.Leaf, ca.PrivateKey.(ed25519.PrivateKey))
+		if err != nil {
+			t.Fatal(err)
+		}
+		crl = pemText("X509 CRL", der)
+	}
+	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {ca.crt: %q, ca.crl: %q}", name, pemText("CERTIFICATE", ca.Leaf.Raw), crl)
+}
+
+// anySession offers the last session to every server name.
+type anySession struct{ last *tls.ClientSessionState }
+
+func (s *anySession) Get(string) (*tls.ClientSessionState, bool)  { return s.last, s.last != nil }
+func (s *anySession) Put(_ string, state *tls.ClientSessionState) { s.last = state }
+
+// tlsClient is how a client makes its handshake.
+type tlsClient struct {
+	certificate *tls.Certificate
+	sni         string // "" is the host of the URL; an address sends none
+	version     uint16
+	ciphers     []uint16
+	sessions    tls.ClientSessionCache
+	http2       bool
+}
+
+type tlsAnswer struct {
+	answer
+	state tls.ConnectionState
+	asked bool // for a certificate
+}
+
+// overTLS requests https://target on a new connection, with forged certificate headers. Status 0 is a failed connection.
+func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer) {
+	g.t.Helper()
+	transport := &http.Transport{
+		ForceAttemptHTTP2: c.http2, DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, network, g.https)
+		},
+		TLSClientConfig: &tls.Config{
+			InsecureSkipVerify: true, ServerName: c.sni, MaxVersion: c.version, CipherSuites: c.ciphers, ClientSessionCache: c.sessions, //nolint:gosec // the server is the test's own
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				if a.asked = true; c.certificate == nil {
+					return &tls.Certificate{}, nil
+				}
+				return c.certificate, nil
+			},
+		},
+	}
+	ctx, cancel := context.WithTimeout(g.t.Context(), time.Minute)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+target, http.NoBody)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	for _, name := range []string{"Verify", "Subject-Dn", "Cert"} {
+		req.Header.Set("Ssl-Client-"+name, "forged")
+	}
+	res, err := transport.RoundTrip(req)
+	if err == nil {
+		defer res.Body.Close()
+		a.status, a.header, a.state = res.StatusCode, res.Header, *res.TLS
+		_ = json.NewDecoder(res.Body).Decode(&a.echoed) // errors are not JSON
+	}
+	if len(want) > 0 && !slices.Contains(want, a.status) {
+		g.t.Errorf("GET https://%s (SNI %q, HTTP/2 %t): got %d (%v), want %v; problems %v", target, c.sni, c.http2, a.status, err, want, g.status()["problems"])
+	}
+	return a
+}

@@ -1,0 +1,193 @@
+package acceptance
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func tlsIngress(host string, pairs ...string) string {
+	return ingress(strings.ReplaceAll(host, "*", "any"), host, "/", "Prefix", "echo", tlsSection("", host), created("2020-01-01T00:00:00Z"), annotations(pairs...))
+}
+
+func verifyingIngress(host string, pairs ...string) string {
+	return tlsIngress(host, append(pairs, "auth-tls-secret", "default/ca")...)
+}
+
+func TestClientCertificates(t *testing.T) {
+	g := start(t, "")
+	ca, otherCA := issue(t, nil, "ca"), issue(t, nil, "ca") // nginx tells sessions apart by the names of authorities only
+	good, revoked, stranger := tlsClient{certificate: issue(t, ca, "b")}, tlsClient{certificate: issue(t, ca, "c")}, tlsClient{certificate: issue(t, otherCA, "b")}
+	long := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
+	hosts := join(g.service("echo"), authoritySecret(t, "other", otherCA, nil), tlsIngress("open.test"),
+		verifyingIngress("on.test"), verifyingIngress(long), tlsIngress("other.test", "auth-tls-secret", "other"),
+		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "8k", "auth-tls-verify-client", "off")),
+		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
+		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
+		verifyingIngress("pass.test", "auth-tls-pass-certificate-to-upstream", "true", "ssl-redirect", "false"),
+		canaryIngress("pass", "new", "canary-weight", "100"), g.service("new"),
+		verifyingIngress("cn.test", "auth-tls-match-cn", "CN=(a|b)"), verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
+		verifyingIngress("optional.test", "auth-tls-verify-client", "optional"), verifyingIngress("no-ca.test", "auth-tls-verify-client", "optional_no_ca"),
+		verifyingIngress("off.test", "auth-tls-verify-client", "off"), verifyingIngress("deep.test", "auth-tls-verify-depth", "2"),
+		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
+	g.apply(join(hosts, authoritySecret(t, "ca", ca, nil)))
+	g.settled()
+
+	g.scene("A12 modes", func(*testing.T) {
+		for target, want := range map[string][3]int{ // without a certificate, with a good one, with one of another authority
+			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
+			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
+			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, long: {400, 200, 400}, "pass.test": {400, 200, 400},
+		} {
+			for i, c := range []tlsClient{{}, good, stranger} {
+				g.overTLS(c, target, want[i])
+				c.http2, c.version = true, tls.VersionTLS12
+				g.overTLS(c, target, want[i])
+			}
+		}
+	})
+	g.scene("other hosts ask for no certificate", func(t *testing.T) {
+		for _, host := range []string{"open.test", "off.test", "own.wild.test", "a.b.wild.test"} {
+			if g.overTLS(good, host, 200, 404).asked {
+				t.Errorf("%s asks", host)
+			}
+		}
+	})
+	g.scene("A13 headers", func(t *testing.T) {
+		for _, c := range []struct {
+			client     tlsClient
+			host, want string
+		}{
+			{good, "pass.test", "SUCCESS|CN=b|CN=ca|" + pemText("CERTIFICATE", good.certificate.Leaf.Raw)},
+			{good, "on.test", "SUCCESS|CN=b|CN=ca|"}, {tlsClient{}, "optional.test", "NONE|||"},
+			{stranger, "no-ca.test", "FAILED|CN=b|CN=ca|"}, {good, "open.test", "|||"},
+		} {
+			h := g.overTLS(c.client, c.host, 200).echoed.Header
+			certificate, err := url.PathUnescape(h.Get("Ssl-Client-Cert"))
+			result, _, _ := strings.Cut(h.Get("Ssl-Client-Verify"), ":")
+			if got := strings.Join([]string{result, h.Get("Ssl-Client-Subject-Dn"), h.Get("Ssl-Client-Issuer-Dn"), certificate}, "|"); got != c.want || err != nil {
+				t.Errorf("%s: the backend got %q (%v), want %q", c.host, got, err, c.want)
+			}
+		}
+	})
+	g.scene("A14 subject, and depth", func(t *testing.T) {
+		g.overTLS(good, "cn.test", 200)
+		g.overTLS(revoked, "cn.test", 403)
+		deep := tlsClient{certificate: issue(t, issue(t, issue(t, ca, "one"), "two"), "b")}
+		g.overTLS(deep, "on.test", 400)
+		g.overTLS(deep, "deep.test", 200)
+	})
+	g.scene("http", func(*testing.T) {
+		for target, want := range map[string]string{
+			"on.test/": "308", "on.test/clear": "200 echo", "on.test/.well-known/acme-challenge/token": "200 echo",
+			"on.test/.well-known/acme-challenge/other": "400", "pass.test/": "400",
+		} {
+			g.wants("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
+		}
+	})
+	g.scene("a connection to another name", func(*testing.T) {
+		for sni, want := range map[string]int{"other.test": 421, "open.test": 421, "127.0.0.1": 400} {
+			for _, http2 := range []bool{false, true} {
+				g.overTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "on.test", want)
+				g.overTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "a.wild.test", want)
+			}
+		}
+	})
+	g.scene("a session of another host, TLS 1.3", func(t *testing.T) {
+		for _, sni := range []string{"on.test", "127.0.0.1"} {
+			sessions := &anySession{}
+			g.overTLS(tlsClient{certificate: stranger.certificate, sessions: sessions}, "other.test", 200)
+			if sessions.last == nil || g.overTLS(tlsClient{sessions: sessions, sni: sni}, "on.test", 400, 421).state.DidResume {
+				t.Error("want a session that is offered and not resumed")
+			}
+		}
+	})
+	g.scene("a session of another host, TLS 1.2", func(t *testing.T) {
+		resume := g.sessionTLS12(stranger.certificate, "other.test")
+		for _, sni := range []string{"-servername=on.test", "-noservername"} {
+			if out := resume("on.test", sni); !strings.Contains(out, "HTTP/1.1 4") {
+				t.Errorf("%s:\n%s", sni, out)
+			}
+		}
+	})
+	g.scene("revocation also ends sessions", func(t *testing.T) {
+		resume := g.sessionTLS12(revoked.certificate, "on.test")
+		g.apply(join(hosts, authoritySecret(t, "ca", ca, revoked.certificate)))
+		g.settled()
+		if out := resume("on.test", "-servername=on.test"); !strings.Contains(out, "HTTP/1.1 400") {
+			t.Error(out)
+		}
+		g.overTLS(good, "on.test", 200)
+		g.overTLS(revoked, "on.test", 400)
+		g.overTLS(tlsClient{certificate: revoked.certificate, http2: true}, "no-ca.test", 400)
+		if to := g.overTLS(revoked, "page.test", 302).header.Get("Location"); to != "https://open.test/help" {
+			t.Errorf("redirected to %q", to)
+		}
+	})
+	g.scene("a missing Secret closes its hosts only", func(*testing.T) {
+		g.apply(hosts)
+		for _, target := range []string{"on.test", "on.test/neighbour", "on.test/clear", "a.wild.test"} {
+			g.overTLS(good, target, 503)
+		}
+		g.wants("http://on.test/clear", "200 echo")
+		g.overTLS(stranger, "other.test", 200)
+		g.awaitProblem("on.test", "SecretNotFound", "default/ca")
+	})
+}
+
+// sessionTLS12 begins a session, and returns a function that offers it with a request. Go cannot resume by session ID.
+func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(host, sniFlag string) string {
+	g.t.Helper()
+	dir := g.t.TempDir()
+	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "client.pem"), []byte(pemText("CERTIFICATE", certificate.Leaf.Raw)+pemText("PRIVATE KEY", key)), 0o600)
+	}
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	ask := func(host string, flags ...string) string {
+		cmd := exec.CommandContext(g.t.Context(), "openssl", append([]string{"s_client", "-connect", g.https, "-tls1_2", "-ign_eof"}, flags...)...)
+		cmd.Dir, cmd.Stdin = dir, strings.NewReader("GET / HTTP/1.0\r\nHost: "+host+"\r\n\r\n")
+		out, _ := cmd.CombinedOutput() // callers look for the status
+		return string(out)
+	}
+	resume := func(host, sniFlag string) string { return ask(host, sniFlag, "-sess_in=session") }
+	ask(host, "-servername="+host, "-cert=client.pem", "-sess_out=session")
+	if out := resume(host, "-servername="+host); !strings.Contains(out, "HTTP/1.1 200") {
+		g.t.Fatalf("the session is not resumed on its own host:\n%s", out)
+	}
+	return resume
+}
+
+func TestCiphersOfOneHost(t *testing.T) {
+	g := start(t, "")
+	const gcm, cbc = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA
+	const both = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
+	ca := issue(t, nil, "ca")
+	g.apply(join(g.service("echo"), tlsIngress("usual.test"), authoritySecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
+		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
+		tlsIngress("server.test", "ssl-ciphers", both), tlsIngress("client.test", "ssl-ciphers", both, "ssl-prefer-server-ciphers", "false"),
+		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
+	g.overTLS(tlsClient{}, "guarded.test", 400, 404, 503) // while the lists that nginx refuses are looked for
+	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
+	g.settled()
+	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
+	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {
+		if got := g.overTLS(offering(gcm, cbc), host, 200).state.CipherSuite; got != want {
+			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))
+		}
+	}
+	g.overTLS(offering(cbc), "usual.test", 0)
+	g.overTLS(offering(gcm), "only.test", 0)
+	if chain := g.overTLS(offering(cbc), "only.test", 200).state.PeerCertificates; len(chain) == 0 || chain[0].Subject.CommonName != "own" {
+		t.Error("the host does not show its own certificate")
+	}
+	g.overTLS(tlsClient{}, "guarded.test", 400)
+	g.overTLS(tlsClient{certificate: issue(t, ca, "a")}, "guarded.test", 200)
+}
