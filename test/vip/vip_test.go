@@ -60,6 +60,8 @@ func TestVIP(t *testing.T) {
 		{"network reconfigured", reconfigured},
 		{"interface deleted and made anew", interfaceMadeAnew},
 		{"interface renamed", interfaceRenamed},
+		{"priority lowered", priorityLowered},
+		{"a thousand routes", manyRoutes},
 		{"MTU of 1280", smallMTU},
 		{"IPv6 only", ipv6Only},
 		{"the VIP is the only IPv4 address", onlyAddress},

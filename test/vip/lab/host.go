@@ -190,6 +190,9 @@ func (h *Host) Order(t testing.TB, name string, o process.Order) {
 	}
 }
 
+// Socket is the path at which the VIP process answers.
+func (h *Host) Socket() string { return h.paths().Socket }
+
 // Dir is the folder of the host's files.
 func (h *Host) Dir() string { return h.dir }
 

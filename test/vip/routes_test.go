@@ -1,0 +1,62 @@
+package vip
+
+import (
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/reach"
+	"headgate/sync/noderoutes"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+)
+
+// daemonOf talks to a host's VIP process as its daemon would.
+func daemonOf(t *testing.T, h *lab.Host) *noderoutes.Client {
+	client, ended := noderoutes.NewClient(h.Socket(), func() {}, slog.New(slog.DiscardHandler)), make(chan error)
+	go func() { ended <- client.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	return client
+}
+
+// priorityLowered: the VIP leaves a host that cannot reach the nodes, in spite of nopreempt.
+func priorityLowered(t *testing.T, proxy *lab.Proxy) {
+	e := pair(t, proxy)
+	owner := e.Settled(t)
+	daemon := daemonOf(t, owner)
+	daemon.Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
+	e.taken(t, e.Other(owner), "priority lowered")
+	e.unnoticed(t, "priority lowered")
+	if out, err := owner.Command(t, "vip", "status"); err == nil || !strings.Contains(out, "lowered its priority: 3 of 3 nodes") {
+		t.Errorf("vip status: %v\n%s", err, out)
+	}
+	daemon.Set(reach.Desired{})
+	netns.Eventually(t, lab.Patience, "the priority is restored", func() bool { return owner.Status(t).VIPs[0].Priority == 100 })
+}
+
+// manyRoutes: the owner replaces a thousand routes again and again, and neither the other host nor a client notices.
+func manyRoutes(t *testing.T, proxy *lab.Proxy) {
+	e := pair(t, proxy)
+	owner := e.Settled(t)
+	daemon, term := daemonOf(t, owner), owner.Status(t).VIPs[0].Term
+	for round := range 5 {
+		routes := make([]reach.Route, 1000)
+		for i := range routes {
+			block := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(i / 4), byte(i % 4 * 64)}), 26)
+			routes[i] = reach.Route{To: block, Via: lab.Address4(50 + round), Interface: lab.Interface, Source: lab.Address4(owner.Number)}
+		}
+		began := time.Now()
+		daemon.Set(reach.Desired{Routes: routes})
+		netns.Eventually(t, lab.Patience, "all routes are installed", func() bool {
+			return !slices.ContainsFunc(routes, func(r reach.Route) bool { return !daemon.Observed().Installed(r) })
+		})
+		t.Logf("%d routes in %s", len(routes), time.Since(began).Round(time.Millisecond))
+	}
+	if s := owner.Status(t); s.VIPs[0].Term != term || s.Stalls > 0 {
+		t.Errorf("term %d, before %d; %d stalls", s.VIPs[0].Term, term, s.Stalls)
+	}
+	e.unnoticed(t, "routes replaced")
+}
