@@ -10,7 +10,6 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/reach"
@@ -46,13 +45,6 @@ type Answer struct {
 	LastGood    string                 `json:"lastGood"` // file
 
 	Problems []admin.Problem `json:"problems"`
-}
-
-// Options are compose.Options that can be sent: the function in them is the same on both sides.
-type Options struct {
-	compose.Options
-	// ProfileName hides the function of that name.
-	ProfileName *struct{} `json:"ProfileName,omitempty"`
 }
 
 // Moment is an Answer, and the objects that its pointers may point to.

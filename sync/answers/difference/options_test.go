@@ -1,0 +1,27 @@
+package difference
+
+import (
+	"encoding/json"
+	"reflect"
+	"testing"
+
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+)
+
+func TestOptionsSurviveJSON(t *testing.T) {
+	want := Options{assemble.Build(config.Default())}
+	text, err := json.Marshal(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got Options
+	want.ProfileName = nil
+	if err := json.Unmarshal(text, &got); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+	var firstRelease struct{ IngressClass string }
+	if err := json.Unmarshal(text, &firstRelease); err != nil || firstRelease.IngressClass != "headgate" {
+		t.Errorf("the first release reads %+v, %v", firstRelease, err)
+	}
+}
