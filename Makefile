@@ -19,7 +19,8 @@ VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 # (lint, vulncheck): builds with other flags share no cache with each other.
 PLAIN := CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false"
 TOOL := go tool -modfile=tools/go.mod
-GOTEST := go test -race -shuffle=on
+# golangci-lint runs vet.
+GOTEST := go test -vet=off -race -shuffle=on
 
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...

@@ -5,7 +5,6 @@
 package chaos
 
 import (
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -67,9 +66,8 @@ func TestChaos(t *testing.T) {
 func buildBinary(t *testing.T) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "headgate")
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "headgate/cmd/headgate")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build headgate: %v\n%s", err, out)
+	if err := product.Build(binary); err != nil {
+		t.Fatal(err)
 	}
 	return binary
 }

@@ -41,11 +41,7 @@ var binary = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(bin, "headgate")
-	out, err := exec.CommandContext(context.Background(), "go", "build", "-o", path, "headgate/cmd/headgate").CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("build headgate: %w\n%s", err, out)
-	}
-	return path, nil
+	return path, product.Build(path)
 })
 
 // patience bounds every wait. It is long: the machine may be busy.

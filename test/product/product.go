@@ -22,6 +22,16 @@ func Main(m *testing.M, path *string) {
 	os.Exit(buildAndRun(m, path))
 }
 
+// Build builds the binary with the flags of `make build`: tests run what is shipped, and nothing is compiled a second time.
+func Build(path string) error {
+	build := exec.CommandContext(context.Background(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", path, "headgate/cmd/headgate")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("build headgate: %w\n%s", err, out)
+	}
+	return nil
+}
+
 func buildAndRun(m *testing.M, path *string) int {
 	dir, err := os.MkdirTemp("", "headgate-test-")
 	if err != nil {
@@ -30,10 +40,8 @@ func buildAndRun(m *testing.M, path *string) int {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	*path = filepath.Join(dir, "headgate")
-	build := exec.CommandContext(context.Background(), "go", "build", "-o", *path, "headgate/cmd/headgate")
-	build.Stdout, build.Stderr = os.Stderr, os.Stderr
-	if err := build.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, "build headgate:", err)
+	if err := Build(*path); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" {
