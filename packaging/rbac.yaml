@@ -41,6 +41,8 @@ rules:
   - {apiGroups: [crd.projectcalico.org], resources: [blockaffinities], verbs: [list, watch]}
   # With Cilium: the pod networks of each node, for routes to pods.
   - {apiGroups: [cilium.io], resources: [ciliumnodes], verbs: [list, watch]}
+  # Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.
+  - {apiGroups: [""], resources: [configmaps], verbs: [list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

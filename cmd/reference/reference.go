@@ -149,10 +149,11 @@ The annotations of ingress-nginx that headgate serves, under the prefix %s/ (or 
 A *peer* is an address that a request is sent to: usually a pod.
 
 - An annotation that is [not served yet](#not-served-yet) is reported as a problem of the Ingress (Unsupported).
-- If a value is invalid, the last good version of the Ingress is served; if there is none, its paths answer 503.
+- If a value is invalid, the last good version of the Ingress is served; if there is none, its paths answer 503. For CORS, status codes, rewritten headers and similar
+  settings the default is used instead, with a warning.
 - An annotation that has no effect in its combination is reported, too (UnusedAnnotation).
 - Two Ingresses may balance one Service in different ways. Each way counts requests and failures of the peers separately.
-- Some settings must be in nginx.conf: backend-protocol, proxy-ssl-…, fastcgi-index, buffers, proxy-next-upstream, proxy-http-version, and whether there is an upstream-vhost.
+- Some settings must be in nginx.conf: backend-protocol, proxy-ssl-…, fastcgi-…, custom-http-errors, buffers, proxy-next-upstream, proxy-http-version, and whether there is an upstream-vhost.
   Each new combination of their values costs a reload; everything else is pushed. A namespace can have 500 combinations, all namespaces together 4,000. The oldest Ingresses
   get them; the paths of others answer 503 (TooManySettings).
 

@@ -3,6 +3,7 @@ package text
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -52,6 +53,8 @@ func (p *explainPage) verdict(e explain.Explanation) {
 		p.line("BACKEND", "%s answers", e.Upstream.ID)
 	case explain.Redirect:
 		p.line(fmt.Sprint(e.Status), "redirect to %s", e.Location)
+	case explain.Answer:
+		p.line(fmt.Sprint(e.Status), "the gateway answers")
 	case explain.Failure:
 		label := "ERROR"
 		if e.Status != 0 {
@@ -169,7 +172,7 @@ func (p *explainPage) certificate(c *explain.Certificate) {
 
 // filters names what happens to the request on its way, for people.
 func filters(e explain.Explanation) []string {
-	var list []string
+	list := slices.Clone(e.Filters)
 	if e.Location != "" {
 		list = append(list, fmt.Sprintf("redirect %d to %s", e.Status, e.Location))
 	}

@@ -68,6 +68,8 @@ type Annotation struct {
 	clash func(*Values) error
 	// idle tells why the annotation does nothing beside the others, or gives "". May be nil.
 	idle func(*Values) string
+	// skipped returns List.Skipped of an annotation that is a List. May be nil.
+	skipped func(*Values) string
 }
 
 // Parse reads value into its field of into. The error says what to write instead; into is then unchanged.
@@ -88,6 +90,7 @@ func All() []Annotation {
 		denylist(),
 		enableAccessLog(),
 		fastCGIIndex(),
+		fastCGIParams(),
 		forceSSLRedirect(),
 		loadBalance(),
 		preserveTrailingSlash(),
@@ -131,6 +134,7 @@ func All() []Annotation {
 		useRegex(),
 		whitelist(),
 	}
+	all = slices.Concat(all, aliasFamily(), corsFamily(), errorPageFamily(), headerFamily(), obsoleteFamily(), redirectFamily())
 	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
@@ -171,6 +175,12 @@ type Values struct {
 	SSLRedirect           *bool
 	ForceSSLRedirect      bool
 	PreserveTrailingSlash bool
+	Redirects             Redirects
+	Aliases               List
+	FromToWWW             bool
+	CORS                  CORS
+	Headers               Headers
+	ErrorPages            claim.ErrorPages
 	claim.Settings
 	Canary             Canary
 	ClientCertificates claim.ClientCertificates
@@ -271,6 +281,8 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 		} else if err := a.Parse(value, &values); err != nil {
 			faults = append(faults, a.invalid(full, err))
 			readable = readable && a.lenient
+		} else if a.skipped != nil && a.skipped(&values) != "" {
+			faults = append(faults, Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", full, a.skipped(&values))})
 		}
 	}
 	if readable {

@@ -30,7 +30,22 @@ const (
 
 // grammars gives that of each annotation of ingress-nginx's prefix; those of ours begin with "headgate.io/".
 func grammars() map[string]string {
+	const (
+		space, anyList = `[\s\pZ]*`, `(?s).+` // see FuzzLists
+		word, url      = space + `[!-~]+` + space, space + `(https?://|\$scheme://|/)[!-~]*` + space
+		pair, names    = space + `(off|[ -~]+ [ -~]+)` + space, `[\w\s\pZ,-]+`
+		configMap      = space + `([a-z0-9.-]+/)?[a-z0-9.-]+` + space
+	)
 	return map[string]string{
+		"app-root": space + `/[!-~]+` + space, "permanent-redirect": url, "temporal-redirect": url,
+		"permanent-redirect-code": aNumber, "temporal-redirect-code": aNumber, "relative-redirects": aBoolean, "use-port-in-redirects": aBoolean,
+		"server-alias": anyList, "from-to-www-redirect": aBoolean, "http2-push-preload": aBoolean, "enable-rewrite-log": aBoolean,
+		"enable-cors": aBoolean, "cors-allow-origin": anyList, "cors-allow-methods": names, "cors-allow-headers": names,
+		"cors-expose-headers": `(\*|` + names + `)+`, "cors-allow-credentials": aBoolean, "cors-max-age": aNumber,
+		"custom-headers": configMap, "fastcgi-params-configmap": configMap, "x-forwarded-prefix": word, "connection-proxy-header": `(?i)close|keep-alive|upgrade`,
+		"proxy-cookie-domain": pair, "proxy-cookie-path": pair, "proxy-redirect-from": word, "proxy-redirect-to": word,
+		"custom-http-errors": `([45]\d\d|[\s\pZ,])+`, "default-backend": `[a-z0-9.-]+`, "disable-proxy-intercept-errors": aBoolean,
+
 		"allowlist-source-range": networks, "denylist-source-range": networks, "whitelist-source-range": networks,
 		"canary": aBoolean, "canary-weight": aNumber, "canary-weight-total": aNumber, "affinity-canary-behavior": `sticky|legacy`,
 		"canary-by-header": `[ \n]*[A-Za-z0-9_-]+[ \n]*`, "canary-by-cookie": `[ \n]*` + aToken + `[ \n]*`,

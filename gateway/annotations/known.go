@@ -15,28 +15,19 @@ type lacking string
 
 const (
 	authentication lacking = "authentication"
-	redirection    lacking = "redirects that annotations ask for"
-	headers        lacking = "headers to peers and clients that annotations ask for"
 	configMaps     lacking = "ConfigMaps, which are not read yet"
-	cors           lacking = "CORS"
-	errorPages     lacking = "error pages and default backends of annotations"
 	rateLimits     lacking = "limits of rate and bandwidth"
 	mirroring      lacking = "mirrored requests"
 	firewall       lacking = "a web application firewall"
 	tracing        lacking = "traces"
-	answers        lacking = "rewritten cookies and Locations of answers"
-	aliases        lacking = "aliases of hosts"
 	passthrough    lacking = "TLS that is passed through"
 	snippets       lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
-	nothing        lacking = "nothing: it does not do anything in ingress-nginx either; remove it"
-	rewriteLog     lacking = "nothing to log: paths are not rewritten by nginx; see headgate explain"
 )
 
 // notYet lists what of ingress-nginx v1.15's 138 annotation names (136 and two older spellings) is not in All,
 // sorted by name. An annotation that gets served moves from here to All.
 func notYet() []later {
 	return []later{
-		{"app-root", Medium, ServeWithout, redirection},
 		{"auth-always-set-cookie", Low, ServeWithout, authentication},
 		{"auth-cache-duration", Medium, ServeWithout, authentication},
 		{"auth-cache-key", Medium, ServeWithout, authentication},
@@ -57,26 +48,10 @@ func notYet() []later {
 		{"auth-type", Low, Withhold, authentication},
 		{"auth-url", High, Withhold, authentication},
 		{"configuration-snippet", Critical, ServeWithout, snippets},
-		{"connection-proxy-header", Low, ServeWithout, headers},
-		{"cors-allow-credentials", Low, ServeWithout, cors},
-		{"cors-allow-headers", Medium, ServeWithout, cors},
-		{"cors-allow-methods", Medium, ServeWithout, cors},
-		{"cors-allow-origin", Medium, ServeWithout, cors},
-		{"cors-expose-headers", Medium, ServeWithout, cors},
-		{"cors-max-age", Low, ServeWithout, cors},
-		{"custom-headers", Medium, ServeWithout, configMaps},
-		{"custom-http-errors", Low, ServeWithout, errorPages},
-		{"default-backend", Low, ServeWithout, errorPages},
-		{"disable-proxy-intercept-errors", Low, ServeWithout, errorPages},
-		{"enable-cors", Low, ServeWithout, cors},
 		{"enable-global-auth", Low, ServeWithout, authentication},
 		{"enable-modsecurity", Low, ServeWithout, firewall},
 		{"enable-opentelemetry", Low, ServeWithout, tracing},
 		{"enable-owasp-core-rules", Low, ServeWithout, firewall},
-		{"enable-rewrite-log", Low, ServeWithout, rewriteLog},
-		{"fastcgi-params-configmap", Medium, ServeWithout, configMaps},
-		{"from-to-www-redirect", Low, ServeWithout, redirection},
-		{"http2-push-preload", Low, ServeWithout, nothing},
 		{"limit-allowlist", Low, ServeWithout, rateLimits},
 		{"limit-burst-multiplier", Low, ServeWithout, rateLimits},
 		{"limit-connections", Low, ServeWithout, rateLimits},
@@ -92,22 +67,10 @@ func notYet() []later {
 		{"modsecurity-transaction-id", High, ServeWithout, firewall},
 		{"opentelemetry-operation-name", Medium, ServeWithout, tracing},
 		{"opentelemetry-trust-incoming-span", Low, ServeWithout, tracing},
-		{"permanent-redirect", Medium, ServeWithout, redirection},
-		{"permanent-redirect-code", Low, ServeWithout, redirection},
-		{"proxy-cookie-domain", Medium, ServeWithout, answers},
-		{"proxy-cookie-path", Medium, ServeWithout, answers},
-		{"proxy-redirect-from", Medium, ServeWithout, answers},
-		{"proxy-redirect-to", Medium, ServeWithout, answers},
-		{"relative-redirects", Low, ServeWithout, redirection},
 		{"satisfy", Low, ServeWithout, authentication},
-		{"server-alias", High, ServeWithout, aliases},
 		{"server-snippet", Critical, ServeWithout, snippets},
 		{"ssl-passthrough", Low, ServeWithout, passthrough},
 		{"stream-snippet", Critical, ServeWithout, snippets},
-		{"temporal-redirect", Medium, ServeWithout, redirection},
-		{"temporal-redirect-code", Low, ServeWithout, redirection},
-		{"use-port-in-redirects", Low, ServeWithout, redirection},
-		{"x-forwarded-prefix", Medium, ServeWithout, headers},
 	}
 }
 

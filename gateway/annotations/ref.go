@@ -19,3 +19,14 @@ func parseRef(value string) (claim.Ref, error) {
 	}
 	return claim.Ref{Namespace: namespace, Name: name}, nil
 }
+
+// inRefs makes a parse function for the name of another object.
+func inRefs(field func(*Values) *claim.Ref) func(string, *Values) error {
+	return func(value string, into *Values) error {
+		ref, err := parseRef(value)
+		if err == nil {
+			*field(into) = ref
+		}
+		return err
+	}
+}

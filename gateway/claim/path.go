@@ -13,6 +13,15 @@ type Host struct {
 	Paths []Path
 	// Fallback serves what no path of the host matches, in any claim; may be nil.
 	Fallback *Path
+	// Aliases are further names of the host. A claim has each name once, as a host or as an alias.
+	Aliases []Alias
+}
+
+// Alias is a name that serves the paths of all claims for a host, unless some claim has it as a host.
+type Alias struct {
+	Name model.HostName
+	// Redirect sends clients to the host instead.
+	Redirect bool
 }
 
 // Path sends the requests that match through filters to a backend.
@@ -61,6 +70,11 @@ func (m *Match) Plain() bool {
 type Filters struct {
 	ToHTTPS           Redirect
 	KeepTrailingSlash bool // in the redirect to https
+	RedirectWithPort  bool // likewise
+	// ResponseHeaders names a ConfigMap of headers.
+	ResponseHeaders Ref
+	// ErrorPages may be nil.
+	ErrorPages *ErrorPages
 	// Rewrite applies to matches by regular expression only.
 	Rewrite Rewrite
 	// Steps are those that depend on no other object.
@@ -73,6 +87,15 @@ type Filters struct {
 func (f *Filters) Add(step model.Step, bytes int) {
 	f.Steps = append(f.Steps, step)
 	f.Bytes += bytes
+}
+
+// ErrorPages asks for another backend to answer in place of errors.
+type ErrorPages struct {
+	Statuses model.Statuses
+	// OwnOnly lets the errors of peers pass.
+	OwnOnly bool
+	// Service also stands in for a backend without endpoints. With "", the configuration decides who serves the pages.
+	Service string
 }
 
 // Redirect says when a request over http is redirected to https.

@@ -6,6 +6,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// MaxConfigMapBytes bounds the entries of a ConfigMap that a path names.
+const MaxConfigMapBytes = 8 << 10
+
 // Ref names another object, such as a ConfigMap. The zero value names none.
 type Ref struct {
 	Namespace string // "" for the namespace of the claim

@@ -13,6 +13,8 @@ type Settings struct {
 	PeerHost PeerHost
 	// FastCGIIndex is "" when it is not set.
 	FastCGIIndex string
+	// FastCGIParams names a ConfigMap of parameters.
+	FastCGIParams Ref
 	// Each of these is nil when nothing of it is set: most objects set nothing, and 10,000 are kept.
 	Proxying  *Proxying
 	Balancing *Balancing

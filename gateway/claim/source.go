@@ -52,6 +52,13 @@ type SettingID uint8
 // The settings that gateway/compose reports on.
 const (
 	SettingPeerHost           SettingID = iota // Settings.PeerHost
+	SettingAlias                               // Host.Aliases
+	SettingRedirectAlias                       // those with Alias.Redirect
+	SettingRoot                                // Claim.Root
+	SettingResponseHeaders                     // Filters.ResponseHeaders
+	SettingFastCGIParams                       // Settings.FastCGIParams
+	SettingErrorStatuses                       // ErrorPages.Statuses
+	SettingErrorService                        // ErrorPages.Service
 	SettingPeerSecret                          // PeerTLS.Secret
 	SettingPeerVerify                          // PeerTLS.Verify
 	SettingClientCertificates                  // Listener.ClientCertificates

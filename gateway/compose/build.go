@@ -40,6 +40,12 @@ type Options struct {
 	// Settings stand in the model as they are, but for DefaultCertificate, which becomes "" when there is no
 	// such Secret, and DefaultProfile.BodyClass, which follows DefaultMaxBodyBytes.
 	Settings model.Settings
+	// AllowedResponseHeaders are the headers that objects may set from ConfigMaps.
+	AllowedResponseHeaders []string
+	// SharedConfigMaps may be named from any namespace.
+	SharedConfigMaps []snapshot.Key
+	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
+	ErrorBackend snapshot.Key
 	// Listeners stand in the model, sorted.
 	Listeners []model.Listener
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
@@ -71,6 +77,8 @@ type Result struct {
 	// PeerSecrets are the Secrets that objects name for TLS to their peers, sorted. A source that does not read all Secrets
 	// reads these.
 	PeerSecrets []snapshot.Key
+	// ConfigMaps are those that objects name, sorted. A source need not read others.
+	ConfigMaps []snapshot.Key
 	// UnknownRegexes are to be checked by the proxy, sorted; until LearnRegexes their routes are held back:
 	// the last good version of the object is served, else 503.
 	UnknownRegexes []string

@@ -2,6 +2,8 @@ package compose
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
@@ -9,8 +11,53 @@ import (
 
 // configMap returns the data of a ConfigMap that a setting names, or reports why the path is closed.
 func (h *hostBuild) configMap(c *candidate, ref claim.Ref, id claim.SettingID) (data map[string]string, closed string) {
+	key := ref.In(c.version.Meta.Namespace)
+	if key.Namespace != c.version.Meta.Namespace && !slices.Contains(h.options.SharedConfigMaps, key) {
+		return nil, h.refuseConfigMap(c, ref, id, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps")
+	}
+	h.seenConfigMaps = append(h.seenConfigMaps, key)
+	switch found := h.inputs.configMaps[key]; {
+	case found == nil:
+		return nil, h.refuseConfigMap(c, ref, id, "it does not exist; create it")
+	case found.Unreadable != "":
+		return nil, h.refuseConfigMap(c, ref, id, found.Unreadable)
+	case found.TooLarge || encodedSize(found.Data) > claim.MaxConfigMapBytes:
+		return nil, h.refuseConfigMap(c, ref, id, fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes))
+	default:
+		return found.Data, ""
+	}
+}
+
+// optionalConfigMap is configMap for settings that keep nobody out. Their paths are served without them under roles that do not
+// allow ConfigMaps, as they were by the releases that printed those roles.
+func (h *hostBuild) optionalConfigMap(c *candidate, ref claim.Ref, id claim.SettingID) (data map[string]string, closed string) {
+	if ref.Name == "" {
+		return nil, ""
+	}
+	key := ref.In(c.version.Meta.Namespace)
+	data, closed = h.configMap(c, ref, id)
+	if found := h.inputs.configMaps[key]; found == nil || !found.Forbidden || !slices.Contains(h.seenConfigMaps, key) {
+		return data, closed
+	}
+	reported := &h.problems[len(h.problems)-1]
+	reported.Warning, reported.Message = true, strings.TrimSuffix(reported.Message, "answer 503")+"are served without it"
+	return nil, ""
+}
+
+// refuseConfigMap reports what is wrong with a ConfigMap, and returns why the path is closed.
+func (h *hostBuild) refuseConfigMap(c *candidate, ref claim.Ref, id claim.SettingID, why string) string {
 	setting := c.version.Object.Setting(id)
-	closed = fmt.Sprintf("there is no ConfigMap %s", ref.In(c.version.Meta.Namespace))
-	h.problems = append(h.problems, c.version.Problem(setting.Field, problem.InvalidAnnotation, setting.Title+": "+closed+"; the paths answer 503"))
-	return nil, closed
+	closed := fmt.Sprintf("ConfigMap %s cannot be used", ref.In(c.version.Meta.Namespace))
+	h.problems = append(h.problems, c.version.Problem(setting.Field, problem.InvalidConfigMap,
+		fmt.Sprintf("%s: %s: %s; until then the paths answer 503", setting.Title, closed, why)))
+	return closed
+}
+
+// encodedSize is what entries take as JSON, if they have no control characters but tabs.
+func encodedSize(data map[string]string) int {
+	size := 0
+	for key, value := range data {
+		size += len(`["",""],`) + len(key) + len(value) + strings.Count(value, `"`) + strings.Count(value, `\`) + 5*strings.Count(value, "\t")
+	}
+	return size
 }

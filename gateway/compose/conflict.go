@@ -19,6 +19,8 @@ type candidate struct {
 	pattern  string // the regex that is run
 	text     string // what its place in matching order is measured by
 	twin     bool   // it also stands among the elders
+	// onStandby is set if the backend does not exist and the standby backend takes its place.
+	onStandby bool
 }
 
 // fields names the fields behind the path, for a problem.

@@ -46,7 +46,7 @@ func (h *hostBuild) chooseHandshake() {
 		return
 	}
 	h.handshake.wish = &serverWish{server, h.handshake.authority, cmp.Or(verifier, author)}
-	if h.servers.denied[h.name] {
+	if h.servers.denied[h.servedName()] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on %d hosts, and %d for "+
 			"all namespaces; each wildcard host counts as one); use the settings of an older host",
 			h.handshake.wish.by.Meta.Namespace, maxServers, maxServerHosts, maxServersOfAll)
@@ -64,8 +64,8 @@ func (h *hostBuild) newServer(trusted *authority, verifier *version, ciphers mod
 		s.CA, s.CRL, s.Depth = trusted.ca, trusted.crl, verifier.Listener.ClientCertificates.Depth
 		parts = append(parts, trusted.hash, strconv.Itoa(s.Depth))
 	}
-	if h.name.Wildcard() {
-		parts = append(parts, string(h.name)) // nginx tries wildcards one by one, so each counts against the limit
+	if name := h.servedName(); name.Wildcard() {
+		parts = append(parts, string(name)) // nginx tries wildcards one by one, so each counts against the limit
 	}
 	s.ID = hashOfTexts(parts...)
 	return s

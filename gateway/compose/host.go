@@ -12,10 +12,11 @@ import (
 
 // hostOutput is one host of the model, and what it was made from.
 type hostOutput struct {
-	host      *model.Host
-	upstreams []upstreamRef
-	services  []snapshot.Key // looked at, existing or not
-	secrets   []snapshot.Key // likewise
+	host       *model.Host
+	upstreams  []upstreamRef
+	services   []snapshot.Key // looked at, existing or not
+	secrets    []snapshot.Key // likewise
+	configMaps []snapshot.Key // likewise
 	// What its profiles name, and the policies of its upstreams. Nil for nearly all hosts.
 	identities map[model.IdentityID]*model.Identity
 	fastcgis   map[model.FastCGIID]*model.FastCGI
@@ -35,7 +36,8 @@ type hostOutput struct {
 type hostBuild struct {
 	*Builder
 	name      model.HostName
-	entries   []*entry // the oldest first
+	alias     model.HostName // the name under which the host is served, if that is another
+	entries   []*entry       // the oldest first
 	problems  []problem.Problem
 	regex     bool      // some paths are regexes
 	elders    bool      // and some are older ones that stay as they are
@@ -45,9 +47,10 @@ type hostBuild struct {
 	shares    map[upstreamRef]shared
 
 	// What was looked at so far, in any order.
-	usedUpstreams []upstreamRef
-	seenServices  []snapshot.Key
-	seenSecrets   []snapshot.Key
+	usedUpstreams  []upstreamRef
+	seenServices   []snapshot.Key
+	seenConfigMaps []snapshot.Key
+	seenSecrets    []snapshot.Key
 	// peerSecretKeys are those of them that are for TLS to peers.
 	peerSecretKeys []snapshot.Key
 	choices        map[choiceKey]choice
@@ -68,16 +71,25 @@ func (b *Builder) buildHosts() {
 		b.hostsOfSecret.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })
 	}
 	shares := map[upstreamRef]shared{}
+	newBuild := func(name model.HostName) *hostBuild {
+		return &hostBuild{Builder: b, name: name, entries: b.inputs.byHost[name], shares: shares}
+	}
+	b.inputs.dirtyAliases()
 	for name := range b.inputs.dirtyHosts {
-		entries := b.inputs.byHost[name]
-		if len(entries) == 0 {
+		h := newBuild(name)
+		switch alias := b.chooseAlias(name, h.entries); {
+		case alias != nil:
+			h = newBuild(alias.of)
+			out := h.buildAlias(alias)
+			h.problems = append(h.problems, b.canariesWithoutHost(name)...)
+			b.replaceHost(name, &out)
+		case len(h.entries) > 0:
+			out := h.build()
+			b.replaceHost(name, &out)
+		default:
 			b.replaceHost(name, nil)
-			b.notes.set("host", string(name), b.canariesWithoutHost(name))
-			continue
+			h.problems = b.canariesWithoutHost(name)
 		}
-		h := &hostBuild{Builder: b, name: name, entries: entries, shares: shares}
-		out := h.build()
-		b.replaceHost(name, &out)
 		b.notes.set("host", string(name), h.problems)
 	}
 	clear(b.inputs.dirtyHosts)
@@ -109,7 +121,7 @@ func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
 
 func (h *hostBuild) build() hostOutput {
 	candidates := h.assignPaths()
-	candidates = h.arrange(candidates)
+	candidates = h.withRoot(h.arrange(candidates))
 	host := &model.Host{Name: h.name, Regex: h.regex}
 	host.Certificate, host.TLS = h.chooseCertificate()
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.reaches(c.entry) })
@@ -126,6 +138,7 @@ func (h *hostBuild) build() hostOutput {
 		host:        host,
 		server:      h.handshake.wish,
 		services:    sortedUnique(h.seenServices, snapshot.Key.Compare),
+		configMaps:  sortedUnique(h.seenConfigMaps, snapshot.Key.Compare),
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),
 		peerSecrets: sortedUnique(h.peerSecretKeys, snapshot.Key.Compare),
 		upstreams:   sortedUnique(h.usedUpstreams, compareUpstreamRefs),

@@ -230,6 +230,9 @@ func (s *hostShare) reportDropped(dropped []bool) {
 func (h *hostBuild) keepUpstreams(host *model.Host) {
 	kept := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {
+		if pages, ok := model.StepOf[model.ErrorPages](r.Steps); ok {
+			kept[pages.Upstream] = struct{}{}
+		}
 		for _, b := range r.Backends {
 			kept[b.Upstream] = struct{}{}
 		}

@@ -240,20 +240,6 @@ func identityID(i *model.Identity) model.IdentityID {
 	return model.IdentityID(hex.EncodeToString(hash.Sum(nil)[:16]))
 }
 
-// fastCGI makes the parameters of a route, once for each host.
-func (h *hostBuild) fastCGI(v *claim.Settings, r *model.Route) {
-	if r.Profile.Protocol != model.ProtocolFastCGI || v.FastCGIIndex == "" {
-		return
-	}
-	sum := sha256.Sum256([]byte(v.FastCGIIndex))
-	f := &model.FastCGI{ID: model.FastCGIID(hex.EncodeToString(sum[:16])), Index: v.FastCGIIndex}
-	r.Profile.FastCGI = f.ID
-	if h.fastcgis == nil {
-		h.fastcgis = map[model.FastCGIID]*model.FastCGI{}
-	}
-	h.fastcgis[f.ID] = f
-}
-
 // dropUnused forgets the parts of profiles that no route has in the end.
 func (h *hostBuild) dropUnused(profiles []model.Profile) {
 	if len(h.identities)+len(h.fastcgis) == 0 {

@@ -24,6 +24,10 @@ type inputs struct {
 	byHost map[model.HostName][]*entry
 	// canariesByHost does the same for canaries, which claim neither a host nor a path.
 	canariesByHost map[model.HostName][]*entry
+	// byAlias lists who asks for a name as an alias, the oldest first.
+	byAlias map[model.HostName][]aliasClaim
+	// configMaps holds at least those that hosts name.
+	configMaps map[snapshot.Key]*snapshot.ConfigMap
 	stateShares
 	served servedKeys
 
@@ -63,6 +67,8 @@ func newInputs() inputs {
 		answers:       map[string]*snapshot.Resolution{},
 		ill:           map[model.UpstreamID][]netip.AddrPort{},
 		byHost:        map[model.HostName][]*entry{},
+		byAlias:       map[model.HostName][]aliasClaim{},
+		configMaps:    map[snapshot.Key]*snapshot.ConfigMap{},
 		withPatterns:  map[*entry]struct{}{},
 		standIns:      map[*entry]struct{}{},
 		unsettled:     map[*entry]struct{}{},
@@ -96,6 +102,10 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 			delete(b.memory.certificates, key)
 		}
 		in.dirtySecrets[key] = struct{}{}
+	})
+	snapshot.EachChange(in.last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
+		put(in.configMaps, key, configMap)
+		b.hostsOfConfigMap.each(key, func(name model.HostName) { in.dirtyHosts[name] = struct{}{} })
 	})
 	snapshot.EachChange(in.last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, answer *snapshot.Resolution) {
 		put(in.answers, key.Name, answer)
@@ -217,6 +227,7 @@ func (in *inputs) link(e *entry) {
 	}
 	for i := range e.served.Hosts {
 		name := e.served.Hosts[i].Name
+		in.linkAliases(e, &e.served.Hosts[i])
 		list := in.indexOf(e)[name]
 		at, _ := slices.BinarySearchFunc(list, e, compareAge)
 		in.indexOf(e)[name] = slices.Insert(list, at, e)
@@ -230,6 +241,7 @@ func (in *inputs) unlink(e *entry) {
 	}
 	for i := range e.served.Hosts {
 		name := e.served.Hosts[i].Name
+		in.unlinkAliases(e, &e.served.Hosts[i])
 		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {
 			delete(in.indexOf(e), name)
@@ -253,5 +265,6 @@ func put[K comparable, T any](m map[K]*T, key K, value *T) {
 
 func keyOfService(o *snapshot.Service) snapshot.Key        { return o.Key }
 func keyOfSlice(o *snapshot.EndpointSlice) snapshot.Key    { return o.Key }
+func keyOfConfigMap(o *snapshot.ConfigMap) snapshot.Key    { return o.Key }
 func keyOfSecret(o *snapshot.Secret) snapshot.Key          { return o.Key }
 func nameOfResolution(o *snapshot.Resolution) snapshot.Key { return snapshot.Key{Name: o.Name} }

@@ -92,7 +92,7 @@ func (h *hostBuild) turnsHost(c candidate) bool {
 }
 
 // guarded reports whether the path is to keep people out.
-func (c *candidate) guarded() bool { return c.version.Withheld != "" }
+func (c *candidate) guarded() bool { return c.version.Withheld != "" || c.version.Guards != "" }
 
 // compareAsRegex says how a path is compared beside regular expressions. Where none of them is served (turned is false), its
 // neighbours match what they match without them.
@@ -123,7 +123,7 @@ func (h *hostBuild) compareAsRegex(c *candidate, turned bool) {
 // lookalike gives the regular expression that ingress-nginx makes of a path with special characters once the host has another one. The
 // path also stays what it is letter by letter. One that is not open to everybody is closed until the proxy has judged it.
 func (h *hostBuild) lookalike(c candidate, turned bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
-	keepsOut := c.entry.closed != "" || c.entry.clients != nil
+	keepsOut := c.entry.closed != "" || c.entry.clients != nil || c.guarded()
 	verdict, known := h.memory.verdicts[c.path.Value]
 	if c.path.Regex || c.path.Plain() || verdict != "" || (!keepsOut && (!turned || !known)) {
 		return candidate{}, false

@@ -17,11 +17,12 @@ import (
 type outputs struct {
 	notes notes
 
-	hosts          map[model.HostName]*hostOutput
-	hostList       []*model.Host
-	changedHosts   map[model.HostName]*model.Host // nil: gone
-	hostsOfService index[snapshot.Key, model.HostName]
-	hostsOfSecret  index[snapshot.Key, model.HostName]
+	hosts            map[model.HostName]*hostOutput
+	hostList         []*model.Host
+	changedHosts     map[model.HostName]*model.Host // nil: gone
+	hostsOfService   index[snapshot.Key, model.HostName]
+	hostsOfConfigMap index[snapshot.Key, model.HostName]
+	hostsOfSecret    index[snapshot.Key, model.HostName]
 
 	upstreams          map[model.UpstreamID]*upstreamOutput
 	upstreamList       []*model.Upstream
@@ -61,6 +62,7 @@ func newOutputs() outputs {
 		hosts:               map[model.HostName]*hostOutput{},
 		changedHosts:        map[model.HostName]*model.Host{},
 		hostsOfService:      index[snapshot.Key, model.HostName]{},
+		hostsOfConfigMap:    index[snapshot.Key, model.HostName]{},
 		hostsOfSecret:       index[snapshot.Key, model.HostName]{},
 		upstreams:           map[model.UpstreamID]*upstreamOutput{},
 		dirtyUpstreams:      map[model.UpstreamID]struct{}{},
@@ -113,6 +115,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Ways:           b.ways,
 		Checks:         checksOf(b.upstreamList),
 		PeerSecrets:    slices.SortedFunc(maps.Keys(b.peerSecretUsers), snapshot.Key.Compare),
+		ConfigMaps:     slices.SortedFunc(maps.Keys(b.hostsOfConfigMap), snapshot.Key.Compare),
 		UnknownRegexes: b.unknownRegexes(),
 	}
 }
@@ -124,6 +127,9 @@ func (b *Builder) use(name model.HostName, out *hostOutput) {
 	}
 	for _, key := range out.secrets {
 		b.hostsOfSecret.add(key, name)
+	}
+	for _, key := range out.configMaps {
+		b.hostsOfConfigMap.add(key, name)
 	}
 	for _, ref := range out.upstreams {
 		id := ref.id()
@@ -154,16 +160,16 @@ func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
 	if next == nil {
 		next = &hostOutput{}
 	}
-	for _, key := range out.services {
-		if _, stays := slices.BinarySearchFunc(next.services, key, snapshot.Key.Compare); !stays {
-			b.hostsOfService.remove(key, name)
+	release := func(hosts index[snapshot.Key, model.HostName], before, after []snapshot.Key) {
+		for _, key := range before {
+			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {
+				hosts.remove(key, name)
+			}
 		}
 	}
-	for _, key := range out.secrets {
-		if _, stays := slices.BinarySearchFunc(next.secrets, key, snapshot.Key.Compare); !stays {
-			b.hostsOfSecret.remove(key, name)
-		}
-	}
+	release(b.hostsOfService, out.services, next.services)
+	release(b.hostsOfSecret, out.secrets, next.secrets)
+	release(b.hostsOfConfigMap, out.configMaps, next.configMaps)
 	for _, ref := range out.upstreams {
 		up := b.upstreams[ref.id()]
 		up.users--

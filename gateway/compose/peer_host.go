@@ -13,12 +13,13 @@ func (h *hostBuild) namePeerHost(c *candidate, r *model.Route) string {
 	if len(c.path.Settings.PeerHost) == 0 {
 		return ""
 	}
+	name := h.servedName()
 	fields := map[claim.PeerHostField]string{
-		claim.RequestHost: string(h.name), claim.RouteNamespace: r.Source.Namespace, claim.RouteName: r.Source.Name,
+		claim.RequestHost: string(name), claim.RouteNamespace: r.Source.Namespace, claim.RouteName: r.Source.Name,
 		claim.RouteService: r.Source.Service, claim.RoutePort: r.Source.Port,
 	}
 	value := func(f claim.PeerHostField) string { return fields[f] }
-	manyNames := h.name == model.AnyHost || h.name.Wildcard()
+	manyNames := name == model.AnyHost || name.Wildcard()
 	if manyNames {
 		fields[claim.RequestHost] = "host" // any name will do for the check
 	}

@@ -3,6 +3,7 @@ package compose
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"headgate/gateway/claim"
@@ -21,6 +22,7 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 	r := &model.Route{
 		Match:        model.Match{Path: h.match(c)},
 		Filters:      h.filters(c),
+		Steps:        slices.Clip(c.path.Filters.Steps),
 		Timeouts:     h.options.Defaults.Timeouts,
 		Retry:        h.options.Defaults.Retry,
 		MaxBodyBytes: h.options.DefaultMaxBodyBytes,
@@ -41,15 +43,14 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 		h.open(c, r)
 		return r
 	}
-	ref, cookie, why := h.resolve(c)
+	ref, cookie, why := h.resolveOrStandby(c)
 	share := h.backendShare(ref)
-	if why == "" {
+	if why == "" && !c.onStandby {
 		r.Source.Port = share.port
 	}
 	r.Unavailable = cmp.Or(closed, why)
 	if r.Unavailable == "" {
-		h.fastCGI(c.path.Settings, r)
-		r.Unavailable = cmp.Or(h.namePeerHost(c, r), h.identify(c, r, ref))
+		r.Unavailable = cmp.Or(h.fastCGI(c, r), h.namePeerHost(c, r), h.identify(c, r, ref))
 	}
 	if !h.open(c, r) {
 		return r
@@ -106,7 +107,7 @@ func (h *hostBuild) filters(c *candidate) []model.Filter {
 		return []model.Filter{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
 	}
 	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.entry)) {
-		filters = append(filters, model.RedirectHTTPS{Status: redirectToHTTPS, KeepTrailingSlash: asked.KeepTrailingSlash})
+		filters = append(filters, model.RedirectHTTPS{Status: redirectToHTTPS, KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort})
 	}
 	if rewrites {
 		filters = append(filters, model.RewritePath{Parts: target.Parts})

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/fairshare"
 	"headgate/gateway/luastate"
 	"headgate/gateway/problem"
@@ -33,29 +34,44 @@ func roomsFor(stateMemory int64) rooms {
 // the object: what others do, or what it gets in the end, does not change what it asks for.
 type stateSize struct{ served, closed int64 }
 
+// hostBytes is what the records of a host without routes take, as nginx lays them out.
+const hostBytes = 1024
+
 func sizeOf(v *version) stateSize {
-	const (
-		perHost  = 1024 // the records of a host without routes, as nginx lays them out
-		perRoute = 512
-		closed   = 256
-	)
 	var size stateSize
 	if v == nil {
 		return size
 	}
 	for i := range v.Hosts {
-		size.served += perHost
-		size.closed += perHost
-		if fallback := v.Hosts[i].Fallback; fallback != nil {
-			size.served += int64(fallback.Filters.Bytes)
+		host := hostSize(v, &v.Hosts[i])
+		size.served += host.served
+		size.closed += host.closed
+		for _, alias := range v.Hosts[i].Aliases {
+			if alias.Redirect {
+				size.served += 2 * hostBytes
+			} else {
+				size.served += host.served + aliasAllowance
+			}
 		}
-		for k := range v.Hosts[i].Paths {
-			path := int64(len(v.Hosts[i].Paths[k].Value))
-			// It may stand there in quotes and again as the path of a cookie.
-			size.served += perRoute + 4*path + 2*int64(len(v.Hosts[i].Paths[k].Filters.Rewrite.Text))
-			size.served += int64(v.Hosts[i].Paths[k].Filters.Bytes)
-			size.closed += closed + 2*path
-		}
+	}
+	return size
+}
+
+// hostSize is what an object takes for one host, without its aliases.
+func hostSize(v *version, host *claim.Host) stateSize {
+	const perRoute, closed = 512, 256
+	size := stateSize{hostBytes, hostBytes}
+	if host.Fallback != nil {
+		size.served += int64(host.Fallback.Filters.Bytes)
+	}
+	if v.Root != nil {
+		size.served += int64(perRoute + v.Root.Filters.Bytes)
+	}
+	for i := range host.Paths {
+		p := &host.Paths[i]
+		// The path may stand there in quotes and again as the path of a cookie.
+		size.served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
+		size.closed += int64(closed + 2*len(p.Value))
 	}
 	return size
 }

@@ -49,6 +49,20 @@ func (object) TLSFields(index int) claim.TLSFields {
 func (o object) Setting(id claim.SettingID) claim.Setting {
 	var name string
 	switch id {
+	case claim.SettingAlias:
+		name = "server-alias"
+	case claim.SettingRedirectAlias:
+		name = "from-to-www-redirect"
+	case claim.SettingRoot:
+		name = "app-root"
+	case claim.SettingResponseHeaders:
+		name = "custom-headers"
+	case claim.SettingFastCGIParams:
+		name = "fastcgi-params-configmap"
+	case claim.SettingErrorStatuses:
+		name = "custom-http-errors"
+	case claim.SettingErrorService:
+		name = "default-backend"
 	case claim.SettingPeerHost:
 		name = upstreamVhost
 	case claim.SettingPeerSecret:

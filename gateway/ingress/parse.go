@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -21,6 +22,8 @@ type parser struct {
 	settings *claim.Settings
 	// perhapsRegex is set if the annotation that says whether paths are regular expressions is invalid.
 	perhapsRegex bool
+	// aliases are those of all hosts.
+	aliases map[model.HostName]bool
 }
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
@@ -33,6 +36,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	completeCanary()
 	in.readRules()
 	in.readDefaultBackend()
+	in.readAliases()
 	in.readTLS()
 	return in.Claim
 }

@@ -52,9 +52,7 @@ func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, in
 func (in *parser) newPath(at claim.Position, value string) claim.Path {
 	p := claim.Path{Position: at, Match: claim.Match{Value: value}, Filters: in.filters, Settings: in.settings}
 	if in.filters.Rewrite.Text == value { // see asksRegex
-		filters := *in.filters
-		filters.Rewrite = claim.Rewrite{}
-		p.Filters = &filters
+		p.Filters = withoutRewrite(in.filters)
 	}
 	return p
 }
@@ -148,9 +146,7 @@ func (in *parser) readDefaultBackend() {
 	}
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
 	if bare {
-		filters := *in.filters // the catch-all is neither redirected nor rewritten
-		filters.ToHTTPS, filters.Rewrite = claim.RedirectNever, claim.Rewrite{}
-		fallback.Filters = &filters
+		fallback.Filters, in.Root = forCatchAll(in.filters), nil
 	} else {
 		fallback.Regex = in.asksRegex(&fallback.Match)
 	}

@@ -3,6 +3,10 @@ package ingress
 // readSteps fills in.filters from the annotations that ask for steps.
 func (in *parser) readSteps() {
 	// Answers and headers.
+	in.readRedirects()
+	in.readCORS()
+	in.readHeaders()
+	in.readErrorPages()
 
 	// Limits and authentication.
 

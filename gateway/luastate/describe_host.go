@@ -77,6 +77,7 @@ func describeRoute(f fields, o References) []Setting {
 	redirect := read[fields](f, fieldRedirect)
 	w = w.add("redirect to https", number(read[int64](redirect, fieldStatus), "off"), "off")
 	w = w.add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
+	w = w.add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
 	w = w.add("rewrite-target", origin+rewriteTarget(read[[]any](f, fieldRewrite)), "")
 	w = w.add("upstream-vhost", read[string](f, fieldPeerHost), "")
 	w = w.add("session-cookie-path", or(f, fieldCookiePath, "/"), "/")
@@ -107,7 +108,7 @@ func describeBackend(f fields, source []string) settingList {
 		return settingList{}.add("backend", strings.Join(to, " and "), "")
 	}
 	value := "none (503)"
-	if _, elsewhere := f[fieldOrigin]; elsewhere && !read[bool](f, fieldUnavailable) {
+	if (f[fieldOrigin] != nil || f[fieldSteps] != nil) && !read[bool](f, fieldUnavailable) {
 		value = "none (clients are redirected)"
 	}
 	service := at(source, 3)

@@ -27,6 +27,7 @@ const (
 	fieldRedirect    = "redirect"
 	fieldStatus      = "status"
 	fieldKeepSlash   = "keepSlash"
+	fieldWithPort    = "withPort"
 	fieldPolicy      = "policy"
 	fieldProfile     = "profile"
 	fieldPool        = "pool"

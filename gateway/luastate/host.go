@@ -294,6 +294,9 @@ func encodeFilter(j *jsonWriter, f model.Filter) {
 	case model.RedirectHTTPS:
 		j.field(fieldRedirect).object(func() {
 			j.field(fieldStatus).number(int64(f.Status))
+			if f.WithPort {
+				j.yes(fieldWithPort)
+			}
 			if f.KeepTrailingSlash {
 				j.field(fieldKeepSlash).bool(true)
 			}

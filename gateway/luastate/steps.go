@@ -22,6 +22,12 @@ func codecOf[S model.Step](encode func(*jsonWriter, S), describe func(fields, Re
 func stepCodecs() []stepCodec {
 	return []stepCodec{
 		// Answers and headers.
+		codecOf(encodeRedirect, describeRedirect),
+		codecOf(encodeCORS, describeCORS),
+		codecOf(encodeRequestHeaders, describeRequestHeaders),
+		codecOf(encodeResponseHeaders, describeResponseHeaders),
+		codecOf(encodeResponseRewrite, describeResponseRewrite),
+		codecOf(encodeErrorPages, describeErrorPages),
 
 		// Limits and authentication.
 

@@ -14,7 +14,7 @@ var ErrFastCGI = errors.New("not a FastCGI parameter")
 
 const (
 	maxFastCGINameBytes  = 128
-	maxFastCGIValueBytes = 4096
+	maxFastCGIValueBytes = 2000 // nginx reads 4 KiB of a word, in which each byte may be escaped
 )
 
 var (
@@ -27,25 +27,27 @@ func FastCGIVariables() []string {
 	return []string{
 		"args", "content_length", "content_type", "document_root", "document_uri", "fastcgi_path_info",
 		"fastcgi_script_name", "host", "https", "query_string", "remote_addr", "remote_port", "remote_user",
-		"request_method", "request_scheme", "request_uri", "scheme", "server_addr", "server_name", "server_port",
+		"request_method", "request_uri", "scheme", "server_addr", "server_name", "server_port",
 		"server_protocol", "uri",
 	}
 }
 
-// ParseFastCGIParam reads a parameter of FastCGI: its name is of A-Z, 0-9 and "_", its value is one variable of
-// FastCGIVariables ("$request_uri") or text without "$" and control characters, of at most 4096 bytes. Every error
-// wraps ErrFastCGI and says what to write instead.
+// ParseFastCGIParam reads a parameter of FastCGI: its name is of A-Z, 0-9 and "_", its value is text without control characters in
+// which FastCGIVariables may stand. Every error wraps ErrFastCGI and says what to write instead.
 func ParseFastCGIParam(name, value string) (FastCGIParam, error) {
 	if len(name) > maxFastCGINameBytes || !fastCGIName.MatchString(name) {
 		return FastCGIParam{}, fmt.Errorf("%w: the name %.40q; write A-Z, 0-9 and \"_\", such as SCRIPT_FILENAME", ErrFastCGI, name)
 	}
-	if variable, ok := strings.CutPrefix(value, "$"); ok {
-		if !slices.Contains(FastCGIVariables(), variable) {
-			return FastCGIParam{}, fmt.Errorf("%w: %s: %.40q is not a variable that may be used; write one of $%s", ErrFastCGI, name, value,
-				strings.Join(FastCGIVariables(), ", $"))
-		}
+	if variable, ok := strings.CutPrefix(value, "$"); ok && slices.Contains(FastCGIVariables(), variable) {
 		return FastCGIParam{Name: name, Variable: variable}, nil
 	}
+	for _, written := range templateVariable.FindAllString(value, -1) {
+		if !slices.Contains(FastCGIVariables(), strings.Trim(written, "${}")) {
+			return FastCGIParam{}, fmt.Errorf("%w: %s: %.40q is not a variable that may be used; write one of $%s", ErrFastCGI, name, written,
+				strings.Join(FastCGIVariables(), ", $"))
+		}
+	}
+	value = templateVariable.ReplaceAllStringFunc(value, func(written string) string { return "${" + strings.Trim(written, "${}") + "}" })
 	if err := checkFastCGIText(value); err != nil {
 		return FastCGIParam{}, fmt.Errorf("%w: %s: %w", ErrFastCGI, name, err)
 	}
@@ -58,8 +60,6 @@ func checkFastCGIText(s string) error {
 		return fmt.Errorf("%d bytes long, write at most %d", len(s), maxFastCGIValueBytes)
 	case !utf8.ValidString(s):
 		return errors.New("it is not UTF-8")
-	case strings.Contains(s, "$"):
-		return fmt.Errorf("%.40q: a variable stands alone; write plain text, or one variable and nothing else", s)
 	}
 	for _, r := range s {
 		if r < ' ' || r == 0x7f {

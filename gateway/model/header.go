@@ -28,3 +28,45 @@ func ParseHeader(name, value string) (Header, error) {
 	}
 	return Header{name, value}, nil
 }
+
+// RequestHeaders is the step that sets headers of the request to the peer.
+type RequestHeaders struct {
+	// Set holds values that are Templates, and may contain Captures.
+	Set []Header
+	// Connection is sent unless the request asks for an upgrade; "" sends none.
+	Connection string
+}
+
+// Kind implements Step.
+func (RequestHeaders) Kind() string { return "request_headers" }
+
+func (RequestHeaders) optional() {}
+
+// ResponseHeaders is the step that sets headers of every response.
+type ResponseHeaders struct {
+	// Set holds literal values. An empty one removes the header.
+	Set []Header
+}
+
+// Kind implements Step.
+func (ResponseHeaders) Kind() string { return "response_headers" }
+
+func (ResponseHeaders) optional() {}
+
+// ResponseRewrite is the step that adapts the cookies and redirects of a peer to the address that clients use.
+type ResponseRewrite struct {
+	// CookieDomain replaces a whole domain; CookiePath and Location replace a prefix.
+	CookieDomain, CookiePath, Location Replacement
+	// Relative leaves a Location that became a path without the scheme and host of the request.
+	Relative bool
+}
+
+// Replacement replaces one text with another. The zero value replaces nothing.
+type Replacement struct {
+	From, To Template
+}
+
+// Kind implements Step.
+func (ResponseRewrite) Kind() string { return "response_rewrite" }
+
+func (ResponseRewrite) optional() {}

@@ -214,6 +214,8 @@ type RedirectHTTPS struct {
 	Status int // 308
 	// KeepTrailingSlash is ingress-nginx's preserve-trailing-slash.
 	KeepTrailingSlash bool
+	// WithPort writes the port even if it is 443.
+	WithPort bool
 }
 
 // RewritePath replaces the path (and, when Target holds a "?", starts the query) before proxying.
@@ -233,7 +235,8 @@ type RewritePart struct {
 
 // Elsewhere reports whether the route redirects every client that it is open to.
 func (r *Route) Elsewhere() bool {
-	return slices.ContainsFunc(r.Filters, func(f Filter) bool {
+	_, redirects := StepOf[Redirect](r.Steps)
+	return redirects || slices.ContainsFunc(r.Filters, func(f Filter) bool {
 		rewrite, ok := f.(RewritePath)
 		return ok && rewrite.Origin != ""
 	})

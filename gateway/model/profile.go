@@ -40,6 +40,9 @@ type Profile struct {
 	BodyMinutes uint16
 	// Steps adds the phases that run Route.Steps.
 	Steps bool
+	// ErrorPages are the statuses that go to the step of that name: those of the gateway, and with InterceptErrors those of peers.
+	ErrorPages      Statuses
+	InterceptErrors bool
 }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.
@@ -104,8 +107,8 @@ type Identity struct {
 // FastCGIID is a hash of a FastCGI's content: 32 hex digits, the first 128 bits of a SHA-256: users choose the content.
 type FastCGIID string
 
-// FastCGI is the fastcgi_index and the parameters of a route. Names are of [A-Z0-9_]; values are data
-// without "$", or one of nginx's variables from a fixed list.
+// FastCGI is the fastcgi_index and the parameters of a route. Names are of [A-Z0-9_]; values are text
+// with variables of nginx from a fixed list.
 type FastCGI struct {
 	ID     FastCGIID
 	Index  string
@@ -116,7 +119,7 @@ type FastCGI struct {
 type FastCGIParam struct {
 	Name     string
 	Variable string // of nginx, without "$"; "" means Value
-	Value    string
+	Value    string // a "$" occurs only in "${name}" of FastCGIVariables
 }
 
 // Name is the name of the profile's location in nginx.conf, without the "@" that starts it: a hash

@@ -41,6 +41,7 @@ func TestParseFastCGIParam(t *testing.T) {
 	}{
 		{"SCRIPT_FILENAME", "/var/www/index.php", FastCGIParam{Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"}},
 		{"A", `quotes " ' and \ ; { } # are data`, FastCGIParam{Name: "A", Value: `quotes " ' and \ ; { } # are data`}},
+		{"S", "/www$fastcgi_script_name${uri}x", FastCGIParam{Name: "S", Value: "/www${fastcgi_script_name}${uri}x"}},
 		{"EMPTY_1", "", FastCGIParam{Name: "EMPTY_1"}},
 		{"U", "$request_uri", FastCGIParam{Name: "U", Variable: "request_uri"}},
 	} {
@@ -50,7 +51,7 @@ func TestParseFastCGIParam(t *testing.T) {
 	}
 	for _, c := range [][2]string{
 		{"", "x"}, {"a", "x"}, {"1A", "x"}, {"A B", "x"}, {"A;", "x"}, {strings.Repeat("A", 200), "x"},
-		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri}"}, {"A", "a\nb"}, {"A", "a\x00"}, {"A", "a\x7f"}, {"A", "\xff"},
+		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"}, {"A", "a\nb"}, {"A", "a\x00"}, {"A", "a\x7f"}, {"A", "\xff"},
 		{"A", strings.Repeat("x", 5000)},
 	} {
 		if got, err := ParseFastCGIParam(c[0], c[1]); !errors.Is(err, ErrFastCGI) || got != (FastCGIParam{}) {

@@ -12,7 +12,7 @@ func (c conf) stepPhases(w *writer, p profile) {
 	}
 	w.lines(runSteps)
 	c.responsePhases(w)
-	w.lines("error_page 502 = @headgate_refused_steps;")
+	errorPages(w, p)
 }
 
 // responsePhases belong in every location in which a request with steps can end. They replace those of the server.
@@ -22,7 +22,7 @@ func (c conf) responsePhases(w *writer) {
 	} else {
 		w.lines("header_filter_by_lua_block { headgate.filter_steps() }")
 	}
-	w.lines("log_by_lua_block { headgate.log_steps() }")
+	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
 }
 
 // stepLocations writes the locations that requests with steps go to after an error.
@@ -34,4 +34,5 @@ func (c conf) stepLocations(w *writer) {
 		c.responsePhases(w)
 		refusedRetry(w)
 	}, "location @headgate_refused_steps")
+	c.errorLocations(w)
 }

@@ -96,7 +96,7 @@ func parseName(s string) (name, error) {
 	return name(s), nil
 }
 
-// quoted is text without control characters and "$", checked before: in quotes nothing else of it is syntax, and
+// quoted is text without control characters and unknown variables, checked before: in quotes nothing else of it is syntax, and
 // nginx reads \" and \\ as what they stand for (ngx_conf_read_token).
 type quoted string
 

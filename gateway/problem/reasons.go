@@ -29,6 +29,8 @@ const (
 	InvalidRegex Reason = "InvalidRegex"
 	// InvalidBackend: a backend names neither a service nor a port that could exist.
 	InvalidBackend Reason = "InvalidBackend"
+	// InvalidConfigMap: a ConfigMap that an object names is missing, cannot be read, or has a wrong entry.
+	InvalidConfigMap Reason = "InvalidConfigMap"
 	// NoRules: an Ingress has neither rules nor a default backend.
 	NoRules Reason = "NoRules"
 	// HostConflict: an older object holds what this one wants to say about a host.

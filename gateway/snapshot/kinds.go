@@ -32,6 +32,10 @@ func Kinds() []Kind {
 		Why:      "Certificates and their keys. Only those of type kubernetes.io/tls, and of type Opaque those named by proxy-ssl-secret, are asked for; RBAC cannot say so.",
 		List:     listOf(always(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
 	}, {
+		Name: "ConfigMap", Version: "v1", Resource: "configmaps", Namespaced: true, Feature: NamedConfigMaps, ByName: true,
+		Why:  "Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.",
+		List: listOf(always(FromConfigMap), func(s *Snapshot) *[]*ConfigMap { return &s.ConfigMaps }),
+	}, {
 		Name: "Node", Version: "v1", Resource: "nodes", Feature: NodeAddresses,
 		Why:  "Addresses and pod networks of the nodes, for routes to pods and for NodePorts.",
 		List: listOf(always(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
@@ -57,6 +61,8 @@ type Kind struct {
 	// Feature makes the kind optional: it is watched and granted only where the feature is in use, and a snapshot is
 	// complete without it (see Snapshot.Unread). New kinds need one, because existing roles do not allow them.
 	Feature Feature
+	// ByName is true if only the objects that others name are watched. The kind never appears in Snapshot.Unread.
+	ByName bool
 	// Why says what the kind is read for. It is printed above its rule in the roles.
 	Why string
 	List
@@ -67,8 +73,9 @@ type Feature string
 
 // The features.
 const (
-	NodeAddresses Feature = "NodeAddresses" // sending traffic to nodes, or through them
-	PodBlocks     Feature = "PodBlocks"     // programming routes to the pod networks that a CNI assigns itself
+	NamedConfigMaps Feature = "NamedConfigMaps" // annotations that name a ConfigMap
+	NodeAddresses   Feature = "NodeAddresses"   // sending traffic to nodes, or through them
+	PodBlocks       Feature = "PodBlocks"       // programming routes to the pod networks that a CNI assigns itself
 )
 
 // KindsFor returns the required kinds and those of the features.

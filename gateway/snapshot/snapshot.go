@@ -47,6 +47,8 @@ type Snapshot struct {
 	Services       []*Service
 	EndpointSlices []*EndpointSlice
 	Secrets        []*Secret
+	// ConfigMaps holds at least those that the last build asked for.
+	ConfigMaps []*ConfigMap
 	// Nodes, BlockAffinities and CiliumNodes say which pod addresses are behind which node.
 	Nodes           []*Node
 	BlockAffinities []*BlockAffinity

@@ -22,14 +22,18 @@ function _M.name(host)
         or match(host, "^([%w._-]+):%d*$")
 end
 
---- @tparam table redirect of the route: status, keepSlash
+--- Drop the slash at the end of a request target that has no query.
+function _M.without_slash(uri)
+    return sub(uri, -1) == "/" and not find(uri, "?", 1, true) and sub(uri, 1, -2) or uri
+end
+
+--- @tparam table redirect of the route: status, keepSlash, withPort
 -- @tparam string name of name()
 -- @tparam string uri $request_uri: as the client sent it
 -- @tparam number|nil port of https; nil for 443
 function _M.location(redirect, name, uri, port)
-    if not redirect.keepSlash and sub(uri, -1) == "/" and not find(uri, "?", 1, true) then
-        uri = sub(uri, 1, -2)
-    end
+    uri = redirect.keepSlash and uri or _M.without_slash(uri)
+    port = port or redirect.withPort and 443
     return "https://" .. name .. (port and ":" .. port or "") .. uri
 end
 

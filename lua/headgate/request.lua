@@ -326,7 +326,27 @@ function _M.new(o)
         return hand_over(route, upstream, id, target, r)
     end
 
+    --- Send a request that ended in r.status to another upstream.
+    -- @treturn boolean false if that one cannot take it
+    local function divert(r, id, target)
+        local upstream = upstreams:get(id, state:stamp())
+        if not upstream or upstream.count == 0 or upstream.outside and not count_round() then
+            return false
+        end
+        if r.forwarded then
+            o.peers:finished(handover.upstream(), r.status, get)
+            var.headgate_peer = ""
+            handover.give(id)
+        end
+        if not let_in(upstream) then
+            return false
+        end
+        hand_over({}, upstream, id, target, r)
+        return true
+    end
+
     local phase = {
+        divert = divert,
         ngx = ngx, get = get, clients = o.clients, body = body_length, note = o.note,
         answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
     }

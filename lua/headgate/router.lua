@@ -21,6 +21,7 @@ local MAX_NAME_BYTES = 253
 local FIELDS = {
     "unavailable", "weights", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
+    "capturing", "made_by",
 }
 -- anchored, case-insensitive, compiled by the JIT of PCRE, once.
 _M.REGEX_OPTIONS = "aijo"
@@ -32,9 +33,12 @@ _M.PATTERN = -1
 local function opened(pushed)
     local guarded = pushed.guarded or pushed.stepped
     if not guarded then
+        pushed.capturing = pushed.rewrite and true
         return pushed
     end
     guarded.source, guarded.unavailable = pushed.source, "guarded"
+    guarded.capturing = (guarded.rewrite or guarded.steps) and true
+    guarded.made_by = guarded.steps and pushed.source
     if guarded.steps and guarded.redirect then
         -- Some steps come before the redirect: steps.lua makes it.
         guarded.to_https, guarded.redirect = guarded.redirect, nil
@@ -283,7 +287,7 @@ end
 local function run(self, host, regex, path)
     local pattern, route = regex[1], host[regex[2]]
     local found, err
-    if route.rewrite then
+    if route.capturing then
         found, err = self.re_match(path, pattern, _M.REGEX_OPTIONS)
         if found then
             found[_M.PATTERN] = pattern
@@ -357,7 +361,7 @@ end
 -- @tparam table host of host()
 -- @tparam string path normalised and decoded ($uri)
 -- @treturn[1] table route
--- @treturn[1] table captures of its regex, when the route rewrites; otherwise not to be used
+-- @treturn[1] table captures of its regex, if the route rewrites or has steps
 -- @treturn[2] nil when there is none
 -- @treturn[3] nil, nil, string why a regex could not be run
 function _M:match(host, path)

@@ -10,17 +10,18 @@
 --   access(conf, r)     after that list
 --   choose(conf, r)     may set r.backend to the ID of an upstream
 --   send(conf, r)       when the request is about to go to a peer
+--   error(conf, r)      when nginx looks for an error page for r.status; true if there is one
 --   header(conf, r)     for every response, including those of the gateway
 --   log(conf, r)        at the end of every request
 --
--- r is the request: host, route, path, captures, stamp, explaining, and the methods below. A step
--- keeps its state in r[kind]. Hooks from first to send may yield, unless r.explaining is set, and
--- end the request by returning true.
+-- r is the request: host, route, path, captures, stamp, explaining, forwarded (once it has a
+-- backend), and the methods below. A step keeps its state in r[kind]. Hooks from first to send may
+-- yield, unless r.explaining is set, and end the request by returning true.
 local admits = require("headgate.clients").admits
 
 local _M = {}
 
-local HOOKS = { "first", "limit", "access", "choose", "send", "header", "log" }
+local HOOKS = { "first", "limit", "access", "choose", "send", "error", "header", "log" }
 
 local request = {}
 local request_mt = { __index = request }
@@ -141,8 +142,8 @@ local function refused(r, plan)
     return plan.access and plan.access(r)
 end
 
---- @tparam table o kinds: of load(); place: see handover.lua; state; report
--- @treturn table begin(r), for the router; current(); and the phases run(), header() and log()
+--- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit
+-- @treturn table begin(r), for the router; and the phases run(), error(status), header() and log()
 function _M.new(o)
     local place = o.place
     -- Not ngx.ctx, which ngx.exec and error_page clear.
@@ -168,8 +169,16 @@ function _M.new(o)
         return true
     end
 
-    function self.current()
-        return requests[place()]
+    function self.error(status)
+        local r = requests[place()]
+        local hook = r and r.route.plan.error
+        if not hook then
+            return o.exit(status)
+        end
+        r.status = status
+        if not hook(r) then
+            return o.exit(r.status)
+        end
     end
 
     function self.run()
@@ -190,6 +199,7 @@ function _M.new(o)
             return
         end
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
+        r.forwarded = true
         if plan.send then
             plan.send(r)
         end

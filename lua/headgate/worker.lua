@@ -180,7 +180,7 @@ local own_bodies = config.body_space and bodies.new({
 }) or nil
 
 local own_steps = steps.new({
-    place = handed.place, state = view, report = own_report,
+    place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = steps.load({
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
         clients = client_lists, peers = own_peers, counters = own_counters, config = config,
@@ -256,6 +256,9 @@ end
 
 --- rewrite_by_lua and header_filter_by_lua of routes with steps, and their log_by_lua in explain.
 _M.run_steps, _M.filter_steps, _M.end_steps = own_steps.run, own_steps.header, own_steps.log
+
+--- rewrite_by_lua of their error pages: function(status).
+_M.error_page = own_steps.error
 
 --- log_by_lua of routes with steps.
 function _M.log_steps()

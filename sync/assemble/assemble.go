@@ -228,7 +228,21 @@ func Build(c config.Config) compose.Options {
 		Reach:               c.Reach.Mode,
 		Reconnect:           time.Duration(c.Reach.ConnectTimeout),
 		ProfileName:         nginxconf.ProfileName,
+
+		AllowedResponseHeaders: c.AllowedResponseHeaders,
+		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
+		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
 	}
+}
+
+// objectKeys splits each "namespace/name".
+func objectKeys(names ...string) []snapshot.Key {
+	var keys []snapshot.Key
+	for _, text := range names {
+		namespace, name, _ := strings.Cut(text, "/")
+		keys = append(keys, snapshot.Key{Namespace: namespace, Name: name})
+	}
+	return keys
 }
 
 // vips are the addresses that the edge hosts share.

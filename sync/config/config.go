@@ -36,6 +36,9 @@ type Config struct {
 
 	TrustedProxies         []netip.Prefix `mapstructure:"trustedProxies"`
 	UseForwardedHeaders    bool           `mapstructure:"useForwardedHeaders"`
+	AllowedResponseHeaders []string       `mapstructure:"allowedResponseHeaders"`
+	SharedConfigMaps       []string       `mapstructure:"sharedConfigMaps"`
+	ErrorBackend           string         `mapstructure:"errorBackend"`
 	SSLRedirect            bool           `mapstructure:"sslRedirect"`
 	NoTLSRedirectLocations []string       `mapstructure:"noTLSRedirectLocations"`
 	HSTS                   HSTS           `mapstructure:"hsts"`

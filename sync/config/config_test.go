@@ -65,6 +65,9 @@ func TestGoodValues(t *testing.T) {
 			c.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}
 		}},
 		{"useForwardedHeaders: true", func(c *Config) { c.UseForwardedHeaders = true }},
+		{"allowedResponseHeaders: [X-A]", func(c *Config) { c.AllowedResponseHeaders = []string{"X-A"} }},
+		{"sharedConfigMaps: [a/b]", func(c *Config) { c.SharedConfigMaps = []string{"a/b"} }},
+		{"errorBackend: a/b", func(c *Config) { c.ErrorBackend = "a/b" }},
 		{"sslRedirect: false", func(c *Config) { c.SSLRedirect = false }},
 		{"noTLSRedirectLocations: [/x]", func(c *Config) { c.NoTLSRedirectLocations = []string{"/x"} }},
 		{"hsts: {enabled: false, maxAge: 5m, includeSubdomains: false, preload: true}", func(c *Config) {
@@ -178,6 +181,7 @@ func TestBadValues(t *testing.T) {
 		{"trustedProxies: [all]", `F:1: trustedProxies[0]: "all" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
 		{"trustedProxies: [\"::ffff:10.0.0.0/104\"]", `F:1: trustedProxies[0]: "::ffff:10.0.0.0/104" mixes IPv4 and IPv6: write the IPv4 network`},
 		{"useForwardedHeaders: 1", `F:1: useForwardedHeaders: "1" where true or false is expected`},
+		{"errorBackend: x", `F:1: errorBackend: "x" is not the name of a Service: write namespace/name`},
 		{"noTLSRedirectLocations: [x]", `F:1: noTLSRedirectLocations[0]: "x" is not a path prefix: write one that begins with '/' and has no spaces`},
 		{"hsts: {maxAge: 31536000}", `F:1: hsts.maxAge: "31536000" where a duration such as 20ms or 60s is expected`},
 		{"hsts: {maxAge: 1500ms}", "F:1: hsts.maxAge: 1.5s is not in whole seconds (RFC 6797): write one such as 31536000s"},

@@ -5,5 +5,5 @@ import "headgate/gateway/snapshot"
 // Features selects the optional kinds that are watched and granted. Nodes are read in every mode, because any Service
 // may ask for NodePorts.
 func (c Config) Features() []snapshot.Feature {
-	return []snapshot.Feature{snapshot.NodeAddresses, snapshot.PodBlocks}
+	return []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses, snapshot.PodBlocks}
 }

@@ -16,14 +16,16 @@ import (
 // What names may look like. Values that reach nginx.conf (paths, the user) are kept to bytes that mean
 // nothing to nginx.
 var (
-	dnsLabel   = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
-	dnsName    = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$`)
-	controller = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9/_.-]+$`)
-	className  = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
-	safePath   = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)
-	userName   = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
-	luaSearch  = regexp.MustCompile(`^[A-Za-z0-9/._+?;-]+$`)
-	urlPath    = regexp.MustCompile(`^/[!-~]*$`)
+	dnsLabel       = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+	dnsName        = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$`)
+	controller     = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9/_.-]+$`)
+	className      = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
+	safePath       = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)
+	userName       = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
+	luaSearch      = regexp.MustCompile(`^[A-Za-z0-9/._+?;-]+$`)
+	responseHeader = regexp.MustCompile(`^[\w-]+$`)
+	objectKey      = regexp.MustCompile(`^[a-z0-9-]+/[a-z0-9.-]+$`)
+	urlPath        = regexp.MustCompile(`^/[!-~]*$`)
 )
 
 // maxRuntimeDir leaves room for "/proxy/control.sock" within the 107 bytes of a unix socket's path (unix(7)),
@@ -197,6 +199,11 @@ func (v *checker) http(c *Config) {
 	within(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second))
 	if time.Duration(c.HSTS.MaxAge)%time.Second != 0 {
 		v.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
+	}
+	v.each("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader, "a header name: write letters, digits, '-' and '_'")
+	v.each("sharedConfigMaps", c.SharedConfigMaps, objectKey, "the name of a ConfigMap: write namespace/name")
+	if c.ErrorBackend != "" {
+		v.match("errorBackend", c.ErrorBackend, objectKey, "the name of a Service: write namespace/name")
 	}
 	if c.DefaultCertificate != "" {
 		namespace, name, found := strings.Cut(c.DefaultCertificate, "/")

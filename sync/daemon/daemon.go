@@ -183,7 +183,8 @@ func (d *daemon) buildLoop(binary string) {
 	builder.Remember(kept)
 	d.explain = newExplainService(d, f.layout)
 	c := reconcile.Config{
-		Source: d.guard, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, Proxy: d.proxy, StateLog: d.stateLog,
+		Source: d.guard, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
+		Proxy: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: room(d.log, "reconcile"),
 	}
 	d.ways = podreach.New(podreach.Config{

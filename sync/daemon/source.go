@@ -38,8 +38,8 @@ type source struct {
 	// signs tell whether a loss may be none, and relist has everything read once more; it may be nil.
 	signs  func() lossguard.Signs
 	relist func()
-	// secrets reads those that Ingresses name for TLS to peers; nil where all are read.
-	secrets reconcile.Secrets
+	// secrets and configMaps read those that Ingresses name; nil where all are read.
+	secrets, configMaps reconcile.Named
 }
 
 // guarded puts the guard in front of what is read.
@@ -116,6 +116,7 @@ func newCluster(c config.Config, version string, log *slog.Logger) (source, erro
 		signs:      func() lossguard.Signs { return assemble.ClusterSigns(cluster.Health()) },
 		relist:     cluster.Relist,
 		secrets:    cluster,
+		configMaps: cluster.ConfigMaps(),
 	}
 	if !c.Status.Enabled {
 		return s, nil

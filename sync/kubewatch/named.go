@@ -143,18 +143,20 @@ func (n *named) follow() bool {
 
 // toWatch leaves out what the lists hold, and what is too much.
 func (n *named) toWatch() (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
-	var opaque []snapshot.Key
+	listed := func(key snapshot.Key) bool { return n.tables.has(identity{secretKind, key}) }
+	return shareWatches(slices.DeleteFunc(slices.Clone(n.wanted), listed))
+}
+
+// shareWatches gives each namespace a fair share of maxNamed watches.
+func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
 	counts := make(map[string]int64)
-	for _, key := range n.wanted {
-		if !n.tables.has(identity{secretKind, key}) {
-			opaque = append(opaque, key)
-			counts[key.Namespace]++
-		}
+	for _, key := range keys {
+		counts[key.Namespace]++
 	}
 	share := fairshare.Level(slices.Collect(maps.Values(counts)), maxNamed)
 	watched = make(map[snapshot.Key]struct{})
 	given := make(map[string]int64)
-	for _, key := range opaque {
+	for _, key := range keys {
 		if given[key.Namespace] == share {
 			left = append(left, key)
 			continue

@@ -39,6 +39,8 @@ type session struct {
 	addresses *serverAddresses
 	named     *named
 
+	configMaps *configMaps
+
 	changed func() // what the tables hold is different
 	lease   snapshot.Key
 
@@ -96,6 +98,7 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 	if s.client, err = kubernetes.NewForConfigAndClient(cluster, s.http); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
+	s.configMaps = &configMaps{session: s, watches: map[snapshot.Key]*configMapWatch{}}
 	s.named = &named{
 		client: s.client, log: s.log, tables: s.tables, memo: memo, changed: changed, failed: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{},
@@ -110,6 +113,9 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 func (s *session) addInformers(config Config) error {
 	var errs []error
 	for _, kind := range snapshot.KindsFor(config.Features) {
+		if kind.ByName {
+			continue
+		}
 		if kind.Optional() {
 			errs = append(errs, s.addOptional(kind, config))
 			continue
@@ -190,6 +196,7 @@ func (s *session) stop() {
 	s.stopping.Store(true) // what breaks off now is no trouble
 	s.cancel()
 	s.named.stop()
+	s.configMaps.stop()
 	s.running.Wait()
 	utilnet.CloseIdleConnectionsFor(s.http.Transport)
 }
@@ -214,6 +221,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	}
 	s.awaitOptionals(ctx)
 	s.named.begin(ctx)
+	s.configMaps.begin(ctx)
 	looked := make(chan struct{})
 	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(looked) }) })
 	select {

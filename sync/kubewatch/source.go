@@ -61,13 +61,14 @@ type Source struct {
 	token   fingerprint             // of the tokenFile when the last session began; owned by Run
 	current atomic.Pointer[session] // the one that answers; nil before the first complete one
 
-	mu        sync.Mutex // guards what follows
-	candidate *session
-	renewing  bool           // candidate goes the same way as the session in use, anew
-	sure      bool           // candidate was asked for by Relist: nothing is wrong
-	wanted    []snapshot.Key // by Want
-	trouble   string         // why the kubeconfig cannot be used, "" if it can
-	since     time.Time
+	mu               sync.Mutex // guards what follows
+	candidate        *session
+	renewing         bool           // candidate goes the same way as the session in use, anew
+	sure             bool           // candidate was asked for by Relist: nothing is wrong
+	wanted           []snapshot.Key // by Want
+	wantedConfigMaps []snapshot.Key
+	trouble          string // why the kubeconfig cannot be used, "" if it can
+	since            time.Time
 }
 
 // New makes a Source; it reads nothing before Run. An error means a Config that cannot work.
@@ -260,7 +261,8 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	old := s.candidate
 	s.candidate, s.renewing = fresh, loaded.print == s.print
 	s.sure = s.sure && s.renewing
-	fresh.named.want(s.wanted) //nolint:contextcheck // its watches live as long as its session
+	fresh.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
+	fresh.named.want(s.wanted)                //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
 	s.print = loaded.print
 	if old != nil {
@@ -328,6 +330,7 @@ func (s *Source) swap() {
 		s.signs.mark("everything was read over a new connection")
 	}
 	if old := s.current.Load(); old != nil && old.host == fresh.host {
+		fresh.configMaps.inherit(old.tables.snapshot())
 		fresh.tables.inherit(old.tables.snapshot())
 	}
 	old := s.current.Swap(fresh)

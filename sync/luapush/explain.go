@@ -78,6 +78,8 @@ type RouterView struct {
 	Client   string        `json:"client"`
 	Route    *RouteView    `json:"route"`
 	Upstream *UpstreamView `json:"upstream"`
+	// Notes say what the steps of the route did. If one of them answered, the last note says why.
+	Notes []string `json:"notes"`
 }
 
 // RouteView is a route as the router has it.

@@ -44,9 +44,9 @@ type Checker interface {
 	Delayed() []string
 }
 
-// Secrets reads Secrets that a source does not read by itself, as soon as they are named; *kubewatch.Source does. They stand in
+// Named reads objects that a source does not read by itself, as soon as they are named; *kubewatch.Source does. They stand in
 // its snapshots.
-type Secrets interface {
+type Named interface {
 	// Want gives true once all is known of them that can be; the source's Changed tells when that may be.
 	Want([]snapshot.Key) bool
 }
@@ -92,15 +92,16 @@ type StateLog interface {
 
 // Config is what the loop works with. Everything without a note is required.
 type Config struct {
-	Source   Source
-	Resolver Resolver // nil: ExternalNames stay unresolved
-	Checker  Checker  // nil: all peers are taken for well
-	Secrets  Secrets  // nil: the source has them all
-	Ways     Ways     // nil: nothing is probed
-	Builder  Builder
-	Proxy    Proxy
-	Control  Control
-	StateLog StateLog
+	Source     Source
+	Resolver   Resolver // nil: ExternalNames stay unresolved
+	Checker    Checker  // nil: all peers are taken for well
+	Secrets    Named    // nil: the source has them all
+	ConfigMaps Named    // likewise
+	Ways       Ways     // nil: nothing is probed
+	Builder    Builder
+	Proxy      Proxy
+	Control    Control
+	StateLog   StateLog
 
 	// Layout is how nginx.conf is rendered; its KeepProfiles are set by the loop.
 	Layout nginxconf.Layout
@@ -181,7 +182,7 @@ type Loop struct {
 	cleared  map[string]bool
 	why      error     // why the proxy cannot answer, as far as that is known; nil once it does
 	waiting  time.Time // since when the first pass waits for ExternalNames or probes
-	asking   asking    // for Secrets
+	asking   struct{ secrets, configMaps asking }
 	debounce debouncer
 	retry    backOff
 	rival    rivalry

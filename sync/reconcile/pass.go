@@ -109,7 +109,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if l.cfg.Checker != nil {
 		l.cfg.Checker.Want(r.Checks)
 	}
-	if l.waitForNames(s, r.ExternalNames) || l.waitForSecrets(r.PeerSecrets) || l.waitForWays() {
+	if l.waitForNames(s, r.ExternalNames) || l.waitForNamed(r) || l.waitForWays() {
 		return nil, nil
 	}
 	if len(r.UnknownRegexes) == 0 {
@@ -157,27 +157,32 @@ func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	return &s
 }
 
-// asking is since when Secrets are waited for, and which ones have been for long enough.
+// asking is since when named objects are waited for, and which ones have been for long enough.
 type asking struct {
 	since time.Time
 	given []snapshot.Key // up: sorted
 }
 
-// waitForSecrets holds a pass back for Secrets that are named for the first time.
-func (l *Loop) waitForSecrets(wanted []snapshot.Key) bool {
-	if l.cfg.Secrets == nil {
+// waitForNamed holds a pass back for Secrets and ConfigMaps that are named for the first time.
+func (l *Loop) waitForNamed(r *compose.Result) bool {
+	secrets := l.waitFor(l.cfg.Secrets, &l.asking.secrets, r.PeerSecrets)
+	return l.waitFor(l.cfg.ConfigMaps, &l.asking.configMaps, r.ConfigMaps) || secrets
+}
+
+func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
+	if source == nil {
 		return false
 	}
-	known := l.cfg.Secrets.Want(wanted)
+	known := source.Want(wanted)
 	isGiven := func(key snapshot.Key) bool {
-		_, given := slices.BinarySearchFunc(l.asking.given, key, snapshot.Key.Compare)
+		_, given := slices.BinarySearchFunc(a.given, key, snapshot.Key.Compare)
 		return given
 	}
 	if known || !slices.ContainsFunc(wanted, func(key snapshot.Key) bool { return !isGiven(key) }) {
-		waited := !l.asking.since.IsZero()
-		l.asking.since = time.Time{}
+		waited := !a.since.IsZero()
+		a.since = time.Time{}
 		if known {
-			l.asking.given = wanted // all of them were found out about once
+			a.given = wanted // all of them were found out about once
 		}
 		if waited {
 			l.retry.soon(time.Now(), 0) // what came may not stand in the snapshot of this pass yet
@@ -185,12 +190,12 @@ func (l *Loop) waitForSecrets(wanted []snapshot.Key) bool {
 		return waited
 	}
 	now := time.Now()
-	if l.asking.since.IsZero() {
-		l.asking.since = now
+	if a.since.IsZero() {
+		a.since = now
 	}
-	left := secretPatience - now.Sub(l.asking.since)
+	left := secretPatience - now.Sub(a.since)
 	if left <= 0 {
-		l.asking = asking{given: wanted}
+		*a = asking{given: wanted}
 		return false
 	}
 	l.retry.soon(now, left)

@@ -33,20 +33,10 @@ func TestRowsNotServedYet(t *testing.T) {
 		answer string
 		word   string // of what is told
 	}{
-		"W02 app-root":           {[]string{"app-root", "/foo"}, "200 echo", "served without it"},
-		"W03 permanent-redirect": {[]string{"permanent-redirect", "http://redirect.example.com"}, "200 echo", "served without it"},
-		"W05 temporal-redirect":  {[]string{"temporal-redirect", "http://t.example.com"}, "200 echo", "served without it"},
-		"W06 www":                {[]string{"from-to-www-redirect", "true"}, "200 echo", "served without it"},
-		"W14 x-forwarded-prefix": {[]string{"x-forwarded-prefix", "/test/value"}, "200 echo", "served without it"},
-		"W16 custom-headers":     {[]string{"custom-headers", "default/cm"}, "200 echo", "served without it"},
-		"W17 relative-redirects": {[]string{"relative-redirects", "true"}, "200 echo", "served without it"},
 		"A01 A03 basic-auth":     {[]string{"auth-type", "basic", "auth-secret", "x", "auth-realm", "x"}, "503", ""},
 		"A05 A07 A11 ext-auth":   {[]string{"auth-url", "http://auth.example.com/"}, "503", "answer 503"},
 		"A06 ext-auth-headers":   {[]string{"auth-url", "http://a.example.com", "auth-response-headers", "User, Foo"}, "503", ""},
 		"A10 global-auth":        {[]string{"enable-global-auth", "false"}, "200 echo", "served without it"},
-		"C01 C02 cors":           {[]string{"enable-cors", "true"}, "200 echo", "served without it"},
-		"E01 custom-errors":      {[]string{"custom-http-errors", "404,500"}, "200 echo", "served without it"},
-		"E02 default-backend":    {[]string{"default-backend", "echo"}, "200 echo", "served without it"},
 		"E06 limit-connections":  {[]string{"limit-connections", "8"}, "200 echo", "served without it"},
 		"I05 snippets-off":       {[]string{"server-snippet", "return 418;", "configuration-snippet", "return 418;"}, "200 echo", "served without it"},
 	}

@@ -63,6 +63,12 @@ func TestEveryKindIsRead(t *testing.T) {
 	c.Install(t, snapshot.Kinds()...)
 	c.Apply(t, samples(t))
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, allFeatures()), Features: allFeatures()})
+	sees(t, source, func(s *snapshot.Snapshot) error {
+		if !source.ConfigMaps().Want([]snapshot.Key{{Namespace: "default", Name: "sample"}}) {
+			return fmt.Errorf("the ConfigMap is not read yet: %v", s.ConfigMaps)
+		}
+		return nil
+	})
 	watched := sees(t, source, unread(func(snapshot.Kind) snapshot.Cause { return "" }))
 
 	folder, err := manifests.New(manifests.Config{Folders: []string{"testdata"}, StateDir: t.TempDir()})
@@ -121,7 +127,7 @@ func unread(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) er
 			causes[u.Kind] = u.Cause
 		}
 		for _, kind := range snapshot.Kinds() {
-			if kind.Optional() && causes[kind.Name] != want(kind) {
+			if kind.Optional() && !kind.ByName && causes[kind.Name] != want(kind) {
 				return fmt.Errorf("unread: %v, want %q for %s", s.Unread, want(kind), kind.Name)
 			}
 		}
@@ -162,8 +168,9 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 
 	expect(snapshot.Forbidden, snapshot.NotInstalled)
 	lines := doctor(t, configured(kubeconfig, nil, ""))["rbac"]
-	if len(lines) != 1 || lines[0].Verdict != check.Warn || !strings.Contains(lines[0].Message, "may not list, watch nodes") {
-		t.Errorf("doctor should warn about nodes only: %v", lines)
+	if len(lines) != 2 || lines[0].Verdict != check.Warn || !strings.Contains(lines[0].Message, "may not list, watch nodes") ||
+		lines[1].Verdict != check.Warn || !strings.Contains(lines[1].Message, "may not list, watch configmaps") {
+		t.Errorf("doctor should warn about nodes and ConfigMaps only: %v", lines)
 	}
 	c.Install(t, snapshot.Kinds()...)
 	c.Apply(t, samples(t))

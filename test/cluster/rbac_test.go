@@ -134,12 +134,12 @@ func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string
 	ctx, all := t.Context(), metav1.ListOptions{}
 	patch := []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}`)
 	for what, do := range map[string]func() error{
-		"ingresses":  func() error { _, err := client.NetworkingV1().Ingresses(namespace).List(ctx, all); return err },
-		"services":   func() error { _, err := client.CoreV1().Services(namespace).List(ctx, all); return err },
-		"slices":     func() error { _, err := client.DiscoveryV1().EndpointSlices(namespace).List(ctx, all); return err },
-		"secrets":    func() error { _, err := client.CoreV1().Secrets(namespace).List(ctx, all); return err },
-		"watch":      func() error { _, err := client.CoreV1().Secrets(namespace).Watch(ctx, all); return err },
-		"configmaps": func() error { _, err := client.CoreV1().ConfigMaps(namespace).List(ctx, all); return err },
+		"ingresses":           func() error { _, err := client.NetworkingV1().Ingresses(namespace).List(ctx, all); return err },
+		"services":            func() error { _, err := client.CoreV1().Services(namespace).List(ctx, all); return err },
+		"slices":              func() error { _, err := client.DiscoveryV1().EndpointSlices(namespace).List(ctx, all); return err },
+		"secrets":             func() error { _, err := client.CoreV1().Secrets(namespace).List(ctx, all); return err },
+		"watch":               func() error { _, err := client.CoreV1().Secrets(namespace).Watch(ctx, all); return err },
+		"deleting configmaps": func() error { return client.CoreV1().ConfigMaps(namespace).Delete(ctx, "any", metav1.DeleteOptions{}) },
 		"one secret": func() error {
 			if namespace == metav1.NamespaceAll {
 				return apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil) // there is no such request
@@ -312,6 +312,9 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 	}
 	if slices.Contains(without, "watch") {
 		source, log := watching(t, read)
+		if rule.Kind == "ConfigMap" {
+			source.ConfigMaps().Want([]snapshot.Key{{Namespace: shop, Name: "headers"}})
+		}
 		says(log, "resources: ["+rule.Resource+"], verbs: [list, watch]")
 		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
 			complete(t, source)

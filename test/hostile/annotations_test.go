@@ -42,6 +42,12 @@ func beside(name string) []string {
 		return []string{"backend-protocol", "HTTPS"}
 	case strings.HasPrefix(name, "proxy-ssl-"):
 		return []string{"backend-protocol", "HTTPS", "proxy-ssl-secret", "peers"}
+	case strings.HasPrefix(name, "cors-"):
+		return []string{"enable-cors", "true"}
+	case name == "x-forwarded-prefix":
+		return []string{"rewrite-target", "/y"}
+	case strings.HasPrefix(name, "proxy-redirect-"):
+		return []string{"proxy-redirect-from", "/a", "proxy-redirect-to", "/b"}
 	case strings.HasPrefix(name, "fastcgi-"):
 		return []string{"backend-protocol", "FCGI"}
 	case name == "proxy-busy-buffers-size", name == "proxy-buffers-number":
@@ -229,12 +235,21 @@ func dressedAnswer(t *testing.T, d dress, a answer) {
 	what := fmt.Sprintf("%s: %q", d.annotation, cut(d.value, 80))
 	switch a.status {
 	case http.StatusOK, http.StatusServiceUnavailable, http.StatusPermanentRedirect, http.StatusBadGateway, http.StatusGatewayTimeout, http.StatusNotFound:
+	case http.StatusMovedPermanently, http.StatusFound:
+		if !strings.HasSuffix(d.annotation, "-redirect") {
+			t.Errorf("%s: %s", what, a)
+		}
 	default:
 		t.Errorf("%s: %s", what, a)
 	}
 	for name, values := range a.header {
 		switch name {
 		case "Server", "Content-Type", "Content-Length", "Connection", "Date", "Location", "Strict-Transport-Security", "Retry-After":
+		case "Vary", "Access-Control-Allow-Origin", "Access-Control-Allow-Methods", "Access-Control-Allow-Headers",
+			"Access-Control-Allow-Credentials", "Access-Control-Expose-Headers", "Access-Control-Max-Age":
+			if !strings.Contains(d.annotation, "cors") || len(values) != 1 {
+				t.Errorf("%s: the answer has the header %s: %q", what, name, values)
+			}
 		case "Set-Cookie":
 			if c, err := http.ParseSetCookie(values[0]); err != nil || len(values) != 1 || len(c.Unparsed) > 0 {
 				t.Errorf("%s: Set-Cookie %q: %v", what, values, err)

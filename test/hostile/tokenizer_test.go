@@ -215,6 +215,9 @@ func (t *tokens) lua() (string, error) {
 // where its values come from.
 func directiveNames() map[string][]string {
 	profile := []string{"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header", "fastcgi_param", "fastcgi_index"}
+	// Steps and error pages; the only values are statuses.
+	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "log_by_lua_block", "lua_transform_underscores_in_response_headers",
+		"error_page", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
 	for _, module := range []string{"proxy", "grpc", "fastcgi"} {
 		for _, word := range []string{
 			"buffering", "request_buffering", "buffer_size", "buffers", "busy_buffers_size", "max_temp_file_size", "next_upstream", "pass",

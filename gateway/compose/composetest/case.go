@@ -58,6 +58,7 @@ type settings struct {
 	DefaultCertificate string            `json:"defaultCertificate"`
 	ServiceUpstream    bool              `json:"serviceUpstream"`
 	Verdicts           map[string]string `json:"verdicts"`
+	AllowedHeaders     []string          `json:"allowedHeaders"`
 	Hold               bool              `json:"hold"`
 }
 
@@ -106,6 +107,7 @@ func (s *settings) options() compose.Options {
 		maxBody = *s.MaxBodySize
 	}
 	return compose.Options{
+		AllowedResponseHeaders: s.AllowedHeaders,
 		Sources: []claim.Source{ingress.Source{
 			IngressClass:      "headgate",
 			ControllerNames:   []string{"headgate.io/ingress"},

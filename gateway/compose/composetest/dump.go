@@ -35,6 +35,9 @@ func Dump(r *compose.Result) []byte {
 	}
 	for _, f := range r.Model.FastCGI {
 		fmt.Fprintf(&w, "fastcgi %s index=%q\n", f.ID, f.Index)
+		for _, p := range f.Params {
+			fmt.Fprintf(&w, "  %+v\n", p)
+		}
 	}
 	for _, c := range r.Model.Clients {
 		fmt.Fprintf(&w, "clients %s ipv4=%v ipv6=%v\n", c.ID, c.IPv4, c.IPv6)

@@ -55,6 +55,8 @@ func (o *objects) add(document []byte) error {
 		})
 	case "Secret":
 		return decode(document, func(in *corev1.Secret) { o.Secrets = append(o.Secrets, snapshot.FromSecret(in)) })
+	case "ConfigMap":
+		return decode(document, func(in *corev1.ConfigMap) { o.ConfigMaps = append(o.ConfigMaps, snapshot.FromConfigMap(in)) })
 	case "TestCertificate":
 		return decode(document, func(in *CertificateSpec) { o.Secrets = append(o.Secrets, Certificate(*in)) })
 	case "Resolution":
@@ -93,6 +95,7 @@ func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 		Services:       arranged(o.Services, shuffle, func(v *snapshot.Service) string { return v.String() }),
 		EndpointSlices: arranged(o.shuffledSlices(shuffle), shuffle, func(v *snapshot.EndpointSlice) string { return v.String() }),
 		Secrets:        arranged(o.Secrets, shuffle, func(v *snapshot.Secret) string { return v.String() }),
+		ConfigMaps:     arranged(o.ConfigMaps, shuffle, func(v *snapshot.ConfigMap) string { return v.String() }),
 		Resolutions:    arranged(o.Resolutions, shuffle, func(v *snapshot.Resolution) string { return v.Name }),
 		Faults:         o.Faults,
 	}

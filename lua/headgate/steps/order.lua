@@ -1,10 +1,14 @@
 --- The kinds of steps, in the order in which each of their hooks is called. Every kind is a module
 -- in this folder.
 return {
+    -- First, so that it sees only the headers of the peer.
+    "response_rewrite",
+
     -- Checks of the connection.
     "client_certificate",
 
     -- Answers that need no backend.
+    "cors", "redirect",
 
     -- Limits and authentication.
 
@@ -12,4 +16,5 @@ return {
     "canary",
 
     -- Changes to requests and responses.
+    "error_pages", "request_headers", "response_headers",
 }

@@ -31,6 +31,14 @@ import (
 func stepsOfEverything() []model.Step {
 	return []model.Step{
 		// Answers and headers.
+		model.Redirect{Status: 301, To: "/new", Relative: true, Host: "b.test"},
+		model.CORS{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5},
+		model.RequestHeaders{Set: []model.Header{{Name: "A", Value: "b"}}, Connection: "close"},
+		model.ResponseHeaders{Set: []model.Header{{Name: "A", Value: "b"}}},
+		model.ResponseRewrite{
+			CookieDomain: model.Replacement{From: "a", To: "b"}, CookiePath: model.Replacement{From: "/a", To: "/b"}, Location: model.Replacement{From: "/c", To: "/d"},
+		},
+		model.ErrorPages{Statuses: "404", Upstream: "shop/web/80", Standby: true},
 
 		// Limits and authentication.
 
@@ -262,6 +270,7 @@ func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Steps`:       "the steps",
+		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
 		`.*\.Profile\.PeerHost`:    "upstream-vhost",
 		`.*\.Profile\.BodyMinutes`: "proxy-read-timeout and proxy-send-timeout",
 		`.*\.Source\.Service`:      "the name of the upstream",

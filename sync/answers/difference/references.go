@@ -111,6 +111,7 @@ func (p profiles) words(of model.Profile) []luastate.Setting {
 	size := cmp.Or(of.BufferSize, 4)
 	settings := []luastate.Setting{
 		{Name: "backend-protocol", Value: protocol},
+		{Name: "errors of peers are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
 		{Name: "proxy-http-version", Value: version},
 		{Name: "proxy-buffering", Value: onOff[of.Buffering]},
 		{Name: "proxy-request-buffering", Value: onOff[!of.RequestUnbuffered]},

@@ -28,6 +28,7 @@ type Outcome string
 const (
 	Backend  Outcome = "backend"  // a peer answers
 	Redirect Outcome = "redirect" // the gateway sends the client elsewhere
+	Answer   Outcome = "answer"   // the gateway answers by itself, and not with an error
 	Failure  Outcome = "error"    // the gateway answers with an error
 )
 
@@ -47,6 +48,7 @@ const (
 	ClientRefused    Reason = "ClientRefused"    // the route is not open to the client's address
 	BodyTooLarge     Reason = "BodyTooLarge"     // Content-Length is above the limit
 	NoEndpoints      Reason = "NoEndpoints"      // the service has nobody to answer
+	FilterRefused    Reason = "FilterRefused"    // a filter of the route, such as authentication, refuses the request
 	Unexplained      Reason = "Unexplained"      // none of these
 )
 
@@ -65,6 +67,8 @@ type Explanation struct {
 	Host     *Host   `json:"host,omitempty"`
 	Match    *Match  `json:"match,omitempty"`
 	Source   *Source `json:"source,omitempty"`
+	// Filters say what annotations such as enable-cors do to the request.
+	Filters []string `json:"filters,omitempty"`
 	// Location is where a redirect leads.
 	Location string    `json:"location,omitempty"`
 	Upstream *Upstream `json:"upstream,omitempty"`
@@ -283,6 +287,7 @@ func (e *explainer) route() {
 		e.Source.Origin = i.Origin
 	}
 	e.profile(v)
+	e.Filters = r.Notes
 	if s := e.seen.Sent; s != nil {
 		e.Sent = &Sent{Method: s.Method, URI: s.URI, Host: s.Host, Rewritten: v.Rewrites}
 	}

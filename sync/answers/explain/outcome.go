@@ -42,9 +42,19 @@ func (e *explainer) outcome() {
 		e.Why = fmt.Sprintf("the Content-Length is larger than the %d bytes that the route allows", e.Profile.MaxBodyBytes)
 	case r.Upstream != nil && r.Upstream.Count == 0:
 		e.noEndpoints()
+	case len(r.Notes) > 0:
+		e.answeredByStep(r.Notes[len(r.Notes)-1])
 	default:
 		e.Reason, e.Why = Unexplained, fmt.Sprintf("the proxy answers %d %s by itself; its error log says more", e.Status, http.StatusText(e.Status))
 	}
+}
+
+func (e *explainer) answeredByStep(why string) {
+	if e.Status < http.StatusBadRequest {
+		e.Outcome = Answer
+		return
+	}
+	e.Reason, e.Why = FilterRefused, why
 }
 
 // clientRefused names the address that was judged, which may be another one than that of the connection.

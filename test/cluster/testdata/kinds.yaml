@@ -41,3 +41,8 @@ apiVersion: cilium.io/v2
 kind: CiliumNode
 metadata: {name: sample}
 spec: {ipam: {podCIDRs: [10.244.1.0/24]}, health: {ipv4: 10.244.1.9}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {namespace: default, name: sample}
+data: {a: b}

@@ -1,6 +1,11 @@
 package annotations
 
-import "headgate/gateway/model"
+import (
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+)
 
 func fastCGIIndex() Annotation {
 	return Annotation{
@@ -24,5 +29,17 @@ func fastCGIIndex() Annotation {
 			}
 			return ""
 		},
+	}
+}
+
+func fastCGIParams() Annotation {
+	return Annotation{
+		Name: "fastcgi-params-configmap",
+		Doc: "Sends each entry of a ConfigMap as a parameter, with backend-protocol FCGI. Values may contain $" +
+			strings.Join(model.FastCGIVariables(), ", $") + ". The paths answer 503 if the ConfigMap is missing, wrong or larger than 8 KiB. " +
+			"A change reloads nginx.",
+		Values: configMapValues, Default: "the standard parameters", Example: "php-params", Risk: Medium, Scope: Paths,
+		parse: inRefs(func(v *Values) *claim.Ref { return &v.FastCGIParams }),
+		idle:  fastCGIIndex().idle,
 	}
 }

@@ -1,0 +1,47 @@
+package annotations
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// maxEntries bounds a List.
+const maxEntries = 256
+
+// List holds the usable entries of a list in which a wrong entry costs only itself.
+type List struct {
+	Entries []string
+	// Skipped says what is wrong with the first entry that was left out, or is "".
+	Skipped string
+}
+
+func splitEntries(value string) []string {
+	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
+// inLists makes a parse function for a List; entry checks and normalizes one entry.
+func inLists(entry func(string) (string, error), field func(*Values) *List) func(string, *Values) error {
+	return func(value string, into *Values) error {
+		words := splitEntries(value)
+		if len(words) == 0 {
+			return errors.New("the list is empty; write an entry or remove the annotation")
+		}
+		var list List
+		if len(words) > maxEntries {
+			words, list.Skipped = words[:maxEntries], fmt.Sprintf("the list has %d entries; only the first %d are used", len(words), maxEntries)
+		}
+		for _, word := range words {
+			switch parsed, err := entry(word); {
+			case err == nil && !slices.Contains(list.Entries, parsed):
+				list.Entries = append(list.Entries, parsed)
+			case err != nil && list.Skipped == "":
+				list.Skipped = err.Error() + "; the entry is ignored"
+			}
+		}
+		*field(into) = list
+		return nil
+	}
+}

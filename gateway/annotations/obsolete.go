@@ -1,0 +1,17 @@
+package annotations
+
+// obsoleteFamily lists the annotations that are accepted, reported, and have no effect.
+func obsoleteFamily() []Annotation {
+	obsolete := func(name, why string) Annotation {
+		return Annotation{
+			Name: name, Doc: "Has no effect: " + why + ".",
+			Values: boolValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, lenient: true,
+			parse: inBooleans(func(*Values, bool) {}),
+			idle:  func(*Values) string { return why + "; remove it" },
+		}
+	}
+	return []Annotation{
+		obsolete("http2-push-preload", "nginx and browsers have dropped HTTP/2 push, so ingress-nginx ignores it too"),
+		obsolete("enable-rewrite-log", "rewrites are not logged, but headgate explain shows what becomes of a path"),
+	}
+}

@@ -1,0 +1,59 @@
+package nginxconf
+
+import (
+	"slices"
+
+	"headgate/gateway/model"
+)
+
+const badGateway, gatewayTimeout = 502, 504
+
+// errorStatuses are those that lead from a profile to an error page. A 502 may stand for a time-out (see refusedRetry).
+func (p profile) errorStatuses() []int {
+	statuses := p.ErrorPages.List()
+	if slices.Contains(statuses, gatewayTimeout) && !slices.Contains(statuses, badGateway) {
+		statuses = append(statuses, badGateway)
+	}
+	return statuses
+}
+
+func errorLocation(status int) value { return join{literal("@headgate_error_"), number(status)} }
+
+// errorPages writes where the errors of a profile with steps go.
+func errorPages(w *writer, p profile) {
+	statuses := p.errorStatuses()
+	for _, status := range statuses {
+		w.directive("error_page", number(status), literal("="), errorLocation(status))
+	}
+	switch {
+	case !p.InterceptErrors:
+		// Only here: with interception, this would also replace a 502 that a peer sent.
+		if !slices.Contains(statuses, badGateway) {
+			w.lines("error_page 502 = @headgate_refused_steps;")
+		}
+	case p.Protocol == model.ProtocolFastCGI:
+		w.lines("fastcgi_intercept_errors on;")
+	case p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS:
+		w.lines("proxy_intercept_errors on;")
+	}
+}
+
+// errorLocations writes one location for each status in use, because nginx forgets the status on the way there.
+func (c conf) errorLocations(w *writer) {
+	var statuses []int
+	for _, p := range c.profiles {
+		statuses = append(statuses, p.errorStatuses()...)
+	}
+	slices.Sort(statuses)
+	const none = literal(`""`)
+	for _, status := range slices.Compact(statuses) {
+		w.block(func() {
+			w.block(func() { w.directive("headgate.error_page(", number(status), literal(")")) }, "rewrite_by_lua_block")
+			c.responsePhases(w)
+			for _, h := range append(c.peerHeaders(), header{"Connection", none}, header{"Content-Length", none}, header{"Transfer-Encoding", none}) {
+				w.directive("proxy_set_header", h.name, h.value)
+			}
+			w.lines("proxy_pass_request_body off;", "proxy_buffering off;", "proxy_pass http://$hg_pool;")
+		}, "location", errorLocation(status))
+	}
+}

@@ -1,0 +1,34 @@
+--- Sets headers of every response (model.ResponseHeaders).
+local _M = {}
+
+function _M.new(env)
+    local ngx = env.ngx
+    local hooks = {}
+
+    function hooks.build(conf)
+        local names = {}
+        for i, header in ipairs(conf.set) do
+            names[i] = header[1]
+            header.value = header[2] ~= "" and header[2] or nil
+            conf.hsts = conf.hsts or header[1]:lower() == "strict-transport-security"
+        end
+        conf.note = "the response gets the headers " .. table.concat(names, ", ")
+    end
+
+    function hooks.first(conf, r)
+        r:note(conf.note)
+    end
+
+    function hooks.header(conf)
+        for i = 1, #conf.set do
+            ngx.header[conf.set[i][1]] = conf.set[i].value
+        end
+        if conf.hsts and env.get("headgate_secure") == "1" then
+            ngx.var.headgate_secure = "" -- or nginx would add a second one
+        end
+    end
+
+    return hooks
+end
+
+return _M

@@ -1,0 +1,84 @@
+package acceptance
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// byPath answers with the status in the path, hangs up for /broken, and never answers /silent.
+func byPath(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/silent" {
+		<-r.Context().Done()
+	}
+	status, err := strconv.Atoi(r.URL.Path[1:])
+	if err != nil {
+		hangUp(w, r)
+	}
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, "from the app")
+}
+
+// Rows E01 and E02.
+func TestErrorPages(t *testing.T) {
+	g := start(t, "errorBackend: default/global\n")
+	const statuses, standby, allow = "custom-http-errors", "default-backend", "allowlist-source-range"
+	site := func(name, service string, pairs ...string) string {
+		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
+	}
+	// With a limit on both Services, requests that stayed counted would soon show as 503.
+	limited := func(service string) string {
+		return strings.Replace(service, "metadata: {", `metadata: {annotations: {headgate.io/max-requests: "5", headgate.io/eject: "off"}, `, 1)
+	}
+	objects := join(limited(g.serving("app", http.Serve, byPath)), limited(g.service("pages")), g.service("echo"),
+		"apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{name: web, port: 80}]}",
+		site("shop", "app", statuses, "404, 500,413", standby, "pages", "enable-cors", "true", "proxy-body-size", "1k"),
+		site("own", "app", statuses, "404,502", standby, "pages", "disable-proxy-intercept-errors", "true"),
+		site("slow", "app", statuses, "504", standby, "pages", "proxy-read-timeout", "1"),
+		site("global", "app", statuses, "404"),
+		site("closed", "app", statuses, "403", standby, "pages", allow, "192.0.2.0/24"),
+		site("self", "echo", statuses, "403", standby, "echo", allow, "192.0.2.0/24"),
+		site("empty", "empty", standby, "pages"), site("missing", "missing", standby, "pages"),
+		site("nobody", "empty", statuses, "503"), site("neither", "empty", standby, "missing"),
+	)
+	g.apply(join(objects, g.service("global")))
+	g.settled()
+	for range 12 {
+		a := g.wants("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1", "X-Request-ID: seven", "Remote-User: root")
+		g.carries(a.echoed.Header, "X-Code", "404", "X-Format", "text/html", "X-Original-URI", "/404?a=b", "X-Namespace", "default",
+			"X-Ingress-Name", "shop", "X-Service-Name", "app", "X-Service-Port", "80", "X-Request-ID", "seven", "Remote-User", "")
+		g.carries(a.header, "Access-Control-Allow-Origin", "*")
+		if a.echoed.URI != "/?a=b" || a.echoed.Host != "shop.test" {
+			t.Fatalf("the page was asked for as %+v", a.echoed)
+		}
+	}
+	for size, code := range map[int]string{100: "500", 5000: "413"} {
+		g.carries(g.ask(request{url: "http://shop.test/500", method: "POST", body: strings.Repeat("x", size)}).echoed.Header, "X-Code", code)
+	}
+	for url, want := range map[string][2]string{
+		"own.test/broken": {"200 pages", "502"}, "slow.test/silent": {"200 pages", "504"}, "shop.test/broken": {"502"},
+		"global.test/404": {"200 global", "404"}, "nobody.test/": {"200 global", "503"},
+		"closed.test/200": {"200 pages", "403"}, "self.test/": {"403"}, "neither.test/": {"503"},
+	} {
+		g.carries(g.wants("http://"+url, want[0]).echoed.Header, "X-Code", want[1])
+	}
+	for _, url := range []string{"shop.test/200", "shop.test/502", "shop.test/403", "own.test/404"} {
+		if a := g.wants("http://"+url, url[len(url)-3:]); a.body != "from the app" {
+			t.Errorf("%s: body %q", url, a.body)
+		}
+	}
+	for _, name := range []string{"empty", "missing"} {
+		a := g.wants("http://"+name+".test/alma/armud", "200 pages")
+		g.carries(a.echoed.Header, "X-Code", "503", "X-Service-Name", name)
+		if a.echoed.URI != "/alma/armud" {
+			t.Errorf("%s: the default backend gets %s", name, a.echoed.URI)
+		}
+	}
+	g.apply(join(objects, slice("empty-1", "empty", endpoint("echo", ""))))
+	g.carries(g.wants("http://empty.test/", "200 echo").echoed.Header, "X-Code", "")
+	if a := g.wants("http://global.test/404", "404"); a.body == "from the app" {
+		t.Error("without a Service for pages, the error of the peer gets through")
+	}
+}

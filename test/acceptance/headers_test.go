@@ -1,0 +1,131 @@
+package acceptance
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/fcgi" //nolint:gosec // G504 concerns Go before 1.6.3
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func configMapOf(name, data string) string {
+	return fmt.Sprintf("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%s}\n", name, data)
+}
+
+// serving makes the backend of a Service something other than an echo.
+func (g *gateway) serving(name string, serve func(net.Listener, http.Handler) error, handler http.HandlerFunc) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	go func() { _ = serve(listener, handler) }()
+	g.owner.Cleanup(func() { _ = listener.Close() })
+	g.echoes[name] = &echo{name: name, address: listener.Addr().String()}
+	return g.service(name)
+}
+
+func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+
+// Rows C01 and C02.
+func TestCORS(t *testing.T) {
+	g := start(t, "")
+	const on, origins, ac = "enable-cors", "cors-allow-origin", "Access-Control-"
+	g.apply(join(g.service("echo"), g.serving("broken", http.Serve, hangUp),
+		annotated("any", on, "true", "proxy-body-size", "1k"), annotated("plain"),
+		annotated("list", on, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com", "cors-allow-credentials", "false",
+			"cors-allow-methods", "GET", "cors-allow-headers", "X-A", "cors-expose-headers", "*, X-B", "cors-max-age", "0"),
+		annotated("wrong", on, "true", origins, "https://a.com/"),
+		annotated("closed", on, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
+		ingress("broken", "broken.test", "/", "Prefix", "broken", annotations(on, "true")),
+	))
+	g.settled()
+	for _, c := range []struct {
+		request
+		status int
+	}{
+		{request{url: "http://any.test/"}, 200}, {request{url: "http://any.test/", method: "OPTIONS"}, 204},
+		{request{url: "http://any.test/", method: "POST", body: strings.Repeat("x", 2000)}, 413},
+		{request{url: "http://closed.test/", method: "OPTIONS"}, 204}, {request{url: "http://closed.test/"}, 308},
+		{request{url: "https://closed.test/"}, 403}, {request{url: "http://broken.test/"}, 502},
+	} {
+		a := g.ask(c.request)
+		if a.status != c.status {
+			t.Errorf("%s %s: status %d, want %d", c.method, c.url, a.status, c.status)
+		}
+		g.carries(a.header, ac+"Allow-Origin", "*", ac+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
+			ac+"Allow-Credentials", "true", ac+"Max-Age", "1728000", "Vary", "")
+	}
+	for _, origin := range []string{"https://a.com", "https://A.com", "https://b.com:8080", "https://x-1.c.com"} {
+		g.carries(g.wants("http://list.test/", "200 echo", "Origin: "+origin).header, ac+"Allow-Origin", origin, "Vary", "Origin",
+			ac+"Allow-Credentials", "", ac+"Allow-Methods", "GET", ac+"Allow-Headers", "X-A", ac+"Expose-Headers", "*, X-B", ac+"Max-Age", "0")
+	}
+	for _, origin := range []string{"https://b.com", "http://a.com", "https://a.com.x.test", "https://c.com", "https://x.y.c.com", "https://*.c.com", "null"} {
+		a := g.ask(request{url: "http://list.test/", method: "OPTIONS", header: []string{"Origin: " + origin}})
+		g.carries(a.header, ac+"Allow-Origin", "", "Vary", "Origin")
+		g.carries(a.echoed.Header, "Origin", origin)
+	}
+	for _, host := range []string{"wrong", "plain"} {
+		g.carries(g.wants("http://"+host+".test/", "200 echo", "Origin: https://x.test").header, ac+"Allow-Origin", "")
+	}
+	g.reportsOnce("wrong", "InvalidAnnotation", "is not an origin")
+	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
+		out, err := exec.CommandContext(t.Context(), binary, "explain", "--config", filepath.Join(g.dir, "headgate.yaml"), "--method", method, "http://any.test/").CombinedOutput()
+		if err != nil || !strings.Contains(string(out), want) {
+			t.Errorf("explain %s: %v\n%s", method, err, out)
+		}
+	}
+}
+
+// Rows W14 and W16, and the other annotations that change headers.
+func TestHeaderAnnotations(t *testing.T) {
+	g := start(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
+	objects := join(g.service("echo"),
+		g.serving("app", http.Serve, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header()["Set-Cookie"] = []string{"path=/; Path=/a; domain=.App.internal", "b=2; Domain=other.internal"}
+			w.Header().Set("Location", "http://app.internal/login")
+			w.Header().Set("Refresh", "5; url=http://app.internal/next")
+			w.WriteHeader(http.StatusFound)
+		}),
+		g.serving("php", fcgi.Serve, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("X-Params", fcgi.ProcessEnv(r)["SCRIPT_FILENAME"]+" "+fcgi.ProcessEnv(r)["ODD"])
+		}),
+		ingress("prefix", "prefix.test", "/(shop)/(.*)", "ImplementationSpecific", "echo", annotations("rewrite-target", "/$2", "x-forwarded-prefix", "/test/$1")),
+		annotated("idle", "x-forwarded-prefix", "/test/value", "connection-proxy-header", "keep-alive"),
+		ingress("custom", "custom.test", "/", "Prefix", "echo", annotations("custom-headers", "default/headers"), tlsSection("", "custom.test")),
+		annotated("refused", "custom-headers", "refused"), configMapOf("refused", "Server: x"),
+		annotated("shared", "custom-headers", "edge/shared"), configMapOf("shared, namespace: edge", "X: shared"),
+		annotated("private", "custom-headers", "edge/private"), configMapOf("private, namespace: edge", "X: private"),
+		ingress("app", "app.test", "/", "Prefix", "app", annotations("proxy-cookie-path", "/ /shop/", "proxy-cookie-domain", "app.internal $host",
+			"proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/shop/")),
+		ingress("relative", "relative.test", "/", "Prefix", "app",
+			annotations("proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/", "relative-redirects", "true")),
+		ingress("php", "php.test", "/", "Prefix", "php", annotations("backend-protocol", "FCGI", "fastcgi-params-configmap", "php", "custom-headers", "edge/shared")),
+		configMapOf("php", `SCRIPT_FILENAME: /www$fastcgi_script_name, ODD: '"; } \'`),
+	)
+	g.apply(join(objects, configMapOf("headers", `My-Custom-Header: "42", X: $remote_addr, X_Y: z, Strict-Transport-Security: max-age=7`)))
+	g.settled()
+	forged := []string{"X-Forwarded-Prefix: /forged", "Remote-User: root"}
+	a := g.wants("http://prefix.test/shop/a%2Fb?c", "200 echo", forged...)
+	g.carries(a.echoed.Header, "X-Forwarded-Prefix", "/test/shop", "Remote-User", "")
+	if a.echoed.URI != "/a%2Fb?c" {
+		t.Errorf("the backend gets %s", a.echoed.URI)
+	}
+	g.carries(g.wants("http://idle.test/", "200 echo", forged...).echoed.Header, "X-Forwarded-Prefix", "", "Connection", "keep-alive")
+	g.carries(g.wants("https://custom.test/", "200 echo").header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z", "Strict-Transport-Security", "max-age=7")
+	g.carries(g.wants("http://shared.test/", "200 echo").header, "X", "shared")
+	g.carries(g.wants("http://app.test/", "302").header, "Location", "http://app.test/shop/login", "Refresh", "5; url=/shop/next",
+		"Set-Cookie", "path=/; Path=/shop/a; domain=.app.test | b=2; Domain=other.internal")
+	g.carries(g.wants("http://relative.test/", "302").header, "Location", "/login")
+	g.carries(g.wants("http://php.test/a.php", "200").header, "X-Params", `/www/a.php "; } \`, "X", "shared")
+
+	g.apply(join(objects, configMapOf("headers", "X: changed")))
+	g.carries(g.wants("https://custom.test/", "200 echo").header, "My-Custom-Header", "", "X", "changed")
+	g.apply(objects)
+	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "private": "sharedConfigMaps", "custom": "does not exist"} {
+		g.wants("https://"+name+".test/", "503")
+		g.reportsOnce(name, "InvalidConfigMap", words)
+	}
+}

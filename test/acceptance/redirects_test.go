@@ -1,0 +1,107 @@
+package acceptance
+
+import (
+	"strings"
+	"testing"
+)
+
+// annotated is an Ingress for all paths of NAME.test that leads to the Service echo.
+func annotated(name string, pairs ...string) string {
+	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
+}
+
+// carries checks headers of a message, given as names and values. Several lines are joined with " | "; "" means none.
+func (g *gateway) carries(header interface{ Values(string) []string }, pairs ...string) {
+	g.t.Helper()
+	for i := 0; i < len(pairs); i += 2 {
+		if got := strings.Join(header.Values(pairs[i]), " | "); got != pairs[i+1] {
+			g.t.Errorf("%s is %q, want %q", pairs[i], got, pairs[i+1])
+		}
+	}
+}
+
+// reportsOnce checks that an Ingress has exactly one problem.
+func (g *gateway) reportsOnce(name, reason, words string) {
+	g.t.Helper()
+	g.await(name+" has one problem, "+reason+" with "+words, func() bool {
+		p := g.problemsOf(name)
+		return len(p) == 1 && p[0].reason == reason && strings.Contains(p[0].message, words)
+	})
+}
+
+// Rows W02, W03, W05, W06 and W17.
+func TestRedirectAnnotations(t *testing.T) {
+	g := start(t, "")
+	const permanent, temporal = "permanent-redirect", "temporal-redirect"
+	g.apply(join(g.service("echo"),
+		annotated("root", "app-root", "/foo"),
+		ingress("below", "below.test", "/app(/|$)(.*)", "ImplementationSpecific", "echo", annotations("app-root", "/app", "rewrite-target", "/$2")),
+		annotated("relative", "app-root", "/foo", "relative-redirects", "true"),
+		annotated("permanent", permanent, "http://redirect.example.com"),
+		annotated("both", permanent, "http://redirect.example.com", temporal, "http://t.example.com"),
+		annotated("code", permanent, "https://new.test$request_uri", permanent+"-code", "308", "force-ssl-redirect", "true"),
+		annotated("choices", temporal, "/list", temporal+"-code", "300"),
+		annotated("wrong", permanent, "https://new.test", permanent+"-code", "200"),
+		ingress("gone", "gone.test", "/old/([^#]*)", "ImplementationSpecific", "missing",
+			annotations("use-regex", "true", permanent, "https://new.test/$1")),
+		annotated("slashes", temporal, "/$arg_to", "relative-redirects", "true"),
+		ingress("www", "bar.test", "/", "Prefix", "echo", annotations("from-to-www-redirect", "true"), tlsSection("bar", "bar.test", "www.bar.test")),
+		tlsSecret(t, "bar", "bar", "bar.test", "www.bar.test"),
+		annotated("www.baz", "from-to-www-redirect", "true"),
+		annotated("own", "from-to-www-redirect", "true"), annotated("www.own"),
+		annotated("push", "http2-push-preload", "true"),
+	))
+	g.settled()
+	for url, want := range map[string][2]string{
+		"http://root.test/?a=b":              {"302", "http://root.test/foo"},
+		"https://root.test:8443/":            {"302", "https://root.test:8443/foo"},
+		"http://root.test/foo":               {"200 echo"},
+		"http://below.test/":                 {"302", "http://below.test/app"},
+		"http://relative.test/":              {"302", "/foo"},
+		"http://permanent.test/something":    {"301", "http://redirect.example.com"},
+		"http://both.test/":                  {"302", "http://t.example.com"},
+		"http://code.test/a%20b?c=d":         {"308", "https://new.test/a%20b?c=d"},
+		"http://choices.test/":               {"300", "http://choices.test/list"},
+		"http://wrong.test/":                 {"301", "https://new.test"},
+		"http://gone.test/old/a%0d%0aX:%20y": {"301", "https://new.test/a%0D%0AX:%20y"},
+		"http://slashes.test/?to=/x.test":    {"302", "/x.test"},
+		"http://www.bar.test/foo/":           {"308", "http://bar.test:80/foo"},
+		"https://www.bar.test/":              {"308", "https://bar.test:443"},
+		"http://baz.test:8080/a?b":           {"308", "http://www.baz.test:8080/a?b"},
+		"http://www.own.test/":               {"200 echo"},
+		"http://push.test/":                  {"200 echo"},
+	} {
+		g.carries(g.wants(url, want[0]).header, "Location", want[1])
+	}
+	if leaf := g.wants("https://www.bar.test/", "308").leaf; leaf != "bar" {
+		t.Errorf("the other name has the certificate %q", leaf)
+	}
+	g.reportsOnce("wrong", "InvalidAnnotation", "from 300 to 308")
+	g.reportsOnce("own", "HostConflict", "has a rule for it")
+	g.reportsOnce("push", "UnusedAnnotation", "dropped HTTP/2 push")
+}
+
+func TestServerAlias(t *testing.T) {
+	g := start(t, "")
+	shop := join(g.service("echo"), g.service("other"), tlsSecret(t, "shop", "shop", "shop.test"), tlsSecret(t, "store", "store", "store.test"),
+		ingress("shop", "shop.test", "/", "Prefix", "echo",
+			annotations("server-alias", "store.test, *.shop.test, ~^regex$", "upstream-vhost", "$host.internal"),
+			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
+	g.apply(shop)
+	g.settled()
+	for name, leaf := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
+		if a := g.wants("https://"+name+"/admin", "200 echo"); a.leaf != leaf || a.echoed.Host != name+".internal" {
+			t.Errorf("%s: certificate %q, Host %q", name, a.leaf, a.echoed.Host)
+		}
+	}
+	g.wants("http://store.test/", "308")
+	g.reportsOnce("shop", "InvalidAnnotation", "the entry is ignored")
+
+	// What another Ingress closes on the host is closed on the alias.
+	g.apply(join(shop, ingress("admin", "shop.test", "/admin", "Prefix", "echo", annotations("allowlist-source-range", "192.0.2.0/24"))))
+	g.wants("https://store.test/admin", "403")
+	g.apply(join(shop, ingress("store", "store.test", "/", "Prefix", "other")))
+	g.wants("https://store.test/", "200 other")
+	g.apply(shop)
+	g.wants("https://store.test/", "200 echo")
+}

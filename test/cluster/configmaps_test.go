@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/kubewatch"
+	"headgate/test/cluster/harness"
+)
+
+// Only ConfigMaps that are named are read. Roles that forbid them block nothing, and can be extended without a restart.
+func TestNamedConfigMapsAreRead(t *testing.T) {
+	c := harness.Start(t)
+	object := func(name, value string) string {
+		return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: %s}\ndata: {a: %s}\n---\n", name, value)
+	}
+	c.Apply(t, object("headers", "one")+object("private", "hidden"))
+	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, nil)})
+	complete(t, source)
+	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
+	expect := func(want string) {
+		t.Helper()
+		harness.Eventually(t, 2*time.Minute, func() error { // client-go's backoff is up to a minute
+			known, got := source.ConfigMaps().Want(wanted), ""
+			for _, o := range complete(t, source).ConfigMaps {
+				got += fmt.Sprintf("%s=%s,%t ", o.Name, o.Data["a"], o.Forbidden)
+			}
+			if !known || got != want {
+				return fmt.Errorf("known: %t; got %q, want %q", known, got, want)
+			}
+			return nil
+		})
+	}
+	expect("headers=,true later=,true ")
+	if forbidden := source.Health().Forbidden; len(forbidden) > 0 {
+		t.Errorf("the source counts as unhealthy: %v", forbidden)
+	}
+	grant(t, c, []snapshot.Feature{snapshot.NamedConfigMaps})
+	expect("headers=one,false ")
+	c.Apply(t, object("headers", "two")+object("later", "three"))
+	expect("headers=two,false later=three,false ")
+	c.Delete(t, object("headers", "two"))
+	expect("later=three,false ")
+	wanted = nil
+	expect("")
+}
