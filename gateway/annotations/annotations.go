@@ -60,6 +60,8 @@ type Annotation struct {
 	Scope   Scope
 	// guards is set where the annotation says who may come in: paths whose value is invalid are closed.
 	guards bool
+	// needs names the annotation that this one is a companion of. Without that one, or with an empty value, it is not read.
+	needs string
 	// lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
 	lenient bool
 	parse   func(value string, into *Values) error
@@ -81,6 +83,25 @@ func All() []Annotation {
 		affinity(),
 		affinityMode(),
 		allowlist(),
+		authAlwaysSetCookie(),
+		authCacheDuration(),
+		authCacheKey(),
+		authKeepalive(),
+		authKeepaliveRequests(),
+		authKeepaliveShareVars(),
+		authKeepaliveTimeout(),
+		authMethod(),
+		authProxySetHeaders(),
+		authRealm(),
+		authRequestRedirect(),
+		authResponseHeaders(),
+		authSecret(),
+		authSecretType(),
+		authSignIn(),
+		authSignInRedirectParam(),
+		authSnippet(),
+		authType(),
+		authURL(),
 		backendProtocol(),
 		canary(), canaryByCookie(), canaryByHeader(), canaryByHeaderPattern(), canaryByHeaderValue(), canaryWeight(), canaryWeightTotal(),
 		affinityCanaryBehavior(),
@@ -89,9 +110,18 @@ func All() []Annotation {
 		clientBodyBufferSize(),
 		denylist(),
 		enableAccessLog(),
+		enableGlobalAuth(),
 		fastCGIIndex(),
 		fastCGIParams(),
 		forceSSLRedirect(),
+		limitAllowlist(),
+		limitBurstMultiplier(),
+		limitConnections(),
+		limitRate(),
+		limitRateAfter(),
+		limitRPM(),
+		limitRPS(),
+		limitWhitelist(),
 		loadBalance(),
 		preserveTrailingSlash(),
 		proxyBodySize(),
@@ -116,6 +146,7 @@ func All() []Annotation {
 		proxySSLVerify(),
 		proxySSLVerifyDepth(),
 		rewriteTarget(),
+		satisfy(),
 		serviceUpstream(),
 		sessionCookieChangeOnFailure(),
 		sessionCookieConditionalSameSiteNone(),
@@ -185,6 +216,11 @@ type Values struct {
 	Canary             Canary
 	ClientCertificates claim.ClientCertificates
 	Ciphers            model.Ciphers
+	// Authentication and limits; each pointer is nil when nothing of it is set.
+	Password                 *claim.PasswordAuth
+	ExternalAuth             *ExternalAuth
+	ClientLimits             *ClientLimits
+	SatisfyAny, NoGlobalAuth bool
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges
 }
@@ -278,6 +314,8 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 		}
 		if a, ok := r.known[name]; !ok {
 			faults = append(faults, r.explain(full, name))
+		} else if why := r.unread(a, in); why != "" {
+			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
 		} else if err := a.Parse(value, &values); err != nil {
 			faults = append(faults, a.invalid(full, err))
 			readable = readable && a.lenient
@@ -290,6 +328,20 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	}
 	slices.SortStableFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
 	return values, slices.CompactFunc(faults, func(a, b Fault) bool { return a.Name == b.Name && b.Kind != Invalid && a.Kind != Invalid })
+}
+
+// unread says why a companion of another annotation is not read, or returns "".
+func (r *Reader) unread(a Annotation, in map[string]string) string {
+	if a.needs == "" {
+		return ""
+	}
+	if _, set := in[r.prefix+a.needs]; !set {
+		return a.needs + " is not set; add it, or remove this one"
+	}
+	if in[r.prefix+a.Name] == "" {
+		return "it is empty; write a value, or remove it"
+	}
+	return ""
 }
 
 // compare looks at each annotation beside the others, which all could be parsed.
@@ -331,7 +383,7 @@ func (a Annotation) invalid(full string, err error) Fault {
 func (r *Reader) Guards(in map[string]string) string {
 	var guards []string
 	for full, value := range in {
-		if name, ours := strings.CutPrefix(full, r.prefix); ours && r.known[name].guards && !strings.HasSuffix(name, "-source-range") {
+		if name, ours := strings.CutPrefix(full, r.prefix); ours && r.known[name].guards && r.unread(r.known[name], in) == "" && !strings.HasSuffix(name, "-source-range") {
 			guards = append(guards, name+strconv.Quote(value))
 		}
 	}

@@ -28,6 +28,11 @@ const (
 	networks = aNetwork + `(,` + aNetwork + `)*`
 )
 
+const withVariables = `([ -#%-~]|\$(host|remote_user|http_\w+))*`
+
+// spaced allows space around a value, which YAML's block styles leave there.
+func spaced(grammar string) string { return `[\s\pZ]*(` + grammar + `)[\s\pZ]*` }
+
 // grammars gives that of each annotation of ingress-nginx's prefix; those of ours begin with "headgate.io/".
 func grammars() map[string]string {
 	const (
@@ -53,6 +58,14 @@ func grammars() map[string]string {
 		"auth-tls-secret": `[\s\pZ]*([a-z0-9-]+/)?[a-z0-9.-]+[\s\pZ]*`, "auth-tls-verify-client": `on|off|optional|optional_no_ca`,
 		"auth-tls-verify-depth": aNumber, "auth-tls-pass-certificate-to-upstream": aBoolean, "auth-tls-error-page": `[ \n]*(https?:/)?/[!#%-~]*[ \n]*`,
 		"ssl-ciphers": `[A-Za-z0-9!+:@=_., \n-]+`, "ssl-prefer-server-ciphers": aBoolean,
+		"auth-always-set-cookie": aBoolean, "auth-cache-duration": spaced(`[0-9a-zM ,]+`), "auth-cache-key": spaced(withVariables), "auth-keepalive": aNumber,
+		"auth-keepalive-requests": aNumber, "auth-keepalive-share-vars": aBoolean, "auth-keepalive-timeout": aTime, "auth-method": `[A-Z]{3,7}`,
+		"auth-proxy-set-headers": spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`), "auth-realm": spaced(`\PC*|.*\p{Cf}.*`), "auth-request-redirect": spaced(withVariables),
+		"auth-response-headers": `[\w,\s\pZ-]*`, "auth-secret": spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`), "auth-secret-type": `auth-file|auth-map`,
+		"auth-signin": spaced(`(/|https?://)[!-~]*`), "auth-signin-redirect-param": `[\w.~-]+`, "auth-type": `basic|digest`,
+		"auth-snippet": spaced(`(proxy_set_header [\w-]+ [$\w]+; *|#.*)*`), "auth-url": spaced(`https?://[a-z0-9.-]+(:[0-9]+)?` + aTarget),
+		"enable-global-auth": aBoolean, "satisfy": `all|any`, "limit-allowlist": networks, "limit-whitelist": networks, "limit-burst-multiplier": aNumber,
+		"limit-connections": aNumber, "limit-rate": aNumber, "limit-rate-after": aNumber, "limit-rpm": aNumber, "limit-rps": aNumber,
 		"affinity": `cookie`, "affinity-mode": `balanced|persistent`, "backend-protocol": `(?i)HTTP|HTTPS|GRPC|GRPCS|FCGI`,
 		"client-body-buffer-size": aSize, "enable-access-log": aBoolean, "fastcgi-index": `[A-Za-z0-9._-]{1,128}`, "force-ssl-redirect": aBoolean,
 		"load-balance": `round_robin|least_conn|p2c|ewma|random`, "preserve-trailing-slash": aBoolean,

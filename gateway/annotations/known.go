@@ -14,52 +14,21 @@ type later struct {
 type lacking string
 
 const (
-	authentication lacking = "authentication"
-	configMaps     lacking = "ConfigMaps, which are not read yet"
-	rateLimits     lacking = "limits of rate and bandwidth"
-	mirroring      lacking = "mirrored requests"
-	firewall       lacking = "a web application firewall"
-	tracing        lacking = "traces"
-	passthrough    lacking = "TLS that is passed through"
-	snippets       lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
+	mirroring   lacking = "mirrored requests"
+	firewall    lacking = "a web application firewall"
+	tracing     lacking = "traces"
+	passthrough lacking = "TLS that is passed through"
+	snippets    lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
 )
 
 // notYet lists what of ingress-nginx v1.15's 138 annotation names (136 and two older spellings) is not in All,
 // sorted by name. An annotation that gets served moves from here to All.
 func notYet() []later {
 	return []later{
-		{"auth-always-set-cookie", Low, ServeWithout, authentication},
-		{"auth-cache-duration", Medium, ServeWithout, authentication},
-		{"auth-cache-key", Medium, ServeWithout, authentication},
-		{"auth-keepalive", Low, ServeWithout, authentication},
-		{"auth-keepalive-requests", Low, ServeWithout, authentication},
-		{"auth-keepalive-share-vars", Low, ServeWithout, authentication},
-		{"auth-keepalive-timeout", Low, ServeWithout, authentication},
-		{"auth-method", Low, ServeWithout, authentication},
-		{"auth-proxy-set-headers", Medium, ServeWithout, configMaps},
-		{"auth-realm", Medium, ServeWithout, authentication},
-		{"auth-request-redirect", Medium, ServeWithout, authentication},
-		{"auth-response-headers", Medium, ServeWithout, authentication},
-		{"auth-secret", Medium, ServeWithout, authentication},
-		{"auth-secret-type", Low, ServeWithout, authentication},
-		{"auth-signin", High, ServeWithout, authentication},
-		{"auth-signin-redirect-param", Medium, ServeWithout, authentication},
-		{"auth-snippet", Critical, ServeWithout, snippets},
-		{"auth-type", Low, Withhold, authentication},
-		{"auth-url", High, Withhold, authentication},
 		{"configuration-snippet", Critical, ServeWithout, snippets},
-		{"enable-global-auth", Low, ServeWithout, authentication},
 		{"enable-modsecurity", Low, ServeWithout, firewall},
 		{"enable-opentelemetry", Low, ServeWithout, tracing},
 		{"enable-owasp-core-rules", Low, ServeWithout, firewall},
-		{"limit-allowlist", Low, ServeWithout, rateLimits},
-		{"limit-burst-multiplier", Low, ServeWithout, rateLimits},
-		{"limit-connections", Low, ServeWithout, rateLimits},
-		{"limit-rate", Low, ServeWithout, rateLimits},
-		{"limit-rate-after", Low, ServeWithout, rateLimits},
-		{"limit-rpm", Low, ServeWithout, rateLimits},
-		{"limit-rps", Low, ServeWithout, rateLimits},
-		{"limit-whitelist", Low, ServeWithout, rateLimits},
 		{"mirror-host", High, ServeWithout, mirroring},
 		{"mirror-request-body", Low, ServeWithout, mirroring},
 		{"mirror-target", High, ServeWithout, mirroring},
@@ -67,7 +36,6 @@ func notYet() []later {
 		{"modsecurity-transaction-id", High, ServeWithout, firewall},
 		{"opentelemetry-operation-name", Medium, ServeWithout, tracing},
 		{"opentelemetry-trust-incoming-span", Low, ServeWithout, tracing},
-		{"satisfy", Low, ServeWithout, authentication},
 		{"server-snippet", Critical, ServeWithout, snippets},
 		{"ssl-passthrough", Low, ServeWithout, passthrough},
 		{"stream-snippet", Critical, ServeWithout, snippets},

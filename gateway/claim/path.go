@@ -77,6 +77,9 @@ type Filters struct {
 	ErrorPages *ErrorPages
 	// Rewrite applies to matches by regular expression only.
 	Rewrite Rewrite
+	// Auth and ClientLimits are nil where there are none.
+	Auth         *Auth
+	ClientLimits *ClientLimits
 	// Steps are those that depend on no other object.
 	Steps []model.Step
 	// Bytes is an upper bound of what all steps add to a route in the memory of the proxy.

@@ -59,6 +59,10 @@ const (
 	SettingFastCGIParams                       // Settings.FastCGIParams
 	SettingErrorStatuses                       // ErrorPages.Statuses
 	SettingErrorService                        // ErrorPages.Service
+	SettingAuthURL                             // ExternalAuth.URL
+	SettingAuthHeaders                         // ExternalAuth.HeadersFrom
+	SettingAuthSecret                          // PasswordAuth.Secret
+	SettingBandwidth                           // ClientLimits.BytesPerSecond
 	SettingPeerSecret                          // PeerTLS.Secret
 	SettingPeerVerify                          // PeerTLS.Verify
 	SettingClientCertificates                  // Listener.ClientCertificates

@@ -74,7 +74,7 @@ type Result struct {
 	// Ways is the one that this build has used.
 	Backends []*reach.Backend
 	Ways     *reach.Table
-	// PeerSecrets are the Secrets that objects name for TLS to their peers, sorted. A source that does not read all Secrets
+	// PeerSecrets are the Secrets that objects name for TLS to their peers or for authentication, sorted. A source that does not read all Secrets
 	// reads these.
 	PeerSecrets []snapshot.Key
 	// ConfigMaps are those that objects name, sorted. A source need not read others.
@@ -171,6 +171,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.sharePeers()
 	b.checkCertificates(now)
 	b.forget()
+	b.forgetUsers()
 	r := b.result(s)
 	if len(r.UnknownRegexes) == 0 { // else an object is held back that may name a Secret
 		b.forgetPeers()

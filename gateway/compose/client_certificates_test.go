@@ -28,7 +28,7 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 	}{
 		"certificates": {[]string{"auth-tls-secret", "a/ca"}, "503"},
 		"who has none": {[]string{"auth-tls-secret", "a/ca", "auth-tls-verify-client", "optional"}, "a/site"},
-		"a login":      {[]string{"auth-url", "https://auth.example/"}, "a/site"},
+		"a login":      {[]string{"auth-url", "http://missing.a.svc/"}, "a/site"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := buildIngresses(New(options),

@@ -22,6 +22,7 @@ type hostOutput struct {
 	fastcgis   map[model.FastCGIID]*model.FastCGI
 	overlays   map[string]*claim.Balancing // by name of the policy
 	clients    map[model.ClientsID]*model.Clients
+	users      map[model.UsersID]*model.Users
 	// profiles are those of its routes but the default one, each once. Nil for nearly all hosts.
 	profiles []model.Profile
 	// server is nil for the default TLS handshake.
@@ -51,13 +52,16 @@ type hostBuild struct {
 	seenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key
 	seenSecrets    []snapshot.Key
-	// peerSecretKeys are those of them that are for TLS to peers.
+	// remoteUpstreams are those behind URLs. They stay while a path is closed, so that their names are still resolved.
+	remoteUpstreams []upstreamRef
+	// peerSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
 	peerSecretKeys []snapshot.Key
 	choices        map[choiceKey]choice
 	identities     map[model.IdentityID]*model.Identity
 	fastcgis       map[model.FastCGIID]*model.FastCGI
 	overlays       map[string]*claim.Balancing
 	clients        map[model.ClientsID]*model.Clients
+	users          map[model.UsersID]*model.Users
 	wanted         []wanted
 	wantedAt       map[wish]int // places in wanted
 }
@@ -141,7 +145,8 @@ func (h *hostBuild) build() hostOutput {
 		configMaps:  sortedUnique(h.seenConfigMaps, snapshot.Key.Compare),
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),
 		peerSecrets: sortedUnique(h.peerSecretKeys, snapshot.Key.Compare),
-		upstreams:   sortedUnique(h.usedUpstreams, compareUpstreamRefs),
+		upstreams:   sortedUnique(append(h.usedUpstreams, h.remoteUpstreams...), compareUpstreamRefs),
+		users:       h.users,
 
 		identities: h.identities, fastcgis: h.fastcgis, overlays: h.overlays, clients: h.clients, profiles: profiles, wanted: h.wanted,
 	}

@@ -110,6 +110,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 	snapshot.EachChange(in.last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, answer *snapshot.Resolution) {
 		put(in.answers, key.Name, answer)
 		in.dirtyNames[key.Name] = struct{}{}
+		in.dirtyServices[keyOfName(key.Name)] = struct{}{}
 	})
 	b.takeVerdicts(s.Verdicts)
 	in.last = s

@@ -54,7 +54,7 @@ func (b *Builder) LastGood() Kept {
 	var versions []*version
 	for e := range b.inputs.standIns {
 		served := e.served
-		if e.closed != "" {
+		if served.Meta == e.parsed.Meta { // see stillClosing
 			served = b.memory.regexes[e.parsed.id()]
 		}
 		versions = append(versions, served)

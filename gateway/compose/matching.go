@@ -205,7 +205,7 @@ func keepExactBesidePrefix(candidates []candidate) {
 		if prefix == nil || !c.path.Exact || c.matchesItselfOnly() || c.matching == byBeginning || (c.matching == byPattern && !c.path.Plain()) {
 			continue
 		}
-		closed := c.entry.closed != ""
+		closed := c.entry.closed != "" || c.guarded() && !prefix.guarded()
 		if closed && c.matching == byPattern && (prefix.matching == byBeginning || compareAge(c.entry, prefix.entry) < 0) {
 			continue // a closed regular expression keeps all that it matches
 		}

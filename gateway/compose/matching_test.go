@@ -117,7 +117,7 @@ const (
 
 // TestClosedRegexStaysClosed: what a path that answers 503 would match reaches no route that comes after it.
 func TestClosedRegexStaysClosed(t *testing.T) {
-	const guard, list = "auth-url", "https://auth.example/"
+	const guard, list = "auth-url", "http://missing.a.svc/"
 	site := anIngress("a/site", 9, prefixPath, "/")
 	for name, c := range map[string]struct {
 		ingresses []*snapshot.Ingress
@@ -216,13 +216,13 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 	}
 	const good, broken = "/(admin|internal)(/|$)", "/(admin|internal(/|$)"
 	for name, before := range map[string]*snapshot.Ingress{
-		"closed before": admin(good, "auth-url", "https://auth.example/"),
+		"closed before": admin(good, "auth-url", "http://missing.a.svc/"),
 		"open before":   admin(good),
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := New(Options{Sources: ourIngresses()})
 			buildIngresses(b, site, before)
-			now := admin(broken, "auth-url", "https://auth.example/")
+			now := admin(broken, "auth-url", "http://missing.a.svc/")
 			check := func(b *Builder) {
 				t.Helper()
 				for range 2 {
@@ -256,7 +256,7 @@ func TestStrangersRegexChangesNothing(t *testing.T) {
 		anIngress("b/root", 2, prefixPath, "/(.*)", "use-regex", "true"),
 		anIngress("b/about", 2, prefixPath, "/about.*", "use-regex", "true"),
 		anIngress("c/api", 1, prefixPath, "/apart"),
-		anIngress("a/admin", 9, prefixPath, "/admin", "auth-url", "https://auth.example/"))
+		anIngress("a/admin", 9, prefixPath, "/admin", "auth-url", "http://missing.a.svc/"))
 	for path, want := range map[string]string{
 		"/": "a/site", "/x": "a/site", "/SHOP": "a/site", "/shop/x": "a/shop", "/shopping": "a/site", "/about": "a/about", "/about/us": "b/about",
 		"/api/v1/x": "b/api", "/api/x": "a/site", "/apart/x": "c/api", "/apartment": "a/site",
@@ -280,8 +280,8 @@ func TestClosedIsNeverOpen(t *testing.T) {
 		var list []*snapshot.Ingress
 		for i := range rapid.IntRange(1, 5).Draw(t, "ingresses") {
 			annotations := rapid.SampledFrom([][]string{
-				nil, nil, {"use-regex", "true"}, {"use-regex", "true"}, {"auth-url", "https://x.example/"},
-				{"use-regex", "true", "auth-url", "https://x.example/"}, {"rewrite-target", "/$1", "ssl-redirect", "2"},
+				nil, nil, {"use-regex", "true"}, {"use-regex", "true"}, {"auth-url", "http://missing.a.svc/"},
+				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"}, {"rewrite-target", "/$1", "ssl-redirect", "2"},
 			}).Draw(t, "annotations")
 			list = append(list, anIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
 				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))
@@ -341,7 +341,7 @@ func told(list []*snapshot.Ingress) string {
 // TestClosedRegexBesideThePrefix: with use-regex an Exact path is a beginning, too. The older of the two has what both match.
 func TestClosedRegexBesideThePrefix(t *testing.T) {
 	admin := func(age int) *snapshot.Ingress {
-		return anIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "https://auth.example/")
+		return anIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "http://missing.a.svc/")
 	}
 	site := anIngress("a/site", 5, prefixPath, "/")
 	for age, want := range map[int]string{9: "503 503", 1: "503 a/site"} {

@@ -39,6 +39,8 @@ type outputs struct {
 	identities      catalogue[model.IdentityID, model.Identity]
 	fastcgis        catalogue[model.FastCGIID, model.FastCGI]
 	clients         catalogue[model.ClientsID, model.Clients]
+	userLists       catalogue[model.UsersID, model.Users]
+	userFiles       userFiles
 	profiles        profileCounts
 	wishes          profileWishes
 	servers         tlsServers
@@ -76,6 +78,8 @@ func newOutputs() outputs {
 		identities:          newCatalogue[model.IdentityID, model.Identity](),
 		fastcgis:            newCatalogue[model.FastCGIID, model.FastCGI](),
 		clients:             newCatalogue[model.ClientsID, model.Clients](),
+		userLists:           newCatalogue[model.UsersID, model.Users](),
+		userFiles:           userFiles{},
 		profiles:            newProfileCounts(),
 		wishes:              newProfileWishes(),
 		servers:             newTLSServers(),
@@ -105,6 +109,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			Identities:   b.identities.sorted(),
 			FastCGI:      b.fastcgis.sorted(),
 			Clients:      b.clients.sorted(),
+			Users:        b.userLists.sorted(),
 			Profiles:     b.profiles.sorted(),
 			HostTLS:      b.servers.list,
 		},
@@ -148,6 +153,7 @@ func (b *Builder) use(name model.HostName, out *hostOutput) {
 	b.identities.use(out.identities)
 	b.fastcgis.use(out.fastcgis)
 	b.clients.use(out.clients)
+	b.userLists.use(out.users)
 	b.profiles.use(out.profiles)
 	b.wishes.use(out.wanted)
 	if id := out.host.Certificate; id != "" {
@@ -186,6 +192,7 @@ func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
 	b.identities.unuse(out.identities)
 	b.fastcgis.unuse(out.fastcgis)
 	b.clients.unuse(out.clients)
+	b.userLists.unuse(out.users)
 	b.profiles.unuse(out.profiles)
 	b.wishes.unuse(out.wanted)
 	if id := out.host.Certificate; id != "" {

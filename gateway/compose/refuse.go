@@ -25,7 +25,10 @@ func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 	}
 	o.OwnAddresses, o.APIServers, o.EdgeAddresses = slices.Clone(own), slices.Clone(apiServers), slices.Clone(edge)
 	b.refuse = o.refuse()
-	for id := range b.upstreams {
+	for id, out := range b.upstreams {
+		if out.ref.policy == byURL {
+			b.inputs.dirtyServices[keyOfName(out.ref.service.Name)] = struct{}{}
+		}
 		b.dirtyUpstreams[id] = struct{}{}
 	}
 }

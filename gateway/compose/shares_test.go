@@ -143,7 +143,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 			if told := toldOf(r, problem.TooManyPaths); !strings.HasPrefix(told, "n/") || strings.Contains(told, "m/") {
 				t.Errorf("told %q", told)
 			}
-			_, h = build(onHost(tuned("m", "shop", 2026, "auth-url", "https://x"), host, "/shop", "/admin"))
+			_, h = build(onHost(tuned("m", "shop", 2026, "auth-url", "http://missing.a.svc/"), host, "/shop", "/admin"))
 			if route := served(h, "/admin/x"); route == nil || route.Unavailable == "" {
 				t.Errorf("its owner closed /admin, and it is served: %+v", route)
 			}
@@ -184,7 +184,7 @@ func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 				annotations, elements = []string{"use-regex", "true"}, pattern
 			}
 			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 {
-				annotations = append(annotations, "auth-url", "https://x")
+				annotations = append(annotations, "auth-url", "http://missing.a.svc/")
 			}
 			own := []string{"/"}
 			for range rapid.IntRange(0, 12).Draw(t, "paths") {

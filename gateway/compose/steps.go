@@ -12,6 +12,8 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		(*hostBuild).errorPages,
 
 		// Limits and authentication.
+		(*hostBuild).clientLimitsStep,
+		(*hostBuild).authStep,
 
 		// Connections and backends.
 		(*hostBuild).requireCertificate,

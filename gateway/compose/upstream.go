@@ -76,7 +76,7 @@ func (b *Builder) buildUpstreams() {
 }
 
 func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
-	u := &upstreamBuild{Builder: b, service: b.inputs.services[out.ref.service], ref: out.ref, id: id}
+	u := &upstreamBuild{Builder: b, service: b.serviceOf(out.ref), ref: out.ref, id: id}
 	u.policy = b.policyOf(u.service, out.over)
 	u.build()
 	next := u.policy.upstream
@@ -95,7 +95,9 @@ func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	if out.external != "" {
 		b.upstreamsOfName.add(out.external, id)
 	}
-	b.notes.set("upstream", string(id), u.problems)
+	if out.ref.policy != byURL { // those are reported on the objects with the URL
+		b.notes.set("upstream", string(id), u.problems)
+	}
 }
 
 // upstreamBuild is the work on one upstream.

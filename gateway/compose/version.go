@@ -88,8 +88,11 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		e.served = e.parsed
 		b.memory.lastGood[id] = e.parsed
 		b.rememberRegexes(e.parsed)
-	case last != nil && (last.Canary == nil || e.parsed.Canary != nil) && (e.parsed.Guards == "" || e.parsed.Guards == last.Guards):
+	case last != nil && (last.Canary == nil || e.parsed.Canary != nil) && last.standsInFor(e.parsed):
 		e.served, e.clients = last, last.Clients.Within(e.parsed.Clients)
+	case e.parsed.Guards != "":
+		delete(b.memory.lastGood, id)
+		e.served, e.closed = b.stillClosing(e.parsed), e.parsed.Invalid
 	default:
 		e.served, e.closed = e.parsed, e.parsed.Invalid
 	}
@@ -101,6 +104,12 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	return problems
 }
 
+// standsInFor reports whether v, for the clients of both, admits nobody whom the newer version refuses. Guards can replace a list of
+// clients (model.Auth.Any), so a list that comes in their place counts as a change.
+func (v *version) standsInFor(newer *version) bool {
+	return v.Guards == newer.Guards || newer.Guards == "" && newer.Clients == nil
+}
+
 // meanwhile says what is served while the version has a problem that keeps it from being served.
 func (e *entry) meanwhile(r problem.Reason) string {
 	if r != problem.InvalidAnnotation && r != problem.InvalidRegex {
@@ -109,7 +118,7 @@ func (e *entry) meanwhile(r problem.Reason) string {
 	switch {
 	case e.served == nil:
 		return ""
-	case e.served != e.parsed:
+	case e.served.Meta != e.parsed.Meta:
 		return "; until then the last good version of the " + e.parsed.Kind + " is served"
 	case e.served.Canary != nil:
 		return "; until then the canary gets no requests"

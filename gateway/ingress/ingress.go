@@ -31,6 +31,12 @@ type Source struct {
 	AnnotationPrefix string
 	// SSLRedirect is the default of the annotation ssl-redirect.
 	SSLRedirect bool
+	// GlobalAuth holds the defaults of auth-url and its companions, by their names; empty means none.
+	GlobalAuth map[string]string
+	// NoAuthLocations are the beginnings of paths, as rules write them, that need no authentication.
+	NoAuthLocations []string
+	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
+	LimitRateStatus, LimitInFlightStatus int
 }
 
 // Kind implements claim.Source.
@@ -38,7 +44,12 @@ func (Source) Kind() string { return Kind }
 
 // NewReader implements claim.Source.
 func (s Source) NewReader() claim.Reader {
+	globalAuth, errs := annotations.GlobalAuth(s.GlobalAuth)
+	if len(errs) > 0 {
+		globalAuth = nil // closes the paths; the configuration has checked it before
+	}
 	return &reader{
+		globalAuth:  globalAuth,
 		Source:      s,
 		annotations: annotations.NewReader(s.AnnotationPrefix),
 		last:        &snapshot.Snapshot{},
@@ -52,6 +63,7 @@ type reader struct {
 	annotations *annotations.Reader
 	last        *snapshot.Snapshot
 	classes     classes
+	globalAuth  *claim.ExternalAuth
 	classless   classless
 }
 

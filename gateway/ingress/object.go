@@ -65,6 +65,14 @@ func (o object) Setting(id claim.SettingID) claim.Setting {
 		name = "default-backend"
 	case claim.SettingPeerHost:
 		name = upstreamVhost
+	case claim.SettingAuthURL:
+		name = "auth-url"
+	case claim.SettingAuthHeaders:
+		name = "auth-proxy-set-headers"
+	case claim.SettingAuthSecret:
+		name = "auth-secret"
+	case claim.SettingBandwidth:
+		name = "limit-rate"
 	case claim.SettingPeerSecret:
 		name = proxySSLSecret
 	case claim.SettingPeerVerify:

@@ -15,6 +15,7 @@ import (
 // parser turns one version of an Ingress into a claim.
 type parser struct {
 	*claim.Claim
+	reader *reader
 	src    *snapshot.Ingress
 	values annotations.Values
 	// filters and settings are shared by the paths.
@@ -27,7 +28,7 @@ type parser struct {
 }
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
-	in := parser{src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+	in := parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
 	completeCanary := in.asCanary(r.annotations)
 	in.readAnnotations(r.annotations)
 	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive

@@ -9,6 +9,8 @@ func (in *parser) readSteps() {
 	in.readErrorPages()
 
 	// Limits and authentication.
+	in.readClientLimits()
+	in.readAuth()
 
 	// Connections and backends.
 	in.readHandshake()

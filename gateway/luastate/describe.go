@@ -55,6 +55,8 @@ func Describe(pointer string, body []byte, o References) []Part {
 		return []Part{{Settings: settingList{}.add("secretName", read[string](f, fieldCertificate), "")}}
 	case strings.HasPrefix(pointer, clientsPointer):
 		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f)}}
+	case strings.HasPrefix(pointer, usersPointer):
+		return []Part{{Settings: settingList{}.secret("users of auth-secret", read[string](f, fieldUsers))}}
 	case pointer == settingsPointer:
 		return []Part{{Settings: describeSettings(f)}}
 	}

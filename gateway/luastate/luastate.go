@@ -63,6 +63,7 @@ type Encoder struct {
 	hosts, snis  section[model.Host]
 	upstreams    section[model.Upstream]
 	clients      section[model.Clients]
+	users        section[model.Users]
 	last         State
 }
 
@@ -86,6 +87,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	changed = e.snis.encode(m.Hosts, nameOfHost, sniObject) || changed
 	changed = e.upstreams.encode(m.Upstreams, nameOfUpstream, upstreamObject) || changed
 	changed = e.clients.encode(m.Clients, nameOfClients, clientsObject) || changed
+	changed = e.users.encode(m.Users, nameOfUsers, usersObject) || changed
 	settings := newObject(settingsPointer, encodeSettings(m.Settings))
 	if changed || e.settings() != settings.Hash {
 		e.last = e.together(settings)
@@ -105,11 +107,12 @@ func (e *Encoder) settings() string {
 // together makes one list of the sections, in the order of their pointers: as the lists of a model are mostly sorted,
 // there is nothing to sort then.
 func (e *Encoder) together(settings *Object) State {
-	all := make([]*Object, 0, len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+1)
+	all := make([]*Object, 0, len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+len(e.users.objects)+1)
 	all = append(all, e.certificates.objects...)
 	all = append(all, e.hosts.objects...)
 	all = append(all, e.clients.objects...) // their pointers begin as that of the settings, and come before it
 	all = append(all, settings)
+	all = append(all, e.users.objects...)
 	for _, o := range e.snis.objects {
 		if o != nil {
 			all = append(all, o)

@@ -12,7 +12,7 @@ import (
 const redactedPrefix = "sha256:"
 
 // Redacted writes the state for people, as "headgate render" and dumps show it: an object by
-// pointer, indented, with private keys as the SHA-256 of their PEM text, and keys of cookies as that of theirs. Equal states
+// pointer, indented, with private keys as the SHA-256 of their PEM text, and keys of cookies and lists of users as that of theirs. Equal states
 // give equal bytes.
 func Redacted(s State) []byte {
 	var j jsonWriter
@@ -44,6 +44,8 @@ func redactedBody(o *Object) []byte {
 	switch {
 	case strings.HasPrefix(o.Pointer, "upstream/"):
 		return redactedCookie(o.Body)
+	case strings.HasPrefix(o.Pointer, usersPointer):
+		return usersBody(redactedPrefix + Hash(o.Body))
 	case !strings.HasPrefix(o.Pointer, "cert/"):
 		return o.Body
 	}

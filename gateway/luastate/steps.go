@@ -30,6 +30,8 @@ func stepCodecs() []stepCodec {
 		codecOf(encodeErrorPages, describeErrorPages),
 
 		// Limits and authentication.
+		codecOf(encodeClientLimits, describeClientLimits),
+		codecOf(encodeAuth, describeAuth),
 
 		// Connections and backends.
 		codecOf(encodeClientCertificate, describeClientCertificate),

@@ -28,6 +28,8 @@ type Model struct {
 	Clients []*Clients
 	// HostTLS are the hosts with client certificates or ciphers of their own.
 	HostTLS HostTLS
+	// Users are the accounts that steps name, sorted by ID.
+	Users []*Users
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
 	// them; the routes show that.
 	Profiles []Profile

@@ -52,3 +52,26 @@ func ParseTemplate(text string, more ...string) (Template, error) {
 	}
 	return Template(out), nil
 }
+
+// TemplateHeader is a request header whose value depends on the request.
+type TemplateHeader struct {
+	Name  string
+	Value Template
+}
+
+// ParseTemplateHeader refuses the headers that say where a request ends.
+func ParseTemplateHeader(name, value string) (TemplateHeader, error) {
+	h, err := ParseHeader(name, value)
+	if err != nil {
+		return TemplateHeader{}, err
+	}
+	switch strings.ReplaceAll(strings.ToLower(name), "_", "-") {
+	case "connection", "content-length", "expect", "transfer-encoding", "upgrade":
+		return TemplateHeader{}, fmt.Errorf("only the gateway sets header %s; remove it", name)
+	}
+	text, err := ParseTemplate(h.Value)
+	if err != nil {
+		return TemplateHeader{}, fmt.Errorf("header %s: %w", name, err)
+	}
+	return TemplateHeader{name, text}, nil
+}

@@ -13,6 +13,11 @@ const (
 	metricsBytes = literal("64m")
 	// clientsBytes holds the peers of 60,000 client addresses that are bound to one.
 	clientsBytes = literal("16m")
+	// These three drop what was used least recently: of 250,000 counters of limits, of 60,000 checked passwords and nonces, and of
+	// about 60,000 answers of authentication servers.
+	limitsBytes   = literal("32m")
+	loginsBytes   = literal("8m")
+	verdictsBytes = literal("16m")
 )
 
 // lua writes what the Lua code needs. Inline blocks hold one call each: nginx -t does not even
@@ -30,6 +35,9 @@ func (c conf) lua(w *writer, generation name) {
 		"lua_shared_dict headgate_peers "+peersBytes+";",
 		"lua_shared_dict headgate_metrics "+metricsBytes+";",
 		"lua_shared_dict headgate_clients "+clientsBytes+";",
+		"lua_shared_dict headgate_limits "+limitsBytes+";",
+		"lua_shared_dict headgate_logins "+loginsBytes+";",
+		"lua_shared_dict headgate_verdicts "+verdictsBytes+";",
 		"lua_regex_match_limit 100000;",
 		"lua_regex_cache_max_entries 65536;",
 	)

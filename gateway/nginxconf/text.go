@@ -67,7 +67,7 @@ func (c conf) main(w *writer) {
 	} else {
 		w.directive("error_log", c.errorLog, literal("notice"))
 	}
-	w.lines("pcre_jit on;")
+	w.lines("pcre_jit on;", "thread_pool headgate_passwords threads=1;")
 }
 
 func tempFolders() []literal { return []literal{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} }
@@ -93,6 +93,7 @@ func (c conf) base(w *writer) {
 	w.lines(
 		"server_tokens off;",
 		"sendfile on;",
+		"limit_rate_after $headgate_rate_after;", // read only for a response with a rate
 		"tcp_nopush on;",
 		"tcp_nodelay on;",
 		"reset_timedout_connection on;",

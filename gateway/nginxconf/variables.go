@@ -18,6 +18,7 @@ func (c conf) maps(w *writer) {
 		`map "" $headgate_cookie_path { default ""; }`,
 		`map "" $headgate_peer { default ""; }`,
 		`map "" $headgate_peer_host { default ""; }`,
+		`map "" $headgate_rate_after { default 0; }`,
 		`map "" $headgate_log { default 1; }`,
 		`# The router sets these two where it knows better.`,
 	)

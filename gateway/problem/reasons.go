@@ -63,6 +63,8 @@ const (
 	UnusedAddress Reason = "UnusedAddress"
 	// SecretNotFound: a TLS Secret does not exist; the default certificate is served.
 	SecretNotFound Reason = "SecretNotFound"
+	// InvalidUsers is a Secret for basic or digest authentication with entries that cannot be used.
+	InvalidUsers Reason = "InvalidUsers"
 	// InvalidCertificate: a TLS Secret holds no usable certificate and key.
 	InvalidCertificate Reason = "InvalidCertificate"
 	// CertificateMismatch: a certificate is not made for the host; the default certificate is served.

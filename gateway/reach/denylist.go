@@ -82,6 +82,15 @@ func (l *List) RefuseAt(a netip.AddrPort) Reason {
 	return Allowed
 }
 
+// IsEdge reports whether clients reach the gateway at an address, on this host or another one.
+func (l *List) IsEdge(a netip.Addr) bool {
+	a = plain(a)
+	_, vip := l.vips[a]
+	_, own := l.own[a]
+	_, edge := l.edge[a]
+	return vip || edge || own && !a.IsLoopback()
+}
+
 // Refuse tells why requests must not be sent to a, whatever the port, or Allowed. An IPv4 address that is written as IPv6, or
 // that a NAT64 gateway would reach (RFC 6052 section 2.1), is judged as the IPv4 address it is.
 func (l *List) Refuse(a netip.Addr) Reason {

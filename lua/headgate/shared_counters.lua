@@ -25,7 +25,7 @@ local COUNTERS = 32768
 -- Names this layout: workers with other Lua files may have another one.
 local PAGE = "page/2/256/32768"
 -- Words of the head.
-local EVENTS, USED_SLOTS, STAMP = 0, 1, 2
+local EVENTS, USED_SLOTS, STAMP, LOSSES = 0, 1, 2, 3
 local HEAD_WORDS = 16
 local WORD = 2 ^ 32
 local BYTES = 4 * (HEAD_WORDS + COUNTERS + COUNTERS * SLOTS)
@@ -81,6 +81,7 @@ local function clear(self, slot)
         local at = n * SLOTS + slot
         if self.counts[at] ~= 0 then
             self.counts[at] = 0
+            self.head[LOSSES] = self.head[LOSSES] + 1
         end
     end
 end
@@ -189,6 +190,11 @@ function _M:find(key)
     -- Another worker was faster, or the dict is full.
     self.seen[counter] = 0
     return self.dict:get(name)
+end
+
+--- A number that changes when a worker died while it counted something.
+function _M:losses()
+    return self.head[LOSSES]
 end
 
 --- How many events there were (see ejections.lua).

@@ -182,6 +182,7 @@ local own_bodies = config.body_space and bodies.new({
 local own_steps = steps.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = steps.load({
+        router = own_router, place = handed.place,
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
         clients = client_lists, peers = own_peers, counters = own_counters, config = config,
         report = own_report, now = steady, random = math.random, handover = handed,

@@ -214,6 +214,11 @@ func Build(c config.Config) compose.Options {
 			WatchWithoutClass: c.WatchIngressWithoutClass,
 			AnnotationPrefix:  c.AnnotationsPrefix,
 			SSLRedirect:       c.SSLRedirect,
+
+			GlobalAuth:          c.GlobalAuth.Annotations(),
+			NoAuthLocations:     c.NoAuthLocations,
+			LimitRateStatus:     c.LimitReqStatusCode,
+			LimitInFlightStatus: c.LimitConnStatusCode,
 		}},
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,

@@ -46,6 +46,11 @@ type Config struct {
 	MaxBodySize            Size           `mapstructure:"maxBodySize"`
 	ClientBodyTimeout      Duration       `mapstructure:"clientBodyTimeout"`
 
+	GlobalAuth          GlobalAuth `mapstructure:"globalAuth"`
+	NoAuthLocations     []string   `mapstructure:"noAuthLocations"`
+	LimitReqStatusCode  int        `mapstructure:"limitReqStatusCode"`
+	LimitConnStatusCode int        `mapstructure:"limitConnStatusCode"`
+
 	Publish      Publish      `mapstructure:"publish"`
 	Upstreams    Upstreams    `mapstructure:"upstreams"`
 	Reach        Reach        `mapstructure:"reach"`
@@ -253,6 +258,9 @@ func Default() Config {
 		Proxy:                  Proxy{Mode: External, WorkerConnections: 16384, StateMemory: 32 * MiB, BodySpace: 8 * GiB},
 		SSLRedirect:            true,
 		NoTLSRedirectLocations: []string{"/.well-known/acme-challenge"},
+		NoAuthLocations:        []string{"/.well-known/acme-challenge"},
+		LimitReqStatusCode:     503,
+		LimitConnStatusCode:    503,
 		HSTS:                   HSTS{Enabled: true, MaxAge: Duration(31536000 * time.Second), IncludeSubdomains: true},
 		MaxBodySize:            MiB,
 		ClientBodyTimeout:      Duration(time.Minute),

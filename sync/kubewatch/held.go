@@ -98,8 +98,8 @@ func (m *memo) transformNamed(in any) (any, error) {
 	return m.hold(namedKind, o, func() (snapshot.Object, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
-		for _, key := range peerKeys() {
-			if text, there := o.Data[key]; there {
+		for key, text := range o.Data {
+			if keeps(key, text) {
 				out.Data[key] = text
 			}
 		}

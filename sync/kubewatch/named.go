@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"headgate/gateway/fairshare"
+	"headgate/gateway/htpasswd"
 	"headgate/gateway/snapshot"
 )
 
@@ -27,8 +28,10 @@ const maxNamed = 600
 // namedPatience is how long a session that is otherwise complete waits for them.
 const namedPatience = 5 * time.Second
 
-// peerKeys are what is kept of a Secret that is read by its name; whatever else it holds is none of our business.
-func peerKeys() []string { return []string{"ca.crl", "ca.crt", "tls.crt", "tls.key"} }
+// keeps says what is kept of a Secret that is read by its name: certificates and users. The rest is none of our business.
+func keeps(key string, value []byte) bool {
+	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key", htpasswd.FileKey}, key) || htpasswd.IsEntry(value)
+}
 
 // Want says which Secrets are named besides those of type kubernetes.io/tls, such as those of proxy-ssl-secret, which people
 // make with `kubectl create secret generic`. Of them those of type Opaque are read, one by one and as long as they are wanted: at most 600

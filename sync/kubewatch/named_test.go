@@ -22,7 +22,7 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	}
 	opaque := func(name, uid string) *held {
 		out, err := m.transformNamed(&corev1.Secret{
-			ObjectMeta: meta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte("y")},
+			ObjectMeta: meta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte("y"), "auth": []byte("z"), "ann": []byte("{PLAIN}z")},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 		t.Errorf("%d objects", got)
 	}
 	named := tables.snapshot().Secrets[0]
-	if keys := slices.Sorted(maps.Keys(named.Data)); !slices.Equal(keys, []string{"ca.crt"}) {
+	if keys := slices.Sorted(maps.Keys(named.Data)); !slices.Equal(keys, []string{"ann", "auth", "ca.crt"}) {
 		t.Errorf("kept %v", keys)
 	}
 }

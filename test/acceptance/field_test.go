@@ -41,7 +41,7 @@ func TestField(t *testing.T) {
 // A path with access control that is written as a regular expression stays closed, whatever the other paths of the host are.
 func closedRegex(_ *testing.T, g *gateway) {
 	for _, c := range []struct{ name, value, want string }{
-		{"auth-url", "http://auth.example.com/", "503"}, {"whitelist-source-range", "10.0.0.0/8", "403"},
+		{"auth-url", "http://auth.example.com/", "500"}, {"auth-url", "http://auth..example.com/", "503"}, {"whitelist-source-range", "10.0.0.0/8", "403"},
 	} {
 		g.apply(join(
 			ingress("site", "s1.test", "/", "Prefix", "site"),

@@ -63,7 +63,7 @@ func (g *gateway) apply(manifests string) {
 	g.t.Helper()
 	n := g.applied.Add(1)
 	marker := fmt.Sprintf("marker-%d.invalid", n)
-	text := join(g.expand(manifests), ingress("marker", marker, "/", "Prefix", "marker", annotations("service-upstream", "false")), g.service("marker"))
+	text := join(g.expand(manifests), ingress("marker", marker, "/", "Prefix", "marker", annotations("service-upstream", "false", "enable-global-auth", "false")), g.service("marker"))
 	temp := filepath.Join(g.manifests, ".case.yaml.tmp")
 	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
 		g.t.Fatal(err)

@@ -33,12 +33,7 @@ func TestRowsNotServedYet(t *testing.T) {
 		answer string
 		word   string // of what is told
 	}{
-		"A01 A03 basic-auth":     {[]string{"auth-type", "basic", "auth-secret", "x", "auth-realm", "x"}, "503", ""},
-		"A05 A07 A11 ext-auth":   {[]string{"auth-url", "http://auth.example.com/"}, "503", "answer 503"},
-		"A06 ext-auth-headers":   {[]string{"auth-url", "http://a.example.com", "auth-response-headers", "User, Foo"}, "503", ""},
-		"A10 global-auth":        {[]string{"enable-global-auth", "false"}, "200 echo", "served without it"},
-		"E06 limit-connections":  {[]string{"limit-connections", "8"}, "200 echo", "served without it"},
-		"I05 snippets-off":       {[]string{"server-snippet", "return 418;", "configuration-snippet", "return 418;"}, "200 echo", "served without it"},
+		"I05 snippets-off": {[]string{"server-snippet", "return 418;", "configuration-snippet", "return 418;"}, "200 echo", "served without it"},
 	}
 	manifests := g.service("echo")
 	names := map[string]string{}

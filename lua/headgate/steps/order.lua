@@ -11,6 +11,8 @@ return {
     "cors", "redirect",
 
     -- Limits and authentication.
+    "limits",
+    "auth",
 
     -- The choice of a backend, and copies of the request.
     "canary",

@@ -41,6 +41,19 @@ func stepsOfEverything() []model.Step {
 		model.ErrorPages{Statuses: "404", Upstream: "shop/web/80", Standby: true},
 
 		// Limits and authentication.
+		model.ClientLimits{
+			Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429, Exempt: "abc",
+			BytesPerSecond: 1024, AfterBytes: 2048,
+		},
+		model.Auth{
+			Any: true, ByAddress: true, Password: &model.PasswordAuth{Digest: true, Realm: "staff", Users: "abc", Namespace: "shop"},
+			External: &model.ExternalAuth{
+				Server: model.Remote{Upstream: "shop/web/80", TLS: true, Host: "auth.test", Target: "/check"}, Method: "POST", Timeout: time.Second,
+				Headers: []model.TemplateHeader{{Name: "Token", Value: "very secret"}}, ResponseHeaders: []string{"User"}, SignIn: "/login", AlwaysSetCookie: true,
+				Keepalive: model.Keepalive{Connections: 1, Requests: 2, Idle: time.Second},
+				Cache:     model.AuthCache{Key: "${http_cookie}", Scope: "abc", Times: []model.CacheTime{{Status: 200, For: time.Minute}}},
+			},
+		},
 
 		// Connections and backends.
 		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
@@ -116,6 +129,7 @@ func everything(certificate []byte) *model.Model {
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", Chain: [][]byte{certificate, certificate}, Key: model.Secret("very secret")}},
 		Clients:      []*model.Clients{clients},
+		Users:        []*model.Users{model.NewUsers(map[string]string{"ann": "very secret"})},
 		Identities:   []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
 	}
 }

@@ -1,0 +1,52 @@
+package annotations
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+var (
+	hostVariable = regexp.MustCompile(`\$\{(?:host|http_host|best_http_host|server_name)\}`)
+	// The groups are scheme, host, port and target. No variable that a client could fill with another server is part of the host.
+	remoteURL = regexp.MustCompile(`^((?i:https?))://(\[[0-9A-Fa-f:.]+\]|(?:[A-Za-z0-9.-]|` + hostVariable.String() + `)+)(?::([0-9]+))?` +
+		`((?:[/?]|\$\{(?:request_uri|uri)\})[^ #]*)?$`)
+)
+
+// parseRemoteURL reads the URL of a server that the proxy sends requests to. Errors quote at most its host: the rest may hold a token.
+func parseRemoteURL(value string) (*claim.URL, error) {
+	text, err := model.ParseTemplate(strings.TrimSpace(value))
+	if err != nil {
+		return nil, err
+	}
+	parts := remoteURL.FindStringSubmatch(string(text))
+	if parts == nil {
+		return nil, errors.New("the value is not a valid URL; write http:// or https://, a host (a name, an address or $host), " +
+			"and optionally a port and a path, without spaces, credentials or a fragment")
+	}
+	u := &claim.URL{TLS: strings.EqualFold(parts[1], "https"), Target: model.Template(parts[4])}
+	u.Port = u.DefaultPort()
+	if parts[3] != "" {
+		port, err := strconv.ParseUint(parts[3], 10, 16)
+		if err != nil || port == 0 {
+			return nil, fmt.Errorf("%s is not a port; write 1 to 65535", problem.Quote(parts[3]))
+		}
+		u.Port = uint16(port)
+	}
+	if address, err := netip.ParseAddr(strings.Trim(parts[2], "[]")); err == nil {
+		u.Host = address.String()
+		return u, nil
+	}
+	u.Host = strings.TrimSuffix(strings.ToLower(hostVariable.ReplaceAllLiteralString(parts[2], model.HostOfRequest)), ".")
+	if name, err := model.ParseHostName(strings.ReplaceAll(u.Host, model.HostOfRequest, "host")); err != nil || name == model.AnyHost {
+		return nil, fmt.Errorf("%s is not a valid host; write a DNS name or an address", problem.Quote(parts[2]))
+	}
+	return u, nil
+}

@@ -1,0 +1,144 @@
+package compose
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// remoteBuild is the work on one URL.
+type remoteBuild struct {
+	*hostBuild
+	version *version
+	field   string
+	url     *claim.URL
+}
+
+// remote finds the upstream behind a URL that the proxy sends requests of its own to. If there is none, it notes a problem about the
+// field and returns why. A name that does not resolve has an upstream without peers.
+func (h *hostBuild) remote(c *candidate, url *claim.URL, field string) (to model.Remote, why string) {
+	b := remoteBuild{h, c.version, field, url}
+	to = model.Remote{TLS: url.TLS, Target: url.Target}
+	if url.Host == model.HostOfRequest && b.atGatewayPort() {
+		return to, ""
+	}
+	if strings.Contains(url.Host, model.HostOfRequest) && (h.servedName() == model.AnyHost || h.servedName().Wildcard()) {
+		return to, b.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
+	}
+	to.Host = strings.ReplaceAll(url.Host, model.HostOfRequest, string(h.servedName()))
+	if service, inCluster := serviceOfName(to.Host); inCluster {
+		to.Upstream, why = b.inCluster(service)
+	} else if to.Host != string(h.servedName()) || !b.atGatewayPort() {
+		to.Upstream, why = b.outside(to.Host)
+	}
+	if strings.Contains(to.Host, ":") {
+		to.Host = "[" + to.Host + "]"
+	}
+	return to, why
+}
+
+// serviceOfName reads NAME.NAMESPACE.svc[.cluster.local], which only the DNS of the cluster could resolve.
+func serviceOfName(host string) (snapshot.Key, bool) {
+	labels := strings.Split(strings.TrimSuffix(host, ".cluster.local"), ".")
+	if len(labels) != 3 || labels[2] != "svc" {
+		return snapshot.Key{}, false
+	}
+	return snapshot.Key{Namespace: labels[1], Name: labels[0]}, true
+}
+
+func (b remoteBuild) atGatewayPort() bool {
+	return b.url.Port == b.url.DefaultPort() || slices.Contains(b.options.GatewayPorts, b.url.Port)
+}
+
+func (b remoteBuild) fail(reason problem.Reason, why, advice string) string {
+	b.problems = append(b.problems, b.version.Problem(b.field, reason, why+"; "+advice))
+	return why
+}
+
+func (b remoteBuild) useUpstream(ref upstreamRef) model.UpstreamID {
+	b.remoteUpstreams = append(b.remoteUpstreams, ref)
+	return ref.id()
+}
+
+func (b remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
+	b.seenServices = append(b.seenServices, key)
+	service := b.inputs.services[key]
+	if service == nil {
+		return "", b.fail(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
+			"create it, in a namespace that headgate reads, or correct the URL")
+	}
+	port, why := findPort(service, claim.Backend{PortNumber: b.url.Port})
+	if why != "" {
+		// The name of a headless Service resolves to its pods, so the URL has their port.
+		at := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool { return p.TargetNumber == b.url.Port && p.Protocol == "TCP" })
+		if at < 0 || len(service.ClusterIPs) > 0 {
+			return "", b.fail(problem.PortNotFound, why, "the URL needs the number")
+		}
+		port = service.Ports[at].Number
+	}
+	return b.useUpstream(upstreamRef{service: key, port: port}), ""
+}
+
+// outside gives the upstream of a name or address, or "" if it is the gateway's own. Only DNS decides that: anybody could write an
+// object with the name as its host, and would then answer in the place of the real server.
+func (b remoteBuild) outside(name string) (model.UpstreamID, string) {
+	b.seenServices = append(b.seenServices, keyOfName(name))
+	id := b.useUpstream(upstreamRef{service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: name}, port: b.url.Port, policy: byURL})
+	addresses, refused := b.addressesOf(name), refusals{}
+	for _, a := range addresses {
+		if b.atGatewayPort() && b.refuse.IsEdge(a) {
+			return "", ""
+		}
+		if why := b.refuse.RefuseAt(netip.AddrPortFrom(a, b.url.Port)); why != reach.Allowed {
+			refused[a] = why
+		}
+	}
+	switch len(refused) {
+	case 0:
+	case len(addresses):
+		return "", b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.message())
+	default:
+		b.problems = append(b.problems, b.version.Warning(b.field, problem.AddressRefused, refused.message()))
+	}
+	return id, ""
+}
+
+func (b remoteBuild) addressesOf(name string) []netip.Addr {
+	if a, err := netip.ParseAddr(name); err == nil {
+		return []netip.Addr{a}
+	}
+	answer := b.inputs.answers[name]
+	switch {
+	case answer == nil:
+		return nil // not asked yet
+	case answer.Err != "" && len(answer.Addresses) > 0:
+		b.problems = append(b.problems, b.version.Warning(b.field, problem.UnresolvedExternalName,
+			fmt.Sprintf("host %q of the URL does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)))
+	case answer.Err != "":
+		b.fail(problem.UnresolvedExternalName, fmt.Sprintf("host %q of the URL does not resolve: %s", name, answer.Err),
+			"write NAME.NAMESPACE.svc for a Service, or a name that the DNS servers (dns.servers) resolve")
+	}
+	return answer.Addresses
+}
+
+// byURL is the upstreamRef.policy of an upstream without a Service: the name in its key is the host of a URL.
+const byURL = "url"
+
+// keyOfName stands for the host of a URL among the Services that a host was built from. No Service has such a key.
+func keyOfName(name string) snapshot.Key { return snapshot.Key{Namespace: "#" + byURL, Name: name} }
+
+// serviceOf returns the Service behind an upstream, or nil. The host of a URL is treated as one of type ExternalName.
+func (b *Builder) serviceOf(ref upstreamRef) *snapshot.Service {
+	if ref.policy != byURL {
+		return b.inputs.services[ref.service]
+	}
+	name := ref.service.Name
+	return &snapshot.Service{Meta: snapshot.Meta{Key: keyOfName(name)}, Type: snapshot.ServiceExternalName, ExternalName: name}
+}

@@ -1,0 +1,128 @@
+// Package htpasswd reads the users in a Secret, as htpasswd and htdigest write them. It accepts only hashes that the proxy can check
+// within about a second. It hashes nothing itself, and no message contains a name or a hash.
+package htpasswd
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// FileKey is the key of a Secret that holds a whole file.
+const FileKey = "auth"
+
+// maxBytes bounds the users of one Secret: 3,000 with bcrypt.
+const maxBytes = 256 << 10
+
+var (
+	basicHash = regexp.MustCompile(strings.ReplaceAll(`^(`+
+		`\$2[abxy]\$(0[4-9]|1[0-4])\$@{53}|`+ // bcrypt
+		`\$(apr1|1)\$[^$]{0,8}\$@{22}|`+
+		`\$[56]\$(rounds=([1-9][0-9]{3,5}|1000000)\$)?[^$=]{0,16}\$(@{43}|@{86})|`+
+		`\$y\$j9T\$@{1,86}\$@{43}|`+ // yescrypt with its default cost
+		`@{13}|`+ // DES
+		`\{S?SHA\}[A-Za-z0-9+/]{27,120}={0,2}|`+
+		`\{PLAIN\}.{1,256})$`, "@", `[./A-Za-z0-9]`))
+	digestHash = regexp.MustCompile(`^(.{0,256}):([0-9A-Fa-f]{32})$`)
+)
+
+// Format says how a Secret holds its users.
+type Format struct {
+	// Map means that each key is a user. Otherwise FileKey has a line for each.
+	Map bool
+	// Digest means "realm:hash" behind the user. Only the users of Realm count.
+	Digest bool
+	Realm  string
+}
+
+// IsEntry reports whether a value of a Secret could belong to a user in a Format with Map.
+func IsEntry(value []byte) bool {
+	text := strings.TrimSpace(string(value))
+	hash, _, _ := strings.Cut(text, ":")
+	return basicHash.MatchString(hash) || digestHash.MatchString(text)
+}
+
+// Read returns the hashes by user, or by "user:realm" for Digest. As in nginx, only the first entry of a user counts. If there are
+// both hashes and an error, some entries were left out.
+func Read(data map[string][]byte, f Format) (map[string]string, error) {
+	lines, err := f.lines(data)
+	if err != nil {
+		return nil, err
+	}
+	hashes := map[string]string{}
+	for i, line := range lines {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		name, hash := f.entry(line)
+		if hash == "" && err == nil {
+			err = fmt.Errorf("%s is not a user with a supported hash; %s", f.place(i), f.advice())
+		}
+		if _, seen := hashes[name]; !seen {
+			hashes[name] = hash
+		}
+	}
+	maps.DeleteFunc(hashes, func(name, hash string) bool {
+		_, realm, _ := strings.Cut(name, ":")
+		return hash == "" || f.Digest && realm != f.Realm
+	})
+	if len(hashes) == 0 && err == nil {
+		err = fmt.Errorf("it has no user who could sign in; %s", f.advice())
+	}
+	return hashes, err
+}
+
+func (f Format) lines(data map[string][]byte) ([]string, error) {
+	file, found := data[FileKey]
+	var lines []string
+	size := 0
+	switch {
+	case f.Map:
+		for _, user := range slices.Sorted(maps.Keys(data)) {
+			lines = append(lines, user+":"+string(data[user]))
+			size += len(user) + len(data[user])
+		}
+	case !found:
+		return nil, fmt.Errorf("it has no key %q; put the file of users there", FileKey)
+	default:
+		lines, size = strings.Split(string(file), "\n"), len(file)
+	}
+	if size > maxBytes {
+		return nil, fmt.Errorf("its users take %d bytes; write at most %d, or use an authentication server", size, maxBytes)
+	}
+	return lines, nil
+}
+
+// entry reads a line. The hash is "" if it is invalid.
+func (f Format) entry(line string) (name, hash string) {
+	name, rest, _ := strings.Cut(line, ":")
+	if name == "" || !utf8.ValidString(line) || strings.ContainsFunc(line, unicode.IsControl) {
+		return name, ""
+	}
+	if f.Digest {
+		if parts := digestHash.FindStringSubmatch(rest); parts != nil {
+			return name + ":" + parts[1], strings.ToLower(parts[2])
+		}
+	} else if hash, _, _ = strings.Cut(rest, ":"); basicHash.MatchString(hash) { // a comment may follow
+		return name, hash
+	}
+	return name, ""
+}
+
+func (f Format) place(index int) string {
+	if f.Map {
+		return "one of its keys"
+	}
+	return fmt.Sprintf("line %d of key %q", index+1, FileKey)
+}
+
+func (f Format) advice() string {
+	if f.Digest {
+		return fmt.Sprintf("write entries with htdigest, for realm %q", f.Realm)
+	}
+	return "write entries with htpasswd: bcrypt up to cost 14, apr1, SHA-1, SHA-2 up to 1,000,000 rounds, or crypt"
+}

@@ -1,0 +1,50 @@
+package htpasswd
+
+import (
+	"maps"
+	"strings"
+	"testing"
+	"unicode"
+)
+
+func TestRead(t *testing.T) {
+	bcrypt := func(cost string) string { return "$2y$" + cost + "$" + strings.Repeat("a", 53) }
+	md5 := strings.Repeat("a", 32)
+	for name, c := range map[string]struct {
+		file   string
+		format Format
+		want   map[string]string
+		err    string
+	}{
+		"comments and CRLF":         {file: "# staff\r\n\r\nann:{PLAIN}x:Ann\r\n", want: map[string]string{"ann": "{PLAIN}x"}},
+		"the first entry counts":    {file: "ann:!\nann:{PLAIN}x", err: "line 1"},
+		"costly bcrypt":             {file: "ann:" + bcrypt("14") + "\nbob:" + bcrypt("15"), want: map[string]string{"ann": bcrypt("14")}, err: "line 2"},
+		"too many rounds":           {file: "ann:$5$rounds=1000001$s$" + strings.Repeat("a", 43), err: "line 1"},
+		"rounds in place of a salt": {file: "ann:$5$rounds=999999999$" + strings.Repeat("a", 43), err: "line 1"},
+		"no password":               {file: "ann:\nbob:{PLAIN}", err: "line 1"},
+		"empty":                     {err: "no user"},
+		"too large":                 {file: strings.Repeat("#", maxBytes+1), err: "at most"},
+		"a map":                     {file: "{PLAIN}x\n", format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
+		"realms":                    {file: "ann:a:" + md5 + "\nbob:b:" + md5, format: Format{Digest: true, Realm: "a"}, want: map[string]string{"ann:a": md5}},
+	} {
+		got, err := Read(map[string][]byte{FileKey: []byte(c.file)}, c.format)
+		if !maps.Equal(got, c.want) || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			t.Errorf("%s: %v, %v; want %v, %q", name, got, err, c.want, c.err)
+		}
+	}
+}
+
+// The proxy gets users as lines with a tab in them.
+func FuzzRead(f *testing.F) {
+	f.Add("ann:{PLAIN}x\ty\nbob\t:{PLAIN}x\neve:{PLAIN}\x00", false, false)
+	f.Add("{PLAIN}x\nbob:{PLAIN}y", true, false)
+	f.Add("ann::"+strings.Repeat("A", 32), false, true)
+	f.Fuzz(func(t *testing.T, text string, asMap, digest bool) {
+		hashes, _ := Read(map[string][]byte{FileKey: []byte(text)}, Format{Map: asMap, Digest: digest})
+		for name, hash := range hashes {
+			if name == "" || hash == "" || strings.ContainsFunc(name+hash, unicode.IsControl) {
+				t.Errorf("user %q with hash %q", name, hash)
+			}
+		}
+	})
+}

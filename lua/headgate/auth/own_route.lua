@@ -1,0 +1,83 @@
+--- Finds the backend for a URL that leads to this gateway, such as https://$host/oauth2/auth. The
+-- request goes there directly. Through a listener it would lose the headers that describe the
+-- client, and come from an address that a list may trust.
+local admits = require("headgate.clients").admits
+local pick_backend = require("headgate.request").pick_backend
+local rewrite = require "headgate.rewrite"
+
+local concat, find, gsub, match = table.concat, string.find, string.gsub, string.match
+
+local _M = {}
+
+local NONE = {}
+-- Steps that can be left out without admitting anybody whom the route would refuse.
+local SKIPPED = {
+    canary = true, cors = true, error_pages = true, limits = true, mirror = true,
+    request_headers = true, response_headers = true, response_rewrite = true,
+}
+
+--- Has the client's own request passed the same check of its certificate?
+local function certified(wanted, passed)
+    return passed and not passed.cleartext and wanted.authority == passed.authority
+        and wanted.verify == passed.verify
+        and concat(wanted.subjects, "\n") == concat(passed.subjects, "\n")
+end
+
+--- @treturn string|nil why the route cannot take the request
+local function obstacle(env, route, r)
+    if route.unavailable == true or not (route.backend or route.backends) then
+        return "has no backend"
+    end
+    for kind, conf in pairs(route.steps or NONE) do
+        if not SKIPPED[kind]
+            and not (kind == "client_certificate" and certified(conf, r.route.steps[kind])) then
+            return "has the step " .. kind .. " itself"
+        end
+    end
+    if route.pool and route.pool ~= "_https" then
+        return "needs another protocol or TLS identity"
+    end
+    local list = route.clients and env.clients:get(route.clients, r.stamp)
+    if route.clients and not (list and admits(list, env.get("binary_remote_addr"))) then
+        return "is closed to this client"
+    end
+end
+
+--- Route a request, and change its target, host and tls to what the backend expects.
+-- @tparam table env of steps.lua
+-- @tparam string name the host of the URL
+-- @tparam table request of http_client.lua
+-- @tparam table r the client's request, of steps.lua
+-- @treturn[1] string the ID of the upstream
+-- @treturn[2] nil
+-- @treturn[2] string error
+function _M.find(env, name, request, r)
+    local ngx = env.ngx
+    local path, args = match(request.target, "^/?([^?]*)%??(.*)")
+    path = "/" .. ngx.unescape_uri((gsub(path, "%+", "%%2B")))
+    if find(path .. "/", "/../", 1, true) then
+        return nil, "its path contains .."
+    end
+    local host = env.router:host(name, r.stamp)
+    local route, captures
+    -- A default backend, which may answer 200 to everything, does not stand in for a missing host.
+    if host and (host.name ~= "" or name == env.get("host")) then
+        route, captures = env.router:match(host, path)
+    end
+    local why = not route and "does not exist" or obstacle(env, route, r)
+    if why then
+        return nil, "it leads to a route of this gateway that " .. why
+    end
+    if route.rewrite then
+        local to, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
+        query = rewrite.join_query(query or "", args)
+        request.target = gsub(to, "[^/]+", ngx.escape_uri) .. (query == "" and "" or "?" .. query)
+    end
+    if route.peerHost then
+        request.host = gsub(route.peerHost, "%$host", function() return name end)
+    end
+    request.tls = route.pool ~= nil
+    return route.backend or pick_backend(route, env.random)
+end
+
+return _M

@@ -1,0 +1,107 @@
+package acceptance
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestClientLimits(t *testing.T) {
+	g := start(t, trusting+"limitReqStatusCode: 429\n")
+	g.apply(join(g.service("echo"),
+		protected("a", "limit-rpm", "1", "limit-burst-multiplier", "30", "limit-allowlist", "10.9.0.0/16"), protected("b", "limit-rpm", "1"),
+		protected("login", "limit-rps", "1", "auth-type", "basic", "auth-secret", "users"), usersSecret("users", "auth", passwordFile)))
+	g.settled()
+	admitted := func(host, client string, want int64) {
+		t.Helper()
+		var n atomic.Int64
+		var clients sync.WaitGroup
+		began := time.Now()
+		for range 60 {
+			clients.Go(func() {
+				if a, err := g.try(request{url: "http://" + host, header: []string{from(client)}}); a.status == http.StatusOK {
+					n.Add(1)
+				} else if a.status != http.StatusTooManyRequests {
+					t.Errorf("status %d, %v", a.status, err)
+				}
+			})
+		}
+		clients.Wait()
+		if refilled := int64(time.Since(began).Minutes()); n.Load() < want || n.Load() > want+refilled {
+			t.Errorf("%s admitted %d requests of %s, want %d", host, n.Load(), client, want)
+		}
+	}
+	admitted("a.test", "10.0.0.1", 31)
+	admitted("a.test", "2001:db8::1", 31)
+	admitted("a.test", "10.9.0.1", 60)
+	admitted("b.test", "10.0.0.1", 6)
+	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} { // guesses count, and the bucket drains
+		g.await(http.StatusText(status), func() bool { return g.ask(request{url: "http://login.test"}).status == status })
+	}
+}
+
+// Row E06.
+func TestLimitConnections(t *testing.T) {
+	const limit = 8
+	g := start(t, "")
+	backend := g.startAuthServer("echo", httptest.NewServer)
+	g.apply(join(g.service("echo"), protected("h", "limit-connections", strconv.Itoa(limit))))
+	g.settled()
+	for range 2 * limit { // a failed request gives its place back, too
+		g.wants("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
+	}
+	var conn net.Conn
+	before := backend.asked.Load()
+	for range limit {
+		conn = g.keepOpen("GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n")
+	}
+	g.await("the slow requests", func() bool { return backend.asked.Load() == before+limit })
+	for range limit {
+		g.wants("http://h.test/", "503", signedIn)
+	}
+	_ = conn.Close()
+	g.await("a free place", func() bool {
+		return g.ask(request{url: "http://h.test/", header: []string{signedIn}}).status == http.StatusOK
+	})
+}
+
+// keepOpen writes a request on a new connection, which stays open until the test ends.
+func (g *gateway) keepOpen(text string) net.Conn {
+	g.t.Helper()
+	conn, err := (&net.Dialer{}).DialContext(g.t.Context(), "tcp", g.http)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	g.t.Cleanup(func() { _ = conn.Close() })
+	if _, err := io.WriteString(conn, text); err != nil {
+		g.t.Fatal(err)
+	}
+	return conn
+}
+
+// At 1 KiB per second each half of the response would take 17 minutes, however busy the machine is.
+func TestLimitRate(t *testing.T) {
+	const half = 1 << 20
+	g := start(t, "")
+	g.startAuthServer("echo", func(http.Handler) *httptest.Server {
+		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*half)) }))
+	})
+	g.apply(join(g.service("echo"), protected("h", "limit-rate", "1", "limit-rate-after", "1024", "proxy-buffering", "on")))
+	g.settled()
+	conn := g.keepOpen("GET / HTTP/1.0\r\nHost: h.test\r\n\r\n")
+	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	if n, err := io.CopyN(io.Discard, conn, half); err != nil {
+		t.Fatalf("%d bytes before the limit: %v", n, err)
+	}
+	_ = conn.SetDeadline(time.Now().Add(time.Second))
+	if n, err := io.Copy(io.Discard, conn); !os.IsTimeout(err) {
+		t.Errorf("%d bytes after the limit, then %v; want a time-out", n, err)
+	}
+}

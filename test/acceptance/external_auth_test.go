@@ -1,0 +1,255 @@
+package acceptance
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+const (
+	authURL  = "http://auth.default.svc.cluster.local/check"
+	signedIn = "Verdict: 200"
+)
+
+func TestExternalAuth(t *testing.T) {
+	// Names resolve to the public address, but nothing connects to it.
+	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, *authServer){
+		"A05 sign-in and cookies": authSignIn, "A06 headers": authHeaders, "A07 request": authRequest, "A11 failures": authFailures,
+		"cache": authCache, "connections": authConnections, "names": authNames, "documented setups": authProducts, "with passwords": authWithPasswords,
+		"with a canary": authWithCanary, "A04 with filters": authWithFilters, "explain": authExplained,
+	})
+}
+
+func authSignIn(g *gateway, _ *authServer) {
+	g.applyAuth(protected("h", "auth-url", authURL, "auth-signin", "http://$host/auth/start"),
+		protected("always", "auth-url", authURL, "auth-always-set-cookie", "true", "affinity", "cookie"))
+	const a, b = "Reply: Set-Cookie: a=1", "Reply: Set-Cookie: b=2"
+	g.carries(g.wants("http://h.test/?a=b&c=d", "302", a).header,
+		"Location", "http://h.test/auth/start?rd=http://h.test%2F%3Fa%3Db%26c%3Dd", "Set-Cookie", "a=1")
+	g.carries(g.wants("http://h.test/", "200 echo", signedIn, a, b).header, "Set-Cookie", "a=1 | b=2")
+	g.carries(g.wants("http://h.test/", "403", "Verdict: 403", a).header, "Set-Cookie", "")
+	g.carries(g.wants("http://always.test/", "401", a, "Reply: WWW-Authenticate: Bearer").header, "Set-Cookie", "a=1", "WWW-Authenticate", "Bearer")
+	if got := g.wants("http://always.test/", "200 echo", signedIn, a).header.Values("Set-Cookie"); len(got) != 2 {
+		g.t.Errorf("cookies %q, want that of the server and the sticky one", got)
+	}
+}
+
+func authHeaders(g *gateway, _ *authServer) {
+	g.applyAuth(protected("h", "auth-url", authURL, "auth-response-headers", "User, Foo,Remote-User, My_Role"),
+		protected("any", "auth-url", authURL, "auth-response-headers", "User", "satisfy", "any", "allowlist-source-range", "127.0.0.0/8"))
+	a := g.wants("http://h.test/", "200 echo", signedIn, "Reply: Foo: real", "Reply: Remote-User: ann", "Reply: Other: x",
+		"Foo: forged", "foo: again", "User: forged", "User: again", "Remote-User: forged", "Remote-Groups: forged", "My-Role: forged")
+	g.carries(a.echoed.Header, "Foo", "real", "Remote-User", "ann", "User", "", "Other", "", "Remote-Groups", "", "My-Role", "")
+	g.carries(g.wants("http://any.test/", "200 echo", "User: forged").echoed.Header, "User", "")
+}
+
+func authRequest(g *gateway, s *authServer) {
+	g.applyAuth(ingress("h", "h.test", "/app/(.*)", "Prefix", "echo", annotations("auth-url", authURL, "rewrite-target", "/$1")),
+		protected("post", "auth-url", authURL+"?path=$uri&group=admin", "auth-method", "POST", "auth-request-redirect", "$uri"))
+	a := g.ask(request{url: "https://h.test/app/x?y", method: http.MethodPut, body: strings.Repeat("body", 5000), header: []string{
+		signedIn, "Cookie: a=1", "X-Original-URL: /forged", "X-Forwarded-Host: forged", "X-Forwarded-URI: /forged", "X-Real-IP: 10.0.0.1", "If-None-Match: *",
+	}})
+	r := s.last.Load()
+	if a.echoed.URI != "/x?y" || r.Method+" "+r.Host+r.RequestURI != "GET auth.default.svc.cluster.local/check" || r.ContentLength != 0 {
+		g.t.Errorf("the backend got %+v, the server %+v", a, r)
+	}
+	g.carries(r.Header, "X-Original-URL", "https://h.test/app/x?y", "X-Original-Method", "PUT", "X-Sent-From", "nginx-ingress-controller",
+		"X-Real-IP", "127.0.0.1", "X-Forwarded-For", "127.0.0.1", "X-Auth-Request-Redirect", "/app/x?y", "Cookie", "a=1", "X-Forwarded-Host", "h.test",
+		"X-Forwarded-URI", "", "If-None-Match", "", "X-Request-ID", a.echoed.Header.Get("X-Request-ID"))
+
+	g.wants("http://post.test/a&group=all%0d%0aVerdict:%20200", "401")
+	if r = s.last.Load(); r.Method != http.MethodPost || r.URL.Query().Get("group") != "admin" {
+		g.t.Errorf("the server got %s %s", r.Method, r.RequestURI)
+	}
+}
+
+func authFailures(g *gateway, _ *authServer) {
+	g.applyAuth(protected("h", "auth-url", authURL), protected("slow", "auth-url", authURL, "proxy-read-timeout", "1"),
+		protected("invalid", "auth-url", "https://invalid..auth.url"), protected("missing", "auth-url", "http://missing.default.svc/"),
+		protected("loop", "auth-url", "http://$host/auth"))
+	for header, want := range map[string]string{
+		"Verdict: 204": "200 echo", "Verdict: 302": "500", "Verdict: 404": "500", "Verdict: 503": "500",
+		"Raw: 200 OK||": "500", "Raw: HTTP/1.1 200 OK|": "500", "Raw: HTTP/1.1 2000||": "500", "Raw: HTTP/1.1 200 OK|nonsense||": "500",
+		"Raw: HTTP/1.1 100 Continue||": "500", "Raw: HTTP/1.1 101 Up||": "500", "Raw: HTTP/1.1 103 Hints||HTTP/1.1 403||": "403", "Raw: HTTP/1.0 200 OK||": "200 echo",
+		"Raw: HTTP/1.1 403 No|Content-Length: 0||HTTP/1.1 200 OK||": "403",
+	} {
+		g.wants("http://h.test/", want, header)
+		g.wants("http://h.test/", "401")
+	}
+	g.wants("http://slow.test/", "500", "Verdict: hang")
+	g.wants("http://loop.test/", "500", signedIn)
+	g.wants("http://invalid.test/", "503", signedIn)
+	g.wants("http://missing.test/", "503", signedIn)
+	g.awaitProblem("invalid", "InvalidAnnotation", "")
+	g.awaitProblem("missing", "BackendNotFound", "")
+}
+
+func authCache(g *gateway, s *authServer) {
+	pairs := []string{"auth-url", authURL, "auth-cache-key", "$http_a$http_b", "auth-cache-duration", "200 1h", "auth-response-headers", "User"}
+	g.applyAuth(ingress("h", "*.cache.test", "/", "Prefix", "echo", annotations(pairs...)), ingress("other", "*.cache.test", "/other", "Prefix", "echo", annotations(pairs...)))
+	const url = "http://a.cache.test/"
+	g.wants(url, "401", "A: xy")
+	g.wants(url, "200 echo", "A: xy", signedIn, "Reply: User: ann")
+	before := s.asked.Load()
+	for range 20 {
+		g.carries(g.wants(url, "200 echo", "A: xy", "User: forged").echoed.Header, "User", "ann")
+	}
+	if n := s.asked.Load() - before; n != 0 {
+		g.t.Errorf("the server was asked %d more times", n)
+	}
+	g.wants(url, "401", "A: x", "B: y")
+	g.wants(url+"other", "401", "A: xy")
+	g.wants("http://b.cache.test/", "401", "A: xy")
+	for key, reply := range map[string]string{"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie"} {
+		g.wants(url, "200 echo", key, signedIn, "Reply: "+reply)
+		g.wants(url, "401", key)
+	}
+}
+
+func authConnections(g *gateway, s *authServer) {
+	second := g.startAuthServer("second", httptest.NewServer)
+	g.applyAuth(protected("kept", "auth-url", authURL), protected("closed", "auth-url", authURL, "auth-keepalive", "0"))
+	connections := map[string]bool{}
+	for range 20 {
+		g.wants("http://kept.test/", "200 echo", signedIn)
+		connections[s.last.Load().RemoteAddr] = true
+	}
+	g.wants("http://closed.test/", "200 echo", signedIn)
+	if len(connections) > 2 || !s.last.Load().Close {
+		g.t.Errorf("%d connections of two workers; Connection: close is %v with auth-keepalive 0", len(connections), s.last.Load().Close)
+	}
+	g.applyAuth(protected("kept", "auth-url", authURL), slice("auth-2", "auth", endpoint("second", "")), protected("down", "auth-url", second.URL))
+	g.wants("http://down.test/", "200 echo", signedIn)
+	second.Close()
+	g.wants("http://down.test/", "500", signedIn)
+	for range 10 {
+		s.CloseClientConnections()
+		g.wants("http://kept.test/", "200 echo", signedIn)
+	}
+}
+
+func authNames(g *gateway, _ *authServer) {
+	secure := g.startAuthServer("secure", httptest.NewTLSServer)
+	g.dns.records.Store(&map[string]string{"sso.test.": "127.0.0.1"})
+	g.applyAuth(protected("h", "auth-url", "https://sso.test:@port(secure)/check"), protected("sso"),
+		protected("unknown", "auth-url", "http://claimed.test/"), protected("claimed"))
+	g.await("the name", func() bool { return g.ask(request{url: "http://h.test/"}).status == http.StatusUnauthorized })
+	for range 4 {
+		g.wants("http://h.test/", "200 echo", signedIn)
+	}
+	if name := secure.last.Load().TLS.ServerName; name != "sso.test" {
+		g.t.Errorf("server name %q", name)
+	}
+	g.awaitProblem("unknown", "UnresolvedExternalName", "")
+	g.wants("http://unknown.test/", "500") // an Ingress for the name does not make its backend the server
+}
+
+// authProducts has the annotations that each product documents for ingress-nginx.
+func authProducts(g *gateway, s *authServer) {
+	g.dns.records.Store(&map[string]string{"login.test.": "127.0.0.77"})
+	g.applyAuth(
+		protected("oauth2", "auth-url", "https://$host/oauth2/auth", "auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri",
+			"auth-response-headers", "X-Auth-Request-User,Authorization"),
+		ingress("oauth2-proxy", "oauth2.test", "/oauth2", "Prefix", "auth", annotations("proxy-buffer-size", "16k", "limit-rpm", "1")),
+		protected("authelia", "auth-method", "GET", "auth-url", "http://auth.default.svc.cluster.local/api/authz/auth-request",
+			"auth-signin", "https://login.test?rm=$request_method", "auth-response-headers", "Remote-User,Remote-Name,Remote-Groups,Remote-Email"),
+		protected("authentik", "auth-url", "http://auth.default.svc.cluster.local:80/outpost.goauthentik.io/auth/nginx\n",
+			"auth-signin", "https://authentik.test/outpost.goauthentik.io/start?rd=$escaped_request_uri",
+			"auth-response-headers", "Set-Cookie,X-authentik-username,X-authentik-groups", "auth-snippet", "proxy_set_header X-Forwarded-Host $http_host;\n"),
+		protected("vouch", "auth-url", "https://login.test/validate", "auth-response-headers", "X-Vouch-User",
+			"auth-signin", "https://login.test/login?url=$scheme://$http_host$request_uri&vouch-failcount=$auth_resp_failcount&X-Vouch-Token=$auth_resp_jwt&error=$auth_resp_err",
+			"auth-snippet", "# for the redirect\nauth_request_set $auth_resp_jwt $upstream_http_x_vouch_jwt;\nauth_request_set $auth_resp_err $upstream_http_x_vouch_err;\n"),
+		ingress("login", "login.test", "/", "Prefix", "auth"))
+	g.await("the name", func() bool { return g.ask(request{url: "https://vouch.test/"}).status == http.StatusFound })
+	for host, c := range map[string]struct{ asked, user, location string }{
+		"oauth2.test":    {"/oauth2/auth", "X-Auth-Request-User", "https://oauth2.test/oauth2/start?rd=%2Fa"},
+		"authelia.test":  {"/api/authz/auth-request", "Remote-User", "https://login.test?rm=GET&rd=https://authelia.test%2Fa"},
+		"authentik.test": {"/outpost.goauthentik.io/auth/nginx", "X-authentik-username", "https://authentik.test/outpost.goauthentik.io/start?rd=%2Fa"},
+		"vouch.test": {"/validate", "X-Vouch-User",
+			"https://login.test/login?url=https://vouch.test/a&vouch-failcount=&X-Vouch-Token=&error=no%20jwt&rd=https://vouch.test%2Fa"},
+	} {
+		url := "https://" + host + "/a"
+		g.carries(g.wants(url, "302", "Reply: X-Vouch-Err: no jwt").header, "Location", c.location)
+		g.carries(g.wants(url, "200 echo", "Verdict: 202", "Reply: "+c.user+": ann").echoed.Header, c.user, "ann")
+		g.carries(s.last.Load().Header, "X-Original-URL", url, "X-Original-Method", "GET", "X-Forwarded-Host", host)
+		if got := s.last.Load().RequestURI; got != c.asked {
+			g.t.Errorf("%s: the server was asked for %s", host, got)
+		}
+	}
+}
+
+func authWithPasswords(g *gateway, _ *authServer) {
+	both := func(satisfy string) string {
+		return protected(satisfy, "auth-url", authURL, "auth-type", "basic", "auth-secret", "users", "satisfy", satisfy)
+	}
+	g.applyAuth(both("all"), both("any"), usersSecret("users", "auth", passwordFile))
+	password := basicAuth("apr1", "secret")
+	for _, c := range []struct {
+		headers  []string
+		all, any string
+	}{
+		{nil, "401", "401"}, {[]string{password}, "401", "200 echo"}, {[]string{signedIn}, "401", "200 echo"},
+		{[]string{password, signedIn}, "200 echo", "200 echo"}, {[]string{"Verdict: 403"}, "401", "401"}, {[]string{"Verdict: 502"}, "401", "500"},
+	} {
+		g.wants("http://all.test/", c.all, c.headers...)
+		g.wants("http://any.test/", c.any, c.headers...)
+	}
+}
+
+func authWithCanary(g *gateway, _ *authServer) {
+	g.applyAuth(protected("h", "auth-url", authURL), canaryIngress("h", "next", "canary-weight", "100"), g.service("next"))
+	g.wants("http://h.test/", "401")
+	g.wants("http://h.test/", "200 next", signedIn)
+}
+
+func authWithFilters(g *gateway, s *authServer) {
+	g.applyAuth(usersSecret("users", "auth", passwordFile), configMapOf("extra", `Group: admin, Seen: $request_method, Cookie: ""`), g.service("errors"),
+		protected("cors", "auth-type", "basic", "auth-secret", "users", "enable-cors", "true"),
+		protected("pages", "auth-url", authURL, "custom-http-errors", "401,403,500", "default-backend", "errors"),
+		protected("h", "auth-url", authURL, "auth-proxy-set-headers", "extra", "server-alias", "alias.test"),
+		protected("missing", "auth-url", authURL, "auth-proxy-set-headers", "missing"),
+		protected("own", "auth-url", "http://$host/check"), ingress("server", "own.test", "/check", "Prefix", "auth", annotations("enable-cors", "true")))
+	const origin = "Origin: https://a.test"
+	g.carries(g.wants("http://cors.test/", "401", origin).header, "Access-Control-Allow-Origin", "*")
+	if a := g.ask(request{url: "http://cors.test/", method: http.MethodOptions, header: []string{origin}}); a.status != http.StatusNoContent {
+		g.t.Errorf("preflight: %+v", a)
+	}
+	for _, verdict := range []string{"401", "403", "500"} { // an error page with status 200 admits nobody
+		if a := g.ask(request{url: "http://pages.test/", header: []string{"Verdict: " + verdict}}); a.echoed.Name != "errors" {
+			g.t.Errorf("verdict %s: %+v", verdict, a)
+		}
+	}
+	g.wants("http://alias.test/", "401", "Group: forged", "Cookie: a=1")
+	g.carries(s.last.Load().Header, "Group", "admin", "Seen", "GET", "Cookie", "")
+	g.wants("http://missing.test/", "503", signedIn)
+	g.wants("http://own.test/", "200 echo", signedIn)
+}
+
+func authExplained(g *gateway, s *authServer) {
+	g.applyAuth(protected("h", "auth-url", authURL, "limit-rpm", "1", "limit-burst-multiplier", "0"), protected("loop", "auth-url", "http://$host/auth"))
+	before := s.asked.Load()
+	g.explainSays("http://h.test/", "must admit the request")
+	g.explainSays("http://h.test/", "limit-rpm")
+	g.explainSays("http://loop.test/", "auth-url cannot be asked")
+	if s.asked.Load() != before {
+		g.t.Error("explain asked the server")
+	}
+}
+
+func TestGlobalAuth(t *testing.T) {
+	runAuthCases(t, "globalAuth: {url: '"+authURL+"', responseHeaders: [User]}\nnoAuthLocations: [/noauth]\n", map[string]func(*gateway, *authServer){
+		"A10": func(g *gateway, _ *authServer) {
+			g.applyAuth(protected("h"), protected("out", "enable-global-auth", "false"), protected("typo", "enable-global-auth", "no"),
+				protected("own", "auth-url", "http://echo.default.svc/"), ingress("noauth", "h.test", "/noauth", "Prefix", "echo"))
+			for url, want := range map[string]string{
+				"h.test/": "401", "h.test/noauth": "200 echo", "h.test/noauth/../x": "401", "out.test/": "200 echo", "typo.test/": "401", "own.test/": "200 echo",
+			} {
+				g.wants("http://"+url, want)
+			}
+			g.carries(g.wants("http://h.test/", "200 echo", signedIn, "Reply: User: ann").echoed.Header, "User", "ann")
+			g.applyAuth(protected("out", "proxy-body-size", "much")) // the last good version had opted out
+			g.wants("http://out.test/", "503")
+		},
+	})
+}

@@ -1,0 +1,144 @@
+package acceptance
+
+import (
+	"crypto/md5" //nolint:gosec // digest authentication
+	"encoding/base64"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// passwordFile has a user for each kind of hash. All have the password "secret".
+const passwordFile = `bcrypt:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a
+apr1:$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/
+sha:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=
+des:abNANd1rDfiNc
+sha512:$6$abcdefgh$ltjgWl6579NluT/Vi1nwEvcil.G5Nbc4NiXZaNGStk8PSwGfQv72N2CKPPrVACtLtip/cZ/1GM/O6IND4WQhG.
+plain:{PLAIN}secret
+`
+
+func usersSecret(name, key, value string) string {
+	return fmt.Sprintf("---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: Opaque\nstringData: {%s: %q}\n", name, key, value)
+}
+
+func basicAuth(user, password string) string {
+	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+password))
+}
+
+// Rows A01 and A03.
+func TestBasicAuth(t *testing.T) {
+	g := start(t, trusting)
+	basic := func(more ...string) []string {
+		return append([]string{"auth-type", "basic", "auth-secret", "users"}, more...)
+	}
+	apply := func(secret string) {
+		g.apply(join(g.service("echo"), secret, usersSecret("map", "ann", "{PLAIN}other\n"),
+			protected("basic", basic("auth-realm", `Staff "only" $host; }`)...),
+			protected("map", "auth-type", "basic", "auth-secret", "map", "auth-secret-type", "auth-map"),
+			protected("all", basic("allowlist-source-range", "10.0.0.0/8")...),
+			protected("any", basic("allowlist-source-range", "10.0.0.0/8", "satisfy", "any")...),
+			protected("deny", basic("denylist-source-range", "10.0.0.0/8", "satisfy", "any")...),
+			ingress("open", "basic.test", "/open", "Prefix", "echo"),
+			ingress("acme", "basic.test", "/.well-known/acme-challenge/x", "Exact", "echo", annotations(basic()...))))
+	}
+	apply(usersSecret("users", "auth", passwordFile))
+	g.settled()
+	g.carries(g.wants("http://basic.test/", "401").header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
+	for line := range strings.Lines(passwordFile) {
+		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
+		for range 2 { // the second time from the cache
+			g.carries(g.wants("http://basic.test/", "200 echo", basicAuth(user, "secret")).echoed.Header, "Authorization", "")
+			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} {
+				g.wants("http://basic.test/", "401", basicAuth(user, wrong))
+			}
+		}
+	}
+	right := basicAuth("bcrypt", "secret")
+	for _, header := range []string{right, basicAuth("", ""), "Authorization: Basic", "Authorization: Basic !", "Authorization: Bearer x"} {
+		g.wants("http://map.test/", "401", header)
+	}
+	g.wants("http://map.test/", "200 echo", basicAuth("ann", "other"))
+	g.wants("http://basic.test/.well-known/acme-challenge/x", "200 echo")
+	g.wants("http://basic.test/.well-known/acme-challenge/y", "401")
+
+	inside, outside := from("10.0.0.1"), from("11.0.0.1")
+	for host, want := range map[string][4]string{
+		"all":  {"401", "200 echo", "403", "403"},
+		"any":  {"200 echo", "200 echo", "401", "200 echo"},
+		"deny": {"401", "200 echo", "401", "200 echo"},
+	} {
+		for i, headers := range [][]string{{inside}, {inside, right}, {outside}, {outside, right}} {
+			g.wants("http://"+host+".test/", want[i], headers...)
+		}
+	}
+	if out := g.output("render"); strings.Contains(out, "{PLAIN}") || !strings.Contains(out, "setting/users-") {
+		t.Errorf("render must show the lists of users without their content:\n%s", out)
+	}
+
+	apply(usersSecret("users", "auth", "bcrypt:{PLAIN}changed"))
+	g.wants("http://basic.test/", "401", right)
+	g.wants("http://basic.test/", "200 echo", basicAuth("bcrypt", "changed"))
+	for reason, secret := range map[string]string{"SecretNotFound": "", "InvalidUsers": usersSecret("users", "auth", "")} {
+		apply(secret)
+		g.wants("http://basic.test/", "503", basicAuth("bcrypt", "changed"))
+		g.wants("http://basic.test/open", "200 echo")
+		g.awaitProblem("basic", reason, "")
+	}
+}
+
+// A version with a mistake is replaced by the last good one only if that admits nobody more.
+func TestLastGoodVersionAndAuth(t *testing.T) {
+	g := start(t, "")
+	const basic, here = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
+	cases := map[string]struct{ before, after, want string }{
+		"added":     {"", basic, "503"},
+		"same":      {basic, basic, "401"},
+		"removed":   {basic, "", "401"},
+		"stricter":  {basic + here + "satisfy any", basic + here, "503"},
+		"no-bypass": {basic + here + "satisfy any", basic + "satisfy any", "503"},
+		"list-only": {basic + "satisfy any", "allowlist-source-range 10.0.0.0/8", "503"},
+	}
+	before := join(g.service("echo"), usersSecret("users", "auth", passwordFile))
+	after := before
+	for name, c := range cases {
+		before = join(before, protected(name, strings.Fields(c.before)...))
+		after = join(after, protected(name, strings.Fields(c.after+" proxy-body-size much")...))
+	}
+	g.apply(before)
+	g.apply(after)
+	g.settled()
+	for name, c := range cases {
+		g.wants("http://"+name+".test/", c.want)
+	}
+}
+
+func TestDigestAuth(t *testing.T) {
+	sum := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) } //nolint:gosec // RFC 7616
+	g := start(t, "")
+	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+sum("ann", "Staff", "secret")),
+		protected("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
+	g.settled()
+	const uri, url = "/a?b=1,2", "http://digest.test/a?b=1,2"
+	challenge := g.wants(url, "401").header.Get("WWW-Authenticate")
+	found := regexp.MustCompile(`^Digest .*realm="Staff", nonce="(\w+)"$`).FindStringSubmatch(challenge)
+	if found == nil {
+		t.Fatalf("challenge %q", challenge)
+	}
+	digest := func(password, nonce, count string) string {
+		return fmt.Sprintf(`Authorization: Digest username="ann", realm="Staff", nonce=%q, uri=%q, qop=auth, nc=%s, cnonce="x", response=%q`,
+			nonce, uri, count, sum(sum("ann", "Staff", password), nonce, count, "x", "auth", sum("GET", uri)))
+	}
+	nonce := found[1]
+	g.wants(url, "200 echo", digest("secret", nonce, "00000002"))
+	g.wants(url, "200 echo", digest("secret", nonce, "00000001"))
+	g.wants("http://digest.test/other", "401", digest("secret", nonce, "00000003"))
+	for header, stale := range map[string]bool{
+		digest("secret", nonce, "00000001"): true, digest("secret", "unknown", "00000001"): true, digest("wrong", nonce, "00000004"): false,
+		basicAuth("ann", "secret"): false, `Authorization: Digest username="ann`: false, `Authorization: Digest username="ann"`: false,
+	} {
+		if got := g.wants(url, "401", header).header.Get("WWW-Authenticate"); strings.Contains(got, "stale=true") != stale {
+			t.Errorf("%s: challenge %q, want stale=%v", header, got, stale)
+		}
+	}
+}
