@@ -3,6 +3,7 @@ package acceptance
 import (
 	"io"
 	"net/http"
+	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -80,5 +81,36 @@ func TestErrorPages(t *testing.T) {
 	g.carries(g.wants("http://empty.test/", "200 echo").echoed.Header, "X-Code", "")
 	if a := g.wants("http://global.test/404", "404"); a.body == "from the app" {
 		t.Error("without a Service for pages, the error of the peer gets through")
+	}
+}
+
+// An error page is fetched while the body of the request is unread, half read or used up.
+func TestErrorPagesAfterBodies(t *testing.T) {
+	g := start(t, "")
+	objects := join(g.service("pages"), g.serving("app", http.Serve, byPath))
+	for _, mode := range []string{"on", "off"} {
+		objects = join(objects, ingress("buffer-"+mode, mode+".test", "/", "Prefix", "app",
+			annotations("custom-http-errors", "413,500", "default-backend", "pages", "proxy-request-buffering", mode)))
+	}
+	g.apply(objects)
+	g.settled()
+	for _, version := range []string{"--http1.1", "--http2"} {
+		for _, c := range []struct {
+			host, header, code string
+			size               int
+		}{
+			{"on", "Expect: 100-continue", "413", 1<<20 + 1}, {"on", "Transfer-Encoding: chunked", "413", 1<<20 + 1},
+			{"on", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Expect:", "500", 20_000},
+		} {
+			curl := exec.CommandContext(t.Context(), "curl", "-sSk", "--noproxy", "*", "--max-time", "60", version, "--data-binary", "@-",
+				"-H", c.header, "-H", "Host: "+c.host+".test", "https://"+g.https+"/500")
+			curl.Stdin = strings.NewReader(strings.Repeat("x", c.size))
+			if out, err := curl.CombinedOutput(); !strings.Contains(string(out), `"X-Code":["`+c.code+`"]`) {
+				t.Errorf("%s %+v: %v\n%s", version, c, err, out)
+			}
+		}
+	}
+	if log := g.log.String(); strings.Contains(log, "[alert]") || strings.Contains(log, "runtime error") {
+		t.Error(log)
 	}
 }
