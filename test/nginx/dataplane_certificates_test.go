@@ -1,12 +1,12 @@
 package nginx_test
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/tls"
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"testing"
 
 	"headgate/gateway/model"
@@ -40,9 +40,28 @@ func TestMoreCertificatesThanAreHeld(t *testing.T) {
 	}
 	first := shake(0)
 	defer func() { _ = first.Close() }()
+	answers := bufio.NewReader(first)
+	useFirst := func() {
+		t.Helper()
+		if _, err := io.WriteString(first, "HEAD / HTTP/1.1\r\nHost: "+name(0)+"\r\n\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		res, err := http.ReadResponse(answers, &http.Request{Method: http.MethodHead})
+		if err != nil || res.StatusCode != http.StatusNotFound {
+			t.Fatalf("the first connection got %v, %v", res, err)
+		}
+		_ = res.Body.Close()
+	}
+	visit := func(i int) {
+		t.Helper()
+		_ = shake(i).Close()
+		if i%50 == 0 {
+			useFirst() // on a busy machine, nginx would close it as idle
+		}
+	}
 	for range 2 { // in turn: each is one that is not held
 		for i := range all {
-			_ = shake(i).Close()
+			visit(i)
 		}
 	}
 	for range 2 { // a renewed one takes the place of another while it is held
@@ -56,14 +75,9 @@ func TestMoreCertificatesThanAreHeld(t *testing.T) {
 		_ = conn.Close()
 	}
 	for i := all - held/2; i < all; i++ { // these are held
-		_ = shake(i).Close()
+		visit(i)
 	}
-	if _, err := io.WriteString(first, "GET / HTTP/1.1\r\nHost: "+name(0)+"\r\nConnection: close\r\n\r\n"); err != nil {
-		t.Fatal(err)
-	}
-	if answer, err := io.ReadAll(first); err != nil || !strings.Contains(string(answer), http.StatusText(http.StatusNotFound)) {
-		t.Errorf("the first connection got %q, %v", answer, err)
-	}
+	useFirst()
 	after := p.state().Workers
 	if len(before) != 1 || len(after) != 1 || before[0].PID != after[0].PID || len(after[0].Errors) > 0 {
 		t.Errorf("the workers were %+v and are %+v", before, after)
