@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -95,6 +96,7 @@ func FuzzObjects(f *testing.F) {
 	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
 	f.Add([]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
 	l, _ := layout(f, f.TempDir())
+	l.KeepLogPhase = true // any upstream needs it
 	empty := render(f, compose.New(options()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, l)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var o objects
@@ -116,8 +118,8 @@ func FuzzObjects(f *testing.F) {
 				t.Errorf("a problem that says nothing: %+v", p)
 			}
 		}
-		if render(t, result.Model, l) != empty {
-			t.Error("the objects change the configuration")
+		if diff := cmp.Diff(empty, render(t, result.Model, l)); diff != "" {
+			t.Errorf("the objects change the configuration:\n%s", diff)
 		}
 		state := luastate.NewEncoder().Encode(result.Model)
 		for _, one := range state.Objects {
