@@ -31,6 +31,7 @@ local CLOSED = "502" -- of a try whose connection broke
 -- worker for seconds with each request.
 local FREE_TRIES = 8
 local ROUNDS = 5
+local ALL_TRIED = { __index = function() return true end }
 -- So many connections of a request are given up early where an upstream has reconnect, and are
 -- free, too. If a third of the pods behind a NodePort are dead, 1 of 6500 requests needs more.
 local RECONNECTS = 8
@@ -373,6 +374,11 @@ function _M.new(o)
             return refuse(mark, status)
         end
         ctx.tried, ctx.key = tried, nil
+        if counted < tries and policy.tries == 1 then
+            -- A peer that hangs up looks like a kept connection that was closed. The route forbids
+            -- retries on other peers, so the same one gets the spare try.
+            ctx.tried = setmetatable({ [last] = false }, ALL_TRIED)
+        end
         local peer = take(upstream, ctx)
         if not peer and tries >= upstream.count then
             -- nginx gives a try more when a kept connection failed, which the peer had closed:

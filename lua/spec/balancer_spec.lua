@@ -260,7 +260,7 @@ describe("balancer", function()
             no_spare = true, failed = "failed", addr = "a:1 : ", policy = "1,1,1,1,1000",
             sent = "120 : ", connect_time = "0.000 : ", header_time = "- : ",
         })
-        assert.same({ "b:1", 0 }, essence(again))
+        assert.same({ "a:1", 0 }, essence(again)) -- one try allows no other peer
         -- A time-out with one try allowed ends the request.
         again = run(two, {
             no_spare = true, failed = "failed", status = 504, addr = "a:1 : ",
