@@ -42,6 +42,14 @@ func beside(name string) []string {
 		return []string{"backend-protocol", "HTTPS"}
 	case strings.HasPrefix(name, "proxy-ssl-"):
 		return []string{"backend-protocol", "HTTPS", "proxy-ssl-secret", "peers"}
+	case name == "auth-realm", strings.HasPrefix(name, "auth-secret"):
+		return []string{"auth-type", "basic", "auth-secret", "users"}
+	case strings.HasPrefix(name, "auth-signin"): // the missing password gives the 401
+		return []string{"auth-url", "http://good.default.svc/", "auth-signin", "/login", "auth-type", "basic", "auth-secret", "users"}
+	case strings.HasPrefix(name, "auth-") && !strings.HasPrefix(name, "auth-tls-"):
+		return []string{"auth-url", "http://good.default.svc/", "auth-cache-key", "$host"}
+	case strings.HasPrefix(name, "limit-"):
+		return []string{"limit-rps", "100", "limit-rate", "100", "proxy-buffering", "on"}
 	case strings.HasPrefix(name, "cors-"):
 		return []string{"enable-cors", "true"}
 	case name == "x-forwarded-prefix":
@@ -158,6 +166,7 @@ func TestHostileAnnotations(t *testing.T) {
 	goodSite(g)
 	chain, key := tlsPair(t, "peers.test")
 	g.write("mute.yaml", service("mute", mute(t))+secret("peers", chain, key))
+	g.write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
 	files, all := wardrobe(g)
 	for name, text := range files {
 		g.write(name, text)
@@ -235,8 +244,13 @@ func dressedAnswer(t *testing.T, d dress, a answer) {
 	what := fmt.Sprintf("%s: %q", d.annotation, cut(d.value, 80))
 	switch a.status {
 	case http.StatusOK, http.StatusServiceUnavailable, http.StatusPermanentRedirect, http.StatusBadGateway, http.StatusGatewayTimeout, http.StatusNotFound:
+	case http.StatusUnauthorized:
+		if !strings.HasPrefix(d.annotation, "auth-") || len(a.header.Values("WWW-Authenticate")) != 1 {
+			t.Errorf("%s: %s", what, a)
+		}
+		a.header.Del("WWW-Authenticate")
 	case http.StatusMovedPermanently, http.StatusFound:
-		if !strings.HasSuffix(d.annotation, "-redirect") {
+		if !strings.HasSuffix(d.annotation, "-redirect") && !strings.HasPrefix(d.annotation, "auth-signin") {
 			t.Errorf("%s: %s", what, a)
 		}
 	default:
