@@ -84,6 +84,7 @@ type Flows struct {
 	wake       chan struct{} // capacity 1: one token is enough to look again
 
 	mu        sync.Mutex // guards what follows
+	socket    socket
 	kept      map[netip.Addr]time.Time
 	guards    map[netip.Addr]time.Time // what the tables' sets of kept VIPs hold
 	forwarded map[netip.Addr]target
@@ -125,6 +126,9 @@ func New(c Config) (*Flows, error) {
 func (f *Flows) Close() {
 	f.loopback.Close()
 	f.routes.Close()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.socket.close()
 }
 
 func (f *Flows) adopt() error {
@@ -233,7 +237,7 @@ func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
 			old[vip] = t
 		}
 	}
-	if err := fam.replace(old, some, time.Now()); err != nil {
+	if err := fam.replace(&f.socket, old, some, time.Now()); err != nil {
 		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
@@ -399,7 +403,7 @@ func (f *Flows) guardsOf(fam family) map[netip.Addr]time.Time {
 	return list
 }
 
-// guardTill is much later than the address goes. Then the next move need not change it, which takes the kernel 10 ms.
+// guardTill is much later than the address goes. Then the next move need not change it.
 func guardTill(until time.Time) time.Time { return until.Add(slack + time.Until(until)) }
 
 func (f *Flows) guard(fam family, some []addr.Address) error {
@@ -418,7 +422,7 @@ func (f *Flows) guard(fam family, some []addr.Address) error {
 		return nil
 	}
 	if f.tables[fam.name] {
-		err := fam.keep(old, guards, time.Now())
+		err := fam.keep(&f.socket, old, guards, time.Now())
 		if err == nil {
 			maps.Copy(f.guards, guards)
 			return nil

@@ -179,24 +179,29 @@ func put(change func(*nftables.Set, []nftables.SetElement) error, set *nftables.
 
 // replace puts targets into a table that is there, in the place of the old ones of their VIPs, in one transaction: packets see
 // the one or the other. It fails if there is no table, or if an old one has just expired.
-func (fam family) replace(old, targets map[netip.Addr]target, now time.Time) error {
+func (fam family) replace(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
 	owners, err := fam.owners(&nftables.Table{Family: fam.table, Name: tableName})
 	if err != nil {
 		return err
 	}
-	return fam.exchange(owners, elements(old, now), elements(targets, now))
+	return fam.exchange(s, owners, elements(old, now), elements(targets, now))
 }
 
 // keep is replace for VIPs that are kept.
-func (fam family) keep(old, kept map[netip.Addr]time.Time, now time.Time) error {
-	return fam.exchange(fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keys(old, now), keys(kept, now))
+func (fam family) keep(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
+	return fam.exchange(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keys(old, now), keys(kept, now))
 }
 
-func (fam family) exchange(set *nftables.Set, old, elements []nftables.SetElement) error {
-	conn, err := nftables.New()
+func (fam family) exchange(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {
+	conn, err := s.open()
 	if err != nil {
-		return fmt.Errorf("nftables: %w", err)
+		return err
 	}
+	defer func() {
+		if err != nil {
+			s.close() // it may hold the rest of the transaction, or answers to it
+		}
+	}()
 	set.ID = 0 // it is not of this transaction; the name finds it
 	if err := put(conn.SetDeleteElements, set, old); err != nil {
 		return err
