@@ -28,12 +28,15 @@ type circle struct {
 	owner int
 	kept  []bool
 	take  uint32
+
+	leaving int    // the previous owner
+	midway  func() // called during a move, while two hosts have the VIP
 }
 
 func newCircle(t *testing.T, n network, hosts int) *circle {
 	t.Helper()
 	l := newLab(t, n)
-	c := &circle{lab: l, hosts: []*edge{l.old, l.fresh}, own: []netip.Addr{n.old.Addr(), n.fresh.Addr()}, kept: make([]bool, hosts)}
+	c := &circle{lab: l, hosts: []*edge{l.old, l.fresh}, own: []netip.Addr{n.old.Addr(), n.fresh.Addr()}, kept: make([]bool, hosts), midway: func() {}}
 	if hosts == 3 {
 		c.hosts, c.own = append(c.hosts, newEdge(t, l.lan, "third", n.third, n)), append(c.own, n.third.Addr())
 	}
@@ -50,7 +53,7 @@ func (c *circle) pass(host int) {
 	var ring []int
 	known := true // what others hold is known to them, so that they can be sent copies
 	for i := range c.hosts {
-		if i == c.owner || i == host || c.kept[i] {
+		if i == c.owner || i == host || i == c.leaving || c.kept[i] {
 			ring = append(ring, i)
 			known = known && (i == c.owner || c.kept[i])
 		}
@@ -69,13 +72,13 @@ func (c *circle) moveTo(host int) {
 	from := c.owner
 	e := c.hosts[host]
 	c.take++
-	e.do(func() error { // the owner has not said yet that it lets go
-		return e.flows.Pass([]netip.Addr{c.net.vip}, c.own[from], flows.Circle{Hosts: 2, Take: c.take}, time.Now().Add(keep))
-	})
+	c.leaving, c.kept[host], c.owner = from, false, host
+	c.pass(host) // without copies: the previous owner has not said yet that it lets go
 	e.take(c.net.vip)
 	e.announce(c.net.vip)
+	c.midway()
 	c.hosts[from].keep(keep)
-	c.kept[from], c.kept[host], c.owner = true, false, host
+	c.kept[from] = true
 	c.hosts[from].leave(c.net.vip)
 	for i := range c.hosts {
 		if i == host || c.kept[i] {
@@ -237,6 +240,11 @@ func TestFlowsSurviveAnyPath(t *testing.T) {
 		c := newCircle(t, n, 3)
 		var all []*flow
 		var trace strings.Builder
+		c.midway = func() {
+			if got := alive(all, patience); got != len(all) {
+				t.Fatalf("%d of %d flows live during the move that follows %s", got, len(all), trace.String())
+			}
+		}
 		for _, host := range []int{1, 2, 1, 0, 2, 0, 1, 0, 2, 1} {
 			all = append(all, c.open(2)...)
 			c.moveTo(host)
