@@ -34,11 +34,12 @@ type inputs struct {
 	// withPatterns are the entries with regexes, and standIns those of which an older version is served.
 	withPatterns, standIns map[*entry]struct{}
 
-	unsettled     map[*entry]struct{}
-	dirtyHosts    map[model.HostName]struct{}
-	dirtyServices map[snapshot.Key]struct{}
-	dirtyNames    map[string]struct{} // external names
-	dirtySecrets  map[snapshot.Key]struct{}
+	unsettled      map[*entry]struct{}
+	dirtyHosts     map[model.HostName]struct{}
+	dirtyServices  map[snapshot.Key]struct{}
+	dirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
+	dirtyNames     map[string]struct{}       // external names
+	dirtySecrets   map[snapshot.Key]struct{}
 }
 
 // entry is one object of the snapshot.
@@ -59,23 +60,24 @@ type entry struct {
 
 func newInputs() inputs {
 	return inputs{
-		last:          &snapshot.Snapshot{},
-		entries:       map[claim.Key]*entry{},
-		services:      map[snapshot.Key]*snapshot.Service{},
-		slices:        map[snapshot.Key][]*snapshot.EndpointSlice{},
-		secrets:       map[snapshot.Key]*snapshot.Secret{},
-		answers:       map[string]*snapshot.Resolution{},
-		ill:           map[model.UpstreamID][]netip.AddrPort{},
-		byHost:        map[model.HostName][]*entry{},
-		byAlias:       map[model.HostName][]aliasClaim{},
-		configMaps:    map[snapshot.Key]*snapshot.ConfigMap{},
-		withPatterns:  map[*entry]struct{}{},
-		standIns:      map[*entry]struct{}{},
-		unsettled:     map[*entry]struct{}{},
-		dirtyHosts:    map[model.HostName]struct{}{},
-		dirtyServices: map[snapshot.Key]struct{}{},
-		dirtyNames:    map[string]struct{}{},
-		dirtySecrets:  map[snapshot.Key]struct{}{},
+		last:           &snapshot.Snapshot{},
+		entries:        map[claim.Key]*entry{},
+		services:       map[snapshot.Key]*snapshot.Service{},
+		slices:         map[snapshot.Key][]*snapshot.EndpointSlice{},
+		secrets:        map[snapshot.Key]*snapshot.Secret{},
+		answers:        map[string]*snapshot.Resolution{},
+		ill:            map[model.UpstreamID][]netip.AddrPort{},
+		byHost:         map[model.HostName][]*entry{},
+		byAlias:        map[model.HostName][]aliasClaim{},
+		configMaps:     map[snapshot.Key]*snapshot.ConfigMap{},
+		withPatterns:   map[*entry]struct{}{},
+		standIns:       map[*entry]struct{}{},
+		unsettled:      map[*entry]struct{}{},
+		dirtyHosts:     map[model.HostName]struct{}{},
+		dirtyEndpoints: map[snapshot.Key]struct{}{},
+		dirtyServices:  map[snapshot.Key]struct{}{},
+		dirtyNames:     map[string]struct{}{},
+		dirtySecrets:   map[snapshot.Key]struct{}{},
 
 		canariesByHost: map[model.HostName][]*entry{},
 	}
@@ -188,13 +190,13 @@ func (in *inputs) takeSlice(old, slice *snapshot.EndpointSlice) {
 		} else {
 			in.slices[old.Service] = list
 		}
-		in.dirtyServices[old.Service] = struct{}{}
+		in.dirtyEndpoints[old.Service] = struct{}{}
 	}
 	if slice != nil {
 		list := in.slices[slice.Service]
 		at, _ := slices.BinarySearchFunc(list, slice.Key, func(s *snapshot.EndpointSlice, k snapshot.Key) int { return s.Compare(k) })
 		in.slices[slice.Service] = slices.Insert(list, at, slice)
-		in.dirtyServices[slice.Service] = struct{}{}
+		in.dirtyEndpoints[slice.Service] = struct{}{}
 	}
 }
 

@@ -49,7 +49,8 @@ type upstreamOutput struct {
 
 // buildUpstreams makes the upstreams anew that changed inputs reach, and drops those that no host uses.
 func (b *Builder) buildUpstreams() {
-	for key := range b.inputs.dirtyServices {
+	maps.Copy(b.inputs.dirtyEndpoints, b.inputs.dirtyServices)
+	for key := range b.inputs.dirtyEndpoints {
 		b.upstreamsOfService.each(key, func(id model.UpstreamID) { b.dirtyUpstreams[id] = struct{}{} })
 	}
 	for name := range b.inputs.dirtyNames {
@@ -72,6 +73,7 @@ func (b *Builder) buildUpstreams() {
 	}
 	clear(b.dirtyUpstreams)
 	clear(b.inputs.dirtyServices)
+	clear(b.inputs.dirtyEndpoints)
 	clear(b.inputs.dirtyNames)
 }
 
