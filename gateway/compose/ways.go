@@ -74,7 +74,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	}
 	policy := &u.policy.upstream
 	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0 // one lost SYN must not move a session
-	if nodePorts > 0 || probed && !sticky {
+	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 { // packets to a ClusterIP are often dropped
 		policy.Reconnect = u.options.Reconnect
 	}
 	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.peers) {

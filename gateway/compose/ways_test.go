@@ -48,6 +48,7 @@ func TestPeersFollowTheWays(t *testing.T) {
 		{"nodeport", nodePort + ", externalTrafficPolicy: Local, healthCheckNodePort: 31000", reach.Up, "nodeport 10.50.0.11:30080 1s 31000/healthz", ""},
 		{"nodeport", plain, reach.Up, "route 10.244.1.2:80 1s", "port 80 has none"},
 		{"service", plain, reach.Down, "service 10.96.0.9:80 1s", ""},
+		{"service", plain + ", sessionAffinity: ClientIP", reach.Up, "service 10.96.0.9:80 1s", ""},
 		{"NodePort", nodePort, reach.Up, "route 10.244.1.2:80 1s", `"nodeport" or "service"`},
 	} {
 		s, err := composetest.Snapshot(fmt.Appendf(nil, siteOnANode, c.mode, c.spec))
