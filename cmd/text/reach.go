@@ -74,6 +74,9 @@ func reachOfService(w io.Writer, s reach.ServiceReport) {
 	}
 	for _, p := range s.Peers {
 		state := string(p.State)
+		if p.State == reach.Up && (p.Way == reach.WayDirect || p.Way == reach.WayService) {
+			state = "not probed"
+		}
 		if p.Draining {
 			state += ", draining"
 		}

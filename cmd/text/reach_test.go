@@ -1,0 +1,42 @@
+package text_test
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"headgate/cmd/text"
+	"headgate/gateway/reach"
+)
+
+func TestReachOfOneService(t *testing.T) {
+	const answer = `{"mode": "auto", "nodes": [
+		{"node": "n1", "family": "IPv4", "way": "route", "state": "up", "why": "pods answer",
+		 "routes": [{"route": {"to": "10.244.1.0/24", "via": "10.0.0.11", "interface": "eth0", "source": "10.0.0.2"}}],
+		 "probes": [{"target": "10.244.1.2:80", "outcome": "connected"}]},
+		{"node": "n2", "family": "IPv4", "way": "default", "state": "down", "why": "pods do not answer"}, {"node": "n3"}],
+	"services": [{"upstream": "shop/web/80", "mode": "auto", "unreached": ["n2"], "peers": [
+		{"address": "10.244.1.2:80", "node": "n1", "way": "route", "state": "up"}, {"address": "10.9.0.1:80", "way": "direct", "state": "up"}]},
+		{"upstream": "shop/web2/80", "peers": [{"node": "n3"}]}]}`
+	const want = `mode: auto
+
+NODE  FAMILY  WAY      STATE  WHY
+n1    IPv4    route    up     pods answer
+                              route: 10.244.1.0/24 via 10.0.0.11 dev eth0 src 10.0.0.2
+                              probes: 10.244.1.2:80 connected
+n2    IPv4    default  down   pods do not answer
+
+SERVICE      MODE  PEER           NODE  WAY     STATE
+shop/web/80  auto  10.244.1.2:80  n1    route   up
+shop/web/80  auto  10.9.0.1:80    -     direct  not probed
+shop/web/80  auto  -              n2    none    its pods are left out
+`
+	var r reach.Report
+	if err := json.Unmarshal([]byte(answer), &r); err != nil {
+		t.Fatal(err)
+	}
+	var got strings.Builder
+	if err := text.Reach(&got, r.Only("shop/web")); err != nil || got.String() != want {
+		t.Errorf("%v\n%s", err, &got)
+	}
+}
