@@ -244,3 +244,11 @@ func FuzzReadStatus(f *testing.F) {
 		}
 	})
 }
+
+func TestACheckOnAnotherPort(t *testing.T) {
+	address, _ := answering(t, text("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"))
+	p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Port: address.Port(), Interval: time.Minute, Timeout: time.Minute})
+	if err := newWire().check(t.Context(), netip.AddrPortFrom(address.Addr(), 0), p); err != nil {
+		t.Error(err)
+	}
+}
