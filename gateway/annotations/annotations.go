@@ -107,6 +107,8 @@ func All() []Annotation {
 		affinityCanaryBehavior(),
 		authTLSErrorPage(), authTLSMatchCN(), authTLSPassCertificateToUpstream(), authTLSSecret(), authTLSVerifyClient(), authTLSVerifyDepth(),
 		sslCiphers(), sslPreferServerCiphers(),
+		enableModSecurity(), enableOWASPCoreRules(), modSecurityTransactionID(),
+		enableOpenTelemetry(), openTelemetryOperationName(), openTelemetryTrustIncomingSpan(),
 		clientBodyBufferSize(),
 		denylist(),
 		enableAccessLog(),
@@ -221,6 +223,8 @@ type Values struct {
 	ExternalAuth             *ExternalAuth
 	ClientLimits             *ClientLimits
 	SatisfyAny, NoGlobalAuth bool
+	Firewall                 model.Firewall
+	Tracing                  Tracing
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges
 }

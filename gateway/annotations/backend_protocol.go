@@ -1,9 +1,6 @@
 package annotations
 
 import (
-	"errors"
-	"strings"
-
 	"headgate/gateway/model"
 )
 
@@ -12,7 +9,7 @@ func protocolOf(value string) model.Protocol {
 	switch value {
 	case "HTTP":
 		return model.ProtocolHTTP
-	case "HTTPS":
+	case "HTTPS", "AUTO_HTTP":
 		return model.ProtocolHTTPS
 	case "GRPC":
 		return model.ProtocolGRPC
@@ -25,22 +22,19 @@ func protocolOf(value string) model.Protocol {
 }
 
 func backendProtocol() Annotation {
-	words := []string{"HTTP", "HTTPS", "GRPC", "GRPCS", "FCGI"}
-	parse := inWordsOfAnyCase(words, func(v *Values, word string) { v.proxying().Protocol = protocolOf(word) })
+	words := []string{"HTTP", "HTTPS", "AUTO_HTTP", "GRPC", "GRPCS", "FCGI"}
+	parse := inWordsOfAnyCase(words, func(v *Values, word string) {
+		v.proxying().Protocol, v.proxying().AutoHTTP = protocolOf(word), word == "AUTO_HTTP"
+	})
 	return Annotation{
 		Name: "backend-protocol",
 		Doc: "Protocol of the peers. GRPC is HTTP/2 without TLS, HTTPS and GRPCS use TLS (see proxy-ssl-secret), FCGI is FastCGI. " +
-			"AUTO_HTTP of ingress-nginx, the scheme of the request, is not served.",
+			"AUTO_HTTP is HTTPS for requests that came over TLS and HTTP for others, on the same port.",
 		Values:  wordValues(words),
 		Default: "HTTP",
 		Example: "HTTPS",
 		Risk:    Low,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
-			if strings.EqualFold(value, "AUTO_HTTP") {
-				return errors.New(`"AUTO_HTTP" is not served: one port of a pod speaks either TLS or not; write "HTTP" or "HTTPS"`)
-			}
-			return parse(value, into)
-		},
+		parse:   parse,
 	}
 }

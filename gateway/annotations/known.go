@@ -15,8 +15,6 @@ type lacking string
 
 const (
 	mirroring   lacking = "mirrored requests"
-	firewall    lacking = "a web application firewall"
-	tracing     lacking = "traces"
 	passthrough lacking = "TLS that is passed through"
 	snippets    lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
 )
@@ -26,16 +24,10 @@ const (
 func notYet() []later {
 	return []later{
 		{"configuration-snippet", Critical, ServeWithout, snippets},
-		{"enable-modsecurity", Low, ServeWithout, firewall},
-		{"enable-opentelemetry", Low, ServeWithout, tracing},
-		{"enable-owasp-core-rules", Low, ServeWithout, firewall},
 		{"mirror-host", High, ServeWithout, mirroring},
 		{"mirror-request-body", Low, ServeWithout, mirroring},
 		{"mirror-target", High, ServeWithout, mirroring},
 		{"modsecurity-snippet", Critical, ServeWithout, snippets},
-		{"modsecurity-transaction-id", High, ServeWithout, firewall},
-		{"opentelemetry-operation-name", Medium, ServeWithout, tracing},
-		{"opentelemetry-trust-incoming-span", Low, ServeWithout, tracing},
 		{"server-snippet", Critical, ServeWithout, snippets},
 		{"ssl-passthrough", Low, ServeWithout, passthrough},
 		{"stream-snippet", Critical, ServeWithout, snippets},

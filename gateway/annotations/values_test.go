@@ -37,7 +37,7 @@ func TestValues(t *testing.T) {
 		"affinity":               {[]string{"cookie"}, map[string]string{"Cookie": `"cookie"`, "ip": `"cookie"`}},
 		"affinity-mode":          {[]string{"balanced", "persistent"}, map[string]string{"sticky": "persistent"}},
 		"backend-protocol": {
-			[]string{"HTTP", "https", "Grpc", "GRPCS", "FCGI"}, map[string]string{"AUTO_HTTP": "either TLS or not", "auto_http": "write", "AJP": `"FCGI"`},
+			[]string{"HTTP", "https", "Grpc", "GRPCS", "FCGI", "auto_http"}, map[string]string{"AJP": `"FCGI"`},
 		},
 		"client-body-buffer-size": {[]string{"1k", "8192", "16m"}, map[string]string{"1023": "1k", "17m": "16m", "8": "1k", "8b": "whole number", "0": "1k"}},
 		"upstream-vhost": {

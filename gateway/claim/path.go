@@ -80,6 +80,8 @@ type Filters struct {
 	// Auth and ClientLimits are nil where there are none.
 	Auth         *Auth
 	ClientLimits *ClientLimits
+	// Firewall is nil if requests are not inspected.
+	Firewall *model.Firewall
 	// Steps are those that depend on no other object.
 	Steps []model.Step
 	// Bytes is an upper bound of what all steps add to a route in the memory of the proxy.

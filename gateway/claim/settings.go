@@ -24,6 +24,7 @@ type Settings struct {
 // Proxying is how one request is sent to a peer. The zero value of a field, or nil, means that it is not set.
 type Proxying struct {
 	Protocol            model.Protocol
+	AutoHTTP            bool // see model.Profile
 	Connect, Send, Read time.Duration
 	RetryOn             model.RetryOn
 	NonIdempotent       bool // said together with RetryOn

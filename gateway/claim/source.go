@@ -69,6 +69,7 @@ const (
 	SettingCiphers                             // Listener.Ciphers.List
 	SettingCipherOrder                         // Listener.Ciphers.ClientOrder
 	SettingCanaryPattern                       // Canary.Pattern
+	SettingFirewall                            // Filters.Firewall
 )
 
 // Setting is how an object spells a setting.

@@ -52,6 +52,7 @@ type Options struct {
 	DefaultMaxBodyBytes int64
 	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
+	Firewall FirewallOptions
 	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
 	Reach     model.ReachMode
 	Reconnect time.Duration

@@ -18,6 +18,7 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		// Connections and backends.
 		(*hostBuild).requireCertificate,
 		(*hostBuild).addCanaries,
+		(*hostBuild).addFirewall,
 	} {
 		if why := add(h, c, r); why != "" {
 			return why

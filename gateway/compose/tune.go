@@ -61,7 +61,7 @@ func tuneProfile(to *model.Profile, p *claim.Proxying) {
 	case model.ProtocolHTTP:
 		to.Protocol = ""
 	default:
-		to.Protocol = p.Protocol
+		to.Protocol, to.AutoHTTP = p.Protocol, p.AutoHTTP
 	}
 	if p.RetryOn != 0 {
 		to.RetryOn, to.RetryNonIdempotent = usualAsZero(p.RetryOn, model.RetryError|model.RetryTimeout), p.NonIdempotent

@@ -85,6 +85,8 @@ func (o object) Setting(id claim.SettingID) claim.Setting {
 		name = "ssl-prefer-server-ciphers"
 	case claim.SettingCanaryPattern:
 		name = "canary-by-header-pattern"
+	case claim.SettingFirewall:
+		name = "enable-modsecurity"
 	}
 	return claim.Setting{Name: name, Title: "annotation " + o.prefix + name, Field: annotations.Field(o.prefix + name)}
 }

@@ -14,4 +14,6 @@ func (in *parser) readSteps() {
 
 	// Connections and backends.
 	in.readHandshake()
+	in.readFirewall()
+	in.readTracing()
 }

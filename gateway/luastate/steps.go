@@ -19,6 +19,11 @@ func codecOf[S model.Step](encode func(*jsonWriter, S), describe func(fields, Re
 	return stepCodec{step.Kind(), func(j *jsonWriter, s model.Step) { encode(j, s.(S)) }, describe}
 }
 
+// flagCodec is the codec of a step without fields, which is described as one setting.
+func flagCodec[S model.Step](name, value string) stepCodec {
+	return codecOf(func(*jsonWriter, S) {}, func(fields, References) settingList { return settingList{}.add(name, value, "") })
+}
+
 func stepCodecs() []stepCodec {
 	return []stepCodec{
 		// Answers and headers.
@@ -36,6 +41,8 @@ func stepCodecs() []stepCodec {
 		// Connections and backends.
 		codecOf(encodeClientCertificate, describeClientCertificate),
 		codecOf(encodeCanaries, describeCanaries),
+		flagCodec[model.Inspection]("served without ModSecurity", "never"),
+		flagCodec[model.NewTrace]("opentelemetry-trust-incoming-span", "false"),
 	}
 }
 

@@ -43,6 +43,9 @@ type Profile struct {
 	// ErrorPages are the statuses that go to the step of that name: those of the gateway, and with InterceptErrors those of peers.
 	ErrorPages      Statuses
 	InterceptErrors bool
+	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
+	AutoHTTP bool
+	Firewall Firewall
 }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.

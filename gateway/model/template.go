@@ -9,7 +9,8 @@ import (
 )
 
 // Template is a text with values of the request in it. Each variable is written as "${name}", and no other "$" occurs. It is data for
-// lua/headgate/template.lua and never reaches nginx.conf. ParseTemplate is the only way to make one.
+// lua/headgate/template.lua and never reaches nginx.conf, unless it passed ParseTransactionID.
+// ParseTemplate is the only way to make one.
 type Template string
 
 // MaxTemplateBytes bounds the text that ParseTemplate reads.

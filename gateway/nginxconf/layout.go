@@ -25,6 +25,8 @@ type Layout struct {
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty). ndk is moved
 	// before lua, which needs it.
 	Modules []string
+	// ModSecurity and CoreRules are those of nginxproc.Features. They are loaded while a profile needs them.
+	ModSecurity, CoreRules string
 	// User and Group become nginx's "user" directive; empty leaves it out (nginx does not run as root).
 	User, Group string
 	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.

@@ -2,7 +2,6 @@ package nginxconf
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ type profile struct {
 	model.Profile
 	identity *identity // nil: nothing is shown to peers, nothing asked of them
 	fastcgi  fastcgi
+	firewall *firewall // nil: requests are not inspected
 }
 
 // compareProfiles orders by name.
@@ -23,14 +23,16 @@ func compareProfiles(a, b profile) int { return strings.Compare(a.Name(), b.Name
 
 // parts are what profiles name, by ID.
 type parts struct {
-	identities map[model.IdentityID]*model.Identity
-	fastcgi    map[model.FastCGIID]*model.FastCGI
-	tlsDir     path
+	identities             map[model.IdentityID]*model.Identity
+	fastcgi                map[model.FastCGIID]*model.FastCGI
+	tlsDir                 path
+	modSecurity, coreRules string // see Layout
 }
 
 // newParts collects the parts of the model and those that are kept; the model's go first.
 func newParts(m *model.Model, l Layout, tlsDir path) parts {
 	p := parts{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
+	p.modSecurity, p.coreRules = l.ModSecurity, l.CoreRules
 	for _, i := range slices.Concat(l.KeepIdentities, m.Identities) {
 		p.identities[i.ID] = i
 	}
@@ -42,7 +44,11 @@ func newParts(m *model.Model, l Layout, tlsDir path) parts {
 
 // resolve makes a profile that can be written; the error says which of its parts is missing or cannot be.
 func (ps parts) resolve(p model.Profile) (profile, error) {
-	r := profile{Profile: p}
+	firewall, err := newFirewall(p.Firewall, ps.modSecurity, ps.coreRules)
+	if err != nil {
+		return profile{}, err
+	}
+	r := profile{Profile: p, firewall: firewall}
 	switch p.Protocol {
 	case "", model.ProtocolHTTP, model.ProtocolGRPC:
 		return r, nil
@@ -54,7 +60,6 @@ func (ps parts) resolve(p model.Profile) (profile, error) {
 		if !ok {
 			return r, fmt.Errorf("its TLS identity %q is missing", p.Identity)
 		}
-		var err error
 		r.identity, err = newIdentity(i, ps.tlsDir)
 		return r, err
 	case model.ProtocolFastCGI:
@@ -65,7 +70,6 @@ func (ps parts) resolve(p model.Profile) (profile, error) {
 		if !ok {
 			return r, fmt.Errorf("its FastCGI parameters %q are missing", p.FastCGI)
 		}
-		var err error
 		r.fastcgi, err = newFastCGI(f)
 		return r, err
 	case model.ProtocolTCP:
@@ -126,6 +130,7 @@ func profilesOf(m *model.Model) []model.Profile {
 func (c conf) profile(w *writer, p profile) {
 	w.block(func() {
 		c.stepPhases(w, p)
+		c.inspect(w, p)
 		c.directives(w, p)
 	}, "location", literal("@"+p.Name()))
 }
@@ -160,6 +165,10 @@ func (c conf) proxied(w *writer, p profile) {
 		return
 	}
 	p.identity.directives(w, "proxy")
+	if p.AutoHTTP {
+		w.lines("proxy_pass $headgate_auto;")
+		return
+	}
 	w.lines("proxy_pass https://$hg_pool;") // with the target of the request behind it, where nginx would write another one
 }
 
@@ -396,106 +405,4 @@ func (c conf) fastCGI(w *writer, p profile) {
 		w.directive("fastcgi_param", each.name, each.value)
 	}
 	w.directive("fastcgi_pass", p.pool())
-}
-
-// identity is a checked model.Identity.
-type identity struct {
-	id          name
-	certificate *path // nil: none is shown
-	key         path
-	ca          *path // nil: nothing is verified
-	depth       number
-	host        name
-	serverName  bool
-	protocols   []value
-	ciphers     name
-	files       []File
-}
-
-// File is a file that nginx.conf names: it must lie there before nginx reads the configuration.
-type File struct {
-	Path    string
-	Content model.Secret // PEM
-}
-
-var (
-	errIdentityID = errors.New("the ID of its TLS identity is not a hash")
-	errNoTLSDir   = errors.New("there is no folder for its PEM files")
-)
-
-// newIdentity checks what build has checked, and writes nothing that does not pass. The PEM itself is read by nginx.
-func newIdentity(i *model.Identity, dir path) (*identity, error) {
-	out := &identity{id: name(i.ID), depth: max(1, number(i.Depth)), serverName: i.ServerName}
-	if i.ID == "" || strings.Trim(string(i.ID), "0123456789abcdef") != "" {
-		return nil, errIdentityID
-	}
-	if dir.text == "" {
-		return nil, errNoTLSDir
-	}
-	file := func(suffix string, content []byte) path {
-		p := path{dir.text + "/" + string(i.ID) + suffix}
-		out.files = append(out.files, File{Path: p.text, Content: content})
-		return p
-	}
-	if len(i.Certificate) > 0 {
-		certificate := file(".pem", i.Certificate)
-		out.certificate, out.key = &certificate, file(".key", i.Key)
-	}
-	if i.Verify {
-		ca := file(".ca", i.CA)
-		out.ca = &ca
-	}
-	if host, err := model.ParseHostName(string(i.Name)); err != nil || strings.HasPrefix(string(host), "*") {
-		return nil, fmt.Errorf("the name of its TLS identity is invalid: %.80q", i.Name)
-	}
-	out.host = name(i.Name)
-	if i.Ciphers != "" {
-		ciphers, err := model.ParseCiphers(i.Ciphers)
-		if err != nil {
-			return nil, err
-		}
-		out.ciphers = name(ciphers)
-	}
-	for _, p := range i.Protocols {
-		if !slices.Contains([]string{"TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"}, p) {
-			return nil, fmt.Errorf("%.20q is not a TLS version; write TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3", p)
-		}
-		out.protocols = append(out.protocols, name(p))
-	}
-	return out, nil
-}
-
-func (i *identity) pool(p model.Protocol) value {
-	return join{literal("headgate_"), name(p), literal("_"), i.id}
-}
-
-// directives writes how a peer is spoken to over TLS; module is "proxy" or "grpc". nginx 1.22 leaves TLS 1.3 out of
-// its default versions.
-func (i *identity) directives(w *writer, module literal) {
-	protocols := []value{literal("TLSv1.2"), literal("TLSv1.3")}
-	if i != nil && len(i.protocols) > 0 {
-		protocols = i.protocols
-	}
-	w.directive(module+"_ssl_protocols", protocols...)
-	if i == nil {
-		return
-	}
-	if i.ciphers != "" {
-		w.directive(module+"_ssl_ciphers", i.ciphers)
-	}
-	if i.host != "" {
-		w.directive(module+"_ssl_name", i.host)
-	}
-	if i.serverName {
-		w.lines(module + "_ssl_server_name on;")
-	}
-	if i.ca != nil {
-		w.lines(module + "_ssl_verify on;")
-		w.directive(module+"_ssl_verify_depth", i.depth)
-		w.directive(module+"_ssl_trusted_certificate", *i.ca)
-	}
-	if i.certificate != nil {
-		w.directive(module+"_ssl_certificate", *i.certificate)
-		w.directive(module+"_ssl_certificate_key", i.key)
-	}
 }

@@ -22,6 +22,8 @@ func (c conf) text(generation name) []byte {
 		requestHeaders(w, c.peerHeaders())
 		w.lines("")
 		c.pools(w)
+		c.autoHTTP(w)
+		c.firewallRules(w)
 		if !c.private {
 			for _, l := range c.listeners {
 				c.server(w, l)
@@ -40,6 +42,7 @@ func (c conf) main(w *writer) {
 	for _, m := range c.modules {
 		w.directive("load_module", m)
 	}
+	c.loadFirewall(w)
 	switch {
 	case c.user != "" && c.group != "":
 		w.directive("user", c.user, c.group)

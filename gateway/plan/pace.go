@@ -93,6 +93,9 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		previous := previousRoute(before, h.Name, r)
 		changed := *r
 		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Steps))
+		if _, inspected := model.StepOf[model.Inspection](r.Steps); served && inspected {
+			served = previous.Profile.Firewall == r.Profile.Firewall
+		}
 		if served {
 			changed.Profile, changed.PeerHost = previous.Profile, previous.PeerHost
 			if previous.Profile.Protocol != r.Profile.Protocol {

@@ -39,6 +39,8 @@ const (
 	PathConflict Reason = "PathConflict"
 	// CanaryUnmatched: no object in the namespace of a canary serves its path.
 	CanaryUnmatched Reason = "CanaryUnmatched"
+	// PackageMissing: an object asks for a feature whose package is not installed on this host.
+	PackageMissing Reason = "PackageMissing"
 	// BackendNotFound: a backend's service does not exist.
 	BackendNotFound Reason = "BackendNotFound"
 	// PortNotFound: a backend's service has no such TCP port.

@@ -1,6 +1,7 @@
 package assemble
 
 import (
+	"headgate/gateway/compose"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/config"
 	"headgate/sync/defaultcert"
@@ -33,6 +34,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	return nginxconf.Layout{
 		Daemon:         c.Proxy.Mode == config.External, // nginx heeds USR2 and WINCH then
 		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, Modules: m.Modules, NginxVersion: m.Version,
+		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules,
 		User: m.Worker.User, Group: m.Worker.Group,
 		OpenFiles: m.OpenFiles,
 		PIDFile:   pid, TempDir: p.Temp, ControlSocket: p.ControlSocket,
@@ -40,6 +42,13 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		AccessLog: c.AccessLog.Path, AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
+	}
+}
+
+// Firewall says what the proxy of a layout has of ModSecurity, and how the configuration uses it.
+func Firewall(c config.Config, l nginxconf.Layout) compose.FirewallOptions {
+	return compose.FirewallOptions{
+		HasModule: l.ModSecurity != "", HasCoreRules: l.CoreRules != "", Required: c.ModSecurity.Required, Block: c.ModSecurity.Block,
 	}
 }
 

@@ -42,6 +42,7 @@ type Config struct {
 	SSLRedirect            bool           `mapstructure:"sslRedirect"`
 	NoTLSRedirectLocations []string       `mapstructure:"noTLSRedirectLocations"`
 	HSTS                   HSTS           `mapstructure:"hsts"`
+	ModSecurity            ModSecurity    `mapstructure:"modsecurity"`
 	DefaultCertificate     string         `mapstructure:"defaultCertificate"`
 	MaxBodySize            Size           `mapstructure:"maxBodySize"`
 	ClientBodyTimeout      Duration       `mapstructure:"clientBodyTimeout"`
@@ -101,6 +102,12 @@ type Proxy struct {
 	WorkerConnections int       `mapstructure:"workerConnections"`
 	StateMemory       Size      `mapstructure:"stateMemory"`
 	BodySpace         Size      `mapstructure:"bodySpace"`
+}
+
+// ModSecurity applies to the paths that ask for it.
+type ModSecurity struct {
+	Block    bool `mapstructure:"block"`
+	Required bool `mapstructure:"required"`
 }
 
 // HSTS is the Strict-Transport-Security header (RFC 6797).

@@ -109,6 +109,7 @@ func TestGoodValues(t *testing.T) {
 			c.Upstreams.EjectTime, c.Upstreams.EjectMaxTime = Duration(time.Second), Duration(time.Second)
 		}},
 		{"upstreams: {strictAnswers: true}", func(c *Config) { c.Upstreams.StrictAnswers = true }},
+		{"modsecurity: {block: true, required: true}", func(c *Config) { c.ModSecurity = ModSecurity{Block: true, Required: true} }},
 		{"metrics: {requests: false}", func(c *Config) { c.Metrics.Requests = false }},
 		{"status: {enabled: false, leaseNamespace: edge, leaseName: writer}", func(c *Config) {
 			c.Status = Status{LeaseNamespace: "edge", LeaseName: "writer"}

@@ -59,6 +59,8 @@ func Keys() []Key {
 		{"hsts.maxAge", "0s–315360000s, whole seconds", "max-age of the header.", "", ByReload},
 		{"hsts.includeSubdomains", "true or false", "Add includeSubDomains to the header.", "", ByReload},
 		{"hsts.preload", "true or false", "Add preload to the header.", "", ByReload},
+		{"modsecurity.block", "true or false", "Refuse the requests that ModSecurity finds on paths with enable-modsecurity, instead of only logging them.", "", ByReload},
+		{"modsecurity.required", "true or false", "Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.", "", ByReload},
 		{"defaultCertificate", "namespace/name", "TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.", "headgate-system/default-tls", ByRestart},
 		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.", "", ByReload},
 		{"clientBodyTimeout", "1s–1h, whole seconds", "Longest pause between two reads of a request body (408 after it). If the body is passed on as it arrives (gRPC, proxy-request-buffering: off), the limit is at least a minute, and at least proxy-read-timeout and proxy-send-timeout.", "", ByReload},

@@ -14,6 +14,9 @@ type Features struct {
 	HTTP2Directive bool
 	// HTTP3: listeners of QUIC, on which every phase of the Lua module runs.
 	HTTP3 bool
+	// ModSecurity is the file of that module. CoreRules are patterns for the files of the OWASP Core Rule Set, in their order and
+	// separated by ":". Each is "" if it is not installed.
+	ModSecurity, CoreRules string
 }
 
 // NeededForHTTP3 completes "HTTP/3 needs …".

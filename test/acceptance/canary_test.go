@@ -77,7 +77,7 @@ func TestCanaries(t *testing.T) {
 		} {
 			g.wants("http://"+c[0]+".test/", "200 "+c[1], c[2:]...)
 		}
-		g.explainSays("http://d.test/", "default/new/80")
+		g.explainSays("http://d.test/", "gets this request by chance")
 	})
 	g.scene("K05 weights", func(*testing.T) {
 		g.apply(join(services,
@@ -103,8 +103,9 @@ func TestCanaries(t *testing.T) {
 	g.scene("the settings of the main Ingress apply", func(t *testing.T) {
 		g.apply(join(services,
 			main("a", "allowlist-source-range", "192.0.2.0/24"), canaryIngress("a", "new", "canary-weight", "100", "allowlist-source-range", "0.0.0.0/0"),
-			main("b", "rewrite-target", "/main"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
+			main("b", "rewrite-target", "/main", "server-alias", "alias.test", "default-backend", "next"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
 		g.wants("http://a.test/", "403")
+		g.wants("http://alias.test/", "200 new")
 		if uri := g.wants("http://b.test/x", "200 new").echoed.URI; uri != "/main" {
 			t.Errorf("the canary got %s", uri)
 		}

@@ -25,7 +25,7 @@ func TestClientCertificates(t *testing.T) {
 	good, revoked, stranger := tlsClient{certificate: issue(t, ca, "b")}, tlsClient{certificate: issue(t, ca, "c")}, tlsClient{certificate: issue(t, otherCA, "b")}
 	long := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
 	hosts := join(g.service("echo"), authoritySecret(t, "other", otherCA, nil), tlsIngress("open.test"),
-		verifyingIngress("on.test"), verifyingIngress(long), tlsIngress("other.test", "auth-tls-secret", "other"),
+		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(long), tlsIngress("other.test", "auth-tls-secret", "other"),
 		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "8k", "auth-tls-verify-client", "off")),
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
@@ -41,6 +41,7 @@ func TestClientCertificates(t *testing.T) {
 	g.scene("A12 modes", func(*testing.T) {
 		for target, want := range map[string][3]int{ // without a certificate, with a good one, with one of another authority
 			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
+			"alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
 			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
 			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, long: {400, 200, 400}, "pass.test": {400, 200, 400},
 		} {
@@ -82,6 +83,7 @@ func TestClientCertificates(t *testing.T) {
 		g.overTLS(deep, "on.test", 400)
 		g.overTLS(deep, "deep.test", 200)
 	})
+	g.scene("explain", func(*testing.T) { g.explainSays("https://on.test/", "requires a client certificate") })
 	g.scene("http", func(*testing.T) {
 		for target, want := range map[string]string{
 			"on.test/": "308", "on.test/clear": "200 echo", "on.test/.well-known/acme-challenge/token": "200 echo",

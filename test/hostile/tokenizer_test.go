@@ -215,6 +215,7 @@ func (t *tokens) lua() (string, error) {
 // where its values come from.
 func directiveNames() map[string][]string {
 	profile := []string{"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header", "fastcgi_param", "fastcgi_index"}
+	profile = append(profile, "modsecurity", "modsecurity_rules", "error_log") // constants, and a path of the layout
 	// Steps and error pages; the only values are statuses.
 	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "log_by_lua_block", "lua_transform_underscores_in_response_headers",
 		"error_page", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
@@ -238,7 +239,7 @@ func directiveNames() map[string][]string {
 			"proxy_redirect", "proxy_intercept_errors", "proxy_ignore_headers", "proxy_next_upstream_timeout", "proxy_next_upstream_tries", "access_log", "log_format", "ssl_protocols",
 			"ssl_prefer_server_ciphers", "ssl_ciphers", "ssl_ecdh_curve", "ssl_session_cache", "ssl_session_timeout", "ssl_session_tickets", "ssl_buffer_size", "map", "geo",
 			"error_log", "set_real_ip_from", "real_ip_header", "real_ip_recursive", "proxy_set_header", "upstream", "server", "proxy_headers_hash_max_size", "proxy_headers_hash_bucket_size",
-			"server_names_hash_bucket_size", "server_names_hash_max_size"},
+			"server_names_hash_bucket_size", "server_names_hash_max_size", "modsecurity_rules"},
 		"upstream": {"server", "balancer_by_lua_block", "keepalive", "keepalive_time", "keepalive_timeout", "keepalive_requests"},
 		"server": {"ssl_ciphers", "ssl_prefer_server_ciphers", "listen", "http2", "server_name", "ssl_certificate", "ssl_certificate_key", "ssl_certificate_by_lua_block", "proxy_hide_header", "proxy_set_header", "add_header",
 			"server_rewrite_by_lua_block", "log_by_lua_block", "header_filter_by_lua_block", "location", "access_log", "client_max_body_size", "client_body_buffer_size", "client_body_in_single_buffer", "keepalive_timeout",

@@ -6,6 +6,7 @@ return {
 
     -- Checks of the connection.
     "client_certificate",
+    "new_trace",
 
     -- Answers that need no backend.
     "cors", "redirect",
@@ -16,6 +17,7 @@ return {
 
     -- The choice of a backend, and copies of the request.
     "canary",
+    "inspection",
 
     -- Changes to requests and responses.
     "error_pages", "request_headers", "response_headers",

@@ -56,6 +56,7 @@ func stepsOfEverything() []model.Step {
 		},
 
 		// Connections and backends.
+		model.Inspection{}, model.NewTrace{},
 		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
 		model.Canaries{Session: "route", List: []model.Canary{{
 			CanaryRule: model.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},

@@ -107,11 +107,18 @@ func (p profiles) words(of model.Profile) []luastate.Setting {
 	if of.Protocol == model.ProtocolFastCGI {
 		protocol = "FCGI"
 	}
+	if of.AutoHTTP {
+		protocol = "AUTO_HTTP"
+	}
 	version := map[bool]string{true: "1.0", false: "1.1"}[of.HTTP10]
 	size := cmp.Or(of.BufferSize, 4)
 	settings := []luastate.Setting{
 		{Name: "backend-protocol", Value: protocol},
 		{Name: "errors of peers are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
+		{Name: "enable-modsecurity", Value: strconv.FormatBool(of.Firewall.Enabled)},
+		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(of.Firewall.CoreRules)},
+		{Name: "modsecurity.block", Value: strconv.FormatBool(of.Firewall.Block)},
+		{Name: "modsecurity-transaction-id", Value: string(of.Firewall.TransactionID)},
 		{Name: "proxy-http-version", Value: version},
 		{Name: "proxy-buffering", Value: onOff[of.Buffering]},
 		{Name: "proxy-request-buffering", Value: onOff[!of.RequestUnbuffered]},

@@ -81,7 +81,9 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	builder := compose.New(assemble.Build(c))
+	options, here := assemble.Build(c), layout(ctx, c)
+	options.Firewall = assemble.Firewall(c, here)
+	builder := compose.New(options)
 	result := builder.Build(snapshot, time.Now())
 	unknown := result.UnknownRegexes
 	if len(unknown) > 0 {
@@ -93,7 +95,7 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 		builder.LearnRegexes(verdicts)
 		result = builder.Build(snapshot, time.Now())
 	}
-	conf, err := nginxconf.Render(result.Model, layout(ctx, c))
+	conf, err := nginxconf.Render(result.Model, here)
 	if err != nil {
 		return Page{}, err
 	}

@@ -1,0 +1,38 @@
+package compose
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/ingress"
+	"headgate/gateway/model"
+	"headgate/gateway/plan"
+)
+
+func TestFirewallPackages(t *testing.T) {
+	inspected := anIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true", "enable-owasp-core-rules", "true")
+	builder := func(o FirewallOptions) *Builder {
+		return New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}, Firewall: o})
+	}
+	complete := FirewallOptions{HasModule: true, HasCoreRules: true, Required: true}
+	for options, want := range map[FirewallOptions][2]string{
+		{}:                                {"a/site", "libnginx-mod-http-modsecurity"},
+		{Required: true}:                  {"503", "libnginx-mod-http-modsecurity"},
+		{HasModule: true}:                 {"a/site", "modsecurity-crs"},
+		{HasModule: true, Required: true}: {"503", "modsecurity-crs"},
+		complete:                          {"a/site", "[]"},
+	} {
+		r := buildIngresses(builder(options), inspected, anIngress("a/other", 1, prefixPath, "/other"))
+		if answers(r, "/") != want[0] || answers(r, "/other") != "a/other" || !strings.Contains(fmt.Sprint(r.Problems), want[1]) {
+			t.Errorf("%+v: %s with %v, want %q", options, answers(r, "/"), r.Problems, want)
+		}
+	}
+
+	before := buildIngresses(builder(complete), anIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true"))
+	waiting, _ := plan.Postpone(buildIngresses(builder(complete), inspected).Model, before.Model, func(p model.Profile) bool { return p.Firewall.CoreRules })
+	if got := answers(&Result{Model: waiting}, "/"); got != "503" {
+		t.Errorf("while required rules wait for a reload: %s", got)
+	}
+}

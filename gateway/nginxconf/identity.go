@@ -1,0 +1,112 @@
+package nginxconf
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// identity is a checked model.Identity.
+type identity struct {
+	id          name
+	certificate *path // nil: none is shown
+	key         path
+	ca          *path // nil: nothing is verified
+	depth       number
+	host        name
+	serverName  bool
+	protocols   []value
+	ciphers     name
+	files       []File
+}
+
+// File is a file that nginx.conf names: it must lie there before nginx reads the configuration.
+type File struct {
+	Path    string
+	Content model.Secret // PEM
+}
+
+var (
+	errIdentityID = errors.New("the ID of its TLS identity is not a hash")
+	errNoTLSDir   = errors.New("there is no folder for its PEM files")
+)
+
+// newIdentity checks what build has checked, and writes nothing that does not pass. The PEM itself is read by nginx.
+func newIdentity(i *model.Identity, dir path) (*identity, error) {
+	out := &identity{id: name(i.ID), depth: max(1, number(i.Depth)), serverName: i.ServerName}
+	if i.ID == "" || strings.Trim(string(i.ID), "0123456789abcdef") != "" {
+		return nil, errIdentityID
+	}
+	if dir.text == "" {
+		return nil, errNoTLSDir
+	}
+	file := func(suffix string, content []byte) path {
+		p := path{dir.text + "/" + string(i.ID) + suffix}
+		out.files = append(out.files, File{Path: p.text, Content: content})
+		return p
+	}
+	if len(i.Certificate) > 0 {
+		certificate := file(".pem", i.Certificate)
+		out.certificate, out.key = &certificate, file(".key", i.Key)
+	}
+	if i.Verify {
+		ca := file(".ca", i.CA)
+		out.ca = &ca
+	}
+	if host, err := model.ParseHostName(string(i.Name)); err != nil || strings.HasPrefix(string(host), "*") {
+		return nil, fmt.Errorf("the name of its TLS identity is invalid: %.80q", i.Name)
+	}
+	out.host = name(i.Name)
+	if i.Ciphers != "" {
+		ciphers, err := model.ParseCiphers(i.Ciphers)
+		if err != nil {
+			return nil, err
+		}
+		out.ciphers = name(ciphers)
+	}
+	for _, p := range i.Protocols {
+		if !slices.Contains([]string{"TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"}, p) {
+			return nil, fmt.Errorf("%.20q is not a TLS version; write TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3", p)
+		}
+		out.protocols = append(out.protocols, name(p))
+	}
+	return out, nil
+}
+
+func (i *identity) pool(p model.Protocol) value {
+	return join{literal("headgate_"), name(p), literal("_"), i.id}
+}
+
+// directives writes how a peer is spoken to over TLS; module is "proxy" or "grpc". nginx 1.22 leaves TLS 1.3 out of
+// its default versions.
+func (i *identity) directives(w *writer, module literal) {
+	protocols := []value{literal("TLSv1.2"), literal("TLSv1.3")}
+	if i != nil && len(i.protocols) > 0 {
+		protocols = i.protocols
+	}
+	w.directive(module+"_ssl_protocols", protocols...)
+	if i == nil {
+		return
+	}
+	if i.ciphers != "" {
+		w.directive(module+"_ssl_ciphers", i.ciphers)
+	}
+	if i.host != "" {
+		w.directive(module+"_ssl_name", i.host)
+	}
+	if i.serverName {
+		w.lines(module + "_ssl_server_name on;")
+	}
+	if i.ca != nil {
+		w.lines(module + "_ssl_verify on;")
+		w.directive(module+"_ssl_verify_depth", i.depth)
+		w.directive(module+"_ssl_trusted_certificate", *i.ca)
+	}
+	if i.certificate != nil {
+		w.directive(module+"_ssl_certificate", *i.certificate)
+		w.directive(module+"_ssl_certificate_key", i.key)
+	}
+}

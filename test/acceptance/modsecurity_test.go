@@ -1,0 +1,55 @@
+package acceptance
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+const scriptArgument = "q=%3Cscript%3Ealert(1)%3C/script%3E"
+
+// startInspecting serves crs.test with the Core Rule Set, base.test without it, and plain.test without ModSecurity.
+func startInspecting(t *testing.T, config string) *gateway {
+	t.Helper()
+	g := start(t, config)
+	g.apply(join(g.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
+		ingress("base", "base.test", "/", "Prefix", "echo", annotations("enable-modsecurity", "true")),
+		ingress("crs", "crs.test", "/", "Prefix", "echo",
+			annotations("enable-modsecurity", "true", "enable-owasp-core-rules", "true", "modsecurity-transaction-id", "edge-$req_id"))))
+	g.settled()
+	return g
+}
+
+func TestModSecurityDetects(t *testing.T) {
+	g := startInspecting(t, "")
+	id := g.wants("http://crs.test/?"+scriptArgument, "200 echo").echoed.Header.Get("X-Request-Id")
+	g.await("the finding is logged with its ID", func() bool { return strings.Contains(product.ErrorLogs(g.dir), `[unique_id "edge-`+id+`"]`) })
+}
+
+func TestModSecurityBlocks(t *testing.T) {
+	g := startInspecting(t, "modsecurity: {block: true, required: true}")
+	g.wants("http://crs.test/?q=shoes", "200 echo")
+	g.wants("http://crs.test/?"+scriptArgument, "403")
+	g.wants("https://crs.test/?"+scriptArgument, "403")
+	g.wants("http://base.test/?"+scriptArgument, "200 echo")
+	g.wants("http://plain.test/?"+scriptArgument, "200 echo")
+	for _, c := range []struct {
+		host, kind, body string
+		want             int
+	}{
+		{"crs", "x-www-form-urlencoded", "q=shoes", 200}, {"crs", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 20_000) + "&" + scriptArgument, 403},
+		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, {"crs", "json", `{"q": "shoes"}`, 200}, {"base", "json", "{", 400}, {"plain", "json", "{", 200},
+		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400},
+	} {
+		a := g.ask(request{url: "http://" + c.host + ".test/", method: "POST", body: c.body, header: []string{"Content-Type: application/" + c.kind}})
+		if a.status != c.want {
+			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.status, c.want)
+		}
+	}
+	for _, size := range []string{"8k", "16k"} { // the second reload unloads the module
+		g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", size))))
+		g.settled()
+		g.wants("http://crs.test/?"+scriptArgument, "200 echo")
+	}
+}

@@ -1,0 +1,74 @@
+package acceptance
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+// eitherScheme accepts connections with and without TLS on one port.
+type eitherScheme struct {
+	net.Listener
+	config *tls.Config
+}
+
+type peekedConn struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c peekedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+func (l eitherScheme) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	const handshakeRecord = 22
+	peeked := peekedConn{conn, bufio.NewReader(conn)}
+	if first, err := peeked.reader.Peek(1); err == nil && first[0] == handshakeRecord {
+		return tls.Server(peeked, l.config), nil
+	}
+	return peeked, nil
+}
+
+func TestAutoHTTP(t *testing.T) {
+	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Seen", fmt.Sprint(r.TLS != nil, " ", r.RequestURI))
+	}))
+	backend.Listener = eitherScheme{backend.Listener, &tls.Config{Certificates: []tls.Certificate{*issue(t, nil, "peer")}}}
+	backend.Start()
+	t.Cleanup(backend.Close)
+	g := start(t, "")
+	g.echoes["both"] = &echo{address: backend.Listener.Addr().String()}
+	g.apply(join(g.service("both"),
+		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both", annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
+	g.settled()
+	for range 4 { // also over kept connections
+		for _, target := range []string{"/a?b", "/a%2Fb?c"} {
+			for scheme, want := range map[string]string{"http": "false ", "https": "true "} {
+				if got := g.wants(scheme+"://a.test/x"+target, "200").header.Get("Seen"); got != want+target {
+					t.Errorf("over %s the backend saw %q, want %q", scheme, got, want+target)
+				}
+			}
+		}
+	}
+}
+
+func TestTraceContext(t *testing.T) {
+	g := start(t, "")
+	const parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
+	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {
+		g.apply(join(g.service("echo"),
+			ingress("a", "a.test", "/", "Prefix", "echo", annotations("enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", trust))))
+		g.settled()
+		h := g.wants("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").echoed.Header
+		if got := h.Get("Traceparent") + h.Get("Tracestate"); got != want {
+			t.Errorf("trust %s: the backend got %q, want %q", trust, got, want)
+		}
+	}
+}
