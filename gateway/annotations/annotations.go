@@ -107,6 +107,7 @@ func All() []Annotation {
 		affinityCanaryBehavior(),
 		authTLSErrorPage(), authTLSMatchCN(), authTLSPassCertificateToUpstream(), authTLSSecret(), authTLSVerifyClient(), authTLSVerifyDepth(),
 		sslCiphers(), sslPreferServerCiphers(),
+		mirrorHost(), mirrorRequestBody(), mirrorTarget(),
 		enableModSecurity(), enableOWASPCoreRules(), modSecurityTransactionID(),
 		enableOpenTelemetry(), openTelemetryOperationName(), openTelemetryTrustIncomingSpan(),
 		clientBodyBufferSize(),
@@ -224,6 +225,7 @@ type Values struct {
 	ClientLimits             *ClientLimits
 	SatisfyAny, NoGlobalAuth bool
 	Firewall                 model.Firewall
+	Mirror                   claim.Mirror
 	Tracing                  Tracing
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges

@@ -14,7 +14,6 @@ type later struct {
 type lacking string
 
 const (
-	mirroring   lacking = "mirrored requests"
 	passthrough lacking = "TLS that is passed through"
 	snippets    lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
 )
@@ -24,9 +23,6 @@ const (
 func notYet() []later {
 	return []later{
 		{"configuration-snippet", Critical, ServeWithout, snippets},
-		{"mirror-host", High, ServeWithout, mirroring},
-		{"mirror-request-body", Low, ServeWithout, mirroring},
-		{"mirror-target", High, ServeWithout, mirroring},
 		{"modsecurity-snippet", Critical, ServeWithout, snippets},
 		{"server-snippet", Critical, ServeWithout, snippets},
 		{"ssl-passthrough", Low, ServeWithout, passthrough},

@@ -82,6 +82,8 @@ type Filters struct {
 	ClientLimits *ClientLimits
 	// Firewall is nil if requests are not inspected.
 	Firewall *model.Firewall
+	// Mirror is nil if requests are not copied.
+	Mirror *Mirror
 	// Steps are those that depend on no other object.
 	Steps []model.Step
 	// Bytes is an upper bound of what all steps add to a route in the memory of the proxy.

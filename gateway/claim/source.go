@@ -70,6 +70,7 @@ const (
 	SettingCipherOrder                         // Listener.Ciphers.ClientOrder
 	SettingCanaryPattern                       // Canary.Pattern
 	SettingFirewall                            // Filters.Firewall
+	SettingMirror                              // Mirror.URL
 )
 
 // Setting is how an object spells a setting.

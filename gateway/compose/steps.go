@@ -19,6 +19,7 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		(*hostBuild).requireCertificate,
 		(*hostBuild).addCanaries,
 		(*hostBuild).addFirewall,
+		(*hostBuild).addMirror,
 	} {
 		if why := add(h, c, r); why != "" {
 			return why

@@ -87,6 +87,8 @@ func (o object) Setting(id claim.SettingID) claim.Setting {
 		name = "canary-by-header-pattern"
 	case claim.SettingFirewall:
 		name = "enable-modsecurity"
+	case claim.SettingMirror:
+		name = "mirror-target"
 	}
 	return claim.Setting{Name: name, Title: "annotation " + o.prefix + name, Field: annotations.Field(o.prefix + name)}
 }

@@ -15,5 +15,6 @@ func (in *parser) readSteps() {
 	// Connections and backends.
 	in.readHandshake()
 	in.readFirewall()
+	in.readMirror()
 	in.readTracing()
 }

@@ -41,6 +41,7 @@ func stepCodecs() []stepCodec {
 		// Connections and backends.
 		codecOf(encodeClientCertificate, describeClientCertificate),
 		codecOf(encodeCanaries, describeCanaries),
+		codecOf(encodeMirror, describeMirror),
 		flagCodec[model.Inspection]("served without ModSecurity", "never"),
 		flagCodec[model.NewTrace]("opentelemetry-trust-incoming-span", "false"),
 	}

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"io"
 	"math/big"
 	"net"
 	"net/http"
@@ -78,6 +79,7 @@ type tlsClient struct {
 	ciphers     []uint16
 	sessions    tls.ClientSessionCache
 	http2       bool
+	body        io.Reader // makes the request a POST
 }
 
 type tlsAnswer struct {
@@ -106,9 +108,12 @@ func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer)
 	}
 	ctx, cancel := context.WithTimeout(g.t.Context(), time.Minute)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+target, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+target, c.body)
 	if err != nil {
 		g.t.Fatal(err)
+	}
+	if c.body != nil {
+		req.Method = http.MethodPost
 	}
 	for _, name := range []string{"Verify", "Subject-Dn", "Cert"} {
 		req.Header.Set("Ssl-Client-"+name, "forged")

@@ -18,6 +18,7 @@ return {
     -- The choice of a backend, and copies of the request.
     "canary",
     "inspection",
+    "mirror",
 
     -- Changes to requests and responses.
     "error_pages", "request_headers", "response_headers",

@@ -56,6 +56,7 @@ func stepsOfEverything() []model.Step {
 		},
 
 		// Connections and backends.
+		model.Mirror{Remote: model.Remote{Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/"}, Body: true, Namespace: "shop"},
 		model.Inspection{}, model.NewTrace{},
 		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
 		model.Canaries{Session: "route", List: []model.Canary{{
