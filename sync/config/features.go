@@ -5,5 +5,9 @@ import "headgate/gateway/snapshot"
 // Features selects the optional kinds that are watched and granted. Nodes are read in every mode, because any Service
 // may ask for NodePorts.
 func (c Config) Features() []snapshot.Feature {
-	return []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses, snapshot.PodBlocks}
+	features := []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses}
+	if c.Reach.Routes {
+		features = append(features, snapshot.PodBlocks)
+	}
+	return features
 }
