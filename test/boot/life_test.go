@@ -34,6 +34,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 	l.index(t)
 	startBackend(t)
 	cluster, kubeconfig := startCluster(t)
+	moveBackendToNode(t, cluster)
 	a := &life{host: newHost(t, l, "edge1", 11), lab: l, cluster: cluster, kubeconfig: kubeconfig}
 	for _, stage := range []struct {
 		name string
@@ -45,6 +46,8 @@ func TestTheLifeOfAHost(t *testing.T) {
 		{"large bodies", a.largeBodies},
 		{"doctor", a.doctor},
 		{"hardening", a.hardening},
+		{"routes", a.routes},
+		{"tunnel", a.tunnel},
 		{"bad configuration", a.badConfiguration},
 		{"the daemon dies", a.daemonDies},
 		{"the daemon hangs", a.daemonHangs},
@@ -292,12 +295,14 @@ func (a *life) rights(t *testing.T) {
 func (a *life) upgrade(t *testing.T) {
 	edited := a.read(t, "/etc/headgate/headgate.yaml")
 	a.must(t, takeTemporary)
+	a.must(t, "systemctl stop headgate-vip") // the first release skipped it on such a host
 	for _, version := range []string{newVersion, oldVersion} {
 		during(t, a.address, "install of "+version, func() {
 			pid := a.mainPID(t, "headgate")
 			proxy := a.mainPID(t, "headgate-proxy")
 			a.apt(t, "install --allow-downgrades headgate="+version)
 			a.another(t, "headgate", pid)
+			netns.Eventually(t, bootLimit, "the upgrade to start headgate-vip", func() bool { return a.state(t, "headgate-vip") == "active" })
 			a.ready(t)
 			if now := a.mainPID(t, "headgate-proxy"); now != proxy {
 				t.Errorf("nginx was restarted by the upgrade: PID %s, before %s", now, proxy)
@@ -371,7 +376,7 @@ func (a *life) rebootWithMistake(t *testing.T) {
 	a.reboot(t, a.lab)
 	serves(t, a.address, serveLimit)
 	netns.Eventually(t, bootLimit, "the daemon to give up", func() bool { return a.state(t, "headgate") == "failed" })
-	for _, unit := range []string{"headgate", "headgate-proxy"} {
+	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
 		if log := a.must(t, "journalctl --boot -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
 			t.Errorf("%s does not say once what is wrong:\n%s", unit, log)
 		}
@@ -410,6 +415,9 @@ func (a *life) removed(t *testing.T) {
 	}
 	if left := strings.TrimSpace(a.must(t, "pgrep -l 'nginx|headgate' || true")); left != "" {
 		t.Errorf("processes after remove: %s", left)
+	}
+	if left := a.podRoutes(t); left != "" {
+		t.Errorf("routes after remove: %s", left)
 	}
 	for _, kept := range []string{"/etc/headgate/headgate.yaml", "/etc/headgate/kubeconfig", "/var/lib/headgate/state.log"} {
 		if _, err := os.Stat(a.path(kept)); err != nil {

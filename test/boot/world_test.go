@@ -140,6 +140,11 @@ func forward(t *testing.T, to string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	relayAll(t, l, to)
+	return l.Addr().String()
+}
+
+func relayAll(t *testing.T, l net.Listener, to string) {
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -150,7 +155,6 @@ func forward(t *testing.T, to string) string {
 			go relay(from, to)
 		}
 	}()
-	return l.Addr().String()
 }
 
 func relay(from net.Conn, to string) {

@@ -1,0 +1,118 @@
+package boot
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/netns"
+)
+
+// The lab's router does not know the pod's network, as in a stock cluster.
+const (
+	nodeAddress = "10.77.0.3"
+	podBlock    = "10.244.1.0/24"
+	podAddress  = "10.244.1.5"
+)
+
+// moveBackendToNode makes the backend a pod that hosts reach only by a route through its node.
+func moveBackendToNode(t *testing.T, cluster *harness.Cluster) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	node := netns.New(t)
+	here, err := os.Open("/proc/thread-self/ns/net")
+	must(err)
+	defer func() { _ = here.Close() }()
+	cable := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
+	cable.PeerName, cable.PeerNamespace = "node1", netlink.NsFd(here.Fd())
+	must(node.Netlink().LinkAdd(cable))
+	must(shell(t.Context(), "", `ip link set node1 master "$1" up`, bridge))
+	node.Up(t, "eth0")
+	node.AddAddress(t, "eth0", netip.MustParsePrefix(nodeAddress+"/24"))
+	node.AddAddress(t, "lo", netip.MustParsePrefix(podAddress+"/32"))
+	var pod net.Listener
+	must(node.Do(func() (err error) { pod, err = net.Listen("tcp", podAddress+":8080"); return err }))
+	relayAll(t, pod, backendAddress+":8080")
+
+	_, err = cluster.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "node1"},
+		Spec:       corev1.NodeSpec{PodCIDR: podBlock},
+		Status: corev1.NodeStatus{
+			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: nodeAddress}},
+			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+		},
+	}, metav1.CreateOptions{})
+	must(err)
+	cluster.Apply(t, strings.Replace(objects, "["+backendAddress+"]", "["+podAddress+"], nodeName: node1", 1))
+}
+
+func (h *host) podRoutes(t *testing.T) string {
+	t.Helper()
+	return strings.TrimSpace(h.must(t, "ip route show proto 171"))
+}
+
+func (a *life) awaitRoute(t *testing.T) {
+	t.Helper()
+	want := podBlock + " via " + nodeAddress + " dev host0 src " + a.address + " metric 4096"
+	netns.Eventually(t, bootLimit, "the route "+want, func() bool { return a.podRoutes(t) == want })
+}
+
+// routes outlive their process, and come back when something removes them.
+func (a *life) routes(t *testing.T) {
+	a.awaitRoute(t)
+	if out := a.must(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
+		t.Errorf("headgate vip status:\n%s", out)
+	}
+	if out := a.fails(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out, "restart headgate-vip") {
+		t.Errorf("headgate vip status after a VIP was added:\n%s", out)
+	}
+	a.fails(t, "headgate drain")
+	a.fails(t, "headgate vip cleanup --routes")
+	for _, script := range []string{
+		"systemctl restart headgate-vip",
+		"systemctl kill --signal=KILL --kill-who=main headgate-vip",
+		"systemctl stop headgate-vip && systemctl restart headgate",
+	} {
+		during(t, a.address, script, func() {
+			pid := a.mainPID(t, "headgate-vip")
+			a.must(t, script)
+			a.another(t, "headgate-vip", pid)
+			a.ready(t)
+		})
+	}
+	during(t, a.address, "restart of networkd", func() { a.must(t, "systemctl restart systemd-networkd") })
+	for _, script := range []string{"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171"} {
+		a.must(t, script)
+		a.awaitRoute(t)
+		serves(t, a.address, bootLimit)
+	}
+	a.ready(t)
+}
+
+// tunnel takes the daemon's place, to show that the unit's sandbox allows all that a VXLAN device needs.
+func (a *life) tunnel(t *testing.T) {
+	a.must(t, "systemctl stop headgate")
+	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + a.address +
+		`","tunnel":{"vni":1,"port":8472,"mac":"02:00:00:00:00:12"}}}`
+	answer := a.must(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
+		"curl -fsS -X PUT --data-binary @- --unix-socket /run/headgate/vip/vip.sock http://headgate/v1/routes")
+	if !strings.Contains(a.podRoutes(t), "dev hgvx") {
+		t.Errorf("no route through a tunnel:\n%s", answer)
+	}
+	a.must(t, "systemctl start headgate")
+	netns.Eventually(t, 2*bootLimit, "the stale tunnel to go", func() bool { return a.must(t, "ip link show type vxlan") == "" })
+	a.awaitRoute(t)
+	a.ready(t)
+}
