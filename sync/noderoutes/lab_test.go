@@ -96,7 +96,8 @@ func (l *lab) startKeeper() {
 		})
 		return err
 	}))
-	s, err := socket.Open(l.Context(), l.path("s"), l.path("lock"))
+	// A new lock each time: a child that a parallel test has just forked may still hold the old one.
+	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
 	l.keeper = k
 	l.stopKeeper = l.background(func() { k.Close(); _ = s.Close() }, k.Run, func(ctx context.Context) error { return s.Serve(ctx, k) })
