@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // scene runs a subtest whose failures the gateway's helpers report.
@@ -57,6 +59,8 @@ func (g *gateway) wantsShares(host string, want map[string]int, header ...string
 }
 
 func TestCanaries(t *testing.T) {
+	metrics := product.FreeAddress(t)
+	t.Setenv("HEADGATE_METRICS_LISTEN", metrics)
 	g := start(t, "")
 	services := join(g.service("main"), g.service("new"), g.service("next"), "apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
 	main := func(host string, pairs ...string) string {
@@ -88,6 +92,10 @@ func TestCanaries(t *testing.T) {
 		g.wantsShares("b", map[string]int{"new": 100})
 		g.wantsShares("c", map[string]int{"new": 50, "next": 25, "main": 25})
 		g.wantsShares("d", map[string]int{"new": 50, "next": 50})
+		g.await("requests are counted for the canary", func() bool {
+			_, series := scrape(g.t, metrics)
+			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 service=new status=200"] >= 50
+		})
 	})
 	g.scene("K06 a canary that cannot be used costs only itself", func(*testing.T) {
 		g.apply(join(services, canaryIngress("alone", "new", "canary-weight", "100"),

@@ -1,0 +1,50 @@
+package nginx_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"testing"
+
+	"github.com/quic-go/quic-go/http3"
+
+	"headgate/gateway/model"
+)
+
+// TestClientCertificatesOverHTTP3: neither a connection nor a session of one host opens another.
+func TestClientCertificatesOverHTTP3(t *testing.T) {
+	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p.model.Hosts = nil
+	certificates := map[string][]tls.Certificate{}
+	for i, host := range []string{"a.test", "b.test"} {
+		ca, id, route := dpNewCA(t, "clients"), fmt.Sprintf("%032x", i), dpRoute(model.PathPrefix, "/", "d/a/80")
+		certificates[host] = []tls.Certificate{ca.keyPair("client")}
+		route.Steps, route.Profile.Steps = []model.Step{model.ClientCertificate{Authority: id, Verify: model.VerifyAlways}}, true
+		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(host), route))
+		p.model.HostTLS.Servers = append(p.model.HostTLS.Servers, &model.TLSServer{ID: id, CA: string(ca.pem)})
+		p.model.HostTLS.Hosts = append(p.model.HostTLS.Hosts, model.TLSHost{Name: model.HostName(host), Server: id, Authority: id})
+	}
+	old := p.workerPIDs()
+	p.reload()
+	p.settle(old)
+	p.push()
+	sessions := dpOneSession{tls.NewLRUClientSessionCache(1)}
+	for _, c := range []struct {
+		sni, host, certificate string
+		want                   int
+	}{
+		{"a.test", "a.test", "a.test", 200}, {"b.test", "b.test", "", 400}, {"b.test", "b.test", "a.test", 400}, {"a.test", "b.test", "a.test", 421},
+	} {
+		client := p.quicClient()
+		config := client.Transport.(*http3.Transport).TLSClientConfig
+		config.ServerName, config.Certificates, config.ClientSessionCache = c.sni, certificates[c.certificate], sessions
+		if got := p.over3(client, dpRequest{host: c.host, path: "/"}); got.status != c.want {
+			t.Errorf("%+v: got %d", c, got.status)
+		}
+	}
+}
+
+// dpOneSession offers the last session to every server name.
+type dpOneSession struct{ cache tls.ClientSessionCache }
+
+func (s dpOneSession) Get(string) (*tls.ClientSessionState, bool)  { return s.cache.Get("") }
+func (s dpOneSession) Put(_ string, state *tls.ClientSessionState) { s.cache.Put("", state) }
