@@ -12,7 +12,7 @@ local _M = {}
 local NONE = {}
 -- Steps that can be left out without admitting anybody whom the route would refuse.
 local SKIPPED = {
-    canary = true, cors = true, error_pages = true, limits = true, mirror = true,
+    canary = true, cors = true, error_pages = true, limits = true, mirror = true, new_trace = true,
     request_headers = true, response_headers = true, response_rewrite = true,
 }
 
@@ -29,7 +29,7 @@ local function obstacle(env, route, r)
         return "has no backend"
     end
     for kind, conf in pairs(route.steps or NONE) do
-        if not SKIPPED[kind]
+        if not SKIPPED[kind] and not (kind == "inspection" and r.route.steps[kind])
             and not (kind == "client_certificate" and certified(conf, r.route.steps[kind])) then
             return "has the step " .. kind .. " itself"
         end
