@@ -25,6 +25,13 @@ local OWN = {
     end,
 }
 
+-- The handshake may have been for another host, with other authorities. Its certificate counts
+-- only where the route has checked it (steps/client_certificate.lua).
+for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
+    local read, without = variable("ssl_client_" .. part), part == "verify" and "NONE" or ""
+    OWN["ssl_client_" .. part] = function(r) return r.client_certificate and read(r) or without end
+end
+
 --- @tparam string text
 -- @tparam table|nil more further variables: function(r) by name
 -- @tparam function|nil escape function(value, name) is applied to the value of each variable

@@ -34,6 +34,8 @@ func TestClientCertificates(t *testing.T) {
 		verifyingIngress("cn.test", "auth-tls-match-cn", "CN=(a|b)"), verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
 		verifyingIngress("optional.test", "auth-tls-verify-client", "optional"), verifyingIngress("no-ca.test", "auth-tls-verify-client", "optional_no_ca"),
 		verifyingIngress("off.test", "auth-tls-verify-client", "off"), verifyingIngress("deep.test", "auth-tls-verify-depth", "2"),
+		tlsIngress("variables.test", "temporal-redirect", "/$ssl_client_verify"), verifyingIngress("checked.test", "temporal-redirect", "/$ssl_client_verify"),
+		verifyingIngress("any.test", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0", "auth-url", "http://echo.default.svc/"),
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
 	g.apply(join(hosts, authoritySecret(t, "ca", ca, nil)))
 	g.settled()
@@ -41,7 +43,7 @@ func TestClientCertificates(t *testing.T) {
 	g.scene("A12 modes", func(*testing.T) {
 		for target, want := range map[string][3]int{ // without a certificate, with a good one, with one of another authority
 			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
-			"alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
+			"any.test": {400, 200, 400}, "alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
 			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
 			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, long: {400, 200, 400}, "pass.test": {400, 200, 400},
 		} {
@@ -97,6 +99,14 @@ func TestClientCertificates(t *testing.T) {
 			for _, http2 := range []bool{false, true} {
 				g.overTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "on.test", want)
 				g.overTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "a.wild.test", want)
+			}
+		}
+	})
+	g.scene("variables show only a certificate that the route has checked", func(t *testing.T) {
+		for host, want := range map[string]bool{"checked.test": true, "variables.test": false} {
+			to := g.overTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).header.Get("Location")
+			if strings.Contains(to, "SUCCESS") != want {
+				t.Errorf("%s redirects to %q", host, to)
 			}
 		}
 	})

@@ -56,6 +56,7 @@ function _M.new(env)
                 return r:answer(403)
             end
         end
+        r.client_certificate = result ~= "NONE"
         pass_on(conf, result)
     end
 
