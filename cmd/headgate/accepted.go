@@ -45,6 +45,6 @@ func unitConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 // tellRefused says by what the proxy runs. refused may be nil.
 func tellRefused(log *slog.Logger, refused error) {
 	if refused != nil {
-		log.Error("the configuration has a mistake: the proxy runs by the one that was accepted last", "err", refused)
+		log.Error("the configuration has a mistake: the proxy uses the one that was accepted last", "err", refused)
 	}
 }

@@ -76,7 +76,7 @@ func raiseSession(ctx context.Context, pid int) error {
 
 // launch starts nginx so that it goes before what else runs on the host. Where that is refused it runs anyway.
 func launch(ctx context.Context, u *unitProxy) error {
-	refused := func(err error) { u.log.Info("nginx does not go before other processes of this host", "err", err) }
+	refused := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
 	if err := startWithSlice(proxySlice, func() error { return u.proxy.Launch(ctx) }, refused); err != nil {
 		return err
 	}

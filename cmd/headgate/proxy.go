@@ -228,7 +228,7 @@ because the master has died, the workers keep serving, and 'headgate proxy start
 	}, func(cmd *cobra.Command, u *unitProxy) error {
 		stop, err := nginxproc.Stopping(cmd.Context(), assemble.ProxyUnit)
 		if err != nil {
-			u.log.Warn("taken for a stop, because systemd cannot be asked", "err", err)
+			u.log.Warn("cannot query systemd: assuming a stop", "err", err)
 		}
 		if stop || err != nil {
 			return u.proxy.Quit(cmd.Context())

@@ -26,6 +26,6 @@ func (d *daemon) keepAccepted() {
 		err = renameio.WriteFile(AcceptedFile(d.config.StateDir), text, acceptedMode, renameio.WithTempDir(d.config.StateDir))
 	}
 	if err != nil {
-		d.log.Warn("no copy of the configuration is kept: should there be a mistake in it at the next boot, the proxy does not serve", "err", err)
+		d.log.Warn("cannot save a copy of the configuration: if it has a mistake at the next boot, the proxy will not serve", "err", err)
 	}
 }

@@ -229,7 +229,7 @@ func (d *daemon) checks() reconcile.Checker {
 func (d *daemon) guardFile() string {
 	if d.stateLog.Revision() == 0 {
 		if err := os.Remove(d.paths.Guard); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			d.log.Warn("what was served before is not forgotten, although the state log is empty", "err", err)
+			d.log.Warn("cannot reset the loss guard, although the state log is empty", "err", err)
 		}
 	}
 	return d.paths.Guard

@@ -156,7 +156,7 @@ func (w *Writer) do(ctx context.Context, j job, t *tries) {
 		t.fail(j.name, time.Now())
 	default:
 		if times := t.fail(j.name, time.Now()); times == 3 {
-			w.log.Warn("a write to the cluster does not succeed: trying on", "what", j.name, "err", err)
+			w.log.Warn("a write to the cluster failed: retrying", "what", j.name, "err", err)
 		}
 	}
 }

@@ -134,7 +134,7 @@ func (h *health) take(err error) bool {
 		h.healthy, h.since = false, time.Now()
 		h.log.Warn("the API server cannot be used: what was read last stays", "err", h.lastError)
 	case !h.healthy && first:
-		h.log.Warn("the API server cannot be used: trying on", "err", h.lastError)
+		h.log.Warn("the API server cannot be used: retrying", "err", h.lastError)
 	}
 	return false
 }

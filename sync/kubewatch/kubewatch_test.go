@@ -238,7 +238,7 @@ func TestHealthIsToldOnTransitionsOnly(t *testing.T) {
 			t.Errorf("two are: %+v", c)
 		}
 		steps(refused, nil)
-		for _, line := range []string{"trying on", "what was read last stays"} {
+		for _, line := range []string{"retrying", "what was read last stays"} {
 			if n := strings.Count(log.String(), line); n != 1 {
 				t.Errorf("%q was logged %d times:\n%s", line, n, log.String())
 			}

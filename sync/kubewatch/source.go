@@ -293,7 +293,7 @@ func (s *Source) note(trouble string) {
 	case s.current.Load() != nil:
 		s.log.Warn("the kubeconfig cannot be used: the previous connection stays", "err", trouble)
 	default:
-		s.log.Warn("the kubeconfig cannot be used: waiting for a better one", "err", trouble)
+		s.log.Warn("the kubeconfig cannot be used: waiting for it to change", "err", trouble)
 	}
 }
 

@@ -169,14 +169,14 @@ func (g *Guard) tell(now time.Time, before, after Report) {
 	case before.Since.IsZero() && !after.Since.IsZero():
 		g.holds++
 		g.told, g.toldAt = after.Held(), now
-		g.log.Warn("an absurd loss is not passed on: the old objects are served",
+		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
 			"advice", "headgate accept lets them go at once")
 	case !before.Since.IsZero() && after.Since.IsZero():
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastEnding()), "serves", after.Now.String())
 	case after.Held().minus(g.told) != (Sizes{}) && now.Sub(g.toldAt) >= growthPeriod:
 		g.told, g.toldAt = after.Held(), now
-		g.log.Warn("the loss that is not passed on has grown", "had", after.Before.String(), "has", after.Now.String(), "until", after.Until)
+		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(), "has", after.Now.String(), "until", after.Until)
 	}
 }
 

@@ -58,7 +58,7 @@ func (p *Proxy) tidy() {
 	}
 	p.tidied = true
 	if err := errors.Join(removeIfThere(p.candidate()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
-		p.cfg.Log.Warn("what a process left that was killed stays", "err", err)
+		p.cfg.Log.Warn("cannot clean up after a killed process", "err", err)
 	}
 }
 

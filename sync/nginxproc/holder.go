@@ -96,7 +96,7 @@ func (p *Proxy) occupied(addresses []place) []Taken {
 	}
 	all, err := listening()
 	if err != nil {
-		p.cfg.Log.Warn("who listens on which port is not known", "err", err)
+		p.cfg.Log.Warn("cannot list the listening ports", "err", err)
 		return nil
 	}
 	var found []Taken

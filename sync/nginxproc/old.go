@@ -25,7 +25,7 @@ func (p *Proxy) signalReload(m process) error {
 	for _, w := range surplus {
 		if err := w.signal(unix.SIGTERM); err != nil {
 			if !errors.Is(err, os.ErrProcessDone) {
-				p.cfg.Log.Warn("a worker of a previous configuration lasts", "pid", w.pid, "err", err)
+				p.cfg.Log.Warn("cannot stop a worker of a previous configuration", "pid", w.pid, "err", err)
 			}
 			continue
 		}

@@ -170,7 +170,7 @@ func (p *Proxy) fits() error {
 	if !ok || SameProgram(m.program(), p.cfg.Binary) {
 		return nil
 	}
-	return fmt.Errorf("%s runs (PID %d), and %s is to: run systemctl restart headgate-proxy headgate, which refuses no request", m.program(), m.pid, p.cfg.Binary)
+	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request", m.program(), m.pid, p.cfg.Binary)
 }
 
 // HangUp has the master read the configuration that lies on disk, once nginx has checked it. The error is a

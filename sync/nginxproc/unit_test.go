@@ -243,7 +243,7 @@ func TestAnotherProgram(t *testing.T) {
 	b.inst.Binary = other
 	_, upgradeErr := b.unit().Upgrade(t.Context())
 	for _, err := range []error{b.unit().HangUp(t.Context()), upgradeErr} {
-		if err == nil || !strings.Contains(err.Error(), " runs (PID "+strconv.Itoa(m.pid)+"), and "+other+" is to: run systemctl restart") {
+		if err == nil || !strings.Contains(err.Error(), " runs (PID "+strconv.Itoa(m.pid)+"), but "+other+" should: run systemctl restart") {
 			t.Errorf("%v", err)
 		}
 	}

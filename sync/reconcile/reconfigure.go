@@ -52,7 +52,7 @@ func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 	if !refuses(err) {
 		return fmt.Errorf("%w: %w", ErrPending, err)
 	}
-	l.log.Warn("the changed configuration is given up: the proxy does not take it", "err", err)
+	l.log.Warn("rolling back the changed configuration: the proxy does not accept it", "err", err)
 	l.use(before)
 	if back := l.passNow(ctx); back != nil {
 		return fmt.Errorf("%w; the previous configuration is in force again, and could not be applied either: %w", err, back)

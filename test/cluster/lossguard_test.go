@@ -79,7 +79,7 @@ func TestAnAbsurdLoss(t *testing.T) {
 	if got.Held().Routes != many || got.Holds != 1 || got.Why == "" {
 		t.Errorf("condition %+v", got)
 	}
-	if !strings.Contains(log.String(), "an absurd loss is not passed on") {
+	if !strings.Contains(log.String(), "suddenly lists far fewer objects") {
 		t.Error("it is not told")
 	}
 	if let := guard.Accept(); let.Before.Routes != many || let.Now.Routes != 0 {

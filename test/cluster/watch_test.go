@@ -162,7 +162,7 @@ func TestAnOutageChangesNothing(t *testing.T) {
 		}
 		return nil
 	})
-	if !strings.Contains(lateLog.String(), "the API server cannot be used: trying on") {
+	if !strings.Contains(lateLog.String(), "the API server cannot be used: retrying") {
 		t.Error("waiting must be logged")
 	}
 

@@ -44,7 +44,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 		}
 		if err.Error() != told { // the same reason again is not news
 			told = err.Error()
-			d.cfg.Log.Warn("no heartbeat on the link: the other detectors judge", "iface", l.name, "err", err)
+			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.name, "err", err)
 		}
 		wait(ctx, changes)
 	}

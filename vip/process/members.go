@@ -149,7 +149,7 @@ func (m *members) follow(ctx context.Context) {
 	}
 	slices.Sort(forgotten)
 	for _, name := range forgotten {
-		m.log.Info("a host is forgotten: nothing was heard of it for long", "peer", name)
+		m.log.Info("forgot a host that has been silent for a long time", "peer", name)
 		m.send(ctx, speaker.MemberEvent{Host: election.Host(name), Kind: speaker.MemberGone, Reason: "no member any more"})
 	}
 }

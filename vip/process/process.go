@@ -158,7 +158,7 @@ func (p *Process) checkSettings() {
 		}
 		for _, s := range settings {
 			if complaint := s.Complaint(); complaint != "" {
-				p.log.Warn("a setting of the kernel is not as VIPs need it", "complaint", complaint)
+				p.log.Warn("a kernel setting is wrong for VIPs", "complaint", complaint)
 				p.faults = append(p.faults, complaint)
 			}
 		}

@@ -178,7 +178,7 @@ func (s Status) degraded() []string {
 		case !p.Alive:
 			add("%s is not there: %s", p.Host, p.Reason)
 		case !p.Ready:
-			add("%s lives, but its proxy cannot serve", p.Host)
+			add("%s is alive, but its proxy cannot serve", p.Host)
 		}
 	}
 	if s.Lasting && len(s.Members) > 0 {

@@ -124,7 +124,7 @@ func (m *machine) refused(now time.Time, err error) {
 		m.letGo(u, now, change{to: Backup, reason: KernelRefused, detail: err.Error()})
 		u.blocked = now.Add(pause)
 	}
-	m.Log.Error("the kernel did not take all addresses as they should be", "err", err)
+	m.Log.Error("the kernel did not accept all address changes", "err", err)
 	m.watch()
 }
 

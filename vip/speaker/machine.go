@@ -80,7 +80,7 @@ func (m *machine) begin(now time.Time) {
 	m.look(now)
 	held, err := m.Kernel.Held()
 	if err != nil {
-		m.Log.Warn("addresses of the run before are unknown: none is adopted", "err", err)
+		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
 	}
 	lacked := lackedBy(held)
 	for _, u := range m.units {
@@ -390,7 +390,7 @@ func (m *machine) stall(now time.Time) {
 		why.reason = KernelRefused
 	} else {
 		m.stalls++
-		m.Log.Warn("this process did not run for longer than the kernel keeps an address: it owns nothing and looks around")
+		m.Log.Warn("this process did not run for longer than the kernel keeps an address: it gives up its VIPs and starts over")
 	}
 	for _, u := range m.units {
 		if u.state == Active {

@@ -282,7 +282,7 @@ func TestWhichProxyRuns(t *testing.T) {
 	r.choice(nginxproc.Installation{Binary: nginx})
 	says(t, r)
 	r.choice(nginxproc.Installation{Binary: openResty, Others: []string{nginx}})
-	says(t, r, "fail "+nginx+" runs (PID 700), and "+openResty+" is to… -> systemctl restart headgate-proxy headgate")
+	says(t, r, "fail "+nginx+" runs (PID 700), but "+openResty+" should… -> systemctl restart headgate-proxy headgate")
 }
 
 func TestProxyLacksFeatures(t *testing.T) {
@@ -372,7 +372,7 @@ func TestLimits(t *testing.T) {
 		"unlimited": {map[string]string{"proc/self/limits": limits("unlimited", "unlimited")}, config.Managed, "ok this user may open"},
 		"too few":   {map[string]string{"proc/self/limits": limits("1024", "4096")}, config.Managed, "warn this user may open 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service"},
 		"external":  {map[string]string{"proc/77/limits": limits("1024", "1048576")}, config.External, "warn the running proxy may open 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service"},
-		"broken":    {map[string]string{"proc/self/limits": "Max open files many\n"}, config.Managed, "ok 16384 connections a worker; the limit of open files of this user cannot be read"},
+		"broken":    {map[string]string{"proc/self/limits": "Max open files many\n"}, config.Managed, "ok 16384 connections per worker; the limit of open files of this user cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := subject(t, host(t, c.files))
@@ -445,7 +445,7 @@ func TestCredentials(t *testing.T) {
 		"over":       {rest.Config{BearerToken: at(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
 		"renewed":    {rest.Config{BearerTokenFile: file}, "ok the token is valid until 2026-11-29T07:00:00Z"},
 		"no file":    {rest.Config{BearerTokenFile: file + "x"}, "fail the token file cannot be read"},
-		"opaque":     {rest.Config{BearerToken: "opaque"}, "ok the token does not say when it ends"},
+		"opaque":     {rest.Config{BearerToken: "opaque"}, "ok the token has no expiry date"},
 		"anonymous":  {rest.Config{}, "warn the kubeconfig holds no credentials… -> install -m 0640 NEW "},
 		"no key":     {rest.Config{TLSClientConfig: rest.TLSClientConfig{CertData: []byte("x"), KeyData: []byte("secret-key")}}, "fail the client certificate cannot be used"},
 		"basic auth": {rest.Config{Username: "u", Password: "p"}, ""},
@@ -488,7 +488,7 @@ func TestJudgeVersion(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"major":"1","minor":"36","gitVersion":"v1.36.3"}`:  "ok the API server answers: Kubernetes v1.36.3",
 		`{"major":"1","minor":"20+","gitVersion":"v1.20.1"}`: "fail Kubernetes v1.20.1 does not serve discovery.k8s.io/v1 -> upgrade",
-		`<html>`: "warn what answers does not report its version",
+		`<html>`: "warn the server does not report its version",
 	} {
 		r := subject(t, "")
 		r.judgeVersion([]byte(body))

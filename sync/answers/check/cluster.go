@@ -92,7 +92,7 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 		r.fail(r.newKubeconfig(), "the API server refuses our credentials (401)")
 		return false
 	case err != nil || res.StatusCode != http.StatusOK:
-		r.warn("see whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Word(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
+		r.warn("check whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Word(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
 		return true
 	}
 	r.judgeVersion(body)
@@ -102,7 +102,7 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 func (r *run) judgeVersion(body []byte) {
 	var info version.Info
 	if err := json.Unmarshal(body, &info); err != nil {
-		r.warn("see whether the URL in the kubeconfig is that of an API server", "what answers does not report its version: %v", err)
+		r.warn("check whether the URL in the kubeconfig is that of an API server", "the server does not report its version: %v", err)
 		return
 	}
 	minor, err := strconv.Atoi(strings.TrimRight(info.Minor, "+"))
@@ -149,9 +149,9 @@ func adviceOnConnection(err error, host string) string {
 	case errors.As(err, &name):
 		return "write a server URL whose host is in the API server's certificate, or set tls-server-name in the kubeconfig"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "see whether this host's clock is right; if so, the API server's certificate must be renewed"
+		return "check whether this host's clock is right; if so, the API server's certificate must be renewed"
 	}
-	return "see whether " + host + " can be reached from this host (curl -k " + host + "/version)"
+	return "check whether " + host + " can be reached from this host (curl -k " + host + "/version)"
 }
 
 // rights asks for each rule by SelfSubjectAccessReview, which every user may create.
@@ -167,7 +167,7 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
 		for _, verb := range rule.Verbs {
 			allowed, err := may(ctx, client, rule, verb)
 			if err != nil {
-				fix := "see whether the API server is well"
+				fix := "check the health of the API server"
 				if apierrors.IsUnauthorized(err) {
 					fix = r.newKubeconfig()
 				}

@@ -18,7 +18,7 @@ import (
 // The commands that bring a changed configuration into force. None of them costs a request.
 const (
 	byReload     = "headgate reload"
-	byRestart    = "systemctl restart headgate (the proxy serves on meanwhile)"
+	byRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
 	byVIPRestart = "systemctl restart headgate-vip, if that was not done since (the VIPs move to another host meanwhile)"
 )
 

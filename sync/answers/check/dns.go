@@ -40,7 +40,7 @@ func (r *run) nameServers(ctx context.Context) {
 	for i, err := range errs {
 		if err != nil {
 			silent++
-			r.warn("see whether "+servers[i].Addr().String()+" is right and reachable from here", "name server %s does not answer: %v", servers[i], err)
+			r.warn("check whether "+servers[i].Addr().String()+" is right and reachable from here", "name server %s does not answer: %v", servers[i], err)
 			continue
 		}
 		r.ok("name server %s answers", servers[i])

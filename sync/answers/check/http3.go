@@ -13,7 +13,7 @@ func (r *run) datagrams() {
 	}
 	held, err := r.sockets(unconnected, "/proc/net/udp", "/proc/net/udp6")
 	if err != nil {
-		r.warn("", "who holds which UDP port is not known: %v", err)
+		r.warn("", "cannot list the UDP ports in use: %v", err)
 	}
 	for _, a := range r.Config.Listeners.HTTPS {
 		if !errors.Is(r.Host.BindUDP(a), unix.EADDRINUSE) {

@@ -131,7 +131,7 @@ func (r *run) credentials(client *rest.Config) {
 			}
 			r.expiry("token", end, within)
 		} else {
-			r.ok("the token does not say when it ends")
+			r.ok("the token has no expiry date")
 		}
 	}
 	switch {

@@ -19,7 +19,7 @@ func (r *run) limits(context.Context) {
 	if r.Config.Proxy.Mode == config.External {
 		pid := r.proxyPID()
 		if pid == 0 {
-			r.ok("%d connections a worker: LimitNOFILE of the proxy's unit is checked once it runs", connections)
+			r.ok("%d connections per worker: LimitNOFILE of the proxy's unit is checked once it runs", connections)
 			return
 		}
 		process, whose, unit, column = strconv.Itoa(pid), "the running proxy", "headgate-proxy.service", softLimit
@@ -27,15 +27,15 @@ func (r *run) limits(context.Context) {
 	text, err := os.ReadFile(r.path("/proc/" + process + "/limits"))
 	limit, found := openFiles(string(text), column)
 	if err != nil || !found {
-		r.ok("%d connections a worker; the limit of open files of %s cannot be read", connections, whose)
+		r.ok("%d connections per worker; the limit of open files of %s cannot be read", connections, whose)
 		return
 	}
 	if limit >= wanted {
-		r.ok("%s may open %d files, and %d connections a worker need %d", whose, limit, connections, wanted)
+		r.ok("%s may open %d files, and %d connections per worker need %d", whose, limit, connections, wanted)
 		return
 	}
 	r.warn("write LimitNOFILE="+strconv.FormatUint(wanted, 10)+" into "+unit+", or a smaller proxy.workerConnections",
-		"%s may open %d files, and %d connections a worker (each with one to an upstream) need %d: the rest is refused", whose, limit, connections, wanted)
+		"%s may open %d files, and %d connections per worker (each with one to an upstream) need %d: the rest is refused", whose, limit, connections, wanted)
 }
 
 // The columns of /proc/PID/limits behind the name (proc(5)).

@@ -21,7 +21,7 @@ import (
 func (r *run) listeners(context.Context) {
 	held, err := r.held()
 	if err != nil {
-		r.warn("", "who holds which port is not known: %v", err)
+		r.warn("", "cannot list the ports in use: %v", err)
 	}
 	addresses := slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)
 	var free, ours []string

@@ -54,11 +54,11 @@ func (r *run) judgeMTU(p peer, carried int, err error) {
 	wanted := r.Config.Gossip.MTU
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		r.warn("run headgate doctor as root", "the MTU of the way to %s is not measured: this user may not send pings", p)
+		r.warn("run headgate doctor as root", "the path MTU to %s is not measured: this user may not send pings", p)
 	case err != nil:
-		r.warn("ping "+p.at.Addr().String(), "the MTU of the way to %s is not measured: %v", p, err)
+		r.warn("ping "+p.at.Addr().String(), "the path MTU to %s is not measured: %v", p, err)
 	case carried == 0:
-		r.warn("ping "+p.at.Addr().String()+"; let ICMP through, the kernel needs it to learn the MTU", "%s answers no ping: the MTU of the way is not known", p)
+		r.warn("ping "+p.at.Addr().String()+"; let ICMP through, the kernel needs it to learn the MTU", "%s answers no ping: the path MTU is not known", p)
 	case carried < wanted:
 		advice := fmt.Sprintf("write gossip.mtu: %d on all hosts, or fix the MTU on the path", carried)
 		if carried < leastMTU {

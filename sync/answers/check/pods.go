@@ -124,7 +124,7 @@ func (r *run) tryPods(ctx context.Context, pods []pod) {
 	case len(reached) == 0:
 		r.fail(fix, "no pod is reached from this host: %s", strings.Join(lost, "; "))
 	case len(lost) > 0:
-		r.warn(fix+"; or see whether the pods are well", "%d of %d pods are not reached: %s", len(lost), len(pods), strings.Join(lost, "; "))
+		r.warn(fix+"; or check the health of the pods", "%d of %d pods are not reached: %s", len(lost), len(pods), strings.Join(lost, "; "))
 	default:
 		r.ok("all of %d pods on as many nodes as there are were reached: %s", len(pods), strings.Join(reached, ", "))
 	}

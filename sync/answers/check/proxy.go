@@ -63,7 +63,7 @@ func (r *run) proxy(ctx context.Context) {
 	case errors.As(err, &refused):
 		r.fail(r.adviceOn(refused.Message), "%v", err)
 	default:
-		r.fail("see whether there is room in "+os.TempDir()+" and "+found.Binary+" -V runs", "trying the configuration: %v", err)
+		r.fail("check whether there is room in "+os.TempDir()+" and "+found.Binary+" -V runs", "trying the configuration: %v", err)
 	}
 }
 
@@ -79,7 +79,7 @@ func (r *run) choice(found nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
 		_, line, _ := strings.Cut(r.process(pid).line, "master process ")
 		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, found.Binary) {
-			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), and %s is to; the restart refuses no request", running, pid, found.Binary)
+			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request", running, pid, found.Binary)
 			return
 		}
 	}

@@ -66,7 +66,7 @@ func (r *run) vipInterface(name string) (*net.Interface, bool) {
 		r.fail("ip link set "+name+" up", "the interface %s is down", name)
 		return nil, false
 	case link.Flags&net.FlagRunning == 0:
-		r.fail("see to the cable and the switch (ip link show "+name+")", "the interface %s has no carrier", name)
+		r.fail("check the cable and the switch (ip link show "+name+")", "the interface %s has no carrier", name)
 	}
 	return link, true
 }
@@ -169,7 +169,7 @@ func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link
 	case answered:
 		l.answered(ctx, g, ip, link, mac)
 	case l.status != nil && l.owner(g.Name) != "" && l.owner(g.Name) != string(l.status.Host):
-		l.warn("see whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s", ip, l.owner(g.Name), link.Name)
+		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s", ip, l.owner(g.Name), link.Name)
 	default:
 		l.ok("nobody has %s", ip)
 	}
