@@ -65,10 +65,10 @@ type Annotation struct {
 	// lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
 	lenient bool
 	parse   func(value string, into *Values) error
-	// clash tells that the value cannot go with those of the other annotations; it is asked when all could be
+	// clash reports that the value cannot go with those of the other annotations; it is asked when all could be
 	// parsed. The annotation is then as invalid as one that does not parse. May be nil.
 	clash func(*Values) error
-	// idle tells why the annotation does nothing beside the others, or gives "". May be nil.
+	// idle says why the annotation does nothing beside the others, or gives "". May be nil.
 	idle func(*Values) string
 	// skipped returns List.Skipped of an annotation that is a List. May be nil.
 	skipped func(*Values) string
@@ -264,7 +264,7 @@ type Reader struct {
 	prefix  string // with "/"
 	known   map[string]Annotation
 	later   map[string]later
-	without string // what becomes of an annotation that nobody knows
+	without string // what happens to an annotation that nobody knows
 	// elsewhere are annotations of ours that belong on another object, with their prefix.
 	elsewhere map[string]struct{}
 }
@@ -303,7 +303,7 @@ func newReader(prefix string, list []Annotation) *Reader {
 // Prefix is what the names begin with, "/" included.
 func (r *Reader) Prefix() string { return r.prefix }
 
-// Read reads the annotations under the prefix, and no others; of those that belong on another object it tells. Faults are
+// Read reads the annotations under the prefix, and no others; of those that belong on another object it reports. Faults are
 // sorted by name. Values that come with a fault of kind Invalid are those that could be read; they need not go together.
 func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	var values Values

@@ -6,7 +6,7 @@
 // logs nothing; the one reconcile loop runs it.
 //
 // What did not change from one build to the next is not computed again: inputs are compared by pointer,
-// and only the hosts, upstreams and certificates that a changed input reaches are built anew.
+// and only the hosts, upstreams and certificates that a changed input reaches are built again.
 package compose
 
 import (

@@ -18,7 +18,7 @@ import (
 // that has been revoked since.
 type authority struct {
 	src     *snapshot.Secret
-	ca, crl string // PEM, written anew
+	ca, crl string // PEM, written again
 	hash    string // of both
 	err     error
 }

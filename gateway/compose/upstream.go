@@ -47,7 +47,7 @@ type upstreamOutput struct {
 	peers    int            // that it asks for
 }
 
-// buildUpstreams makes the upstreams anew that changed inputs reach, and drops those that no host uses.
+// buildUpstreams makes the upstreams again that changed inputs reach, and drops those that no host uses.
 func (b *Builder) buildUpstreams() {
 	maps.Copy(b.inputs.dirtyEndpoints, b.inputs.dirtyServices)
 	for key := range b.inputs.dirtyEndpoints {
@@ -133,7 +133,7 @@ func (u *upstreamBuild) build() {
 }
 
 // fromService takes the address of the Service itself for a peer. The endpoints serve where it has none, as in ingress-nginx, and
-// where nobody answers there: a host that is no node of the cluster seldom reaches it.
+// where nobody answers there: a host that is not a node of the cluster seldom reaches it.
 func (u *upstreamBuild) fromService() {
 	asker := "service-upstream"
 	if u.policy.mode == model.ReachService {

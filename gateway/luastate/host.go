@@ -82,7 +82,7 @@ func newGoesBefore(h *model.Host) goesBefore {
 	return under
 }
 
-// some tells whether a regex may take requests from a prefix: it begins with more than that and a slash.
+// some reports whether a regex may take requests from a prefix: it begins with more than that and a slash.
 func (g goesBefore) some(prefix string) bool {
 	if len(g) == 0 {
 		return false
@@ -242,7 +242,7 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	}
 }
 
-// unavailable tells whether a route answers 503 to everybody.
+// unavailable reports whether a route answers 503 to everybody.
 func unavailable(r *model.Route) bool {
 	return r.Unavailable != "" || len(r.Steps) > 0 && !r.Profile.Steps ||
 		!r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
@@ -320,7 +320,7 @@ func needsWholeConnectTimeout(p *model.Profile) bool {
 		p.RetryOn != 0 && (p.RetryOn&model.RetryTimeout == 0 || p.RetryOn&model.RetryNever != 0)
 }
 
-// policy is what the balancer is told of a route, "" for the defaults. It is one string because it
+// policy is what the balancer knows of a route, "" for the defaults. It is one string because it
 // is handed over in one variable of nginx.
 func policy(r *model.Route) string {
 	milliseconds := func(d, unset time.Duration) int64 {

@@ -39,7 +39,7 @@ type Upstream struct {
 	Reconnect time.Duration
 }
 
-// SeesEnds tells whether the proxy must see the end of each request to balance this upstream.
+// SeesEnds reports whether the proxy must see the end of each request to balance this upstream.
 func (u *Upstream) SeesEnds() bool {
 	return u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA ||
 		u.Limits != (Limits{}) || !u.Ejection.Off
@@ -82,7 +82,7 @@ type Cookie struct {
 	// Persistent never moves a session while its peer is there; otherwise (balanced) the cookie holds a
 	// random key of a consistent hash, and new peers take their share of the sessions.
 	Persistent bool
-	// Key keys the hash that names a peer in a persistent cookie, which so tells nobody its address. Every
+	// Key keys the hash that names a peer in a persistent cookie, which therefore does not reveal its address. Every
 	// host must have the same; "" means the ID of the upstream, which can be guessed.
 	Key    string
 	Path   string // "" means Route.CookiePath
@@ -110,7 +110,7 @@ const (
 	SameSiteStrict SameSite = "Strict"
 )
 
-// Limits bound what is in flight; 0 is no bound.
+// Limits bound what is in flight; 0 means no limit.
 type Limits struct {
 	// PeerRequests bounds the requests in flight to one peer, over all workers of this proxy.
 	PeerRequests uint32

@@ -67,7 +67,7 @@ func New(c Config) *List {
 	}
 }
 
-// RefuseAt tells why requests must not be sent to a port of an address, or Allowed.
+// RefuseAt says why requests must not be sent to a port of an address, or Allowed.
 func (l *List) RefuseAt(a netip.AddrPort) Reason {
 	if why := l.Refuse(a.Addr()); why != Allowed || !slices.Contains(l.gatewayPorts, a.Port()) {
 		return why
@@ -91,7 +91,7 @@ func (l *List) IsEdge(a netip.Addr) bool {
 	return vip || edge || own && !a.IsLoopback()
 }
 
-// Refuse tells why requests must not be sent to a, whatever the port, or Allowed. An IPv4 address that is written as IPv6, or
+// Refuse says why requests must not be sent to a, whatever the port, or Allowed. An IPv4 address that is written as IPv6, or
 // that a NAT64 gateway would reach (RFC 6052 section 2.1), is judged as the IPv4 address it is.
 func (l *List) Refuse(a netip.Addr) Reason {
 	if !a.IsValid() {

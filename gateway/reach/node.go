@@ -21,7 +21,7 @@ type node struct {
 	problems   []Problem // of its addresses and blocks
 
 	uses  []use
-	stale bool // its destinations must be found anew
+	stale bool // its destinations must be found again
 	paths [2 * families]path
 	ports [families]check // of its NodePorts
 

@@ -1,5 +1,5 @@
 --- Upstreams and the pick of a peer. An algorithm is a module with new(peers, previous, options),
--- which gives a table with peers and pick(ctx); docs/design/0004 tells what these hold.
+-- which gives a table with peers and pick(ctx); docs/design/0004 says what these hold.
 local affinity = require "headgate.affinity"
 local chash = require "headgate.balancer.chash"
 local ewma = require "headgate.balancer.ewma"
@@ -210,7 +210,7 @@ function _M.spent(times)
     return sum
 end
 
---- What $upstream_bytes_sent tells ("0, 120 : ").
+--- What $upstream_bytes_sent reports ("0, 120 : ").
 -- @treturn number how many tries sent nothing
 -- @treturn boolean the last one did not
 function _M.unsent(bytes)
@@ -351,7 +351,7 @@ function _M.new(o)
         end
         -- A refused connection cost no peer anything, and the request was sent to none: it may try
         -- some others, and neither tries nor the budget count that. In a rollout, half of the peers
-        -- may refuse before anybody tells that they are gone.
+        -- may refuse before anybody reports that they are gone.
         unsent = min(unsent, FREE_TRIES)
         local free = last_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
         -- Where nginx gives no try more for a connection that the peer had closed, first() has

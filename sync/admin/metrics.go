@@ -17,7 +17,7 @@ import (
 	"headgate/sync/socket"
 )
 
-// maxCertificates bounds the series of certificate expiry: those that expire first are told.
+// maxCertificates bounds the series of certificate expiry: those that expire first are reported.
 const maxCertificates = 200
 
 // The histograms; everything else is in metricList.

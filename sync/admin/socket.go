@@ -17,7 +17,7 @@ import (
 	"headgate/sync/socket"
 )
 
-// ErrRunning tells that another daemon holds the runtime directory.
+// ErrRunning reports that another daemon holds the runtime directory.
 var ErrRunning = errors.New("another headgate runs on this runtime directory")
 
 // SocketPath gives the path of the admin socket of a daemon with that runtime directory.
@@ -56,7 +56,7 @@ func lockPath(socketPath string) string {
 	return filepath.Join(filepath.Dir(socketPath), "daemon.lock")
 }
 
-// Answers are what the socket tells. Both are called by several goroutines at once.
+// Answers are what the socket reports. Both are called by several goroutines at once.
 type Answers struct {
 	Status func() Status
 	// Explain answers POST /v1/explain; nil: nothing is explained.
@@ -117,7 +117,7 @@ func (a Answers) handler() http.Handler {
 
 func writeJSON(w http.ResponseWriter, v any) { socket.WriteJSON(w, http.StatusOK, v) }
 
-// ErrUnreachable tells that no daemon answers on the socket.
+// ErrUnreachable reports that no daemon answers on the socket.
 var ErrUnreachable = errors.New("no headgate daemon answers")
 
 // maxAnswerBytes bounds what Ask reads: a hundred thousand problems still fit.
@@ -140,7 +140,7 @@ func Ask(ctx context.Context, runtimeDir string) (Status, error) {
 	return s, nil
 }
 
-// ErrRefused tells that a daemon answered, and could not do what it was asked for.
+// ErrRefused reports that a daemon answered, and could not do what it was asked for.
 var ErrRefused = errors.New("the daemon cannot answer")
 
 // AskExplain hands question, as JSON, to the daemon's Answers.Explain, and gives its answer's body. The error

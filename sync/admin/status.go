@@ -1,6 +1,6 @@
 // Package admin lets people and monitoring look into the running daemon: a unix socket that `headgate
 // status` and pprof use, and a read-only Prometheus listener on loopback. It turns one Status, which cmd
-// puts together from what the rooms tell, into JSON, text and metrics. It changes nothing and decides
+// puts together from what the rooms report, into JSON, text and metrics. It changes nothing and decides
 // nothing; sync/daemon runs it beside the loop.
 package admin
 
@@ -31,12 +31,12 @@ type Status struct {
 	LossGuard LossGuard     `json:"lossGuard"`
 	Reach     reach.Summary `json:"reach,omitzero"`
 
-	// LastKnownGood tells that what is served comes from the state log alone: no source has been
+	// LastKnownGood reports that what is served comes from the state log alone: no source has been
 	// complete since the start.
 	LastKnownGood bool `json:"lastKnownGood"`
 	// LastKnownGoodState says which state that is.
 	LastKnownGoodState *LastKnownGoodState `json:"lastKnownGoodState,omitempty"`
-	// Ready tells that the proxy was seen to serve a complete desired state.
+	// Ready reports that the proxy was seen to serve a complete desired state.
 	Ready bool `json:"ready"`
 	// Error is what the last pass could not do; "" when it did everything. It is retried.
 	Error string `json:"error,omitempty"`
@@ -90,7 +90,7 @@ type Revision struct {
 	Applied uint64 `json:"applied"`
 }
 
-// Proxy is what the proxy told when it was last asked.
+// Proxy is what the proxy reported when it was last asked.
 type Proxy struct {
 	Mode         string   `json:"mode"` // "managed" or "external"
 	Reachable    bool     `json:"reachable"`
@@ -127,7 +127,7 @@ type Health struct {
 	Up      int `json:"up"`
 	Down    int `json:"down"`
 	Unknown int `json:"unknown"` // not yet known: taken for well
-	// AllDown are upstreams whose peers are all down: they are used all the same.
+	// AllDown are upstreams whose peers are all down: they are used anyway.
 	AllDown   []string `json:"allDown,omitempty"`
 	Running   int      `json:"running"` // checks at this moment
 	LateMs    int64    `json:"lateMs"`  // how far the checks are behind
@@ -143,7 +143,7 @@ type LossGuard struct {
 	// Held is null while nothing is.
 	Held       *Held   `json:"held,omitempty"`
 	AgeSeconds float64 `json:"ageSeconds"` // of the last good reading of the source; 0 while it is current
-	// MaxAgeSeconds is lossGuard.maxAge, and TooOld tells that the age is above it.
+	// MaxAgeSeconds is lossGuard.maxAge, and TooOld reports that the age is above it.
 	MaxAgeSeconds float64 `json:"maxAgeSeconds"`
 	TooOld        bool    `json:"tooOld"`
 	Holds         uint64  `json:"holds"` // since the start
@@ -154,7 +154,7 @@ type Held struct {
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"` // at the latest
 	Why   string    `json:"why"`
-	// Withheld tells that nothing of this source has been served since the start, but the state log alone.
+	// Withheld reports that nothing of this source has been served since the start, but the state log alone.
 	Withheld bool   `json:"withheld"`
 	Before   Amount `json:"before"`
 	Now      Amount `json:"now"`
@@ -198,7 +198,7 @@ type Problem struct {
 	Field     string `json:"field,omitempty"`
 	Reason    string `json:"reason"`
 	Message   string `json:"message"`
-	Warning   bool   `json:"warning"` // served all the same
+	Warning   bool   `json:"warning"` // served anyway
 }
 
 // Object names what the problem is about, for people.

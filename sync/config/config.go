@@ -118,7 +118,7 @@ type HSTS struct {
 	Preload           bool     `mapstructure:"preload"`
 }
 
-// Publish is what clients are told about where the edge is.
+// Publish is what is published about where the edge is.
 type Publish struct {
 	Addresses   []string `mapstructure:"addresses"`
 	ClearOnStop bool     `mapstructure:"clearOnStop"`
@@ -178,7 +178,7 @@ type LossGuard struct {
 	MaxAge  Duration `mapstructure:"maxAge"` // 0: any age
 }
 
-// Metrics is the read-only Prometheus listener; an empty Listen turns it off. Requests tells whether the proxy
+// Metrics is the read-only Prometheus listener; an empty Listen turns it off. Requests reports whether the proxy
 // counts requests for it.
 type Metrics struct {
 	Listen   string `mapstructure:"listen"`
@@ -236,7 +236,7 @@ type Reconcile struct {
 // Host is what the defaults depend on, and what a configuration may not ask of this host. The zero value is a
 // host that lacks nothing.
 type Host struct {
-	// NoIPv6 tells that the kernel has no IPv6 at all: nginx refuses a configuration with such a listener.
+	// NoIPv6 reports that the kernel has no IPv6 at all: nginx refuses a configuration with such a listener.
 	NoIPv6 bool
 }
 

@@ -19,7 +19,7 @@ type inForce struct {
 	layout  nginxconf.Layout
 }
 
-// compose translates a configuration, and tells what is odd about it.
+// compose translates a configuration, and says what is odd about it.
 func (d *daemon) compose(c config.Config) *inForce {
 	machine := d.machine
 	machine.OpenFiles = assemble.OpenFiles(c)

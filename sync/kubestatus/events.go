@@ -52,7 +52,7 @@ type note struct {
 	seen sighting // of its Event; zero while nothing is known of it
 }
 
-// notes know what there is to tell. Every host keeps them; an Event's name is derived from what it says, so that a host that
+// notes know what there is to report. Every host keeps them; an Event's name is derived from what it says, so that a host that
 // takes over creates what is there already, which does nothing.
 type notes struct {
 	current map[noteKey]*note
@@ -90,7 +90,7 @@ func (n *notes) update(d *Desired, now time.Time) {
 		case present[key]:
 		case one.gone.IsZero():
 			one.gone = now
-			// It is over for the reader only if it was told and the object has no other of its kind. One whose Event is
+			// It is over for the reader only if it was reported and the object has no other of its kind. One whose Event is
 			// being written at this moment is ended by tell.
 			if one.told > 0 && !still[noteKey{key.uid, key.reason, ""}] {
 				n.end(one)
@@ -102,7 +102,7 @@ func (n *notes) update(d *Desired, now time.Time) {
 	n.forgetEnds(d.Snapshot, now)
 }
 
-// tell notes that an Event tells of the note for the nth time. True means that there is something new to tell: the Problem
+// tell notes that an Event reports on the note for the nth time. True means that there is something new to tell: the Problem
 // ended while its Event was being written.
 func (n *notes) tell(one *note, times int) bool {
 	first := one.told == 0

@@ -32,7 +32,7 @@ const (
 )
 
 // health knows the state of one connection. It looks at every answer, and asks /readyz besides: on refused connections
-// client-go's informers tell nobody (measured), and an idle watch looks the same as a dead one.
+// client-go's informers report nothing (measured), and an idle watch looks the same as a dead one.
 type health struct {
 	log        *slog.Logger
 	kubeconfig string
@@ -202,7 +202,7 @@ func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 // WrappedRoundTripper lets client-go find the transport, to close its connections.
 func (o *observer) WrappedRoundTripper() http.RoundTripper { return o.next }
 
-// observedBody tells when a watch breaks off, which is the first sign of an API server that goes away.
+// observedBody says when a watch breaks off, which is the first sign of an API server that goes away.
 type observedBody struct {
 	io.ReadCloser
 	health *health
@@ -259,7 +259,7 @@ func (h *health) answered(request *http.Request, status int) {
 	}
 }
 
-// anew tells whether a request reads everything there is of a list. What is asked for by its name may be wanted for the first time.
+// again reports whether a request reads everything there is of a list. What is asked for by its name may be wanted for the first time.
 func anew(request *http.Request, r read) bool {
 	query := request.URL.Query()
 	if strings.Contains(query.Get("fieldSelector"), "metadata.name=") {
@@ -268,7 +268,7 @@ func anew(request *http.Request, r read) bool {
 	return r.verb == "list" || query.Get("sendInitialEvents") == "true"
 }
 
-// troubling tells which answers make what comes after them doubtful: the API server is not itself, does not know us, or
+// troubling says which answers make what comes after them doubtful: the API server is not itself, does not know us, or
 // has forgotten what a watch needs (410).
 func troubling(status int) bool {
 	return status >= http.StatusInternalServerError || status == http.StatusUnauthorized ||

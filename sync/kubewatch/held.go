@@ -19,7 +19,7 @@ import (
 // Secrets are read in more ways than other kinds.
 const (
 	secretKind = "Secret"
-	// namedKind are Secrets that are read by their names: beside the others, so that what one watch tells of a name says nothing
+	// namedKind are Secrets that are read by their names: beside the others, so that what one watch reports on a name says nothing
 	// about what the other knows of it.
 	namedKind = "Secret by name"
 	// leftOutKind are Secrets that would be read by their names if fewer were named.

@@ -403,7 +403,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// TestRunEndsWhateverTheServerDoes runs against servers that are there, and are no API server.
+// TestRunEndsWhateverTheServerDoes runs against servers that are there, and are not an API server.
 func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 	var agents sync.Map
 	var hits atomic.Int32

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// TestNamedSecretsStandBesideTheOthers: what one watch tells of a name takes nothing away that the other knows, in whatever
-// order a Secret is seen to be made anew with the other type.
+// TestNamedSecretsStandBesideTheOthers: what one watch reports on a name takes nothing away that the other knows, in whatever
+// order a Secret is seen to be made again with the other type.
 func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	tables, m := newTables(), newMemo()
 	usual := func(uid string) *held {

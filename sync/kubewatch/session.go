@@ -171,7 +171,7 @@ func otherSecrets(config Config) []snapshot.Key {
 	return others
 }
 
-// watchFailed takes the place of client-go's own report: the transport sees the same and tells it once, in our words.
+// watchFailed takes the place of client-go's own report: the transport sees the same and reports it once, in our words.
 func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) {
 	s.lastFailure.Store(&err)
 	s.log.Debug("a watch ended", "err", err)

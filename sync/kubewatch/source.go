@@ -63,7 +63,7 @@ type Source struct {
 
 	mu               sync.Mutex // guards what follows
 	candidate        *session
-	renewing         bool           // candidate goes the same way as the session in use, anew
+	renewing         bool           // candidate goes the same way as the session in use, again
 	sure             bool           // candidate was asked for by Relist: nothing is wrong
 	wanted           []snapshot.Key // by Want
 	wantedConfigMaps []snapshot.Key
@@ -141,7 +141,7 @@ type Health struct {
 	// Synced is true once Snapshot is complete.
 	Synced bool
 	// Troubled is when something about the connection was last out of order, and Trouble says what: a request that failed, a
-	// watch that broke off, an answer that means trouble, a list that had to be read anew, other
+	// watch that broke off, an answer that means trouble, a list that had to be read again, other
 	// credentials. What the source loses soon afterwards may not be gone.
 	Troubled time.Time
 	Trouble  string
@@ -151,7 +151,7 @@ type Health struct {
 	Kubeconfig string
 }
 
-// Health tells of the connection in use, or, before there is one, of the one being tried.
+// Health reports on the connection in use, or, before there is one, of the one being tried.
 func (s *Source) Health() Health {
 	current := s.current.Load()
 	s.mu.Lock()
@@ -272,7 +272,7 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	return loaded.print
 }
 
-// refused tells that the API server does not accept the credentials in use.
+// refused reports that the API server does not accept the credentials in use.
 func (s *Source) refused() bool {
 	return slices.ContainsFunc(s.sessions(), func(one *session) bool { return one.health.isRefused() })
 }

@@ -46,7 +46,7 @@ func (l Limits) orDefaults() Limits {
 	return l
 }
 
-// absurd tells whether so much was lost that it is worth a doubt.
+// absurd reports whether so much was lost that it is worth a doubt.
 func (l Limits) absurd(before, now Sizes) bool {
 	return before.each(now, func(before, now int) bool {
 		lost := before - now
@@ -54,20 +54,20 @@ func (l Limits) absurd(before, now Sizes) bool {
 	})
 }
 
-// Signs are what a source tells of itself beside the snapshot.
+// Signs are what a source reports on itself beside the snapshot.
 type Signs struct {
-	// Healthy tells that it can be read.
+	// Healthy reports that it can be read.
 	Healthy bool
 	// Trouble is when something about the connection was last out of order; zero: never. What says what it was.
 	Trouble time.Time
 	What    string
-	// Elsewhere tells that the snapshot comes from another machine: a first reading is doubtful by itself.
+	// Elsewhere reports that the snapshot comes from another machine: a first reading is doubtful by itself.
 	Elsewhere bool
 	// Listed is when the reading began that the snapshot comes from: all of it was read after that.
 	Listed time.Time
 }
 
-// troubled tells whether a loss that is seen at now may be none, and why.
+// troubled reports whether a loss that is seen at now may be none, and why.
 func (s Signs) troubled(now time.Time) (bool, string) {
 	if !s.Healthy {
 		return true, "the source cannot be read"
@@ -75,13 +75,13 @@ func (s Signs) troubled(now time.Time) (bool, string) {
 	return !s.Trouble.IsZero() && now.Sub(s.Trouble) < troubleLasts, s.What
 }
 
-// calm tells that nothing was out of order for a while.
+// calm reports that nothing was out of order for a while.
 func (s Signs) calm(now time.Time) bool {
 	troubled, _ := s.troubled(now)
 	return !troubled
 }
 
-// confirms tells whether the source was read as a whole, in good order, after last.
+// confirms reports whether the source was read as a whole, in good order, after last.
 func (s Signs) confirms(now, last time.Time) bool {
 	return s.calm(now) && s.Listed.After(last) && s.Listed.Sub(s.Trouble) >= troubleLasts
 }
@@ -114,7 +114,7 @@ type Filter struct {
 	now, before, kept Sizes // what the source has; what it had; what is passed on
 }
 
-// mark is a former output, to compare with.
+// mark is a previous output, to compare with.
 type mark struct {
 	at    time.Time
 	until time.Time // when something else was passed on; zero: it still is
@@ -187,7 +187,7 @@ func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsh
 	return s
 }
 
-// hold begins to hold what is lost since the oldest mark of the window, and tells whether that is anything.
+// hold begins to hold what is lost since the oldest mark of the window, and reports whether that is anything.
 func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
 	before := f.holding()
 	for _, m := range append(slices.Clip(f.marks), mark{out: f.out}) {
@@ -303,7 +303,7 @@ func (f *Filter) holding() int {
 	return n
 }
 
-// Holding tells whether something is held, or the whole snapshot is withheld.
+// Holding reports whether something is held, or the whole snapshot is withheld.
 func (f *Filter) Holding() bool { return f.holding() > 0 || !f.withheld.IsZero() }
 
 // times are when the first and the last of the held objects was lost.
@@ -322,7 +322,7 @@ type Report struct {
 	// Since is when the first of the held objects was lost, and Until when the last is let go at the latest; zero: nothing
 	// is held.
 	Since, Until time.Time
-	// Withheld tells that not one snapshot was let through since the start.
+	// Withheld reports that not one snapshot was let through since the start.
 	Withheld bool
 	// Why says what makes the loss doubtful.
 	Why string
@@ -343,7 +343,7 @@ func (r Report) String() string {
 	return fmt.Sprintf("the source had %s and has %s now, which may not be true: %s", r.Before, r.Now, r.Why)
 }
 
-// Report tells what is held at this moment.
+// Report says what is held at this moment.
 func (f *Filter) Report() Report {
 	if !f.Holding() {
 		return Report{Now: f.now}

@@ -50,7 +50,7 @@ func (s Sizes) minus(o Sizes) Sizes {
 	return Sizes{max(0, s.Routes-o.Routes), max(0, s.Endpoints-o.Endpoints), max(0, s.Services-o.Services), max(0, s.Secrets-o.Secrets)}
 }
 
-// emptied tells whether nothing is left of something that traffic needs.
+// emptied reports whether nothing is left of something that traffic needs.
 func (s Sizes) emptied(now Sizes) bool {
 	return (s.Routes > 0 && now.Routes == 0) || (s.Endpoints > 0 && now.Endpoints == 0)
 }

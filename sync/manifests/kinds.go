@@ -22,7 +22,7 @@ type kind struct {
 	read func(raw []byte) (snapshot.Object, []finding)
 }
 
-// kindOf gives nil for a kind that is none of ours, and a message for one that was meant to be.
+// kindOf gives nil for a kind that is not one of ours, and a message for one that was meant to be.
 func kindOf(apiVersion, name string) (*kind, string) {
 	known, ok := snapshot.KindNamed(name)
 	if ok && apiVersion == known.APIVersion() {
@@ -286,7 +286,7 @@ func checkAddresses(endpoint int, addresses []string, family discoveryv1.Address
 	return nil
 }
 
-// kindCount counts the objects of kinds that are none of ours.
+// kindCount counts the objects of kinds that are not ours.
 type kindCount map[string]int
 
 func (c *kindCount) add(other kindCount) {

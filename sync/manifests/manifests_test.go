@@ -352,7 +352,7 @@ func TestWhatWasGoodStays(t *testing.T) {
 	expect(t, d.scan())
 }
 
-// A mistake that is still there when headgate starts anew takes nothing more away, and brings nothing back that is gone.
+// A mistake that is still there when headgate starts again takes nothing more away, and brings nothing back that is gone.
 func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
 	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
 	path := filepath.Join(config.Folders[0], "f.yaml")

@@ -11,7 +11,7 @@
 //
 // # What happens to bad input
 //
-// A mistake costs itself only and is told as a Fault with file, line and field. What was good before stays: a file that
+// A mistake costs itself only and is reported as a Fault with file, line and field. What was good before stays: a file that
 // is not YAML keeps all its objects, an object with an unknown field or a missing one keeps its last good version, a
 // folder that vanishes or cannot be read keeps everything (to remove objects, remove their files). So it is after a
 // restart: Config.StateDir has a copy of what each file stands for (lastGood).
@@ -126,7 +126,7 @@ func Read(config Config, now time.Time) (*snapshot.Snapshot, error) {
 	return s.latest.Load(), nil
 }
 
-// Health tells whether all folders can be read. What is wrong within one is a Fault, and costs no health.
+// Health reports whether all folders can be read. What is wrong within one is a Fault, and costs no health.
 type Health struct {
 	Healthy bool
 	Since   time.Time // of the present Healthy
@@ -143,7 +143,7 @@ type Health struct {
 // Health is what the last look at the folders found. Before the first look it is healthy.
 func (s *Source) Health() Health { return *s.health.Load() }
 
-// judge brings Health up to date and tells of each folder whose reason is new.
+// judge brings Health up to date and reports on each folder whose reason is new.
 func (s *Source) judge(before []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
@@ -216,7 +216,7 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 }
 
-// saveSeen is tried again with each look; that it fails is told once.
+// saveSeen is tried again with each look; that it fails is reported once.
 func (s *Source) saveSeen() {
 	err := s.seen.save()
 	if err != nil && !s.unsaved {

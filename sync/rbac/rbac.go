@@ -19,7 +19,7 @@ type Options struct {
 	Features []snapshot.Feature
 	// DefaultCertificate is namespace/name of a Secret that is read whatever the namespaces; "" means none.
 	DefaultCertificate string
-	// Status tells that status and Events are written, by the host that holds the Lease.
+	// Status reports that status and Events are written, by the host that holds the Lease.
 	Status                    bool
 	LeaseNamespace, LeaseName string
 	// Account is whom the roles are bound to. Its name begins the names of all roles.

@@ -63,7 +63,7 @@ func (p *pair) configure(t *testing.T) {
 	}
 }
 
-// start: one command on each host, and the VIP is at the first. doctor finds nothing to mend before and after.
+// start: one command on each host, and the VIP is at the first. doctor finds nothing to fix before and after.
 func (p *pair) start(t *testing.T) {
 	p.hosts[0].must(t, "headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'") // it is not there yet
 	for _, h := range p.hosts {
@@ -76,7 +76,7 @@ func (p *pair) start(t *testing.T) {
 	}
 }
 
-// has tells whether the host has the VIP in its kernel.
+// has reports whether the host has the VIP in its kernel.
 func (h *host) has(t *testing.T) bool {
 	t.Helper()
 	out, err := h.run(t.Context(), "ip", "-brief", "address", "show", "dev", "host0")

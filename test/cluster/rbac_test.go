@@ -161,7 +161,7 @@ func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string
 	}
 }
 
-// rights runs `headgate check` and gives what it says must be mended in the cluster.
+// rights runs `headgate check` and gives what it says must be fixed in the cluster.
 func rights(t *testing.T, c config.Config) []string {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")

@@ -20,7 +20,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// ErrRunning tells that another VIP process holds the runtime directory.
+// ErrRunning reports that another VIP process holds the runtime directory.
 var ErrRunning = errors.New("another VIP process runs on this runtime directory")
 
 // openSocket makes the folder, which is what protects the socket, claims it and listens.
@@ -107,7 +107,7 @@ func (p *Process) command(do func(context.Context, Order) (string, error)) http.
 			socket.WriteJSON(w, http.StatusBadRequest, Done{Error: "the body is not a valid command: " + err.Error()})
 			return
 		}
-		// A command that was interrupted is finished all the same.
+		// A command that was interrupted is finished anyway.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), moveLimit)
 		defer cancel()
 		message, err := do(ctx, order)
@@ -216,10 +216,10 @@ func (p *Process) await(ctx context.Context, so func(Status) bool) bool {
 	}
 }
 
-// ErrUnreachable tells that no VIP process answers on the socket.
+// ErrUnreachable reports that no VIP process answers on the socket.
 var ErrUnreachable = errors.New("no VIP process answers")
 
-// ErrRefused tells that the process answered, and did not do what it was asked for.
+// ErrRefused reports that the process answered, and did not do what it was asked for.
 var ErrRefused = errors.New("not done")
 
 // maxAnswerBytes bounds what is read of an answer.

@@ -14,7 +14,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Status is what the process tells of itself; `headgate vip status -o json` prints it.
+// Status is what the process reports on itself; `headgate vip status -o json` prints it.
 type Status struct {
 	Version   string    `json:"version"`
 	PID       int       `json:"pid"`
@@ -26,7 +26,7 @@ type Status struct {
 
 	speaker.Status
 
-	// Detectors tell how each member is heard; empty when this host is alone, as are the next three.
+	// Detectors report how each member is heard; empty when this host is alone, as are the next three.
 	Detectors []detect.MemberStatus `json:"detectors"`
 	Strangers []detect.Stranger     `json:"strangers"` // whose packets are rejected
 	Gossip    *gossip.Status        `json:"gossip,omitempty"`
@@ -108,7 +108,7 @@ func (p *Process) status() Status {
 	return s
 }
 
-// byClock tells all times by the clock as it is now. Whoever reads them has no monotonic clock to compare them with, and a clock
+// byClock expresses all times by the clock as it is now. Whoever reads them has no monotonic clock to compare them with, and a clock
 // that was set meanwhile, as at the first answer of NTP, would make an hour of a second.
 func (s *Status) byClock(now time.Time) {
 	wall := func(t *time.Time) {

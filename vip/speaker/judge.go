@@ -48,7 +48,7 @@ func (m *machine) judgeActive(u *unit, now time.Time) {
 	m.offerOn(u, now)
 }
 
-// yields tells why this owner lets go for another one; "" when it does not. A lower term lets go at once. A rival with
+// yields says why this owner lets go for another one; "" when it does not. A lower term lets go at once. A rival with
 // less right does the same as soon as it hears of us; where that does not happen it is deaf, and rank decides. It may
 // know nothing of us at all: then only we can end it.
 func (m *machine) yields(u *unit, rival *member, word *entry, now time.Time) Reason {
@@ -127,7 +127,7 @@ func (m *machine) holdOut(u *unit, now time.Time) {
 	}
 }
 
-// unheard tells that there is a host of which nothing is heard, and which may live.
+// unheard reports that there is a host of which nothing is heard, and which may live.
 func (m *machine) unheard() bool {
 	for _, p := range m.members {
 		if !p.alive && !p.proven {
@@ -137,7 +137,7 @@ func (m *machine) unheard() bool {
 	return false
 }
 
-// fading tells that a host that seems to live is about to be judged silent, perhaps.
+// fading reports that a host that seems to live is about to be judged silent, perhaps.
 func (m *machine) fading(host election.Host, now time.Time) bool {
 	p := m.members[host]
 	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
@@ -244,7 +244,7 @@ func (m *machine) judgeBackup(u *unit, now time.Time) {
 	}
 }
 
-// deaf tells that the owner cannot serve the VIP and does not hear that this host, the next one for it, can.
+// deaf reports that the owner cannot serve the VIP and does not hear that this host, the next one for it, can.
 func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
 	wait, turn := m.turn(u, now)
 	if owner.state.Ready || !turn {
@@ -257,7 +257,7 @@ func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
 	return now.Sub(u.ownerUnready) >= deafOwner+wait && !now.Before(m.graceTill)
 }
 
-// turn tells how long this host waits until it takes a free VIP: nothing for the best one, a step more for each next
+// turn says how long this host waits until it takes a free VIP: nothing for the best one, a step more for each next
 // one, because the best one may know better.
 func (m *machine) turn(u *unit, now time.Time) (time.Duration, bool) {
 	ranked := election.Rank(u.Name, m.candidates(u, now))
@@ -297,7 +297,7 @@ func (m *machine) freedom(u *unit, now time.Time) freedom {
 	return f
 }
 
-// claimedByOther tells that another host is about to take the VIP and goes first: it adopts what it held before, it
+// claimedByOther reports that another host is about to take the VIP and goes first: it adopts what it held before, it
 // began to probe while we do not, or it has the better rank.
 func (m *machine) claimedByOther(u *unit, now time.Time) bool {
 	if m.adopting(u, now) {

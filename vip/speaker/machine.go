@@ -15,7 +15,7 @@ import (
 	"headgate/vip/election"
 )
 
-// machine is the state of the speaker. Events change what it knows; step decides and acts. Every method is told the
+// machine is the state of the speaker. Events change what it knows; step decides and acts. Every method is given the
 // time, and all times come from one clock that never goes back.
 type machine struct {
 	Config
@@ -29,7 +29,7 @@ type machine struct {
 	started   time.Time
 	settleAt  time.Time // the end of looking around
 	settled   bool
-	known     bool // the proxy's health was told
+	known     bool // the proxy's health was reported
 	health    Health
 	draining  bool
 	lowered   string    // why the priority is lowered; "": it is not
@@ -46,7 +46,7 @@ type machine struct {
 	appliedAt time.Time
 	tried     []Address // what the kernel was last given, and whether it refused; nil before the first time
 	failed    bool
-	wanted    []Address // see desired; nil: to be made anew
+	wanted    []Address // see desired; nil: to be made again
 	dirty     bool      // the kernel changed behind our back
 	retryAt   time.Time
 	// triedLifetime belongs to tried.
@@ -89,7 +89,7 @@ func (m *machine) begin(now time.Time) {
 	}
 }
 
-// lackedBy tells of an address that it is not among those that the kernel holds.
+// lackedBy reports on an address that it is not among those that the kernel holds.
 func lackedBy(held []Address) func(Address) bool {
 	type place struct {
 		ip    netip.Addr
@@ -247,7 +247,7 @@ func (m *machine) memberEvent(now time.Time, e MemberEvent) {
 	}
 }
 
-// bereft announces what is ours anew when a host is lost in the middle of a move. A successor may have added and announced
+// bereft announces what is ours again when a host is lost in the middle of a move. A successor may have added and announced
 // the address, and nobody heard of it: clients ask it until its kernel forgets the address. An owner that did not come to
 // let go answers for it as long.
 func (m *machine) bereft(now time.Time, p *member) {
@@ -450,7 +450,7 @@ func (m *machine) settleUnit(u *unit, now time.Time) {
 	m.change(u, now, change{to: Backup, reason: Started})
 }
 
-// nobodyCan tells that this host, whose proxy is not ready, may keep what its kernel held: every expected host was
+// nobodyCan reports that this host, whose proxy is not ready, may keep what its kernel held: every expected host was
 // heard, and none is ready.
 func (m *machine) nobodyCan(u *unit, now time.Time) bool {
 	alive := 0
@@ -528,7 +528,7 @@ func (m *machine) owning(u *unit, which func(*member) bool) (*member, *entry) {
 	return best, word
 }
 
-// better tells whether the member has the better rank than another host.
+// better reports whether the member has the better rank than another host.
 func better(u *unit, p *member, e *entry, other election.Host, priority uint8) bool {
 	return election.Better(u.Name, election.Candidate{Host: p.host, Priority: e.Priority}, election.Candidate{Host: other, Priority: priority})
 }
@@ -541,7 +541,7 @@ type change struct {
 	detail string
 }
 
-// change notes and tells a transition; the kernel follows in reconcile.
+// change notes and reports a transition; the kernel follows in reconcile.
 func (m *machine) change(u *unit, now time.Time, c change) {
 	t := Transition{
 		VIP: u.Name, From: u.state, To: c.to, Term: u.top(), Reason: c.reason, Member: c.member, Detail: c.detail,

@@ -104,7 +104,7 @@ type Status struct {
 	Stopping bool          `json:"stopping"`
 	// Lowered says why this host has the lowest priority for now.
 	Lowered string `json:"lowered,omitempty"`
-	// Lasting tells that no member could take over: the addresses outlive this process for Timing.Lasting.
+	// Lasting reports that no member could take over: the addresses outlive this process for Timing.Lasting.
 	Lasting bool           `json:"lasting"`
 	Stalls  uint64         `json:"stalls"` // how often this process did not run for longer than a lifetime
 	VIPs    []VIPStatus    `json:"vips"`
@@ -158,5 +158,5 @@ type MemberStatus struct {
 	Error    string        `json:"error,omitempty"` // its state cannot be read
 }
 
-// recentTransitions is how many a Status tells.
+// recentTransitions is how many a Status reports.
 const recentTransitions = 32

@@ -22,7 +22,7 @@ type unit struct {
 	since  time.Time
 	reason Reason
 	term   uint32 // of the own claim while Active, else of the last one
-	heard  uint32 // highest term that any other host told
+	heard  uint32 // highest term that any other host reported
 	moves  uint64
 	held   bool // the kernel holds all its addresses from the run before; only while Init
 
@@ -35,8 +35,8 @@ type unit struct {
 	escape   escape
 
 	keepsTill time.Time // connections of when this host had it go on here
-	sharing   []Holder  // as told last
-	shared    bool      // it was told
+	sharing   []Holder  // as reported last
+	shared    bool      // it was reported
 
 	blocked  time.Time // the kernel refused the addresses: not able before
 	refusals int
@@ -122,7 +122,7 @@ const (
 	// that ends with the lifetime of its address.
 	probePause    = 100 * time.Millisecond
 	maxProbePause = 200 * time.Millisecond
-	// maxForeignPause is the same for a machine that is none of us.
+	// maxForeignPause is the same for a machine that is not one of our hosts.
 	maxForeignPause = 5 * time.Second
 	// probeRetry follows a probe that could not be sent.
 	probeRetry = 300 * time.Millisecond
@@ -185,7 +185,7 @@ func (u *unit) has(ip netip.Addr) bool {
 	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
-// scheduleAnnounces begins the series anew. contest is how long the old owner's kernel may still answer, 0 when it
+// scheduleAnnounces begins the series again. contest is how long the old owner's kernel may still answer, 0 when it
 // does not; the series ends after that.
 func (u *unit) scheduleAnnounces(now time.Time, contest time.Duration) {
 	u.announces = u.announces[:0]
@@ -204,7 +204,7 @@ func (u *unit) contest(now time.Time, d time.Duration) {
 	}
 }
 
-// announceDue tells whether to announce now, and takes what was due off the list.
+// announceDue reports whether to announce now, and takes what was due off the list.
 func (u *unit) announceDue(now time.Time) bool {
 	due := !u.defend.IsZero() && !now.Before(u.defend) || !now.Before(u.nextRepeat(now))
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {

@@ -87,7 +87,7 @@ func (r *run) keyring() (secrets []gossip.Secret, err error) {
 	return secrets, read()
 }
 
-// members tells what the running process knows.
+// members says what the running process knows.
 func (r *run) members(s gossip.Status) {
 	if s.Clash != "" {
 		r.fail("write another gossip.host on one of them, and restart headgate-vip there", "%s", s.Clash)

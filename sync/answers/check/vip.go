@@ -175,7 +175,7 @@ func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link
 	}
 }
 
-// answered judges who said that the address is his.
+// answered judges who claimed the address.
 func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
 	if l.status != nil {
 		if owner := l.owner(g.Name); owner != "" {
@@ -197,7 +197,7 @@ func (l vipLook) peerWith(ctx context.Context, link *net.Interface, mac net.Hard
 	if err != nil {
 		return ""
 	}
-	peers, _ := l.peers(ctx) // told before
+	peers, _ := l.peers(ctx) // reported before
 	for _, p := range peers {
 		if slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool {
 			ip, ok := netip.AddrFromSlice(n.IP)

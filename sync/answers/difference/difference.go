@@ -35,7 +35,7 @@ type Report struct {
 	Pushes   []Change `json:"pushes"`
 	Reloads  []Reload `json:"reloads"`
 	Problems Problems `json:"problems"`
-	// Notes tell what could not be compared.
+	// Notes say what could not be compared.
 	Notes []string `json:"notes"`
 }
 
@@ -70,7 +70,7 @@ type Problems struct {
 	Gone []admin.Problem `json:"gone"`
 }
 
-// Empty tells that nothing would change.
+// Empty reports that nothing would change.
 func (r Report) Empty() bool {
 	return len(r.Pushes) == 0 && len(r.Reloads) == 0 && len(r.Problems.New) == 0 && len(r.Problems.Gone) == 0
 }
@@ -104,7 +104,7 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error) {
 	s, err := manifests.Read(manifests.Config{Folders: folders, StateDir: a.StateDir}, now)
 	if err != nil {
-		// Who may not read the daemon's folder compares all the same; only ties of age may differ.
+		// Who may not read the daemon's folder compares anyway; only ties of age may differ.
 		if s, err = manifests.Read(manifests.Config{Folders: folders}, now); err != nil {
 			return nil, err
 		}
@@ -139,7 +139,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 		builder.Remember(kept)
 	case errors.Is(err, fs.ErrPermission):
 		c.note("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
-	default: // the daemon tells of a damaged one
+	default: // the daemon reports on a damaged one
 	}
 	result := builder.Build(s, now)
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
