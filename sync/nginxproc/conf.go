@@ -77,8 +77,7 @@ func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 func (p *Proxy) test(ctx context.Context, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
-	// Until nginx has read its error_log it writes into the one that it was built with, which we may not be able to open.
-	more := []string{"-t", "-q", "-e", "stderr"}
+	more := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
 		// nginx -t makes the file. Each process has one of its own: nobody may write that of another user.
 		pid := p.cfg.PIDFile + testPIDSuffix + strconv.Itoa(os.Getpid())

@@ -494,8 +494,9 @@ func (p *Proxy) files() []string {
 	return append([]string{p.candidate(), p.lastGood()}, p.cfg.Sockets...)
 }
 
+// arguments are those of every run. Without -e, OpenResty begins with an alert that it cannot open logs/error.log.
 func (p *Proxy) arguments(conf string, more ...string) []string {
-	return append([]string{"-p", filepath.Clean(p.cfg.Prefix) + "/", "-c", conf}, more...)
+	return append([]string{"-e", "stderr", "-p", filepath.Clean(p.cfg.Prefix) + "/", "-c", conf}, more...)
 }
 
 // pidArgument names a PID file to an nginx whose configuration names none. (A second "pid" is refused.)
