@@ -38,7 +38,7 @@ metadata:
   name: closed
   annotations:
     kubernetes.io/ingress.class: headgate
-    nginx.ingress.kubernetes.io/auth-url: "http://auth.test/"
+    nginx.ingress.kubernetes.io/allowlist-source-range: "nobody"
 spec:
   rules:
   - host: closed.test
