@@ -165,6 +165,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.settle()
 	b.shareState()
 	b.preparseSecrets()
+	b.markHosts()
 	b.buildHosts()
 	b.limitServers()
 	b.limitProfiles()

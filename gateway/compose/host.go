@@ -66,14 +66,18 @@ type hostBuild struct {
 	wantedAt       map[wish]int // places in wanted
 }
 
-// buildHosts makes the hosts again that changed inputs reach.
-func (b *Builder) buildHosts() {
+// markHosts marks the hosts that changed Services and Secrets reach.
+func (b *Builder) markHosts() {
 	for key := range b.inputs.dirtyServices {
 		b.hostsOfService.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })
 	}
 	for key := range b.inputs.dirtySecrets {
 		b.hostsOfSecret.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })
 	}
+}
+
+// buildHosts builds the marked hosts.
+func (b *Builder) buildHosts() {
 	shares := map[upstreamRef]shared{}
 	newBuild := func(name model.HostName) *hostBuild {
 		return &hostBuild{Builder: b, name: name, entries: b.inputs.byHost[name], shares: shares}

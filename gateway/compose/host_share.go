@@ -183,7 +183,7 @@ func atMost(h *model.Host) int64 {
 		numbersAndNames = 400
 		escaped         = 6 // bytes that a byte may become in JSON
 	)
-	sum := 0
+	sum := luastate.StepsSize(h.Routes)
 	for _, r := range h.Routes {
 		s := &r.Source
 		text := len(r.Match.Path.Value) + len(r.Match.Path.Under) + len(r.CookiePath) + len(r.PeerHost) + len(s.Namespace) + len(s.Name) + len(s.Service) + len(s.Port)
@@ -197,7 +197,7 @@ func atMost(h *model.Host) int64 {
 				}
 			}
 		}
-		sum += numbersAndNames + escaped*text + luastate.StepsSize(r.Steps)
+		sum += numbersAndNames + escaped*text
 	}
 	return int64(sum)
 }

@@ -26,12 +26,20 @@ func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
 	return paths, rests
 }
 
-// StepsSize is how many bytes the steps of a route take of the host's body.
-func StepsSize(steps []model.Step) int {
-	if len(steps) == 0 {
-		return 0
+// StepsSize is an upper bound of what the steps of some routes take of their host's body.
+func StepsSize(routes []*model.Route) int {
+	var j *jsonWriter
+	sum := 0
+	for _, r := range routes {
+		if len(r.Steps) == 0 {
+			continue
+		}
+		if j == nil {
+			j = &jsonWriter{buf: make([]byte, 0, 512)}
+		}
+		j.buf = j.buf[:0]
+		j.object(func() { encodeSteps(j, r.Steps) })
+		sum += len(j.buf)
 	}
-	var j jsonWriter
-	j.object(func() { encodeSteps(&j, steps) })
-	return len(j.buf)
+	return sum
 }

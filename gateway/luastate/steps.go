@@ -47,8 +47,10 @@ func stepCodecs() []stepCodec {
 	}
 }
 
+var codecs = stepCodecs() //nolint:gochecknoglobals // never changed, and needed for every step of every route
+
 func findCodec(kind string) (stepCodec, bool) {
-	for _, c := range stepCodecs() {
+	for _, c := range codecs {
 		if c.kind == kind {
 			return c, true
 		}

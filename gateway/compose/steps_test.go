@@ -1,0 +1,104 @@
+package compose_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
+)
+
+// withAnnotations returns a copy of an Ingress with further annotations, given as names and values.
+func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
+	out := *in
+	out.Annotations = map[string]string{}
+	maps.Copy(out.Annotations, in.Annotations)
+	for i := 0; i < len(pairs); i += 2 {
+		out.Annotations["nginx.ingress.kubernetes.io/"+pairs[i]] = pairs[i+1]
+	}
+	return &out
+}
+
+// mixedCluster gives each Ingress up to three features with values of its own, and one of the usual tunings of nginx.
+func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
+	s, random := cluster(n), rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the same cluster each time
+	for i, in := range s.Ingresses {
+		own, service := strconv.Itoa(i+1), fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
+		features := [][]string{
+			{"enable-cors", "true", "cors-allow-origin", "https://" + own + ".example"}, {"custom-headers", in.Name},
+			{"app-root", "/" + own}, {"permanent-redirect", "https://" + own + ".example"}, {"from-to-www-redirect", "true"},
+			{"server-alias", "alias-" + own + ".example"}, {"proxy-cookie-path", "/ /" + own}, {"rewrite-target", "/" + own, "x-forwarded-prefix", "/" + own},
+			{"default-backend", in.Name, "custom-http-errors", []string{"404", "502,503,504", "404,500,503"}[i%3]},
+			{"auth-url", service + "/auth"}, {"auth-type", "basic", "auth-secret", in.Name}, {"limit-rps", own, "limit-connections", own},
+			{"mirror-target", service + "$request_uri"}, {"allowlist-source-range", fmt.Sprintf("10.%d.%d.0/24", i/256, i%256)},
+			{"affinity", "cookie"}, {"proxy-read-timeout", own},
+		}
+		tunings := [][]string{
+			nil, nil, nil, {"proxy-body-size", strconv.Itoa(i%500) + "m"}, {"proxy-buffer-size", "16k"}, {"backend-protocol", "HTTPS"},
+			{"upstream-vhost", own + ".internal"},
+		}
+		pairs := tunings[random.IntN(len(tunings))]
+		for range random.IntN(4) {
+			pairs = append(pairs, features[random.IntN(len(features))]...)
+		}
+		s.Ingresses[i] = withAnnotations(in, pairs...)
+		meta := snapshot.Meta{Key: in.Key}
+		s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Meta: meta, Data: map[string]string{"X-App": own}})
+		s.Secrets = append(s.Secrets, &snapshot.Secret{
+			Meta: meta, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(own + ":{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=")},
+		})
+	}
+	options := composetest.Defaults()
+	options.AllowedResponseHeaders = []string{"X-App"}
+	return s, options
+}
+
+func TestMixedAnnotationsNeedFewProfiles(t *testing.T) {
+	s, options := mixedCluster(10_000)
+	r := compose.New(options).Build(s, composetest.Now())
+	if len(r.Problems) > 0 {
+		t.Fatalf("%d problems, such as %v", len(r.Problems), r.Problems[0])
+	}
+	t.Logf("%d hosts, %d profiles", len(r.Model.Hosts), len(r.Model.Profiles))
+	if n := len(r.Model.Profiles); n > 50 {
+		t.Errorf("%d profiles, want at most 50", n)
+	}
+}
+
+// BenchmarkFullWithAnnotations is BenchmarkFull with mixed annotations (budget: 1 s).
+func BenchmarkFullWithAnnotations(b *testing.B) {
+	s, options := mixedCluster(10_000)
+	for b.Loop() {
+		compose.New(options).Build(s, composetest.Now())
+	}
+}
+
+// Under roles that forbid ConfigMaps, paths that were served stay served, and those with access control stay closed.
+func TestForbiddenConfigMap(t *testing.T) {
+	for _, c := range []struct {
+		pairs  []string
+		served bool
+	}{
+		{[]string{"custom-headers", "x"}, true},
+		{[]string{"fastcgi-params-configmap", "x", "backend-protocol", "FCGI"}, true},
+		{[]string{"auth-proxy-set-headers", "x", "auth-url", "http://192.0.2.1/"}, false},
+	} {
+		s := cluster(1)
+		key := snapshot.Key{Namespace: s.Ingresses[0].Namespace, Name: "x"}
+		s.Ingresses[0] = withAnnotations(s.Ingresses[0], c.pairs...)
+		s.ConfigMaps = []*snapshot.ConfigMap{{Meta: snapshot.Meta{Key: key}, Forbidden: true, Unreadable: "apply the roles"}}
+		r := compose.New(composetest.Defaults()).Build(s, composetest.Now())
+		if served := r.Model.Hosts[0].Routes[0].Unavailable == ""; served != c.served || !slices.Contains(r.ConfigMaps, key) {
+			t.Errorf("%s: served: %t; ConfigMaps to read: %v", c.pairs[0], served, r.ConfigMaps)
+		}
+		if p := r.Problems; len(p) != 1 || p[0].Warning != c.served || !strings.Contains(p[0].Message, "apply the roles") {
+			t.Errorf("%s: problems %v", c.pairs[0], p)
+		}
+	}
+}
