@@ -131,7 +131,7 @@ func (b *Builder) profileShare() int {
 	for _, profiles := range b.wishes.hosts {
 		asked = append(asked, int64(min(len(profiles), b.mostProfiles)))
 	}
-	most := min(b.mostProfiles, maxLocations/(1+len(b.servers.list.Servers)))
+	most := min(b.mostProfiles, profilesBesideServers(b.wishes.hosts, len(b.servers.list.Servers)))
 	return int(min(int64(most), fairshare.Level(asked, b.profileRoom)))
 }
 

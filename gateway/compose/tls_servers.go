@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/fairshare"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -16,8 +17,10 @@ const (
 	maxServers      = 32     // of one namespace
 	maxServerHosts  = 10_000 // of one namespace
 	maxServersOfAll = 128
-	// maxLocations bounds the profiles of one namespace times the servers of all.
+	// maxLocations bounds profiles times servers. Each takes nginx 1.22 about 0.6 ms to load, and a reload may take 10 s.
 	maxLocations = 8000
+	// leastProfiles is what servers leave to a namespace in any case.
+	leastProfiles = 8
 )
 
 // tlsServers collects the hosts that have a handshake of their own.
@@ -124,4 +127,29 @@ func (b *Builder) listServers() model.HostTLS {
 		Servers: slices.SortedFunc(maps.Values(servers), func(x, y *model.TLSServer) int { return cmp.Compare(x.ID, y.ID) }),
 		Hosts:   slices.SortedFunc(maps.Values(hosts), func(x, y model.TLSHost) int { return cmp.Compare(x.Name, y.Name) }),
 	}
+}
+
+// profilesBesideServers is how many profiles a namespace may have so that all stay within maxLocations. Namespaces that ask for the
+// same profile share its cost.
+func profilesBesideServers(wishes map[string]map[model.Profile]int, servers int) int {
+	if servers == 0 {
+		return maxProfiles
+	}
+	users := map[model.Profile]int64{}
+	for _, profiles := range wishes {
+		for p := range profiles {
+			users[p]++
+		}
+	}
+	const whole = 1 << 20 // the cost of one profile
+	asked := make([]int64, 0, len(wishes))
+	for _, profiles := range wishes {
+		var cost int64
+		for p := range profiles {
+			cost += whole / users[p]
+		}
+		asked = append(asked, cost)
+	}
+	level := fairshare.Level(asked, whole*maxLocations/int64(1+servers))
+	return int(min(maxProfiles, max(leastProfiles, level/whole)))
 }

@@ -6,6 +6,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/ingress"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -49,5 +50,26 @@ func TestDamagedRevocationLists(t *testing.T) {
 		if _, err := parseCRLs([]byte(text)); err == nil {
 			t.Errorf("%q is accepted", text)
 		}
+	}
+}
+
+func TestServersBoundProfiles(t *testing.T) {
+	wishes := map[string]map[model.Profile]int{}
+	ask := func(namespace string, first, count uint16) {
+		wishes[namespace] = map[model.Profile]int{}
+		for n := range count {
+			wishes[namespace][model.Profile{BufferSize: first + n}] = 1
+		}
+	}
+	for n := range 200 {
+		ask(fmt.Sprint(n), 0, 20)
+	}
+	if got := profilesBesideServers(wishes, maxServersOfAll); got < 20 {
+		t.Errorf("namespaces with the same 20 profiles get %d", got)
+	}
+	ask("a", 1000, maxProfiles)
+	ask("b", 2000, maxProfiles)
+	if got := profilesBesideServers(wishes, maxServers); got < 20 || (20+2*got)*(1+maxServers) > maxLocations {
+		t.Errorf("beside two greedy namespaces, each gets %d", got)
 	}
 }
