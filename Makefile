@@ -69,8 +69,10 @@ lua-lint:
 shell-lint:
 	shellcheck --severity=warning .ci/run $$(git ls-files -co --exclude-standard '*.sh')
 
-unit: # -short: a fifth of the rounds of property tests
-	$(GOTEST) -short $(FAST_PACKAGES)
+# Without -shuffle, Go skips packages whose inputs have not changed; without -race, it reuses what lint
+# has compiled. `make test` has both. Lint includes vet. -short: a fifth of the rounds of property tests.
+unit:
+	$(PLAIN) go test -vet=off -short $(FAST_PACKAGES)
 
 arch: ## test the rules of the rooms alone
 	go test ./test/arch/...

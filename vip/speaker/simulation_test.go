@@ -26,6 +26,9 @@ func seeds(t *testing.T) (first, n uint64) {
 		return seed, 1
 	}
 	n = schedules
+	if testing.Short() {
+		n /= 5
+	}
 	if more := os.Getenv("HEADGATE_TEST_SCHEDULES"); more != "" {
 		var err error
 		if n, err = strconv.ParseUint(more, 10, 64); err != nil {
