@@ -328,7 +328,7 @@ describe("router", function()
         assert.equal(a.paths, b.paths)
         assert.equal("x", r:match(a, "/a/b").backend)
         assert.equal("y", r:match(b, "/a/b").backend)
-        assert.equal("b\n/b\n\n", r:match(b, "/").label)
+        assert.equal("b\n/b\n\n\n", r:match(b, "/").label)
         local others = {
             { name = "c", prefix = paths() }, -- both paths lead to one route
             { name = "c", prefix = { [""] = 2, ["/a"] = 1 }, second = { "x" } },
