@@ -167,7 +167,7 @@ func Complaints(dir string) string {
 func ErrorLogs(dir string) string {
 	var all strings.Builder
 	_ = filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || !strings.Contains(entry.Name(), "error") {
+		if err != nil || entry.IsDir() || !strings.Contains(entry.Name(), "error") || filepath.Ext(path) == ".lua" {
 			return nil //nolint:nilerr // likewise for a folder
 		}
 		text, err := os.ReadFile(path) //nolint:gosec // the test's own folder
