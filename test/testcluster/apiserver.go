@@ -23,7 +23,7 @@ type apiServer struct{ run func(context.Context) error }
 
 func (s apiServer) Run(ctx context.Context) error { return s.run(ctx) }
 
-func newAPIServer(ctx context.Context, listener net.Listener, keys pki, etcd string) (apiServer, error) {
+func newAPIServer(ctx context.Context, listener net.Listener, args []string) (apiServer, error) {
 	// The server's own loopback clients would warn about the server's own deprecated objects.
 	rest.SetDefaultWarningHandler(rest.NoWarnings{})
 	opts := options.NewServerRunOptions()
@@ -31,7 +31,7 @@ func newAPIServer(ctx context.Context, listener net.Listener, keys pki, etcd str
 	for _, set := range opts.Flags().FlagSets {
 		flags.AddFlagSet(set)
 	}
-	if err := flags.Parse(apiServerFlags(keys, etcd)); err != nil {
+	if err := flags.Parse(args); err != nil {
 		return apiServer{}, err
 	}
 	opts.SecureServing.Listener = listener
@@ -49,7 +49,7 @@ func newAPIServer(ctx context.Context, listener net.Listener, keys pki, etcd str
 	return build(completed)
 }
 
-func apiServerFlags(keys pki, etcd string) []string {
+func apiServerFlags(keys pki, etcd, serviceRanges string) []string {
 	return []string{
 		"--etcd-servers=" + etcd,
 		"--bind-address=127.0.0.1",
@@ -64,7 +64,7 @@ func apiServerFlags(keys pki, etcd string) []string {
 		"--kubelet-client-key=" + keys.kubeletKey,
 		"--kubelet-preferred-address-types=InternalIP",
 		"--authorization-mode=RBAC",
-		"--service-cluster-ip-range=10.96.0.0/16",
+		"--service-cluster-ip-range=" + serviceRanges,
 		"--endpoint-reconciler-type=none",
 		"--allow-privileged=true",
 		"--profiling=false",

@@ -29,6 +29,7 @@ type clusterFlags struct {
 	dir       string
 	port      int
 	ephemeral bool
+	dualStack bool
 	pods      bool
 	images    *images
 }
@@ -39,6 +40,7 @@ func parseClusterFlags(args []string) (clusterFlags, error) {
 	flags.StringVar(&f.dir, "dir", "", "keep etcd data, keys and port in `DIR`, so that a later start resumes the same cluster (default: a temporary folder, removed at the end)")
 	flags.IntVar(&f.port, "port", 0, "API server `port` on 127.0.0.1; 0 takes the one last used in --dir, else a free one")
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "remove --dir when stdin closes; SIGTERM keeps it")
+	flags.BoolVar(&f.dualStack, "dual-stack", false, "give Services IPv6 addresses, too")
 	flags.BoolVar(&f.pods, "pods", false, "run pods of known images as local processes")
 	f.images = imageFlag(flags)
 	if err := flags.Parse(args); err != nil {
@@ -51,6 +53,13 @@ func parseClusterFlags(args []string) (clusterFlags, error) {
 		return f, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	return f, nil
+}
+
+func (f clusterFlags) serviceRanges() string {
+	if f.dualStack {
+		return "10.96.0.0/16,fd00:96::/112"
+	}
+	return "10.96.0.0/16"
 }
 
 func runCluster(ctx context.Context, args []string) (err error) {
@@ -94,7 +103,7 @@ type serveConfig struct{ dir, url, kubeconfig, etcd string }
 func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys pki, cfg serveConfig) error {
 	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAPI()
-	server, err := newAPIServer(apiCtx, listener, keys, cfg.etcd)
+	server, err := newAPIServer(apiCtx, listener, apiServerFlags(keys, cfg.etcd, flags.serviceRanges()))
 	if err != nil {
 		return err
 	}

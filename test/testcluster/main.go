@@ -2,11 +2,13 @@
 // controllers that Services and Deployments need, in one process. With --pods it also stands in for scheduler and
 // kubelet (see package pods).
 //
-//	testcluster [--dir DIR] [--port N] [--ephemeral] [--pods] [--image PATTERN=BINARY]...
+//	testcluster [--dir DIR] [--port N] [--ephemeral] [--dual-stack] [--pods] [--image PATTERN=BINARY]...
 //	testcluster pods --kubeconfig FILE [--dir DIR] [--image PATTERN=BINARY]...
+//	testcluster kube-proxy FLAG...
 //
 // The first form prints "READY <url> <kubeconfig>" once it serves. The second is the pod runner alone, for tests in
-// which pods must outlive the API server; it prints "READY pods". Both end when their stdin closes, and on SIGTERM.
+// which pods must outlive the API server; it prints "READY pods". The third is the unmodified kube-proxy, for the network
+// namespace of a node. All end when their stdin closes, and on SIGTERM.
 package main
 
 import (
@@ -45,6 +47,9 @@ var errStdinClosed = errors.New("stdin closed")
 func run(ctx context.Context, args []string) error {
 	if len(args) > 0 && args[0] == "pods" {
 		return runPods(ctx, args[1:])
+	}
+	if len(args) > 0 && args[0] == "kube-proxy" {
+		return runKubeProxy(ctx, args[1:])
 	}
 	return runCluster(ctx, args)
 }

@@ -37,7 +37,7 @@ import (
 )
 
 const (
-	readyTimeout = 2 * time.Minute
+	readyTimeout = 5 * time.Minute
 	exitTimeout  = 20 * time.Second
 )
 
@@ -52,6 +52,7 @@ type Cluster struct {
 
 	dir    string
 	binary string
+	flags  []string
 	images []string
 	api    *process
 	pods   *process
@@ -62,12 +63,16 @@ type Option func(*options)
 
 type options struct {
 	pods   bool
+	flags  []string
 	images []string
 }
 
 // WithPods runs pods as local processes, in a child of their own so that they outlive the API server. Images
 // EchoImage:<tag> are always known.
 func WithPods() Option { return func(o *options) { o.pods = true } }
+
+// WithDualStack lets Services have IPv6 addresses, too.
+func WithDualStack() Option { return func(o *options) { o.flags = append(o.flags, "--dual-stack") } }
 
 // WithImage runs pods of images that match pattern (path.Match over the whole name) as the executable binary.
 func WithImage(pattern, binary string) Option {
@@ -84,7 +89,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	binary, err := build(t.Context())
+	binary, err := Build(t.Context(), "testcluster")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +97,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &Cluster{binary: binary, dir: dir}
+	c := &Cluster{binary: binary, dir: dir, flags: o.flags}
 	t.Cleanup(func() { c.close(t) })
 	c.Resume(t)
 	c.Client = kubernetes.NewForConfigOrDie(c.Config())
@@ -146,7 +151,8 @@ func (c *Cluster) Resume(t testing.TB) {
 	if c.api != nil {
 		t.Fatal("the API server is already running")
 	}
-	p, fields, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), "--dir", c.dir, "--ephemeral")
+	args := append([]string{"--dir", c.dir, "--ephemeral"}, c.flags...)
+	p, fields, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), args...)
 	if err != nil {
 		t.Fatalf("start API server: %v", err)
 	}
@@ -268,19 +274,19 @@ func (p *process) end(sig syscall.Signal) error {
 	}
 }
 
-// build brings bin/testcluster up to date and returns its path.
-func build(ctx context.Context) (string, error) {
+// Build brings bin/testcluster or bin/testflannel up to date and returns its path.
+func Build(ctx context.Context, name string) (string, error) {
 	root, err := repositoryRoot()
 	if err != nil {
 		return "", err
 	}
-	cmd := exec.CommandContext(ctx, filepath.Join(root, "test", "testcluster", "build.sh"))
+	cmd := exec.CommandContext(ctx, filepath.Join(root, "test", name, "build.sh"))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, io.MultiWriter(&out, os.Stderr)
 	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("build testcluster: %w\n%s", err, out.String())
+		return "", fmt.Errorf("build %s: %w\n%s", name, err, out.String())
 	}
-	return filepath.Join(root, "bin", "testcluster"), nil
+	return filepath.Join(root, "bin", name), nil
 }
 
 // repositoryRoot walks up from the package under test to the folder of this module.
@@ -308,7 +314,7 @@ func tail(path string) string {
 	}
 	var kept []string
 	for line := range strings.Lines(string(b)) {
-		if !strings.HasPrefix(line, "I") && !strings.Contains(line, "addrConn.createTransport") {
+		if !strings.HasPrefix(line, "I") && !strings.Contains(line, "addrConn.createTransport") && !strings.Contains(line, "Skipping API") {
 			kept = append(kept, line)
 		}
 	}

@@ -33,7 +33,7 @@ func Main(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	if _, err := build(context.Background()); err != nil {
+	if _, err := Build(context.Background(), "testcluster"); err != nil {
 		os.Exit(report(err))
 	}
 	os.Exit(reexecute())

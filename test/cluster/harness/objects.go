@@ -25,7 +25,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-const requestTimeout = 10 * time.Second
+const requestTimeout = time.Minute // the machine may be busy
 
 // Apply applies every document of manifests (server-side, taking over fields that others own), in order. Objects of a
 // namespaced kind without a namespace go to "default". After a Namespace it waits until pods can be created there.

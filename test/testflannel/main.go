@@ -1,0 +1,101 @@
+// Command testflannel runs flannel's own subnet manager, backends (host-gw, vxlan) and firewall rules on eth0 of the
+// network namespace it is started in. Unlike flanneld it links no cloud SDK and writes no file.
+//
+//	NODE_NAME=n1 testflannel KUBECONFIG NET-CONF.JSON
+//
+// It ends when its stdin closes. It is a module of its own because flannel needs a newer etcd than test/testcluster.
+// Keep the libraries that it shares with the main module at the same versions: they are then compiled once.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+
+	"github.com/flannel-io/flannel/pkg/backend"
+	_ "github.com/flannel-io/flannel/pkg/backend/hostgw"
+	_ "github.com/flannel-io/flannel/pkg/backend/vxlan"
+	"github.com/flannel-io/flannel/pkg/ipmatch"
+	"github.com/flannel-io/flannel/pkg/lease"
+	"github.com/flannel-io/flannel/pkg/subnet"
+	"github.com/flannel-io/flannel/pkg/subnet/kube"
+	"github.com/flannel-io/flannel/pkg/trafficmngr"
+	"github.com/flannel-io/flannel/pkg/trafficmngr/iptables"
+	"github.com/flannel-io/flannel/pkg/trafficmngr/nftables"
+)
+
+// resyncSeconds is how often flannel checks its firewall rules. Nothing in a test removes them.
+const resyncSeconds = 3600
+
+func main() {
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(0)
+	}()
+	if err := run(context.Background(), os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "testflannel:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, args []string) error {
+	if len(args) != 2 {
+		return errors.New("usage: NODE_NAME=NAME testflannel KUBECONFIG NET-CONF.JSON")
+	}
+	subnets, err := kube.NewSubnetManager(ctx, "", args[0], "flannel.alpha.coreos.com", args[1], true)
+	if err != nil {
+		return fmt.Errorf("read the nodes: %w", err)
+	}
+	config, err := subnets.GetNetworkConfig(ctx)
+	if err != nil {
+		return fmt.Errorf("read the network configuration: %w", err)
+	}
+	var running sync.WaitGroup
+	network, err := join(ctx, subnets, config, &running)
+	if err != nil {
+		return fmt.Errorf("join the network: %w", err)
+	}
+	if err := installRules(ctx, config, network.Lease()); err != nil {
+		return fmt.Errorf("install the firewall rules: %w", err)
+	}
+	running.Go(func() { network.Run(ctx) })
+	if err := subnets.CompleteLease(ctx, network.Lease(), &running); err != nil {
+		return fmt.Errorf("mark the node's network as available: %w", err)
+	}
+	running.Wait()
+	return nil
+}
+
+func join(ctx context.Context, subnets subnet.Manager, config *subnet.Config, running *sync.WaitGroup) (backend.Network, error) {
+	families, err := ipmatch.GetIPFamily(config.EnableIPv4, config.EnableIPv6)
+	if err != nil {
+		return nil, err
+	}
+	link, err := ipmatch.LookupExtIface("eth0", "", "", families, ipmatch.PublicIPOpts{})
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := backend.NewManager(ctx, subnets, link).GetBackend(config.BackendType)
+	if err != nil {
+		return nil, err
+	}
+	return chosen.RegisterNetwork(ctx, running, config)
+}
+
+// installRules does what flanneld does with --ip-masq, as its stock manifest and k3s run it.
+func installRules(ctx context.Context, config *subnet.Config, own *lease.Lease) error {
+	var rules trafficmngr.TrafficManager = &iptables.IPTablesManager{}
+	if config.EnableNFTables {
+		rules = &nftables.NFTablesManager{}
+	}
+	if err := rules.Init(ctx); err != nil {
+		return err
+	}
+	rules.SetupAndEnsureForwardRules(ctx, config.Network, config.IPv6Network, resyncSeconds)
+	// The previous networks are given as the present ones: there are no old rules to remove.
+	return rules.SetupAndEnsureMasqRules(ctx,
+		config.Network, own.Subnet, config.Network, config.IPv6Network, own.IPv6Subnet, config.IPv6Network, own, resyncSeconds, false)
+}
