@@ -77,6 +77,9 @@ func (c Config) transport() *http.Transport {
 			if strings.HasSuffix(address, ":443") {
 				to = c.TLSAddress
 			}
+			if c.Dial != nil {
+				return c.Dial(ctx, network, to)
+			}
 			return (&net.Dialer{Timeout: c.ConnectTimeout}).DialContext(ctx, network, to)
 		},
 		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the names are made up

@@ -5,6 +5,7 @@ package load
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"sync"
@@ -26,6 +27,8 @@ type Config struct {
 	Timeout time.Duration
 	// ConnectTimeout limits the part of it that is spent on connecting; 0 means no limit of its own.
 	ConnectTimeout time.Duration
+	// Dial opens the connections, such as from another network namespace; nil means a net.Dialer with ConnectTimeout.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// URL returns that of the n-th request, without a port. Its host name is never resolved.
 	URL func(n int64) string
 	// Good reports whether an answer is right; nil means status 200.

@@ -1,0 +1,74 @@
+// Package cni proves that edge hosts reach the pods of clusters as they come, without a route made by hand. Every case
+// runs under load and counts failed requests: none where nothing died that served, otherwise at most those in flight.
+// How long things take is measured by bench/reach.
+package cni
+
+import (
+	"net/netip"
+	"testing"
+
+	"headgate/test/cni/lab"
+	"headgate/test/product"
+)
+
+var binary string
+
+func TestMain(m *testing.M) { product.Main(m, &binary) }
+
+const (
+	// brisk shortens the waits of a test.
+	brisk = "reach: {probeInterval: 1s, drain: 2s}\n"
+
+	allRouted    = "n1 route, n2 route, n3 route"
+	allNodePorts = "n1 nodeport, n2 nodeport, n3 nodeport"
+	twoRouted    = "n1 route, n2 route"
+
+	port = "ports: [{port: 80, targetPort: 8080}]"
+)
+
+// anySource is for requests that a node masquerades.
+var anySource netip.Addr
+
+func newLab(t *testing.T, c lab.Config) *lab.Lab {
+	t.Helper()
+	product.LookAt(t, "vip", "test/testcluster", "test/testflannel")
+	t.Parallel()
+	c.Headgate = binary
+	return lab.New(t, c)
+}
+
+// serve starts an edge host, and puts it under load once it has these peers for "web".
+func serve(t *testing.T, l *lab.Lab, edge *lab.Edge, peers string) *lab.Traffic {
+	t.Helper()
+	edge.Start().AwaitPeers("web", peers)
+	return l.StartTraffic(edge.IPv4, "web")
+}
+
+// With the default settings, pods are reached directly. A node that dies leaves the upstream although the API still
+// calls it and its pods ready.
+func TestStockClustersAndTheDeathOfANode(t *testing.T) {
+	t.Parallel()
+	for _, c := range []lab.Config{
+		{CNI: lab.FlannelHostGW}, {CNI: lab.FlannelVXLAN, IPTables: true}, {CNI: lab.Calico, IPTables: true}, {CNI: lab.Cilium}, {CNI: lab.KubeRouter},
+	} {
+		t.Run(string(c.CNI), func(t *testing.T) {
+			l := newLab(t, c)
+			l.Expose("plain", "", port)
+			edge := l.Local.AddEdge("").Start()
+			traffic := l.StartTraffic(edge.IPv4, "plain")
+			edge.AwaitPeers("plain", allRouted)
+			edge.AwaitRoutes(l.BlockRoutes()...)
+			traffic.AwaitPods(edge.IPv4, l.Pods()...)
+			traffic.Expect("from the first answer on", 0)
+
+			l.Nodes[2].Cut()
+			edge.AwaitPeers("plain", twoRouted)
+			traffic.Expect("a node dies", lab.InFlight)
+
+			l.Nodes[2].Heal()
+			edge.AwaitPeers("plain", allRouted)
+			traffic.AwaitPods(edge.IPv4, l.Pods()...)
+			traffic.Expect("it comes back", 0)
+		})
+	}
+}

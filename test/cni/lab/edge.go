@@ -1,0 +1,151 @@
+package lab
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/gateway/reach"
+	"headgate/test/product"
+)
+
+// RouteProtocol marks headgate's routes in the kernel.
+const RouteProtocol = 171
+
+// Edge is a host that runs headgate's daemon, its VIP process and nginx.
+type Edge struct {
+	*Host
+	Daemon, VIP *Process
+
+	config string
+}
+
+// AddEdge configures an edge host, and applies the roles that `headgate rbac` prints for it. settings are further
+// top-level keys of headgate.yaml. Nothing runs before Start.
+func (n *Network) AddEdge(settings string) *Edge {
+	l := n.lab
+	l.edges++
+	e := &Edge{Host: n.add(fmt.Sprint("edge", l.edges), 100+l.edges)}
+	dir := filepath.Join(l.dir, e.Name)
+	l.must(os.Mkdir(dir, 0o755))
+	e.config = l.write(e.Name+".yaml", fmt.Sprintf(`
+kubeconfig: %[1]s/kubeconfig
+stateDir: %[1]s/state
+runtimeDir: %[1]s/run
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2}
+%[2]s`, dir, settings))
+	roles, err := e.Headgate("rbac")
+	l.must(err)
+	l.API.Apply(l.t, roles)
+
+	kubeconfig, err := clientcmd.LoadFromFile(l.API.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate"))
+	l.must(err)
+	for _, cluster := range kubeconfig.Clusters {
+		cluster.Server, cluster.TLSServerName = "https://"+l.apiAddress(), "127.0.0.1"
+	}
+	l.must(clientcmd.WriteToFile(*kubeconfig, filepath.Join(dir, "kubeconfig")))
+	l.t.Cleanup(func() {
+		if l.t.Failed() {
+			l.t.Logf("error log of nginx on %s:\n%s", e.Name, tail(product.ErrorLogs(dir)))
+		}
+	})
+	return e
+}
+
+// Start starts both processes at once, as a boot does.
+func (e *Edge) Start() *Edge {
+	e.StartVIP()
+	e.StartDaemon()
+	return e
+}
+
+// StartVIP starts the VIP process.
+func (e *Edge) StartVIP() {
+	e.VIP = e.start("the VIP process", e.lab.config.Headgate, "vip", "run", "--config", e.config)
+}
+
+// StartDaemon starts the daemon, which starts nginx or takes over the one that runs.
+func (e *Edge) StartDaemon() {
+	e.Daemon = e.start("the daemon", e.lab.config.Headgate, "run", "--config", e.config)
+	e.lab.t.Cleanup(func() {
+		if e.lab.t.Failed() {
+			text, err := e.Headgate("reach")
+			e.lab.t.Logf("headgate reach on %s (%v):\n%s", e.Name, err, text)
+		}
+	})
+}
+
+// Headgate runs a command of the binary on the host, with its configuration.
+func (e *Edge) Headgate(arguments ...string) (string, error) {
+	return e.output(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.config})...)
+}
+
+// AwaitReport waits until check accepts the output of `headgate reach -o json`.
+func (e *Edge) AwaitReport(check func(reach.Report) error) {
+	e.lab.t.Helper()
+	e.lab.Await(func() error {
+		text, err := e.Headgate("reach", "-o", "json")
+		if text == "" && err != nil {
+			return err
+		}
+		var report reach.Report
+		if err := json.Unmarshal([]byte(text), &report); err != nil {
+			return err
+		}
+		return check(report)
+	})
+}
+
+// AwaitPeers waits until the peers of a Service that take requests are exactly these, each as node and way:
+// "n1 route, n2 nodeport".
+func (e *Edge) AwaitPeers(service, want string) {
+	e.lab.t.Helper()
+	e.AwaitReport(func(report reach.Report) error {
+		var peers []string
+		for _, s := range report.Services {
+			for _, p := range s.Peers {
+				if !strings.HasPrefix(string(s.Upstream), "default/"+service+"/") || p.Draining {
+					continue
+				}
+				peers = append(peers, strings.TrimSuffix(fmt.Sprintf("%s %s %s", p.Node, p.Way, p.State), " "+string(reach.Up)))
+			}
+		}
+		slices.Sort(peers)
+		if got := strings.TrimSpace(strings.Join(peers, ", ")); got != want {
+			return fmt.Errorf("%s has the peers %q for %s, want %q", e.Name, got, service, want)
+		}
+		return nil
+	})
+}
+
+// AwaitRoutes waits until headgate's routes in the kernel are exactly these, each as "DESTINATION via GATEWAY".
+func (e *Edge) AwaitRoutes(want ...string) {
+	e.lab.t.Helper()
+	e.lab.Await(func() error {
+		var got []string
+		for line := range strings.Lines(e.Shell("ip route show proto %[1]d; ip -6 route show proto %[1]d", RouteProtocol)) {
+			route, _, _ := strings.Cut(line, " dev ")
+			got = append(got, route)
+		}
+		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+			return fmt.Errorf("%s has the routes %q, want %q", e.Name, got, want)
+		}
+		return nil
+	})
+}
+
+// BlockRoutes lists a route to each block through its node, as AwaitRoutes takes them.
+func (l *Lab) BlockRoutes() []string {
+	var routes []string
+	for _, n := range l.Nodes {
+		for i, block := range n.Blocks {
+			routes = append(routes, fmt.Sprintf("%s via %s", block, n.addresses()[i]))
+		}
+	}
+	return routes
+}

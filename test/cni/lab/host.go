@@ -1,0 +1,190 @@
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os/exec"
+	"strings"
+
+	"headgate/test/netns"
+)
+
+// Network is an Ethernet with the addresses 10.N.0.0/24 and fd00:N::/64. The router has the first of each.
+type Network struct {
+	lab    *Lab
+	lan    *netns.LAN
+	number int
+}
+
+func (l *Lab) newNetwork(number int) *Network {
+	n := &Network{lab: l, lan: netns.NewLAN(l.t), number: number}
+	n.lan.Join(l.t, l.Router.Namespace, fmt.Sprint("eth", number), netip.PrefixFrom(n.IPv4(1), 24), netip.PrefixFrom(n.ipv6(1), 64))
+	return n
+}
+
+// IPv4 is the address of a host on the network.
+func (n *Network) IPv4(host int) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, byte(n.number), 0, byte(host)})
+}
+
+func (n *Network) ipv6(host int) netip.Addr {
+	return netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", n.number, host))
+}
+
+func (n *Network) add(name string, number int) *Host {
+	h := n.lab.newHost(name)
+	h.network, h.IPv4, h.IPv6 = n, n.IPv4(number), n.ipv6(number)
+	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // as systemd sets it
+	n.lan.Join(n.lab.t, h.Namespace, "eth0")
+	h.LinkUp()
+	return h
+}
+
+// Host is a network namespace whose interface is eth0.
+type Host struct {
+	Name       string
+	IPv4, IPv6 netip.Addr
+	Namespace  *netns.Namespace
+
+	lab     *Lab
+	network *Network
+}
+
+func (l *Lab) newHost(name string) *Host {
+	h := &Host{Name: name, Namespace: netns.New(l.t), lab: l}
+	for _, scope := range []string{"all", "default"} {
+		h.Namespace.Sysctl(l.t, "net/ipv4/conf/"+scope+"/accept_redirects", "0")
+		h.Namespace.Sysctl(l.t, "net/ipv6/conf/"+scope+"/accept_redirects", "0")
+		h.Namespace.Sysctl(l.t, "net/ipv4/conf/"+scope+"/rp_filter", "0")
+	}
+	return h
+}
+
+func (h *Host) forward() {
+	h.Namespace.Sysctl(h.lab.t, "net/ipv4/ip_forward", "1")
+	h.Namespace.Sysctl(h.lab.t, "net/ipv6/conf/all/forwarding", "1")
+}
+
+// LinkUp sets eth0 up with its addresses and default routes, as a network manager does.
+func (h *Host) LinkUp() {
+	h.Shell("ip link set eth0 up; ip addr replace %s/24 dev eth0; ip route replace default via %s", h.IPv4, h.network.IPv4(1))
+	if h.lab.config.DualStack {
+		h.Shell("ip addr replace %s/64 dev eth0 nodad; ip route replace default via %s", h.IPv6, h.network.ipv6(1))
+	}
+}
+
+// Cut drops all frames from and to the host. To the others it has lost power.
+func (h *Host) Cut() { h.network.lan.Cut(h.lab.t, h.Namespace, "eth0") }
+
+// Heal undoes Cut.
+func (h *Host) Heal() { h.network.lan.Heal(h.lab.t, h.Namespace, "eth0") }
+
+// Unplug takes the carrier away.
+func (h *Host) Unplug() { h.network.lan.Unplug(h.lab.t, h.Namespace, "eth0") }
+
+// Plug undoes Unplug.
+func (h *Host) Plug() { h.network.lan.Plug(h.lab.t, h.Namespace, "eth0") }
+
+// Drop discards the incoming packets that match an nftables expression, before NAT.
+func (h *Host) Drop(format string, args ...any) {
+	h.lab.t.Helper()
+	h.Shell(`nft 'add table inet fault; add chain inet fault in { type filter hook prerouting priority -300; }; add rule inet fault in %s drop'`,
+		fmt.Sprintf(format, args...))
+}
+
+// Ignore discards everything that another host sends, ARP included.
+func (h *Host) Ignore(other *Host) {
+	h.lab.t.Helper()
+	h.Drop("ip saddr %s", other.IPv4)
+	h.Shell(`nft 'add table arp fault; add chain arp fault in { type filter hook input priority 0; }; add rule arp fault in arp saddr ip %s drop'`, other.IPv4)
+}
+
+// Accept undoes every Drop and Ignore.
+func (h *Host) Accept() {
+	h.lab.t.Helper()
+	h.Shell("nft 'delete table inet fault; add table arp fault; delete table arp fault'")
+}
+
+// Shell runs commands on the host, which must succeed, and returns their output.
+func (h *Host) Shell(format string, args ...any) string {
+	h.lab.t.Helper()
+	out, err := h.output("sh", "-ec", fmt.Sprintf(format, args...))
+	h.lab.must(err)
+	return out
+}
+
+func (h *Host) output(argv ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.lab.t.Context()), Patience) // also when the test has ended
+	defer cancel()
+	var stdout, stderr strings.Builder
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := h.Namespace.Do(cmd.Run); err != nil {
+		return stdout.String(), fmt.Errorf("%s: %q: %w: %s", h.Name, argv, err, &stderr)
+	}
+	return stdout.String(), nil
+}
+
+func (h *Host) dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
+	err = h.Namespace.Do(func() (err error) {
+		conn, err = new(net.Dialer).DialContext(ctx, network, address)
+		return err
+	})
+	return conn, err
+}
+
+func (h *Host) listen(address string) (listener net.Listener) {
+	h.lab.must(h.Namespace.Do(func() (err error) {
+		listener, err = new(net.ListenConfig).Listen(h.lab.t.Context(), "tcp", address)
+		return err
+	}))
+	h.lab.t.Cleanup(func() { _ = listener.Close() })
+	return listener
+}
+
+// apiAddress is where edge hosts find the API server: on a node that also runs pods, as with k3s.
+func (l *Lab) apiAddress() string { return netip.AddrPortFrom(l.Local.IPv4(firstNode), 6443).String() }
+
+// loopbackAPI is where the API server really listens, in the namespace of the test.
+func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https://") }
+
+// relayAPI makes the API server answer at an address of a host.
+func (l *Lab) relayAPI(h *Host, address string) {
+	listener, api, ctx := h.listen(address), l.loopbackAPI(), l.t.Context()
+	pipe := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		_ = to.Close()
+	}
+	go func() {
+		for {
+			in, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			out, err := new(net.Dialer).DialContext(context.WithoutCancel(ctx), "tcp", api)
+			if err != nil {
+				_ = in.Close()
+				continue
+			}
+			go pipe(in, out)
+			go pipe(out, in)
+		}
+	}()
+}
+
+// MonitorRoutes starts a process whose log lists every change of the host's IPv4 routes from now on.
+func (h *Host) MonitorRoutes() *Process {
+	monitor := h.start("ip monitor", "ip", "-4", "monitor", "route")
+	h.lab.Await(func() error {
+		if monitor.Log.String() != "" {
+			return nil
+		}
+		h.Shell("ip route add blackhole 192.0.2.0/24; ip route del blackhole 192.0.2.0/24")
+		return errors.New("ip monitor reports nothing")
+	})
+	return monitor
+}

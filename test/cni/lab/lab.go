@@ -1,0 +1,152 @@
+// Package lab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/cni and bench/reach.
+// The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab plays the
+// kubelet, and emulates Calico, Cilium and kube-router by their objects, routes and NAT rules. It needs root.
+//
+//	client 10.70.0.2 ── router ─┬─ 10.50.0.0/24  nodes .11 …, edge hosts .101 …; the API server is on the first node
+//	                            └─ 10.60.0.0/24  remote edge hosts .101 …
+//
+// The router drops what is for other networks, pods included. No host accepts ICMP redirects, which hide wrong routes.
+package lab
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/netns"
+)
+
+// Patience bounds every wait. It is long because the machine may be busy.
+const Patience = 2 * time.Minute
+
+// Config describes a cluster.
+type Config struct {
+	Headgate string // the binary
+	CNI      CNI
+	// DualStack gives nodes, pods and Services IPv6 addresses, too. Only with flannel.
+	DualStack bool
+	// IPTables runs kube-proxy and flannel in iptables mode instead of nftables mode.
+	IPTables bool
+	// Clients and Rate, in requests a second, size each Traffic; 0 means InFlight and 100.
+	Clients int
+	Rate    float64
+}
+
+// Lab is a running cluster. Its methods, and those of its parts, fail the test that it was made for, and belong to
+// that test's goroutine.
+type Lab struct {
+	API            *harness.Cluster
+	Local, Remote  *Network
+	Router, Client *Host
+	Nodes          []*Node
+
+	t        testing.TB
+	config   Config
+	dir      string
+	binaries map[string]string
+	pods     int // how many were made
+	edges    int
+}
+
+// New starts a cluster of three nodes with one pod each, and a NodePort Service "web" of all pods with an Ingress for
+// the host "web". It returns when every node forwards to every pod.
+func New(t testing.TB, c Config) *Lab {
+	t.Helper()
+	netns.Require(t)
+	l := &Lab{t: t, config: c, binaries: map[string]string{}}
+	var err error
+	l.dir, err = os.MkdirTemp("", "cni-") //nolint:usetesting // its paths are too long for sockets
+	l.must(err)
+	t.Cleanup(func() { _ = os.RemoveAll(l.dir) })
+	l.must(os.Chmod(l.dir, 0o755)) // nginx's workers are of another user
+
+	l.API = harness.Start(t, harness.WithDualStack())
+	l.Router = l.newHost("router")
+	l.Router.forward()
+	l.Router.Shell("ip route add blackhole default; ip -6 route add blackhole default")
+	l.Local, l.Remote = l.newNetwork(50), l.newNetwork(60)
+	l.Client = l.newNetwork(70).add("client", 2)
+
+	l.API.Apply(t, `
+apiVersion: v1
+kind: Namespace
+metadata: {name: default}
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: headgate}
+spec: {controller: headgate.io/ingress}`)
+	l.installCNI()
+	l.Expose("web", "", fmt.Sprintf("type: NodePort, ports: [{port: 80, targetPort: %d, nodePort: %d}]", podPort, nodePort))
+	for block := 1; block <= 3; block++ {
+		l.AddNode(block).AddPod()
+	}
+	l.relayAPI(l.Nodes[0].Host, l.apiAddress())
+	l.AwaitNodePorts()
+	return l
+}
+
+// Expose applies a Service of all pods, and an Ingress for the host of the same name. annotations and spec are
+// fields of the Service in YAML's flow style.
+func (l *Lab) Expose(name, annotations, spec string) {
+	l.t.Helper()
+	if l.config.DualStack {
+		spec += ", ipFamilyPolicy: RequireDualStack"
+	}
+	l.API.Apply(l.t, fmt.Sprintf(`
+apiVersion: v1
+kind: Service
+metadata: {name: %[1]s, annotations: {%[2]s}}
+spec: {selector: {app: web}, %[3]s}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s}
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: %[1]s
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[1]s, port: {number: 80}}}}]}`, name, annotations, spec))
+}
+
+// Await waits until check returns nil. A check may start a process, so there is a pause between two.
+func (l *Lab) Await(check func() error) {
+	l.t.Helper()
+	deadline := time.After(Patience)
+	for err := check(); err != nil; err = check() {
+		select {
+		case <-deadline:
+			l.t.Fatalf("not within %s: %v", Patience, err)
+		case <-l.t.Context().Done():
+			l.t.Fatalf("interrupted: %v", err)
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+func (l *Lab) binary(name string) string {
+	if l.binaries[name] == "" {
+		path, err := harness.Build(l.t.Context(), name)
+		l.must(err)
+		l.binaries[name] = path
+	}
+	return l.binaries[name]
+}
+
+func (l *Lab) must(err error) {
+	l.t.Helper()
+	if err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// write makes a file in the lab's folder and returns its path.
+func (l *Lab) write(name, content string) string {
+	l.t.Helper()
+	path := filepath.Join(l.dir, name)
+	l.must(os.WriteFile(path, []byte(content), 0o600))
+	return path
+}

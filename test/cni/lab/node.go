@@ -1,0 +1,129 @@
+package lab
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/test/cluster/harness"
+)
+
+const (
+	firstNode = 11    // the last part of its addresses
+	nodePort  = 30080 // of the Service "web"
+)
+
+// Node is a host that runs kube-proxy and the CNI.
+type Node struct {
+	*Host
+	// Blocks are the networks that the CNI takes the addresses of its pods from, IPv4 first; none while it is not in the cluster.
+	Blocks []netip.Prefix
+	Pods   []*Pod
+
+	daemons []*Process
+}
+
+// AddNode makes a host and lets it join with the pod networks of a number.
+func (l *Lab) AddNode(block int) *Node {
+	n := &Node{Host: l.Local.add(fmt.Sprint("n", len(l.Nodes)+1), firstNode+len(l.Nodes))}
+	l.Nodes = append(l.Nodes, n)
+	n.forward()
+	l.relayAPI(n.Host, l.loopbackAPI())
+	n.Join(block)
+	return n
+}
+
+// Join registers the node with the pod networks of a number, and starts its daemons.
+func (n *Node) Join(block int) {
+	l := n.lab
+	object := &corev1.Node{
+		// The kubelet sets this annotation, and flannel crashes on a node without any.
+		ObjectMeta: metav1.ObjectMeta{Name: n.Name, Annotations: map[string]string{"volumes.kubernetes.io/controller-managed-attach-detach": "true"}},
+		Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+	}
+	for _, address := range n.addresses() {
+		object.Status.Addresses = append(object.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: address.String()})
+	}
+	for _, cidr := range l.podCIDRs(block) {
+		object.Spec.PodCIDRs = append(object.Spec.PodCIDRs, cidr.String())
+	}
+	object.Spec.PodCIDR = object.Spec.PodCIDRs[0]
+	_, err := l.API.Client.CoreV1().Nodes().Create(l.t.Context(), object, metav1.CreateOptions{})
+	l.must(err)
+	n.startCNI(block)
+	n.startKubeProxy()
+}
+
+// Leave stops the daemons of a node that has no pods, and deletes its objects.
+func (n *Node) Leave() {
+	for _, daemon := range n.daemons {
+		daemon.Stop(syscall.SIGKILL)
+	}
+	n.daemons = nil
+	n.stopCNI()
+	n.lab.must(n.lab.API.Client.CoreV1().Nodes().Delete(n.lab.t.Context(), n.Name, metav1.DeleteOptions{}))
+}
+
+func (h *Host) addresses() []netip.Addr {
+	if h.lab.config.DualStack {
+		return []netip.Addr{h.IPv4, h.IPv6}
+	}
+	return []netip.Addr{h.IPv4}
+}
+
+func (n *Node) startKubeProxy() {
+	l := n.lab
+	mode, networks := "nftables", []string{l.PodNetwork()}
+	if l.config.IPTables {
+		mode = "iptables"
+	}
+	if l.config.DualStack {
+		networks = append(networks, PodNetworkIPv6)
+	}
+	// The size of the conntrack table belongs to the whole machine: the zeros leave it alone.
+	config := l.write(n.Name+"-kube-proxy.yaml", fmt.Sprintf(`
+apiVersion: kubeproxy.config.k8s.io/v1alpha1
+kind: KubeProxyConfiguration
+mode: %s
+clientConnection: {kubeconfig: %q}
+clusterCIDR: %q
+nodePortAddresses: [primary]
+oomScoreAdj: 0
+conntrack: {maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
+`, mode, l.API.KubeconfigPath, strings.Join(networks, ",")))
+	n.daemons = append(n.daemons, n.start("kube-proxy", l.binary("testcluster"), "kube-proxy", "--config", config, "--hostname-override", n.Name))
+}
+
+// Pods lists the pods of all nodes.
+func (l *Lab) Pods() []*Pod {
+	var all []*Pod
+	for _, n := range l.Nodes {
+		all = append(all, n.Pods...)
+	}
+	return all
+}
+
+// AwaitNodePorts waits until the NodePort of "web" has led to every pod, on every address of every node.
+func (l *Lab) AwaitNodePorts() {
+	l.t.Helper()
+	for _, n := range l.Nodes {
+		for _, address := range n.addresses() {
+			missing := l.Pods()
+			harness.Eventually(l.t, Patience, func() error {
+				answer, err := l.Router.get(netip.AddrPortFrom(address, nodePort), "web")
+				if err != nil {
+					return err
+				}
+				if missing = slices.DeleteFunc(missing, func(p *Pod) bool { return p.Name == answer.Pod }); len(missing) > 0 {
+					return fmt.Errorf("the NodePort on %s does not lead to %s", address, missing[0].Name)
+				}
+				return nil
+			})
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package lab
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const podPort = 8080
+
+// Pod is a namespace with an HTTP server, and its object.
+type Pod struct {
+	*Host
+	Node *Node
+
+	server   *http.Server
+	requests atomic.Int64
+}
+
+// Answer is what a pod says to every request.
+type Answer struct {
+	Pod  string
+	From netip.Addr // the source address that it sees
+}
+
+// AddPod starts a ready pod with addresses from the node's blocks.
+func (n *Node) AddPod() *Pod {
+	var addresses []netip.Addr
+	for _, block := range n.Blocks {
+		address := block.Addr()
+		for range n.lab.pods + 2 {
+			address = address.Next()
+		}
+		addresses = append(addresses, address)
+	}
+	return n.AddPodAt(addresses...)
+}
+
+// AddPodAt starts a ready pod with these addresses, IPv4 first. With Calico they may lie in the block of another node.
+func (n *Node) AddPodAt(addresses ...netip.Addr) *Pod {
+	l := n.lab
+	l.pods++
+	p := &Pod{Host: l.newHost(fmt.Sprint("web-", l.pods)), Node: n}
+	p.IPv4 = addresses[0]
+	if l.config.DualStack {
+		p.IPv6 = addresses[1]
+	}
+	n.connect(p)
+	n.Pods = append(n.Pods, p)
+
+	p.server = &http.Server{Handler: http.HandlerFunc(p.answer)}
+	for _, address := range addresses {
+		listener := p.listen(netip.AddrPortFrom(address, podPort).String())
+		go func() { _ = p.server.Serve(listener) }()
+	}
+	l.t.Cleanup(func() { _ = p.server.Close() })
+
+	l.API.Apply(l.t, fmt.Sprintf(`
+apiVersion: v1
+kind: Pod
+metadata: {name: %s, labels: {app: web}}
+spec: {nodeName: %s, containers: [{name: web, image: web}]}`, p.Name, n.Name))
+	p.SetReady(corev1.ConditionTrue)
+	return p
+}
+
+// answer closes every tenth connection, so that a fault meets both new and kept ones.
+func (p *Pod) answer(w http.ResponseWriter, r *http.Request) {
+	if p.requests.Add(1)%10 == 0 {
+		w.Header().Set("Connection", "close")
+	}
+	_ = json.NewEncoder(w).Encode(Answer{Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()})
+}
+
+// SetReady writes the pod's status, as the kubelet or the node controller does.
+func (p *Pod) SetReady(ready corev1.ConditionStatus) {
+	ctx, pods := p.lab.t.Context(), p.lab.API.Client.CoreV1().Pods(metav1.NamespaceDefault)
+	object, err := pods.Get(ctx, p.Name, metav1.GetOptions{})
+	p.lab.must(err)
+	status := &object.Status
+	status.Phase, status.Conditions = corev1.PodRunning, []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}
+	status.PodIP, status.PodIPs = p.IPv4.String(), nil
+	for _, address := range p.addresses() {
+		status.PodIPs = append(status.PodIPs, corev1.PodIP{IP: address.String()})
+	}
+	_, err = pods.UpdateStatus(ctx, object, metav1.UpdateOptions{})
+	p.lab.must(err)
+}
+
+// Evict ends the pod gracefully: it is marked as terminating, serves on while preStop runs, and is removed.
+func (p *Pod) Evict(preStop func()) {
+	l := p.lab
+	l.t.Helper()
+	pods := l.API.Client.CoreV1().Pods(metav1.NamespaceDefault)
+	l.must(pods.Delete(l.t.Context(), p.Name, metav1.DeleteOptions{}))
+	p.Node.Pods = slices.DeleteFunc(p.Node.Pods, func(other *Pod) bool { return other == p })
+	preStop()
+	ctx, cancel := context.WithTimeout(l.t.Context(), Patience)
+	defer cancel()
+	l.must(p.server.Shutdown(ctx))
+	p.Node.Shell("ip link del %s", p.Name)
+	l.must(pods.Delete(ctx, p.Name, *metav1.NewDeleteOptions(0)))
+}
+
+// get sends one request over a new connection. It gives up soon: its callers try again.
+func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
+	request, err := http.NewRequestWithContext(h.lab.t.Context(), http.MethodGet, "http://"+to.String(), nil)
+	if err != nil {
+		return Answer{}, err
+	}
+	request.Host = host
+	client := http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: h.dial, DisableKeepAlives: true}}
+	response, err := client.Do(request)
+	if err != nil {
+		return Answer{}, err
+	}
+	defer func() { _ = response.Body.Close() }()
+	var answer Answer
+	if err := json.NewDecoder(response.Body).Decode(&answer); err != nil {
+		return Answer{}, fmt.Errorf("%s answers %s: %w", to, response.Status, err)
+	}
+	return answer, nil
+}

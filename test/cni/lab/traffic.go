@@ -1,0 +1,97 @@
+package lab
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"sync"
+	"time"
+
+	"headgate/bench/load"
+)
+
+const (
+	// InFlight is how many requests of one Traffic can be under way at a time, by default.
+	InFlight = 8
+	rate     = 100 // requests a second
+	// clientTimeout is below the proxy's read time-out, so a request that waits for that counts as failed.
+	clientTimeout = 45 * time.Second
+)
+
+// Traffic is steady load from the client, over kept and new connections.
+type Traffic struct {
+	lab       *Lab
+	config    load.Config
+	generator *load.Generator
+	heard     sync.Map // the last Answer of each pod, by name
+}
+
+// StartTraffic waits for the first good answer for a host on port 80 of an address, and starts the load.
+func (l *Lab) StartTraffic(to netip.Addr, host string) *Traffic {
+	l.t.Helper()
+	address := netip.AddrPortFrom(to, 80)
+	l.Await(func() error {
+		_, err := l.Client.get(address, host)
+		return err
+	})
+	tr := &Traffic{lab: l}
+	tr.config = load.Config{
+		Address: address.String(), Dial: l.Client.dial, Timeout: clientTimeout,
+		Rate: cmp.Or(l.config.Rate, rate), Workers: cmp.Or(l.config.Clients, InFlight),
+		URL: func(int64) string { return "http://" + host + "/" },
+		Heard: func(a load.Answer) {
+			var answer Answer
+			if json.Unmarshal([]byte(a.Body), &answer) == nil {
+				tr.heard.Store(answer.Pod, answer)
+			}
+		},
+	}
+	tr.generator = load.StartClients(l.t.Context(), tr.config)
+	l.t.Cleanup(tr.Stop)
+	return tr
+}
+
+// Stop ends the load.
+func (tr *Traffic) Stop() { tr.generator.Stop() }
+
+// AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
+func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
+	tr.lab.t.Helper()
+	tr.heard.Clear()
+	for _, p := range pods {
+		tr.lab.Await(func() error {
+			heard, ok := tr.heard.Load(p.Name)
+			if !ok {
+				return fmt.Errorf("%s on %s gets no requests", p.Name, p.Node.Name)
+			}
+			if seen := heard.(Answer).From; from.IsValid() && seen != from {
+				return fmt.Errorf("%s sees requests from %s, want %s", p.Name, seen, from)
+			}
+			return nil
+		})
+	}
+}
+
+// Count lets some more requests pass, waits for those in flight, and returns all since the last Count. The load goes on.
+func (tr *Traffic) Count() *load.Segment {
+	tr.lab.t.Helper()
+	tr.lab.must(tr.generator.Await(rate/2, Patience))
+	segment := tr.generator.Stop()
+	tr.generator = load.StartClients(tr.lab.t.Context(), tr.config)
+	return segment
+}
+
+// Expect is Count, and fails the test if more requests failed than allowed.
+func (tr *Traffic) Expect(what string, allowed int) {
+	t := tr.lab.t
+	t.Helper()
+	s := tr.Count()
+	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", what, s.Failed, s.Requests, s.Latency(1).Round(time.Millisecond))
+	for _, a := range s.Failures[:min(s.Failed, InFlight)] {
+		t.Logf("sent at %s, failed after %s: %s", a.Sent.Format(time.StampMilli), a.Came.Sub(a.Sent).Round(time.Millisecond), a)
+	}
+	if s.Failed > allowed {
+		t.Fatalf("%s: at most %d may fail", what, allowed)
+	}
+}
