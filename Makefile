@@ -26,8 +26,8 @@ GOTEST := go test -vet=off -race -shuffle=on
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-chaos-long check lint unit arch lua-lint lua-test shell-lint generate \
-	generate-check vulncheck tidy-check testcluster deps clean fuzz bench-cpu bench-propagation \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip
+	generate-check vulncheck tidy-check testcluster testflannel deps clean fuzz bench-cpu bench-propagation \
+	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -45,7 +45,7 @@ package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same byte
 
 test: ## run every test; installs and builds what is missing (root, Debian)
 	@scripts/install-deps.sh test
-	@$(MAKE) build testcluster
+	@$(MAKE) build testcluster testflannel
 	@$(MAKE) lint lua-test generate-check tidy-check vulncheck
 	$(GOTEST) -timeout 40m ./...
 
@@ -62,6 +62,7 @@ check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: u
 
 lint: lua-lint shell-lint ## run golangci-lint, luacheck and shellcheck
 	$(PLAIN) $(TOOL) golangci-lint run --allow-parallel-runners ./...
+	cd test/testflannel && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
 
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi
@@ -92,6 +93,7 @@ generate-check: ## fail when a generated file is not what `make generate` writes
 tidy-check: ## fail when a go.mod or go.sum is not tidy
 	go mod tidy -diff
 	cd tools && go mod tidy -diff
+	cd test/testflannel && go mod tidy -diff
 
 vulncheck: ## look for known vulnerabilities that our code calls
 	cd tools && go test ./...
@@ -99,6 +101,9 @@ vulncheck: ## look for known vulnerabilities that our code calls
 
 testcluster: ## build bin/testcluster, the real API server of the tests
 	@test/testcluster/build.sh
+
+testflannel: ## build bin/testflannel, the real flannel of test/cni
+	@test/testflannel/build.sh
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx (root; QUICK=1: short)
 	@scripts/install-deps.sh test
@@ -141,6 +146,12 @@ bench-vip: ## measure what clients notice of VIP failovers, beside keepalived (r
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-vip ./bench/vip
 	@bin/bench-vip
+
+bench-reach: ## measure how fast a dead node or a blocked pod network is left (root; QUICK=1: short)
+	@scripts/install-deps.sh test
+	@$(MAKE) build testcluster testflannel
+	$(PLAIN) go build -o bin/bench-reach ./bench/reach
+	@bin/bench-reach
 
 deps: ## install the Debian packages of `make run` and `make test`
 	@scripts/install-deps.sh test

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"headgate/bench/figure"
+	"headgate/bench/stage"
 	"headgate/test/vip/lab"
 )
 
@@ -82,7 +83,7 @@ func (b *bench) takeover(t testing.TB, l *lab.Lab, others *lab.Client, count int
 	first, second := l.Hosts[0], l.Hosts[1]
 	pause(t, time.Second) // its own announcements are over
 	b.figures.beside.quiet.add(others.Cut(t))
-	if err := within(t.Context(), func(t testing.TB) {
+	if err := stage.Within(t.Context(), func(t testing.TB) {
 		heard := lab.Announced(t, l.Client)
 		mac := second.Namespace.HardwareAddr(t, lab.Interface)
 		began := time.Now()

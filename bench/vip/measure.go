@@ -60,7 +60,7 @@ func measure(ctx context.Context, p plan) (*figures, error) {
 	if err != nil {
 		return nil, fmt.Errorf("-events: %w", err)
 	}
-	err = within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
 		proxy := lab.Assemble(t, p.headgate)
 		b := &bench{plan: p, proxy: proxy, wanted: wanted, figures: f}
 		b.play(t)
@@ -87,7 +87,7 @@ func (b *bench) play(t testing.TB) {
 	var beside errgroup.Group
 	for _, part := range parts {
 		if stage.Quick() {
-			beside.Go(func() error { return within(t.Context(), part) })
+			beside.Go(func() error { return stage.Within(t.Context(), part) })
 			continue
 		}
 		b.inLab(t, part)
@@ -110,7 +110,7 @@ type bench struct {
 // inLab runs a part in a scope of its own, so that its hosts are gone before the next one begins.
 func (b *bench) inLab(t testing.TB, part func(testing.TB)) {
 	t.Helper()
-	if err := within(t.Context(), part); err != nil {
+	if err := stage.Within(t.Context(), part); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,27 +1,29 @@
-package main
+package stage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"sync"
 	"testing"
 )
 
-// scope is the testing.TB of the lab, which is written for tests: what would end a test ends the benchmark.
+// scope is the testing.TB of the labs, which are written for tests: what would end a test ends the benchmark.
 type scope struct {
-	testing.TB                 // never called: all that the lab uses is below
+	testing.TB                 // never called: all that the labs use is below
 	ctx        context.Context //nolint:containedctx // as testing.TB has it
 
-	mu       sync.Mutex // guards cleanups
+	mu       sync.Mutex // guards what follows
 	cleanups []func()
+	failures error
 }
 
 // failure is what a scope is left with.
 type failure struct{ text string }
 
-// within runs f in a scope, and cleans up.
-func within(ctx context.Context, f func(t testing.TB)) (err error) {
+// Within runs code that is written for tests, cleans up after it, and returns its failures.
+func Within(ctx context.Context, f func(t testing.TB)) (err error) {
 	s := &scope{ctx: ctx}
 	defer func() {
 		if r := recover(); r != nil {
@@ -29,9 +31,10 @@ func within(ctx context.Context, f func(t testing.TB)) (err error) {
 			if !ok {
 				panic(r)
 			}
-			err = fmt.Errorf("%s", failed.text)
+			s.Error(failed.text)
 		}
 		s.clean()
+		err = s.failures
 	}()
 	f(s)
 	return nil
@@ -55,10 +58,37 @@ func (s *scope) clean() {
 func (s *scope) Helper() {}
 
 // Name implements testing.TB.
-func (s *scope) Name() string { return "bench-vip" }
+func (s *scope) Name() string { return "benchmark" }
 
 // Logf implements testing.TB: what led to a failure.
 func (s *scope) Logf(format string, args ...any) { _, _ = fmt.Fprintf(os.Stderr, format+"\n", args...) }
+
+// Error implements testing.TB.
+func (s *scope) Error(args ...any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failures = errors.Join(s.failures, errors.New(fmt.Sprint(args...)))
+}
+
+// Errorf implements testing.TB.
+func (s *scope) Errorf(format string, args ...any) { s.Error(fmt.Sprintf(format, args...)) }
+
+// Failed implements testing.TB.
+func (s *scope) Failed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failures != nil
+}
+
+// TempDir implements testing.TB.
+func (s *scope) TempDir() string {
+	dir, err := os.MkdirTemp("", "bench-")
+	if err != nil {
+		s.Fatal(err)
+	}
+	s.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
+}
 
 // Fatal implements testing.TB.
 func (s *scope) Fatal(args ...any) { panic(failure{fmt.Sprint(args...)}) }

@@ -1,0 +1,64 @@
+// Command reach is `make bench-reach`: how soon an edge host with the default settings follows a node that dies or a pod
+// network that is blocked, and what clients notice, in the cluster of test/cni/lab; and how long planning takes for
+// 1,000 nodes. See docs/performance.md.
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"headgate/bench/figure"
+	"headgate/bench/planning"
+	"headgate/bench/stage"
+)
+
+// plan is how much is measured.
+type plan struct {
+	headgate string
+	repeats  int
+}
+
+func main() {
+	p := plan{repeats: 5}
+	if stage.Quick() {
+		p.repeats = 1
+	}
+	os.Exit(stage.Program{ //nolint:forbidigo // main exits
+		Name: "bench-reach", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Run: stage.Told(&p, measure, report),
+	}.Main())
+}
+
+func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
+	heading := figure.Heading{
+		Command: stage.Command("bench-reach"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Notes: []string{
+			fmt.Sprintf("3 nodes with kube-proxy and flannel (VXLAN), one pod each; %d clients send up to %d requests a second; each event %d times", clients, rate, p.repeats),
+			"seconds: from the event until `headgate reach` shows the new peers; it is asked every 0.2 s",
+		},
+	}
+	if err := heading.Write(out); err != nil {
+		return err
+	}
+	var table figure.Table
+	table.Row("event", "seconds min", "median", "max", "requests", "failed", "slowest ms", "first failure")
+	result := map[string]any{"planning": f.planning}
+	for _, e := range f.events {
+		s, slowest := figure.SpreadOf(e.seconds).Rounded(1), figure.Milliseconds(e.traffic.Latency(1))
+		table.Row(e.name, fmt.Sprint(s.Min), fmt.Sprint(s.Median), fmt.Sprint(s.Max),
+			fmt.Sprint(e.traffic.Requests), fmt.Sprint(e.traffic.Failed), fmt.Sprintf("%.0f", slowest), e.traffic.First)
+		result[e.key] = map[string]any{"seconds": s, "failed": e.traffic.Failed, "slowestMs": slowest}
+	}
+	if err := table.Write(out); err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(out, "\nplanning %d nodes and %d endpoints, median ms: from scratch %.1f, one endpoint %.2f, one node %.2f; %d routes, %d needless changes\n\n",
+		planning.Nodes, planning.Endpoints, f.planning.FullMs.Median, f.planning.EndpointMs.Median, f.planning.NodeMs.Median,
+		f.planning.Routes, f.planning.Churn); err != nil {
+		return err
+	}
+	return figure.Result(out, result)
+}

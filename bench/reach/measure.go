@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"headgate/bench/load"
+	"headgate/bench/planning"
+	"headgate/bench/stage"
+	"headgate/test/cni/lab"
+)
+
+const (
+	clients, rate = 64, 400
+	allRouted     = "n1 route, n2 route, n3 route"
+)
+
+type figures struct {
+	events   []*event
+	planning planning.Figures
+}
+
+// event is something that happens to the cluster, the peers that must follow, and what was measured.
+type event struct {
+	key, name string
+	play      func()
+	peers     string
+
+	seconds []float64
+	traffic load.Segment
+}
+
+func events(l *lab.Lab, edge *lab.Edge) []*event {
+	node := l.Nodes[2]
+	block := func() { node.Drop("ip saddr %s ip daddr %s", edge.IPv4, l.PodNetwork()) }
+	return []*event{
+		{key: "nodeDies", name: "a node dies", play: node.Cut, peers: "n1 route, n2 route"},
+		{key: "nodeReturns", name: "it comes back", play: node.Heal, peers: allRouted},
+		{key: "blocked", name: "a node blocks the pod network", play: block, peers: "n1 route, n2 route, n3 nodeport"},
+		{key: "restored", name: "it lets it pass again", play: node.Accept, peers: allRouted},
+	}
+}
+
+func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
+	f := &figures{planning: planning.Measure(p.repeats)}
+	return f, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+		l := lab.New(t, lab.Config{Headgate: p.headgate, CNI: lab.FlannelVXLAN, Clients: clients, Rate: rate})
+		edge := l.Local.AddEdge("").Start()
+		edge.AwaitPeers("web", allRouted)
+		traffic := l.StartTraffic(edge.IPv4, "web")
+		f.events = events(l, edge)
+		for range p.repeats {
+			for _, e := range f.events {
+				e.play()
+				began := time.Now()
+				edge.AwaitPeers("web", e.peers)
+				e.seconds = append(e.seconds, time.Since(began).Seconds())
+				if e.peers == allRouted {
+					traffic.AwaitPods(edge.IPv4, l.Pods()...) // the next fault must meet a pod that serves
+				}
+				e.traffic.Add(traffic.Count())
+			}
+		}
+	})
+}
