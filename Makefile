@@ -105,11 +105,11 @@ testcluster: ## build bin/testcluster, the real API server of the tests
 testflannel: ## build bin/testflannel, the real flannel of test/cni
 	@test/testflannel/build.sh
 
-bench-cpu: ## measure CPU time and latency a request beside static nginx (root; QUICK=1: short)
+bench-cpu: ## measure CPU time and latency a request beside static nginx (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh test
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu
-	@bin/bench-cpu
+	@bin/bench-cpu $(if $(FEATURES),-features)
 
 bench-propagation: ## measure how fast a change in a real API server is served (root; QUICK=1: short)
 	@scripts/install-deps.sh test

@@ -52,9 +52,16 @@ func http2Requests(ctx context.Context, _ *stage.Stage, a side, d time.Duration)
 func http2Client(a side) *http.Client {
 	protocols := &http.Protocols{}
 	protocols.SetHTTP2(true)
+	own := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		pair, err := tls.X509KeyPair(a.site.tls.certificate, a.site.tls.key)
+		if err != nil {
+			return nil, fmt.Errorf("read the client certificate: %w", err)
+		}
+		return &pair, nil
+	}
 	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 		Protocols:       protocols,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: a.site.host(0)}, //nolint:gosec // the benchmark's own certificate
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own}, //nolint:gosec // the benchmark's own certificate
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, a.address)
 		},

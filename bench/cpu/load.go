@@ -30,7 +30,7 @@ const wrkScript = `local hosts, at, requests = %d, 0, {}
 function init(args)
     math.randomseed(1)
     for i = 1, hosts do
-        requests[i] = wrk.format("GET", "/", { Host = "h" .. (i - 1) .. ".test" })
+        requests[i] = wrk.format("GET", "/", { Host = "h" .. (i - 1) .. ".test", %s })
     end
     for i = hosts, 2, -1 do
         local j = math.random(i)
@@ -51,7 +51,7 @@ end
 // requests has wrk ask for / of all hosts over kept connections, as fast as it is answered.
 func requests(ctx context.Context, s *stage.Stage, a side, d time.Duration) (load, error) {
 	script := filepath.Join(s.Dir, a.name+".wrk.lua")
-	if err := os.WriteFile(script, fmt.Appendf(nil, wrkScript, a.site.hosts), 0o600); err != nil {
+	if err := os.WriteFile(script, fmt.Appendf(nil, wrkScript, a.site.hosts, a.site.headers), 0o600); err != nil {
 		return load{}, fmt.Errorf("write the script of wrk: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, "wrk", "-t", "1", "-c", strconv.Itoa(a.plan.connections), "-d", fmt.Sprintf("%ds", int(d.Seconds())), //nolint:gosec // our own arguments

@@ -224,6 +224,9 @@ func product(ctx context.Context, s *stage.Stage, a side, p flavour) (worker, er
 		config.MetricsOfRequests = edge.Off
 		config.More = []string{"upstreams: {eject: false}"}
 	}
+	if a.site.feature != nil {
+		config.More = append(config.More, "allowedResponseHeaders: [X-Frame-Options, Referrer-Policy]")
+	}
 	g, err := edge.Start(ctx, s, config, func(status admin.Status) error {
 		if status.Counts.Hosts != a.site.hosts || len(status.Problems) > 0 {
 			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hosts, a.site.hosts, status.Problems)

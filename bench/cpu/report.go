@@ -28,6 +28,9 @@ type result struct {
 	Traefik1    *figure.Spread `json:"traefik_1,omitempty"`
 	Traefik1000 *figure.Spread `json:"traefik_1000,omitempty"`
 	Caddy1      *figure.Spread `json:"caddy_1,omitempty"`
+
+	// Features is filled by -features.
+	Features map[string]figure.Spread `json:"features,omitempty"`
 }
 
 // latencyRatios are those of headgate to static nginx at a fixed rate.
@@ -61,8 +64,12 @@ func report(ctx context.Context, out io.Writer, p plan, matches []*match, l *lat
 		heading.Notes = append(heading.Notes, program+" sets only its default headers and no request ID; all its threads are counted")
 	}
 	var table figure.Table
-	table.Row("what", "ratio min", "median", "max", "budget", "static µs", "its µs", "static p50/p99 ms", "its p50/p99 ms")
-	r := result{}
+	base := "static"
+	if p.features {
+		base = "without"
+	}
+	table.Row("what", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms")
+	r := result{Features: map[string]figure.Spread{}}
 	fields := map[string]**figure.Spread{
 		"static_1": &r.Static1, "static_1000": &r.Static1000, "static_10000": &r.Static10000, "haproxy_1": &r.HAProxy1, "metrics_1": &r.Metrics1,
 		"upstreams_250": &r.Upstreams250, "tls_handshake": &r.TLSHandshake, "tls_keepalive": &r.TLSKeepalive, "http2": &r.HTTP2,
@@ -72,6 +79,8 @@ func report(ctx context.Context, out io.Writer, p plan, matches []*match, l *lat
 		spread := ratios(m.samples).Rounded(3)
 		if field := fields[m.key]; field != nil {
 			*field = &spread
+		} else if p.features {
+			r.Features[m.key] = spread
 		}
 		table.Row(row(m, spread)...)
 	}

@@ -36,6 +36,15 @@ func scenarios() ([]scenario, error) {
 	}, nil
 }
 
+// scenarios are those that the plan chooses from.
+func (p plan) scenarios() ([]scenario, error) {
+	if p.features {
+		return featureScenarios()
+	}
+	list, err := scenarios()
+	return append(list, optionalScenarios()...), err
+}
+
 // includes reports whether a scenario is wanted and can run.
 func (p plan) includes(s scenario) bool {
 	if program, optional := s.optional(); optional && !installed(program) {
@@ -46,7 +55,7 @@ func (p plan) includes(s scenario) bool {
 
 // setUp starts both sides of every scenario.
 func setUp(ctx context.Context, s *stage.Stage, p plan) ([]*match, error) {
-	list, err := scenarios()
+	list, err := p.scenarios()
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +64,7 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) ([]*match, error) {
 		return nil, err
 	}
 	var matches []*match
-	for i, sc := range append(list, optionalScenarios()...) {
+	for i, sc := range list {
 		if !p.includes(sc) {
 			continue
 		}
@@ -69,10 +78,13 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) ([]*match, error) {
 				return nil, fmt.Errorf("%s: %w", sc.what, err)
 			}
 		}
+		matches = append(matches, m)
+		if p.features {
+			continue // the sides are meant to differ
+		}
 		if err := equal(ctx, m); err != nil {
 			return nil, fmt.Errorf("%s: %w", sc.what, err)
 		}
-		matches = append(matches, m)
 	}
 	if len(matches) == 0 {
 		return nil, fmt.Errorf("no scenario is called %q, or its program is not on the PATH", p.only)

@@ -16,6 +16,8 @@ type site struct {
 	upstreams int
 	peers     int // of each upstream
 	tls       *identity
+	headers   string   // further request headers, as fields of a Lua table
+	feature   *feature // may be nil
 }
 
 func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
@@ -39,12 +41,15 @@ func (s site) manifests() ([]byte, error) {
 		items = append(items, s.service(u)...)
 	}
 	for i := range s.hosts {
-		items = append(items, s.ingress(i))
+		items = append(items, s.ingress(i, i%s.upstreams))
+	}
+	if s.feature != nil {
+		items = append(items, s.feature.apply(s, items[len(items)-s.hosts])...)
 	}
 	if s.tls != nil {
 		items = append(items, object{
 			"apiVersion": "v1", "kind": "Secret", "metadata": meta("tls"), "type": "kubernetes.io/tls",
-			"data": object{"tls.crt": s.tls.certificate, "tls.key": s.tls.key}, // base64, as []byte is in JSON
+			"data": object{"tls.crt": s.tls.certificate, "tls.key": s.tls.key, "ca.crt": s.tls.certificate}, // base64, as []byte is in JSON
 		})
 	}
 	b, err := json.Marshal(object{"apiVersion": "v1", "kind": "List", "items": items})
@@ -74,8 +79,8 @@ func (s site) service(u int) []object {
 	}
 }
 
-func (s site) ingress(i int) object {
-	backend := object{"service": object{"name": fmt.Sprintf("s%d", i%s.upstreams), "port": object{"number": 80}}}
+func (s site) ingress(i, upstream int) object {
+	backend := object{"service": object{"name": fmt.Sprintf("s%d", upstream), "port": object{"number": 80}}}
 	spec := object{
 		"ingressClassName": "headgate",
 		"rules": []object{{
