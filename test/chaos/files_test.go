@@ -244,7 +244,7 @@ func stateLogDamaged(f *folder) {
 			if !strings.Contains(state.Loaded.Error, damage.says) {
 				t.Errorf("nginx says %+v, want %q in it", state.Loaded, damage.says)
 			}
-			want := http.StatusNotFound
+			want := http.StatusServiceUnavailable // without a state, nobody knows which hosts there are
 			if damage.serves {
 				want = http.StatusOK
 			}
