@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -31,7 +32,7 @@ type Endpoint struct {
 	// Node and Pod are names, or "" where the EndpointSlice has none.
 	Node, Pod string
 	Draining  bool
-	ByHand    bool // see snapshot.EndpointSlice
+	ByHand    bool // no controller ensures that it is a pod on that node
 }
 
 // Compare sorts by address.
@@ -52,6 +53,11 @@ func (b *Backend) hasIPv6() bool {
 }
 
 func (b *Backend) key() snapshot.Key { return snapshot.Key{Name: string(b.Upstream)} }
+
+func (t *Terms) namespace() string {
+	namespace, _, _ := strings.Cut(string(t.Upstream), "/")
+	return namespace
+}
 
 // wantsPods is also true where NodePorts are asked for and there is none.
 func (t *Terms) wantsPods() bool { return t.Mode != model.ReachNodePort || t.NodePort == 0 }

@@ -13,6 +13,10 @@ type check struct {
 	candidates []netip.AddrPort // in the order in which they are tried
 	targets    []netip.AddrPort // never changed in place: the prober has them
 	stale      bool             // the candidates may have changed
+	// sample is how many candidates are tried without a pause when none answers. failed are those of them that have not accepted a
+	// connection since any target last did.
+	sample int
+	failed []netip.AddrPort
 	// connected is set once a target has accepted a connection. A reset can also come from a firewall on the way.
 	connected bool
 	nextTurn  time.Time // of other candidates; the prober tries new targets at once
@@ -20,6 +24,37 @@ type check struct {
 }
 
 func (c *check) active() bool { return len(c.targets) > 0 }
+
+// accepting lists the targets that accepted a connection in the last round.
+func (c *check) accepting() []netip.AddrPort {
+	var list []netip.AddrPort
+	for _, a := range c.result.Attempts {
+		if a.Outcome == ProbeConnected {
+			list = append(list, a.Target)
+		}
+	}
+	return list
+}
+
+func (c *check) accepted() bool {
+	return slices.ContainsFunc(c.result.Attempts, func(a Attempt) bool { return a.Outcome == ProbeConnected })
+}
+
+// searching reports whether the next rounds may show that the way works, and that only the pods tried so far are closed.
+func (c *check) searching() bool {
+	if c.accepted() {
+		return !c.result.Up
+	}
+	return len(c.failed) < c.sample
+}
+
+func without(list, others []netip.AddrPort) []netip.AddrPort {
+	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return slices.Contains(others, a) })
+}
+
+func among(list, others []netip.AddrPort) []netip.AddrPort {
+	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return !slices.Contains(others, a) })
+}
 
 func (p *Planner) stop(c *check) {
 	p.targetsChanged = p.targetsChanged || c.active()
@@ -32,33 +67,43 @@ func (p *Planner) aim(c *check, key ProbeKey, uses []use) {
 		p.stop(c)
 	}
 	old := c.candidates
-	c.key, c.candidates, c.stale = key, candidatesOf(uses), false
+	c.key, c.stale = key, false
+	c.candidates, c.sample = candidatesOf(uses)
+	c.failed = among(c.failed, c.candidates[:c.sample])
 	if slices.Equal(old, c.candidates) {
 		return
 	}
-	first := slices.DeleteFunc(slices.Clone(c.targets), func(a netip.AddrPort) bool { return !slices.Contains(c.candidates, a) })
+	first := among(c.targets, c.candidates)
 	if len(c.result.Attempts) > 0 && (!c.result.Up || !c.connected) { // a new pod may answer where the old ones did not
-		first = slices.DeleteFunc(slices.Clone(c.candidates), func(a netip.AddrPort) bool { return slices.Contains(old, a) })
+		first = append(among(c.accepting(), c.candidates), without(c.candidates, old)...)
 		p.recheck = append(p.recheck, key)
 	}
 	p.target(c, append(first, c.candidates...))
 }
 
-// candidatesOf puts one endpoint of each backend first, because a NetworkPolicy hits all pods of a Service. Pods that are ending
-// are not probed: their silence says nothing about the way.
-func candidatesOf(uses []use) []netip.AddrPort {
-	var first, rest []netip.AddrPort
-	var seen []*Terms
+// sampledBackends is how many backends are in a sample, unless there are more namespaces. Trying them takes four time-outs.
+const sampledBackends = 4 * MaxProbeTargets
+
+// candidatesOf puts one endpoint of each namespace first, and then one of each backend, because a NetworkPolicy closes these as a
+// whole. Pods that are ending are not probed: their silence says nothing about the way.
+func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
+	var ofNamespaces, ofBackends, rest []netip.AddrPort
+	listed, namespaces, backends := make(map[netip.AddrPort]bool, len(uses)), map[string]bool{}, make(map[*Terms]bool, len(uses))
 	for _, u := range uses {
+		list, namespace := &rest, u.terms.namespace()
 		switch {
-		case u.draining || len(first) == mostOfANode || slices.Contains(first, u.address) || slices.Contains(rest, u.address):
-		case !slices.Contains(seen, u.terms):
-			first, seen = append(first, u.address), append(seen, u.terms)
-		case len(rest) < mostOfANode:
-			rest = append(rest, u.address)
+		case u.draining || listed[u.address]:
+			continue
+		case !namespaces[namespace]:
+			list, namespaces[namespace] = &ofNamespaces, true
+		case !backends[u.terms]:
+			list = &ofBackends
+		}
+		if len(*list) < mostOfANode {
+			*list, listed[u.address], backends[u.terms] = append(*list, u.address), true, true
 		}
 	}
-	return append(first, rest...)
+	return slices.Concat(ofNamespaces, ofBackends, rest), max(len(ofNamespaces), min(len(ofNamespaces)+len(ofBackends), sampledBackends))
 }
 
 // target takes the first few of a list.
@@ -88,16 +133,35 @@ func (p *Planner) verdict(c *check) State {
 	if c.result = result; !known {
 		return Pending
 	}
-	accepted := slices.ContainsFunc(result.Attempts, func(a Attempt) bool { return a.Outcome == ProbeConnected })
-	c.connected = c.connected || accepted
-	if !accepted && len(c.candidates) > MaxProbeTargets &&
-		slices.EqualFunc(result.Attempts, c.targets, func(a Attempt, target netip.AddrPort) bool { return a.Target == target }) && !p.before(c.nextTurn) {
-		c.nextTurn = p.in.Now.Add(p.in.Options.ProbeInterval)
-		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1
-		p.target(c, slices.Concat(c.candidates[next:], c.candidates[:next]))
+	if c.accepted() {
+		c.connected, c.failed = true, nil
+	} else {
+		p.turn(c)
 	}
 	if result.Up {
 		return Up
 	}
 	return Down
+}
+
+// turn moves on to the rest of the sample at once, and afterwards to further candidates once in each interval.
+func (p *Planner) turn(c *check) {
+	sample := c.candidates[:c.sample]
+	for _, a := range c.result.Attempts {
+		if slices.Contains(sample, a.Target) && !slices.Contains(c.failed, a.Target) {
+			c.failed = append(c.failed, a.Target)
+		}
+	}
+	switch {
+	case !slices.EqualFunc(c.result.Attempts, c.targets, func(a Attempt, target netip.AddrPort) bool { return a.Target == target }):
+	case c.searching():
+		p.target(c, append(without(sample, c.failed), c.candidates...))
+		if c.result.Up && !c.connected { // after resets the prober would wait for a whole interval
+			p.recheck = append(p.recheck, c.key)
+		}
+	case len(c.candidates) > MaxProbeTargets && !p.before(c.nextTurn):
+		c.nextTurn = p.in.Now.Add(p.in.Options.ProbeInterval)
+		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1
+		p.target(c, slices.Concat(c.candidates[next:], c.candidates[:next]))
+	}
 }

@@ -124,7 +124,7 @@ func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
 		}
 		merit4, merit6 := t.merit(out[i]), t.merit(v6)
 		switch {
-		case merit4 == merit6 && merit4 <= meritDefaultRoute && v6.Way == WayDirect && t.Nodes[v6.Node] == nil:
+		case merit4 == merit6 && merit4 <= meritDefaultRoute && v6.Way == WayDirect:
 			out = append(out, v6) // nothing says which family works: retries find out
 		case merit6 > merit4 || merit6 == merit4 && b.PreferIPv6:
 			out[i] = v6

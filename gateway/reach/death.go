@@ -42,6 +42,10 @@ func (p *Planner) listen(n *node) {
 	for f := range families {
 		s := &n.sites[f]
 		state := p.in.Observed.Neighbours[s.neighbour]
+		n.heard = n.heard || state == NeighbourAlive
+		if state == NeighbourDead && !n.heard && p.answersProbes(n) {
+			state = NeighbourUnknown // its address only seems to be on the link
+		}
 		if n.silent[f] && state != NeighbourDead {
 			n.given(f).state, n.open(f).state = Pending, Pending
 		}
@@ -49,6 +53,15 @@ func (p *Planner) listen(n *node) {
 		alive, n.cut = alive || state == NeighbourAlive, n.cut || s.hop.down
 	}
 	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
+}
+
+func (p *Planner) answersProbes(n *node) bool {
+	for i := range n.paths {
+		if c := &n.paths[i].check; c.active() && !n.paths[i].own && p.in.Probes[c.key].Up {
+			return true
+		}
+	}
+	return false
 }
 
 // liveness is Up or Down by the neighbour state or, without one, by the probes. It is Pending where nothing says either.
@@ -141,7 +154,7 @@ func (p *Planner) unreachable() []netip.Prefix {
 		for i := range n.paths {
 			pa := &n.paths[i]
 			for k := range pa.destinations {
-				if d := &pa.destinations[k]; pa.state == Down && d.refused == "" && d.blocker == "" {
+				if d := &pa.destinations[k]; pa.state == Down && d.refused == "" && d.blocker == "" && (!d.stray || len(list) < mostRoutes/2) {
 					list = append(list, d.to)
 				}
 			}

@@ -26,6 +26,7 @@ type node struct {
 	ports [families]check // of its NodePorts
 
 	silent    [families]bool // by neighbour state
+	heard     bool           // it has answered on the link before
 	dead      bool           // silent in all families
 	cut       bool           // this host's link to it is down
 	lostSince time.Time
@@ -59,6 +60,7 @@ type destination struct {
 	to      netip.Prefix
 	hop     hop    // what the host does without a route of headgate's
 	refused string // why there must be no such route
+	stray   bool   // outside the blocks of its node
 	lender  *node  // the other node in whose block it lies
 	uses    []use
 	// blocker says why the route is not there although the path uses routes, and waiting that it is on its way.
@@ -72,6 +74,7 @@ func (p *Planner) place(n *node) {
 	slices.SortFunc(n.uses, func(a, b use) int {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.terms.Upstream, b.terms.Upstream))
 	})
+	wasOpen, hadRoute := n.previousDestinations()
 	var next [len(n.paths)][]destination
 	for _, d := range p.destinations(n) {
 		f := familyOf(d.to.Addr())
@@ -79,11 +82,10 @@ func (p *Planner) place(n *node) {
 			next[2*f] = append(next[2*f], d)
 			continue
 		}
-		same := func(old destination) bool { return old.to == d.to }
-		if open := n.open(f); !slices.ContainsFunc(open.destinations, same) {
-			d.waiting = true
-			// A route that carried traffic was removed: do not lose a second on the default route.
-			open.own = open.own || n.sites[f].route.direct() && slices.ContainsFunc(n.given(f).destinations, same)
+		d.waiting = !wasOpen[d.to]
+		// A route that carried traffic was removed: do not lose a second on the default route.
+		if hadRoute[d.to] && (d.waiting || d.hop.To.Bits() <= 0) && n.sites[f].route.direct() {
+			n.open(f).own = true
 		}
 		next[2*f+1] = append(next[2*f+1], d)
 	}
@@ -93,23 +95,36 @@ func (p *Planner) place(n *node) {
 	n.ports[ipv4].stale, n.ports[ipv6].stale = true, true
 }
 
+// previousDestinations returns those of the open paths, and those to which the host had a route other than the default one.
+func (n *node) previousDestinations() (open, routed map[netip.Prefix]bool) {
+	open, routed = map[netip.Prefix]bool{}, map[netip.Prefix]bool{}
+	for i := range n.paths {
+		for _, d := range n.paths[i].destinations {
+			open[d.to], routed[d.to] = !n.paths[i].given, d.hop.To.Bits() > 0
+		}
+	}
+	return open, routed
+}
+
 func (p *Planner) destinations(n *node) []destination {
 	if n.ignored != "" {
 		return nil
 	}
 	var all []destination
+	index := map[netip.Prefix]int{}
 	add := func(to netip.Prefix) *destination {
-		if at := slices.IndexFunc(all, func(d destination) bool { return d.to == to }); at >= 0 {
+		if at, listed := index[to]; listed {
 			return &all[at]
 		}
 		d := destination{to: to}
 		_, d.hop = p.hops.find(to)
 		if _, owner := p.blocks.find(to); owner != n {
-			d.lender, d.refused = owner, p.guard.refuse(to)
+			d.stray, d.lender, d.refused = true, owner, p.guard.refuse(to)
 			if d.refused == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !private(to.Addr()) {
 				d.refused = "it is a public address in no node's block; list its network in reach.podCIDRs"
 			}
 		}
+		index[to] = len(all)
 		all = append(all, d)
 		return &all[len(all)-1]
 	}
@@ -135,7 +150,7 @@ func (p *Planner) destinationOf(n *node, u use) netip.Prefix {
 	}
 	block, owner := p.blocks.find(single(a))
 	switch {
-	case owner == nil && u.byHand && !contains(p.guard.podCIDRs, a):
+	case owner != n && u.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
 		return netip.Prefix{}
 	case owner != n:
 		return single(a)
@@ -167,6 +182,11 @@ func (p *Planner) judge(n *node) {
 		for i := range pa.destinations {
 			d := &pa.destinations[i]
 			next.Pods = append(next.Pods, Span{d.to, pa.way, pa.stateOf(d)})
+		}
+	}
+	for f, silent := range n.silent {
+		if silent { // for pods in the host network
+			next.Pods = append(next.Pods, Span{single(n.sites[f].neighbour), WayNone, Down})
 		}
 	}
 	slices.SortStableFunc(next.Pods, func(a, b Span) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })

@@ -12,6 +12,8 @@ const (
 	trialIntervals, mostDoublings = 3, 5
 	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap it is back sooner.
 	repairTime = 3 * time.Second
+	// mostRoutes is where routes to single pods end. The VIP process refuses a Desired with twice as many entries.
+	mostRoutes = 1 << 16
 )
 
 // path is the way to some destinations of one node in one family. It begins with what the host's own routes do, and moves on to routes
@@ -68,15 +70,20 @@ func (p *Planner) follow(n *node, pa *path) {
 	}
 	pa.own = pa.own || !pa.given && p.needsRoutes(n, pa)
 	p.route(n, pa)
-	if n.dead || n.silent[pa.family] || pa.way == WayNone {
+	silent := n.dead || n.silent[pa.family]
+	if silent && (n.heard || pa.own) || pa.way == WayNone {
 		p.stop(&pa.check)
 		pa.state = Down
 		return
 	}
 	switch state := p.probe(n, pa); {
+	case silent: // the probes go on, because it may never have been on the link
+		pa.state = Down
 	case state == Up:
 		pa.state = Up
 		pa.ownWorked, pa.hostWorked = pa.ownWorked || pa.routed(), pa.hostWorked || !pa.own
+	case state == Down && pa.state == Pending && p.round == 0: // what to do depends on the new results of the other nodes
+		p.unsettled = true
 	case state == Down:
 		p.fail(n, pa)
 	case pa.state == Down && !slices.ContainsFunc(pa.destinations, func(d destination) bool { return len(d.uses) > 0 }):
@@ -167,6 +174,9 @@ func (p *Planner) obstacle(pa *path, d *destination) string {
 	if holder := p.holders[d.to]; holder != nil && holder != pa {
 		return "another node has the same address"
 	}
+	if d.stray && len(p.holders)+len(p.leftovers) >= mostRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
+		return "this host has too many routes to single pods"
+	}
 	return ""
 }
 
@@ -199,8 +209,13 @@ func (p *Planner) probe(n *node, pa *path) State {
 	}
 	if c.stale {
 		var uses []use
+		// Before headgate's route was tried, pods in the node's blocks decide: any other address may be a server elsewhere.
+		inBlock := func(d destination) bool {
+			return !d.stray && slices.ContainsFunc(d.uses, func(u use) bool { return !u.draining })
+		}
+		blocksOnly := !pa.own && pa.trials == 0 && p.canRoute(n, pa) && slices.ContainsFunc(pa.destinations, inBlock)
 		for _, d := range pa.destinations {
-			if d.blocker == "" && !d.waiting {
+			if d.blocker == "" && !d.waiting && (!blocksOnly || !d.stray) {
 				uses = append(uses, d.uses...)
 			}
 		}
@@ -218,6 +233,7 @@ func (p *Planner) fail(n *node, pa *path) {
 	first := pa.state != Down
 	pa.state = Down
 	switch {
+	case pa.check.searching() && !p.routeIsLikely(n, pa):
 	case !pa.own && p.canRoute(n, pa) && !p.before(pa.nextTrial):
 		pa.own, p.unsettled = true, true
 		if first {
@@ -234,6 +250,12 @@ func (p *Planner) fail(n *node, pa *path) {
 		pa.own, p.unsettled = false, true
 		pa.trials++
 	}
+}
+
+// routeIsLikely reports the usual case, in which one failed round is enough: the node is on the link, and nothing suggests that the
+// default route leads to pods.
+func (p *Planner) routeIsLikely(n *node, pa *path) bool {
+	return pa.way == WayDefault && n.sites[pa.family].route.direct() && !pa.hostWorked && p.evidence[pa.hostRoute().To] != Up
 }
 
 // gatherEvidence says for each route of the host whether it leads to pods: Up if it does for some node, Down if only routes of

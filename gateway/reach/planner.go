@@ -47,7 +47,7 @@ type Plan struct {
 	// Recheck are probes that should not wait for their turn.
 	Recheck  []ProbeKey
 	Problems []Problem
-	// Waiting is set while the first result of a probe, or a route to pods, is outstanding.
+	// Waiting is set while the verdict of a probe, or a route to pods, is outstanding.
 	Waiting bool
 	// Next is when to plan again although nothing has changed; zero: never.
 	Next time.Time
@@ -90,6 +90,7 @@ type Planner struct {
 	// Of the plan that is being made.
 	routesChanged, targetsChanged bool
 	unsettled                     bool // a step for one node may have changed something for another
+	round                         int
 	recheck                       []ProbeKey
 	next                          time.Time
 	spans                         []Span // buffers
@@ -104,7 +105,7 @@ func NewPlanner() *Planner {
 	}
 }
 
-// mostRounds bounds how often the nodes are judged for one plan. Three rounds are the usual maximum.
+// mostRounds bounds how often the nodes are judged for one plan. Four rounds are the usual maximum.
 const mostRounds = 8
 
 // Plan takes the next step. It looks at every node, but only at the endpoints of those where something has changed.
@@ -139,7 +140,7 @@ func (in *Input) movedSince(old *Input) bool {
 }
 
 func (p *Planner) settle() {
-	for range mostRounds {
+	for p.round = range mostRounds {
 		p.unsettled = false
 		for _, n := range p.sorted {
 			p.judge(n)
@@ -223,7 +224,7 @@ func (p *Planner) targets() map[ProbeKey][]netip.AddrPort {
 
 func (n *node) waiting() bool {
 	for _, c := range n.checks() {
-		if c.active() && len(c.result.Attempts) == 0 {
+		if c.active() && c.searching() {
 			return true
 		}
 	}

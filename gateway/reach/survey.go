@@ -77,7 +77,7 @@ func (p *Planner) survey() {
 	p.assignBlocks()
 	p.routed = nil
 	for to, h := range p.hops.values {
-		if h.usable() && len(p.nodes) == 0 {
+		if _, owner := p.blocks.find(to); h.usable() && owner == nil {
 			p.routed = append(p.routed, to)
 		}
 	}
@@ -199,10 +199,24 @@ func (p *Planner) tunnelTo(o *snapshot.Node, f family, allowed []netip.Addr) (Ro
 	return Route{Via: end.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{end.VNI, p.in.Options.VXLANPort, mac}}, ""
 }
 
+// connectedPodNetworks are the connected networks that hold a block of this host, if it is a node. With some CNIs they span all blocks.
+func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
+	networks := map[netip.Prefix]bool{}
+	for _, n := range p.sorted {
+		for _, block := range n.blocks {
+			if _, h := p.hops.find(block); n.ignored != "" && h.connected && block.Contains(h.Source) {
+				networks[h.To] = true
+			}
+		}
+	}
+	return networks
+}
+
 // assignBlocks refuses a block that lies in one of an older node, from which it would take the traffic.
 func (p *Planner) assignBlocks() {
 	byAge := slices.Clone(p.sorted)
 	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
+	podNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
 		claimed := n.blocks
 		n.blocks = nil
@@ -212,7 +226,7 @@ func (p *Planner) assignBlocks() {
 				why = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
 			}
 			switch _, h := p.hops.find(block); {
-			case n.ignored != "":
+			case n.ignored != "", why != "" && podNetworks[h.To]:
 			case why == "":
 				n.blocks = append(n.blocks, block)
 				p.blocks.add(block, n)

@@ -26,7 +26,7 @@ type Table struct {
 	Spares []string `json:"spares,omitempty"`
 	// Blocked is set if probes fail and none succeeds: pods that are not probed yet will hardly answer either.
 	Blocked bool `json:"blocked,omitempty"`
-	// Routed are the destinations of the host's own routes, while no nodes are known.
+	// Routed are the destinations of the host's own routes, outside the blocks of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
 }
 

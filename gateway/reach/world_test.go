@@ -1,6 +1,7 @@
 package reach_test
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -29,10 +30,14 @@ type world struct {
 	plan    reach.Plan
 	cluster snapshot.Snapshot
 	web     reach.Backend
+	others  []*reach.Backend
 	// routerKnowsPods makes the default route work. dead are nodes, and drops is the firewall.
 	routerKnowsPods bool
 	dead            []string
 	drops           func(netip.AddrPort) bool
+	// mute addresses do not answer on the link, and outside is a server beyond the default route.
+	mute    []netip.Addr
+	outside netip.Addr
 }
 
 func newWorld(t *testing.T) *world {
@@ -90,6 +95,8 @@ func (w *world) replan() {
 	w.Snapshot = new(w.cluster)
 	w.Snapshot.Nodes = slices.Clone(w.cluster.Nodes)
 	w.Backends = []*reach.Backend{{Terms: w.web.Terms, Endpoints: slices.Clone(w.web.Endpoints)}}
+	w.Backends = append(w.Backends, w.others...)
+	slices.SortFunc(w.Backends, func(a, b *reach.Backend) int { return cmp.Compare(a.Upstream, b.Upstream) })
 	w.plan = w.planner.Plan(w.Input)
 }
 
@@ -113,7 +120,7 @@ func (w *world) step() {
 			w.t.Fatalf("a destination has two routes: %v", d.Routes)
 		}
 		for _, a := range d.Watch {
-			if w.Observed.Neighbours[a] = reach.NeighbourAlive; slices.Contains(w.dead, w.nodeAt(a)) {
+			if w.Observed.Neighbours[a] = reach.NeighbourAlive; slices.Contains(w.dead, w.nodeAt(a)) || slices.Contains(w.mute, a) {
 				w.Observed.Neighbours[a] = reach.NeighbourDead
 			}
 		}
@@ -142,7 +149,7 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 	for _, s := range w.Observed.Routes {
 		routes = append(routes, reach.ForeignRoute{To: s.Route.To, Via: s.Route.Via})
 	}
-	bits, arrives := 0, w.routerKnowsPods || w.nodeAt(to.Addr()) == node
+	bits, arrives := 0, w.routerKnowsPods || to.Addr() == w.outside || w.nodeAt(to.Addr()) == node
 	for _, r := range routes {
 		if r.To.Contains(to.Addr()) && r.To.Bits() > bits {
 			bits, arrives = r.To.Bits(), w.nodeAt(r.Via) == node
@@ -154,7 +161,7 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 // settle steps until nothing can be outstanding, and checks that nothing changes any more.
 func (w *world) settle() {
 	w.t.Helper()
-	for range 10 {
+	for range 16 {
 		w.step()
 	}
 	table, routes := w.plan.Table, w.routes()

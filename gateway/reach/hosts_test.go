@@ -1,0 +1,58 @@
+package reach_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/reach"
+)
+
+func TestADualStackPodInTheHostNetwork(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"this host has no IPv6":     func(w *world) { w.Host.Networks = w.Host.Networks[:1] },
+		"the node's IPv6 is silent": func(w *world) { w.mute = []netip.Addr{ip("fd00:50::12")} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.web.Endpoints, w.web.PreferIPv6 = nil, true
+			w.addPod("n2", w.cluster.Nodes[1].InternalIPs...)
+			w.expect("", "[fd00:50::12]")
+			change(w)
+			w.expect("", "12")
+		})
+	}
+}
+
+// An address can lie in a connected network without being on the link: ports are isolated, or two networks have the same numbers.
+func TestANodeThatOnlySeemsToBeOnTheLink(t *testing.T) {
+	w := newWorld(t)
+	w.routerKnowsPods, w.mute = true, w.cluster.Nodes[0].InternalIPs
+	w.expect("", allPods)
+	w.restart()
+	w.expect("", allPods)
+	w.dead = []string{"n1"}
+	w.expect("", "2.2 3.2")
+	w.dead = nil
+	w.expect("", allPods)
+}
+
+// With flannel's WireGuard backend, the whole pod network is a connected network of each node.
+func TestThisHostIsANodeWithOneRouteToAllPods(t *testing.T) {
+	w := newWorld(t)
+	w.cluster.Nodes[2].InternalIPs, w.routerKnowsPods = w.Host.Addresses, true
+	w.Host.Networks = append(w.Host.Networks, reach.Network{Prefix: cidr("10.244.0.0/16"), Interface: "flannel-wg", Source: ip("10.244.3.0")})
+	w.expect("", allPods)
+	if len(w.plan.Problems) > 0 {
+		t.Errorf("%+v", w.plan.Problems)
+	}
+}
+
+func TestOneRouteToAllPodsIsReplacedAtOnce(t *testing.T) {
+	w := newWorld(t)
+	w.Host.Routes = []reach.ForeignRoute{{To: cidr("10.244.0.0/16"), Via: ip("10.50.0.11")}}
+	w.expect("2.0/24>12 3.0/24>13", allPods)
+	w.Host.Routes = nil
+	if w.replan(); len(w.plan.Desired.Routes) != 3 {
+		t.Errorf("requests are lost while the default route is probed: %v", w.plan.Desired.Routes)
+	}
+}

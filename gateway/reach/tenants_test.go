@@ -1,0 +1,88 @@
+package reach_test
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+)
+
+const closedPort = 81
+
+// addService adds a backend beside the world's own, with endpoints on closedPort.
+func (w *world) addService(namespace, node string, addresses ...netip.Addr) *reach.Backend {
+	b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(fmt.Sprintf("%s/s%d/80", namespace, len(w.others)))}}
+	for _, a := range addresses {
+		b.Endpoints = append(b.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(a, closedPort), Node: node})
+	}
+	w.others = append(w.others, b)
+	return b
+}
+
+// closeNamespaces puts 30 Services that a NetworkPolicy closes before the open pod of n1.
+func (w *world) closeNamespaces(count int) {
+	w.dropPods("n1")
+	w.addPod("n1", ip("10.244.1.200"))
+	for i := range 30 {
+		w.addService(fmt.Sprint("closed", i%count), "n1", ip("10.244.1.%d", 10+i))
+	}
+	w.drops = func(a netip.AddrPort) bool { return a.Port() == closedPort }
+}
+
+func TestClosedNamespacesCostOnlyThemselves(t *testing.T) {
+	const peers = "1.200 2.2 3.2"
+	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
+		for _, closed := range []int{1, 10} {
+			for _, routes := range []string{"", allRoutes} {
+				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, closed, routes), func(t *testing.T) {
+					w := world(t)
+					w.routerKnowsPods = routes == ""
+					w.closeNamespaces(closed)
+					w.expect(routes, peers)
+					w.restart()
+					for range 10 {
+						if w.step(); !w.plan.Waiting || w.routes() != routes {
+							w.expectNow(routes, peers)
+						}
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestASliceWrittenByHandTakesNoAddressFromANode(t *testing.T) {
+	w := newWorld(t)
+	w.addPod("n2", ip("10.244.3.9")) // borrowed
+	b := w.addService("other", "n1", ip("10.244.3.9"), ip("10.244.3.10"))
+	b.Endpoints[0].ByHand, b.Endpoints[1].ByHand = true, true
+	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
+}
+
+func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
+	w := newWorld(t)
+	w.outside = ip("192.0.2.1")
+	w.addService("other", "n1", w.outside)
+	w.expect(allRoutes, allPods)
+}
+
+// The VIP process refuses a list of more than 131,072 entries as a whole.
+func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
+	w := newWorld(t)
+	w.settle()
+	next, route := ip("172.16.0.0"), w.plan.Desired.Routes[0]
+	for range 1 << 16 { // those of earlier endpoints, which are draining
+		route.To, next = netip.PrefixFrom(next, 32), next.Next()
+		w.Observed.Routes[route.To] = reach.RouteState{Route: route}
+	}
+	w.restart()
+	w.addService("other", "n1", next)
+	w.cluster.Nodes = append(w.cluster.Nodes, nodeNumber(4))
+	w.Host.Defaults = nil
+	w.replan()
+	if added := len(w.plan.Desired.Routes) - len(w.Observed.Routes); added != 1 || w.plan.Desired.Routes[3].To != cidr("10.244.4.0/24") {
+		t.Errorf("%d new routes, want only that to the block of the new node", added)
+	}
+}
