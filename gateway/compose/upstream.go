@@ -210,7 +210,8 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		return
 	}
 	u.endpoints = append(u.endpoints, reach.Endpoint{
-		Address: netip.AddrPortFrom(address.Unmap(), port), Node: e.Node, Pod: e.Pod, Draining: draining, ByHand: slice.ByHand,
+		Address: netip.AddrPortFrom(address.Unmap(), port), Node: e.Node, Pod: e.Pod, Draining: draining,
+		ByHand: slice.ByHand || !u.service.HasSelector, // anybody can write the controller's label
 	})
 }
 

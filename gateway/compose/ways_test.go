@@ -78,3 +78,17 @@ func TestPeersFollowTheWays(t *testing.T) {
 		}
 	}
 }
+
+// Anybody can write the controller's label. The controller corrects such a slice only if its Service has a selector.
+func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
+	site := strings.Replace(siteOnANode, "labels: {", "labels: {endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io, ", 1)
+	for selector, want := range map[string]bool{"{}": true, "{app: web}": false} {
+		s, err := composetest.Snapshot(fmt.Appendf(nil, site, "auto", "ports: [{port: 80}], selector: "+selector))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := compose.New(composetest.Defaults()).Build(s, composetest.Now()).Backends[0].Endpoints[0].ByHand; got != want {
+			t.Errorf("selector %s: ByHand is %t", selector, got)
+		}
+	}
+}

@@ -57,6 +57,7 @@ func FromService(in *corev1.Service) *Service {
 		ClientIP:    fromSessionAffinity(&in.Spec),
 		Annotations: serviceAnnotations(in.Annotations),
 
+		HasSelector:         len(in.Spec.Selector) > 0,
 		LocalTraffic:        in.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 		HealthCheckNodePort: portNumber(in.Spec.HealthCheckNodePort),
 		NoNodePorts:         in.Spec.AllocateLoadBalancerNodePorts != nil && !*in.Spec.AllocateLoadBalancerNodePorts,

@@ -139,6 +139,8 @@ type Service struct {
 	HealthCheckNodePort uint16
 	// NoNodePorts is allocateLoadBalancerNodePorts: false. A port that names a NodePort still has it.
 	NoNodePorts bool
+	// HasSelector is true if a controller writes its EndpointSlices.
+	HasSelector bool
 	// ClientIP is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
 	ClientIP time.Duration
 	// Annotations are those under "headgate.io/": how the service is balanced and checked.
