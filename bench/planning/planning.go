@@ -16,9 +16,10 @@ import (
 
 // The size of the cluster.
 const (
-	Nodes, Endpoints = 1000, 50000
-	podsOfAService   = 5
-	changesOfARun    = 50
+	Nodes          = 1000
+	Endpoints      = 50000
+	podsOfAService = 5
+	changesOfARun  = 50
 )
 
 // Figures are times of one plan and of choosing the peers that it affects.

@@ -1,7 +1,6 @@
 package annotations
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -39,9 +38,12 @@ func inReplacements(field func(*Headers) *model.Replacement) func(string, *Value
 		if words == nil {
 			return fmt.Errorf("%s is not valid; write the old and the new text with a space between them, without regular expressions", problem.Quote(value))
 		}
-		from, errFrom := model.ParseTemplate(strings.Trim(words[1], `"`))
-		to, errTo := model.ParseTemplate(strings.Trim(words[2], `"`))
-		if err := cmp.Or(errFrom, errTo); err != nil {
+		from, err := model.ParseTemplate(strings.Trim(words[1], `"`))
+		if err != nil {
+			return err
+		}
+		to, err := model.ParseTemplate(strings.Trim(words[2], `"`))
+		if err != nil {
 			return err
 		}
 		*field(&into.Headers) = model.Replacement{From: from, To: to}

@@ -40,7 +40,7 @@ func (j *journal) ways(p *reach.Planner) {
 		}
 	})
 	for s, way := range next {
-		switch way { //nolint:exhaustive // all others are ways that work
+		switch way { // all others are ways that work
 		case j.last[s]:
 		case reach.WayNone:
 			j.log.Warn("pods of a node are not reached: see headgate reach", "node", s.node, "family", s.family)
