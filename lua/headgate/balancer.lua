@@ -389,9 +389,12 @@ function _M.new(o)
         if not peer then
             return refuse(mark, status)
         end
-        local more = last_early and early < RECONNECTS
-            or counted - unsent + 1 < policy.tries and counted + 1 < upstream.count
-            and life:may_retry()
+        -- The last peer may be a NodePort that passes the connection to a dead pod.
+        local reconnects = short and early < RECONNECTS and failure ~= "next"
+        local more = reconnects and last_early
+            or counted - unsent + 1 < policy.tries
+            and (counted + 1 < upstream.count and life:may_retry()
+                or reconnects and upstream.count > 1)
         if more then
             api.set_more_tries(1)
         end

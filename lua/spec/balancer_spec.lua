@@ -194,6 +194,17 @@ describe("balancer", function()
         assert.same({ "a:1", nil, { 5 } }, { call.peer, call.more, call.timeouts })
     end)
 
+    it("gives up early on the last peer, too, after a connection broke", function()
+        local two = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
+        local call = run(two, { failed = "failed", addr = "a:1 : ", sent = "90 : " })
+        assert.same({ "b:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
+        call = run(two, {
+            failed = "failed", addr = "a:1, b:1 : ", sent = "90, 90 : ", statuses = "502, 502 : ",
+            connect_time = "0.000, 0.000 : ", header_time = "-, - : ",
+        })
+        assert.is_nil(call.more)
+    end)
+
     it("makes no more tries when the time is over", function()
         local two = build({ peers = { "a:1", "b:1" } }, "u")
         local retry = {
