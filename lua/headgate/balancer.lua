@@ -370,6 +370,9 @@ function _M.new(o)
                 return refuse(mark, status)
             end
         end
+        -- When pods are found unreachable, all requests that wait for them are aborted at once. The
+        -- budget is not for those: a peer that has left gets no more requests to fail.
+        free = free or upstream.reconnect and life:has_left(last)
         if late or not life:retry(free) then
             return refuse(mark, status)
         end

@@ -205,6 +205,20 @@ describe("balancer", function()
         assert.is_nil(call.more)
     end)
 
+    it("does not charge the budget for a retry after a peer that has left", function()
+        local two = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
+        local function retried(address)
+            local n = 0
+            for _ = 1, 50 do
+                local call = run(two, { failed = "failed", addr = address .. " : ", sent = "80" })
+                n = n + (call.peer and 1 or 0)
+            end
+            return n
+        end
+        assert.equal(50, retried("gone:1"))
+        assert.is_true(retried("a:1") < 10)
+    end)
+
     it("makes no more tries when the time is over", function()
         local two = build({ peers = { "a:1", "b:1" } }, "u")
         local retry = {

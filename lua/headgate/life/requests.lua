@@ -98,6 +98,13 @@ function life:retry(free)
     return false
 end
 
+--- @tparam string|nil address
+-- @treturn boolean it is no longer a peer of the upstream
+function life:has_left(address)
+    local p = known_of(self)[address or ""]
+    return not p or p.gone == true
+end
+
 --- The last element of a variable of nginx's upstream ("0.001, - : ").
 local function last_of(list)
     local last
