@@ -56,11 +56,18 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
 				began := time.Now()
 				edge.AwaitPeers("web", e.peers)
 				e.seconds = append(e.seconds, time.Since(began).Seconds())
-				if e.peers == allRouted {
-					traffic.AwaitPods(edge.IPv4, l.Pods()...) // the next fault must meet a pod that serves
-				}
 				e.traffic.Add(traffic.Count())
+				if e.peers == allRouted {
+					replacePod(l.Nodes[2], edge, traffic)
+				}
 			}
 		}
 	})
+}
+
+// replacePod gives the next fault a pod without a history: passive health checks eject a pod for twice as long each time.
+func replacePod(node *lab.Node, edge *lab.Edge, traffic *lab.Traffic) {
+	node.Pods[0].Evict(func() { edge.AwaitPeers("web", "n1 route, n2 route") })
+	traffic.AwaitPods(edge.IPv4, node.AddPod())
+	traffic.Count()
 }

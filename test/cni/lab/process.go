@@ -61,10 +61,10 @@ func (p *Process) Stop(signal syscall.Signal) {
 	}
 }
 
-// tail returns the end of a log, without klog's informational lines.
+// tail returns the end of a log, without klog's informational lines and the holes of a sparse file.
 func tail(log string) string {
 	var kept []string
-	for line := range strings.Lines(log) {
+	for line := range strings.Lines(strings.ReplaceAll(log, "\x00", "")) {
 		if !strings.HasPrefix(line, "I") {
 			kept = append(kept, line)
 		}
