@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,12 +43,13 @@ type Keeper struct {
 	// idle is set while there are no nodes. The VIP process then matters only if it has routes.
 	idle atomic.Bool
 
-	mu      sync.Mutex // guards all below
-	planner *reach.Planner
-	plan    reach.Plan
-	applied *reach.Table // the last one that the proxy got
-	timer   *time.Timer
-	journal journal
+	mu       sync.Mutex // guards all below
+	planner  *reach.Planner
+	plan     reach.Plan
+	aborting []netip.Prefix // what was unreachable in the plan that was applied last
+	applied  *reach.Table   // the last one that the proxy got
+	timer    *time.Timer
+	journal  journal
 }
 
 // New makes a Keeper. If the host's network cannot be read, that is logged and endpoints are used as they are.
@@ -114,7 +116,7 @@ func (k *Keeper) Plan(in reach.Input) reach.Plan {
 	k.plan = k.planner.Plan(in)
 	k.plan.Waiting = k.plan.Waiting || unheard
 	if d := k.plan.Desired; d != nil {
-		k.routes.Set(*d)
+		k.routes.Set(abortingOnly(*d, k.aborting))
 		k.journal.freeze(d.LowerPriority)
 	}
 	k.prober.Set(k.plan.Targets)
@@ -136,6 +138,20 @@ func (k *Keeper) Applied() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.applied = k.plan.Table
+	if d := k.plan.Desired; d != nil {
+		k.aborting = d.Unreachable
+		k.routes.Set(*d)
+	}
+}
+
+// abortingOnly limits d.Unreachable to a sorted list. A request that is aborted before the proxy has the new peers would
+// be retried on the old ones.
+func abortingOnly(d reach.Desired, allowed []netip.Prefix) reach.Desired {
+	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
+		_, found := slices.BinarySearchFunc(allowed, p, netip.Prefix.Compare)
+		return !found
+	})
+	return d
 }
 
 // Waiting reports whether the last plan lacks first results.
