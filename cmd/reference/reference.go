@@ -149,8 +149,10 @@ The annotations of ingress-nginx that headgate serves, under the prefix %s/ (or 
 A *peer* is an address that a request is sent to: usually a pod.
 
 - An annotation that is [not served yet](#not-served-yet) is reported as a problem of the Ingress (Unsupported).
-- If a value is invalid, the last good version of the Ingress is served; if there is none, its paths answer 503. For CORS, status codes, rewritten headers and similar
-  settings the default is used instead, with a warning.
+- For most invalid or empty values the default is used, with a warning. A proxy time-out or size above its range counts as the end of the range.
+- An invalid or empty value that controls access closes the paths (503).
+- Where a default could open a path, or ingress-nginx rejects the value too, the last good version of the Ingress is served; if there is none, its paths answer 503.
+  Examples are use-regex, rewrite-target, permanent-redirect, limit-rps, load-balance, proxy-ssl-verify and enable-modsecurity.
 - An annotation that has no effect in its combination is reported, too (UnusedAnnotation).
 - Two Ingresses may balance one Service in different ways. Each way counts requests and failures of the peers separately.
 - Some settings must be in nginx.conf: backend-protocol, proxy-ssl-…, fastcgi-…, custom-http-errors, buffers, proxy-next-upstream, proxy-http-version, and whether there is an upstream-vhost.

@@ -10,6 +10,7 @@ func affinity() Annotation {
 		Example: "cookie",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inWords([]string{"cookie"}, func(v *Values, _ string) { v.balancing().Affinity = true }),
 	}
 }
@@ -24,6 +25,7 @@ func affinityMode() Annotation {
 		Example: "persistent",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: inWords([]string{"balanced", "persistent"}, func(v *Values, word string) {
 			v.balancing().Cookie.Persistent = word == "persistent"
 		}),

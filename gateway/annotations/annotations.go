@@ -64,7 +64,9 @@ type Annotation struct {
 	needs string
 	// lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
 	lenient bool
-	parse   func(value string, into *Values) error
+	// capped is set where ingress-nginx has no upper bound. A value above ours counts as that bound, with a warning.
+	capped bool
+	parse  func(value string, into *Values) error
 	// clash reports that the value cannot go with those of the other annotations; it is asked when all could be
 	// parsed. The annotation is then as invalid as one that does not parse. May be nil.
 	clash func(*Values) error
@@ -322,18 +324,18 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			faults = append(faults, r.explain(full, name))
 		} else if why := r.unread(a, in); why != "" {
 			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
-		} else if err := a.Parse(value, &values); err != nil {
-			faults = append(faults, a.invalid(full, err))
-			readable = readable && a.lenient
+		} else if err := a.Parse(a.Trim(value), &values); err != nil {
+			f := r.wrongValue(a, err, in, &values)
+			faults, readable = append(faults, f), readable && f.Kind != Invalid
 		} else if a.skipped != nil && a.skipped(&values) != "" {
 			faults = append(faults, Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", full, a.skipped(&values))})
 		}
 	}
 	if readable {
-		faults = append(faults, r.compare(in, &values)...)
+		faults = append(faults, r.compare(in, &values, faults)...)
 	}
 	slices.SortStableFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
-	return values, slices.CompactFunc(faults, func(a, b Fault) bool { return a.Name == b.Name && b.Kind != Invalid && a.Kind != Invalid })
+	return values, faults
 }
 
 // unread says why a companion of another annotation is not read, or returns "".
@@ -350,8 +352,8 @@ func (r *Reader) unread(a Annotation, in map[string]string) string {
 	return ""
 }
 
-// compare looks at each annotation beside the others, which all could be parsed.
-func (r *Reader) compare(in map[string]string, values *Values) []Fault {
+// compare looks at each annotation beside the others, none of which is invalid. One that has a fault already is not called idle.
+func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []Fault {
 	var faults []Fault
 	for full := range in {
 		a, ok := r.known[strings.TrimPrefix(full, r.prefix)]
@@ -364,24 +366,13 @@ func (r *Reader) compare(in map[string]string, values *Values) []Fault {
 				continue
 			}
 		}
-		if a.idle != nil {
+		if a.idle != nil && !slices.ContainsFunc(found, func(f Fault) bool { return f.Name == full }) {
 			if why := a.idle(values); why != "" {
 				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
 			}
 		}
 	}
 	return faults
-}
-
-func (a Annotation) invalid(full string, err error) Fault {
-	f := Fault{Name: full, Kind: Invalid, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
-	if a.guards {
-		f.Meanwhile = Withhold
-	} else if a.lenient {
-		f.Kind = Defaulted
-		f.Message += "; until then the default is used: " + a.Default
-	}
-	return f
 }
 
 // Guards returns a text that changes with every annotation that controls access, or "" if there is none. Lists of client

@@ -106,7 +106,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	want := map[string]annotations.FaultKind{
-		"edge.example/use-regex": annotations.Invalid, "edge.example/ssl-redirect": annotations.Invalid,
+		"edge.example/use-regex": annotations.Invalid, "edge.example/ssl-redirect": annotations.Defaulted,
 		"edge.example/stream-snippet": annotations.Unsupported,
 		"edge.example/rewrite_target": annotations.Unknown, "edge.example/USE-REGEX": annotations.Unknown,
 		"edge.example/": annotations.Unknown, "edge.example/" + strings.Repeat("x", 500): annotations.Unknown,
@@ -215,7 +215,8 @@ func FuzzRead(f *testing.F) {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
 		if len(faults) == 1 && !readable(annotations.All(), name, value) {
-			if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
+			capped := faults[0].Kind == annotations.Defaulted && !strings.Contains(faults[0].Message, "the default is used")
+			if diff := cmp.Diff(annotations.Values{}, values); diff != "" && !capped {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)
 			}
 			if known := slices.Contains(names, name); known == (faults[0].Kind == annotations.Unknown) {

@@ -35,6 +35,7 @@ func backendProtocol() Annotation {
 		Example: "HTTPS",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   parse,
 	}
 }

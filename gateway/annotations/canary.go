@@ -39,8 +39,8 @@ func (c Canary) Claim() *claim.Canary {
 // OfCanary returns the annotations that count on a canary Ingress, or nil for any other Ingress. guarded reports whether one of
 // the others controls access. An unreadable value of canary counts as true: else the Ingress would compete with its main one.
 func (r *Reader) OfCanary(in map[string]string) (counting map[string]string, guarded bool) {
-	value, set := in[r.prefix+"canary"]
-	if !set {
+	value := in[r.prefix+"canary"]
+	if strings.TrimSpace(value) == "" {
 		return nil, false
 	}
 	if on, err := parseBool(value); err == nil && !on {
@@ -145,8 +145,9 @@ func canaryByHeader() Annotation {
 		Name:   "canary-by-header",
 		Doc:    `Request header that selects the canary with "always" and excludes it with "never". With other values, cookie and weight decide.`,
 		Values: "a header name", Default: "none", Example: "X-Canary", Risk: Medium, Scope: Paths,
-		idle:  withoutCanary,
-		parse: inCheckedText(check, func(v *Values, name string) { v.Canary.Header = name }),
+		lenient: true,
+		idle:    withoutCanary,
+		parse:   inCheckedText(check, func(v *Values, name string) { v.Canary.Header = name }),
 	}
 }
 
@@ -180,8 +181,9 @@ func canaryByCookie() Annotation {
 		Name:   "canary-by-cookie",
 		Doc:    `Cookie that selects the canary with "always" and excludes it with "never". With other values, the weight decides.`,
 		Values: "a cookie name", Default: "none", Example: "canary", Risk: Medium, Scope: Paths,
-		idle:  withoutCanary,
-		parse: inCheckedText(checkCookieName, func(v *Values, name string) { v.Canary.Cookie = name }),
+		lenient: true,
+		idle:    withoutCanary,
+		parse:   inCheckedText(checkCookieName, func(v *Values, name string) { v.Canary.Cookie = name }),
 	}
 }
 

@@ -9,6 +9,7 @@ func enableAccessLog() Annotation {
 		Example: "false",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inBooleans(func(v *Values, on bool) { v.NoAccessLog = !on }),
 	}
 }

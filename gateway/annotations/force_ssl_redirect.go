@@ -10,6 +10,7 @@ func forceSSLRedirect() Annotation {
 		Example: "true",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {

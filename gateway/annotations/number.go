@@ -21,7 +21,7 @@ func inNumbers(low, high int, set func(*Values, int)) func(string, *Values) erro
 			set(into, int(n)) //nolint:gosec // at most high
 			return nil
 		}
-		return fmt.Errorf("%s is out of range; write a whole number from %d to %d", problem.Quote(value), low, high)
+		return rangeError{value, "a whole number", strconv.Itoa(low), strconv.Itoa(high), n > uint64(high)} //nolint:gosec // not below 0
 	}
 }
 

@@ -9,6 +9,7 @@ func preserveTrailingSlash() Annotation {
 		Example: "true",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {

@@ -30,6 +30,7 @@ func proxyBuffering() Annotation {
 		Example: "on",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   onOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
 	}
 }
@@ -44,6 +45,7 @@ func proxyRequestBuffering() Annotation {
 		Example: "off",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   onOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
 	}
 }
@@ -58,6 +60,8 @@ func proxyBufferSize() Annotation {
 		Example: "8k",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse: inSizes(kib, maxBufferBytes, func(v *Values, n int64) {
 			v.proxying().BufferSize = uint16(roundUp(n, kib)) //nolint:gosec // at most 1024
 		}),
@@ -74,7 +78,9 @@ func proxyBufferSize() Annotation {
 
 // buffersOf gives size (in KiB) and number, the defaults where they are not set.
 func buffersOf(p *claim.Proxying) (size, number uint16) {
-	size, number = p.BufferSize, p.Buffers
+	if p != nil {
+		size, number = p.BufferSize, p.Buffers
+	}
 	if size == 0 {
 		size = defaultBuffer
 	}
@@ -93,6 +99,8 @@ func proxyBuffersNumber() Annotation {
 		Example: "8",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse: inNumbers(minBuffers, maxBuffers, func(v *Values, n int) {
 			v.proxying().Buffers = uint16(n) //nolint:gosec // at most 256
 		}),
@@ -109,10 +117,14 @@ func proxyBusyBuffersSize() Annotation {
 		Example: "8k",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse: inSizes(kib, maxHeldBytes, func(v *Values, n int64) {
 			v.proxying().BusyBuffers = uint16(roundUp(n, kib)) //nolint:gosec // at most 16384
 		}),
 		clash: func(v *Values) error {
+			if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
+				return nil // the default is used
+			}
 			size, number := buffersOf(v.Proxying)
 			busy, most := int(v.Proxying.BusyBuffers), int(size)*(int(number)-1)
 			if busy < int(size) || busy > most {
@@ -132,6 +144,8 @@ func proxyMaxTempFileSize() Annotation {
 		Example: "0",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse: inSizes(0, maxTempBytes, func(v *Values, n int64) {
 			v.proxying().MaxTempFile = noTemporaryFile
 			if n > 0 {
@@ -150,6 +164,7 @@ func proxyHTTPVersion() Annotation {
 		Example: "1.0",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse: inWords([]string{"1.0", "1.1"}, func(v *Values, word string) {
 			old := word == "1.0"
 			v.proxying().HTTP10 = &old
@@ -175,6 +190,8 @@ func proxyBodySize() Annotation {
 		Example: "8m",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inSizes(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
 	}
 }

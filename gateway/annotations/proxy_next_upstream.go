@@ -51,6 +51,7 @@ func proxyNextUpstream() Annotation {
 		Example: "error timeout http_502",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			on, also, err := ParseNextUpstream(value)
 			if err == nil {
@@ -128,6 +129,8 @@ func proxyNextUpstreamTries() Annotation {
 		Example: "2",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse: inNumbers(0, maxTries, func(v *Values, n int) {
 			if n == 0 {
 				n = UnlimitedTries
@@ -146,6 +149,8 @@ func proxyNextUpstreamTimeout() Annotation {
 		Example: "10",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inSeconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
 	}
 }

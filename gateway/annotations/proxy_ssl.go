@@ -96,6 +96,7 @@ func proxySSLVerifyDepth() Annotation {
 		Example: "2",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse: inNumbers(1, maxVerifyDepth, func(v *Values, n int) {
 			v.peerTLS().Depth = uint8(n) //nolint:gosec // at most 100
 		}),
@@ -132,6 +133,7 @@ func proxySSLServerName() Annotation {
 		Example: "on",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   onOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
 		idle:    withoutSecret,
 	}

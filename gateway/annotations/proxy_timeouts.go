@@ -18,6 +18,8 @@ func proxyConnectTimeout() Annotation {
 		Example: "5",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inSeconds(minProxyTimeout, maxConnectTimeout, func(v *Values, d time.Duration) { v.proxying().Connect = d }),
 	}
 }
@@ -31,6 +33,8 @@ func proxySendTimeout() Annotation {
 		Example: "60",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inSeconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Send = d }),
 	}
 }
@@ -44,6 +48,8 @@ func proxyReadTimeout() Annotation {
 		Example: "3600",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inSeconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Read = d }),
 	}
 }

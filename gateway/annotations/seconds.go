@@ -29,7 +29,7 @@ func parseSeconds(value string, low, high time.Duration) (time.Duration, error) 
 		return 0, fmt.Errorf("%s is not a time; write a number of seconds, or a number with its unit such as \"500ms\"", problem.Quote(value))
 	}
 	if err != nil || d < low || d > high {
-		return 0, fmt.Errorf("%s is out of range; write a time from %s to %s", problem.Quote(value), duration(low), duration(high))
+		return 0, rangeError{value, "a time", duration(low), duration(high), err != nil || d > high}
 	}
 	return d, nil
 }

@@ -11,6 +11,7 @@ func serviceUpstream() Annotation {
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inBooleans(func(v *Values, on bool) { v.balancing().ServiceUpstream = &on }),
 	}
 }

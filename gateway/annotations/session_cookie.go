@@ -27,6 +27,7 @@ func sessionCookieName() Annotation {
 		Example: "route",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			if err := checkCookieName(value); err != nil {
 				return err
@@ -65,6 +66,7 @@ func sessionCookiePath() Annotation {
 		Example: "/shop",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			if err := checkCookiePath(value); err != nil {
 				return err
@@ -101,6 +103,7 @@ func sessionCookieDomain() Annotation {
 		Example: "example.com",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			name, err := parseSingleName(strings.TrimPrefix(value, "."))
 			if err == nil {
@@ -133,6 +136,8 @@ func sessionCookieExpires() Annotation {
 		Example: "172800",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
 		idle:    withoutAffinity,
 	}
@@ -147,6 +152,8 @@ func sessionCookieMaxAge() Annotation {
 		Example: "172800",
 		Risk:    Medium,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
 		idle:    withoutAffinity,
 	}
@@ -169,6 +176,7 @@ func sessionCookieSameSite() Annotation {
 		Example: "Lax",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inWordsOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
 		idle:    withoutAffinity,
 	}
@@ -183,6 +191,7 @@ func sessionCookieConditionalSameSiteNone() Annotation {
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inBooleans(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
 		idle: func(v *Values) string {
 			if why := withoutAffinity(v); why != "" {
@@ -205,6 +214,7 @@ func sessionCookieSecure() Annotation {
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inBooleans(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
 		idle:    withoutAffinity,
 	}
@@ -219,6 +229,7 @@ func sessionCookieChangeOnFailure() Annotation {
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inBooleans(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
 		idle:    withoutAffinity,
 	}

@@ -24,7 +24,7 @@ func inSizes(low, high int64, set func(*Values, int64)) func(string, *Values) er
 			return fmt.Errorf("%s is not a size; write a whole number of bytes, or one with k, m or g such as \"8m\"", problem.Quote(value))
 		}
 		if err != nil || n < low || n > high {
-			return fmt.Errorf("%s is out of range; write a size from %s to %s", problem.Quote(value), size(low), size(high))
+			return rangeError{value, "a size", size(low), size(high), err != nil || n > high}
 		}
 		set(into, n)
 		return nil

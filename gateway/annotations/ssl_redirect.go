@@ -10,6 +10,7 @@ func sslRedirect() Annotation {
 		Example: "false",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {

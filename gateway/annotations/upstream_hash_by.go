@@ -41,6 +41,7 @@ func upstreamHashBy() Annotation {
 		Example: "$request_uri$host",
 		Risk:    High,
 		Scope:   Paths,
+		lenient: true,
 		parse: func(value string, into *Values) error {
 			parts, err := ParseHashBy(value)
 			if err == nil {
@@ -61,6 +62,7 @@ func upstreamHashBySubset() Annotation {
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
 		parse:   inBooleans(func(v *Values, on bool) { v.balancing().HashSubset = on }),
 		idle:    withoutHash,
 	}
@@ -75,6 +77,8 @@ func upstreamHashBySubsetSize() Annotation {
 		Example: "3",
 		Risk:    Low,
 		Scope:   Paths,
+		lenient: true,
+		capped:  true,
 		parse:   inNumbers(minSubset, maxSubset, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
 		idle: func(v *Values) string {
 			if why := withoutHash(v); why != "" {

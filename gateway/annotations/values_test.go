@@ -240,7 +240,7 @@ func TestTogether(t *testing.T) {
 		"busy buffers of the default":       {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
 		"busy buffers above all but one":    {set{"proxy-busy-buffers-size": "13k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 4k to 12k"},
 		"busy buffers below one":            {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 8k to 24k"},
-		"too much memory":                   {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"}, map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Invalid}, "256"},
+		"too much memory":                   {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"}, map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256"},
 		"as much memory as there may be":    {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
 		"cookie without affinity":           {set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.Idle}, "affinity"},
 		"cookie with affinity":              {set{"session-cookie-name": "x", "affinity": "cookie"}, nil, ""},
@@ -251,7 +251,7 @@ func TestTogether(t *testing.T) {
 		"secret without TLS":                {set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.Idle}, "GRPCS"},
 		"secret with TLS":                   {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
 		// What cannot be read says nothing about what goes with it.
-		"cookie beside a broken affinity": {set{"session-cookie-name": "x", "affinity": "ip"}, map[string]annotations.FaultKind{"affinity": annotations.Invalid}, "cookie"},
+		"cookie beside a broken affinity": {set{"session-cookie-name": "x", "affinity": "ip"}, map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.Idle}, "cookie"},
 	} {
 		in := map[string]string{}
 		for k, v := range c.in {
@@ -309,7 +309,7 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 func readable(list []annotations.Annotation, name, value string) bool {
 	for _, a := range list {
 		if a.Name == name {
-			return a.Parse(value, &annotations.Values{}) == nil
+			return a.Parse(a.Trim(value), &annotations.Values{}) == nil
 		}
 	}
 	return false

@@ -132,7 +132,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
 		"an annotation that cannot be read": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "ssl-redirect", "2")},
+			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "load-balance", "2")},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
 		"another Ingress turns the host": {
@@ -238,7 +238,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 			restarted.Remember(b.LastGood())
 			check(restarted)
 			// What was kept to close paths opens none.
-			r := buildIngresses(restarted, site, admin(good, "ssl-redirect", "2"))
+			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
 			if got := answers(r, "/admin/x"); got != "503" {
 				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
 			}
@@ -281,7 +281,7 @@ func TestClosedIsNeverOpen(t *testing.T) {
 		for i := range rapid.IntRange(1, 5).Draw(t, "ingresses") {
 			annotations := rapid.SampledFrom([][]string{
 				nil, nil, {"use-regex", "true"}, {"use-regex", "true"}, {"auth-url", "http://missing.a.svc/"},
-				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"}, {"rewrite-target", "/$1", "ssl-redirect", "2"},
+				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"}, {"rewrite-target", "/$1", "load-balance", "2"},
 			}).Draw(t, "annotations")
 			list = append(list, anIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
 				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))

@@ -154,7 +154,7 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 	}
 	for _, a := range rapid.SliceOfN(rapid.SampledFrom([][2]string{
 		{"use-regex", "true"}, {"use-regex", "false"}, {"rewrite-target", "/"}, {"rewrite-target", "/z$1"}, {"ssl-redirect", "false"},
-		{"force-ssl-redirect", "true"}, {"ssl-redirect", "perhaps"}, {"unknown", "x"}, {"enable-cors", "true"},
+		{"force-ssl-redirect", "true"}, {"load-balance", "perhaps"}, {"unknown", "x"}, {"enable-cors", "true"},
 		{"server-alias", "b.example, c.example"}, {"server-alias", "www.a.example"}, {"from-to-www-redirect", "true"}, {"app-root", "/x"},
 		{"default-backend", "t"}, {"custom-http-errors", "404"}, {"permanent-redirect", "/z"},
 		{"affinity", "cookie"}, {"load-balance", "ewma"}, {"load-balance", "round_robin"}, {"upstream-hash-by", "$host"}, {"service-upstream", "true"},

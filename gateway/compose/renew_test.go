@@ -35,7 +35,7 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	broken, err := composetest.Snapshot([]byte(strings.Replace(renewed, "TIME", "soon", 1)))
+	broken, err := composetest.Snapshot([]byte(strings.Replace(renewed, `proxy-read-timeout: "TIME"`, "load-balance: wrong", 1)))
 	if err != nil {
 		t.Fatal(err)
 	}

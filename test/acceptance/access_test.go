@@ -75,11 +75,11 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	apply("/")
 	answers("200 echo", "200 echo")
-	apply("/", allow, "10.0.0.0/9", "proxy-body-size", "much") // broken elsewhere: the open version, for those on the list
+	apply("/", allow, "10.0.0.0/9", "load-balance", "much") // broken elsewhere: the open version, for those on the list
 	answers("200 echo", "403")
 	apply("/", allow, "10.0.0.0/9")
 	answers("200 echo", "403")
-	apply("/", "proxy-body-size", "much") // the list was taken out of a version that is not served
+	apply("/", "load-balance", "much") // the list was taken out of a version that is not served
 	answers("200 echo", "403")
 	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true") // no regular expression
 	answers("403", "403")

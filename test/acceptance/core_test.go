@@ -485,13 +485,15 @@ func TestClassless(t *testing.T) {
 func isolation(_ *testing.T, g *gateway) {
 	good := join(ingress("good", "good.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(join(good,
-		ingress("badvalue", "badvalue.test", "/", "Prefix", "echo", annotations("ssl-redirect", "perhaps")),
+		ingress("badvalue", "badvalue.test", "/", "Prefix", "echo", annotations("use-regex", "perhaps")),
+		ingress("defaulted", "defaulted.test", "/", "Prefix", "echo", annotations("proxy-body-size", "50MB", "proxy-connect-timeout", "86400", "rewrite-target", "")),
 		ingress("badregex", "badregex.test", "/a(b", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
 	g.wants("http://good.test/", "200 echo")
+	g.wants("http://defaulted.test/", "200 echo")
 	g.wants("http://badvalue.test/", "503")
 	g.wants("http://badregex.test/a(b", "503")
 	for name, want := range map[string]problem{
-		"badvalue": {field: "metadata.annotations[nginx.ingress.kubernetes.io/ssl-redirect]", reason: "InvalidAnnotation", message: `write "true" or "false"`},
+		"badvalue": {field: "metadata.annotations[nginx.ingress.kubernetes.io/use-regex]", reason: "InvalidAnnotation", message: `write "true" or "false"`},
 		"badregex": {field: "spec.rules[0].http.paths[0].path", reason: "InvalidRegex", message: `/a(b`},
 	} {
 		if told := g.problemsOf(name); len(told) != 1 || told[0].field != want.field || told[0].reason != want.reason || !strings.Contains(told[0].message, want.message) {

@@ -248,7 +248,7 @@ func TestGlobalAuth(t *testing.T) {
 				g.wants("http://"+url, want)
 			}
 			g.carries(g.wants("http://h.test/", "200 echo", signedIn, "Reply: User: ann").echoed.Header, "User", "ann")
-			g.applyAuth(protected("out", "proxy-body-size", "much")) // the last good version had opted out
+			g.applyAuth(protected("out", "load-balance", "much")) // the last good version had opted out
 			g.wants("http://out.test/", "503")
 		},
 	})

@@ -103,7 +103,7 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 	after := before
 	for name, c := range cases {
 		before = join(before, protected(name, strings.Fields(c.before)...))
-		after = join(after, protected(name, strings.Fields(c.after+" proxy-body-size much")...))
+		after = join(after, protected(name, strings.Fields(c.after+" load-balance much")...))
 	}
 	g.apply(before)
 	g.apply(after)

@@ -127,7 +127,7 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 				if kind == "s" {
 					d.key = annotations.ServicePrefix + "/" + a.Name
 				}
-				d.refused = a.Parse(v, &annotations.Values{}) != nil
+				d.refused = a.Parse(a.Trim(v), &annotations.Values{}) != nil
 				pairs := []string{d.key, v}
 				more := beside(a.Name)
 				for k := 0; k+1 < len(more); k += 2 {

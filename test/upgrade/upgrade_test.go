@@ -3,6 +3,7 @@
 // testdata/first-release/state was written by the binary of the first release, and must never be regenerated. It served the manifests
 // beside it, at first without the Ingress z-younger, and with good versions of the Ingress broken (for kept.test) and of the Service
 // plain (with p2c). The Ingress closed was closed by auth-url then. The gossip keyring has its sample in sync/gossip.
+// The wrong value of broken was that of ssl-redirect, which has a default by now.
 package upgrade
 
 import (

@@ -205,7 +205,7 @@ func TestWords(t *testing.T) {
 		},
 		"new problem": {
 			func(s string) string {
-				return strings.Replace(s, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/ssl-redirect: "perhaps"`, 1)
+				return strings.Replace(s, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "perhaps"`, 1)
 			},
 			"new problem Ingress shop/web",
 		},

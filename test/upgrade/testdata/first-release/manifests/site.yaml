@@ -67,7 +67,7 @@ metadata:
   name: broken
   annotations:
     kubernetes.io/ingress.class: headgate
-    nginx.ingress.kubernetes.io/ssl-redirect: "perhaps"
+    nginx.ingress.kubernetes.io/use-regex: "perhaps"
 spec:
   rules:
   - host: moved.test

@@ -1,0 +1,64 @@
+package annotations_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/gateway/annotations"
+)
+
+func readOne(name, value string) (annotations.Values, []annotations.Fault) {
+	return annotations.NewReader("").Read(map[string]string{annotations.DefaultPrefix + "/" + name: value})
+}
+
+// ingress-nginx serves an Ingress with any of these values.
+func TestWrongValuesAreReplaced(t *testing.T) {
+	for _, c := range []struct{ name, value, used string }{
+		{"proxy-body-size", "50MB", ""}, {"proxy-body-size", "1Gi", ""}, {"proxy-read-timeout", "1d", ""}, {"proxy-buffering", "false", ""},
+		{"proxy-buffer-size", "8kb", ""}, {"proxy-busy-buffers-size", "x", ""}, {"proxy-http-version", "2", ""}, {"backend-protocol", "WS", ""},
+		{"ssl-redirect", "no", ""}, {"force-ssl-redirect", "yes", ""}, {"enable-access-log", "off", ""}, {"affinity", "true", ""},
+		{"affinity-mode", "sticky", ""}, {"session-cookie-max-age", "2d", ""}, {"upstream-hash-by-subset-size", "0", ""},
+		{"canary-by-cookie", "a=b", ""}, {"proxy-ssl-verify", "false", ""},
+
+		{"rewrite-target", "", ""}, {"limit-rps", "", ""}, {"permanent-redirect", "", ""}, {"upstream-vhost", " ", ""}, {"canary-by-header-value", "", ""},
+
+		{"proxy-connect-timeout", "86400", "1h"}, {"proxy-read-timeout", "99999999999", "576h"}, {"proxy-body-size", "9999g", "1024g"},
+		{"client-body-buffer-size", "100m", "16m"}, {"proxy-buffer-size", "10m", "1m"}, {"proxy-next-upstream-tries", "999", "100"},
+		{"permanent-redirect-code", "404", ""},
+	} {
+		var want annotations.Values
+		if c.used != "" {
+			want, _ = readOne(c.name, c.used)
+		}
+		got, faults := readOne(c.name, c.value)
+		if len(faults) != 1 || faults[0].Kind != annotations.Defaulted || !strings.Contains(faults[0].Message, c.used+" is used") {
+			t.Errorf("%s: %q: faults %+v", c.name, c.value, faults)
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("%s: %q (-want +got):\n%s", c.name, c.value, diff)
+		}
+	}
+}
+
+func TestWrongValuesOpenNothing(t *testing.T) {
+	const prefix = annotations.DefaultPrefix + "/"
+	for name, value := range map[string]string{
+		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "limit-rps": "many", "use-regex": "yes", "proxy-ssl-verify": "true",
+	} {
+		_, faults := annotations.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
+		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {
+			t.Errorf("%s: %q: faults %+v", name, value, faults)
+		}
+	}
+}
+
+func TestSpaceAroundValues(t *testing.T) {
+	for name, value := range map[string]string{"backend-protocol": "HTTPS", "proxy-body-size": "8m", "rewrite-target": "/$1", "default-backend": "sorry"} {
+		want, _ := readOne(name, value)
+		if got, faults := readOne(name, " "+value+"\n"); faults != nil || !cmp.Equal(want, got) {
+			t.Errorf("%s: faults %+v, values (-want +got):\n%s", name, faults, cmp.Diff(want, got))
+		}
+	}
+}
