@@ -338,6 +338,7 @@ type fakeBuilder struct {
 	names     []string                 // ExternalNames
 	upstreams map[string]string        // host → name of the Service that it goes to, of one peer
 	profiles  map[string]model.Profile // host → profile, in place of what its name says
+	edit      func(*model.Host)        // changes each host at the end; may be nil
 }
 
 func (b *fakeBuilder) LearnRegexes(v map[string]string) { maps.Copy(b.verdicts, v) }
@@ -404,6 +405,9 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		}
 		if why, no := b.refusals()[nginxconf.ProfileName(route.Profile)]; no {
 			route.Profile, route.Unavailable = model.Profile{}, why
+		}
+		if b.edit != nil {
+			b.edit(host)
 		}
 		r.Model.Hosts = append(r.Model.Hosts, host)
 	}

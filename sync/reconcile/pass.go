@@ -289,7 +289,8 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 				return changed, errors.Join(reloadErr, err)
 			}
 		}
-		d.State = l.keep(l.hold(served, encoded))
+		served = l.guardMeanwhile(served)
+		d.State = l.keep(l.hold(served, l.encoder.Encode(served)))
 		p = plan.Diff(l.applied, d)
 	}
 	l.now.TooLarge = p.Delta.TooLarge

@@ -249,6 +249,24 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 	return err
 }
 
+// guardMeanwhile keeps hosts that refuse anybody from being held during a search, because the version that the proxy has may admit more.
+// They do without their new profiles instead.
+func (l *Loop) guardMeanwhile(m *model.Model) *model.Model {
+	if l.search == nil {
+		return m
+	}
+	refuses := func(r *model.Route) bool {
+		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Steps)
+	}
+	next, _ := plan.Postpone(m, l.pace.last, func(p model.Profile) bool { return l.lacks(m, p) })
+	for i, h := range m.Hosts {
+		if !slices.ContainsFunc(h.Routes, refuses) {
+			next.Hosts[i] = h
+		}
+	}
+	return next
+}
+
 // hold replaces what cannot be pushed before a search has ended by what the proxy has: hosts with profiles that nginx.conf
 // lacks, and all that such hosts may refer to.
 func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {

@@ -74,6 +74,32 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 	})
 }
 
+// A host that gains access control does not stay open until the search ends.
+func TestGuardsDoNotWaitForASearch(t *testing.T) {
+	for want, guard := range map[string]func(*model.Host){
+		`"unavailable"`: func(h *model.Host) { h.Routes[0].Steps = []model.Step{model.Auth{}} },
+		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" },
+		"/admin": func(h *model.Host) {
+			h.Routes = append(h.Routes, &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/admin"}}, Unavailable: "no Secret"})
+		},
+	} {
+		scenario(t, func(t *testing.T, w *world) {
+			bad := searching(w)
+			w.builder.edit = func(h *model.Host) {
+				if h.Name == "b" {
+					guard(h)
+				}
+			}
+			for _, hosts := range []string{"a*2 b*1", "a*3 b*1"} {
+				w.follow(hosts, "push")
+				if got := w.body("host/b"); !strings.Contains(got, want) || strings.Contains(got, bad) {
+					t.Errorf("b is %s, want %s and a profile that nginx has", got, want)
+				}
+			}
+		})
+	}
+}
+
 // Twenty objects at once: each is found, and none holds the others up.
 func TestManyProfilesAreRefused(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
