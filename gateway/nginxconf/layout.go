@@ -20,6 +20,8 @@ type Layout struct {
 	// HTTP2Directive and HTTP3 are what nginx can (nginxproc.Features): http2 is a directive, and no longer a word of listen;
 	// there are listeners of QUIC. Without the latter, Listener.HTTP3 is left out of the text.
 	HTTP2Directive, HTTP3 bool
+	// NoThreads is set if nginx does not know thread_pool.
+	NoThreads bool
 	// NginxVersion is for a headgate diff of the first release, which renders by it. Render does not read it.
 	NginxVersion string
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty). ndk is moved
@@ -140,13 +142,13 @@ type conf struct {
 	hasErrorQueue                     bool
 	hasPIDFile                        bool
 	private, logPhase                 bool
-	http2Directive                    bool
+	http2Directive, noThreads         bool
 	listener                          *model.Listener // whose server is being written; nil for any other text
 }
 
 // check turns the layout into values that can be written.
 func (l Layout) check(m *model.Model) (conf, error) {
-	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, http2Directive: l.HTTP2Directive}
+	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
 	var errs []error
 	set := func(field, value string, to *path) {
 		p, err := parsePath(value)

@@ -531,3 +531,14 @@ func TestListenersOfOlderProxies(t *testing.T) {
 		}
 	}
 }
+
+func TestThreadPoolOnlyWhereNginxHasThreads(t *testing.T) {
+	for _, without := range []bool{false, true} {
+		l := testLayout()
+		l.NoThreads = without
+		got, err := Render(&model.Model{Settings: testSettings(), Listeners: overQUIC("0.0.0.0:443")}, l)
+		if has := strings.Contains(string(got.Text), "thread_pool"); err != nil || has == without {
+			t.Errorf("without threads: %t, thread_pool: %t, error %v", without, has, err)
+		}
+	}
+}

@@ -70,7 +70,10 @@ func (c conf) main(w *writer) {
 	} else {
 		w.directive("error_log", c.errorLog, literal("notice"))
 	}
-	w.lines("pcre_jit on;", "thread_pool headgate_passwords threads=1;")
+	w.lines("pcre_jit on;")
+	if !c.noThreads {
+		w.lines("thread_pool headgate_passwords threads=1;")
+	}
 }
 
 func tempFolders() []literal { return []literal{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} }

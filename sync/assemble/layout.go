@@ -33,7 +33,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	}
 	return nginxconf.Layout{
 		Daemon:         c.Proxy.Mode == config.External, // nginx heeds USR2 and WINCH then
-		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, Modules: m.Modules, NginxVersion: m.Version,
+		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, NoThreads: m.Features.NoThreads, Modules: m.Modules, NginxVersion: m.Version,
 		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules,
 		User: m.Worker.User, Group: m.Worker.Group,
 		OpenFiles: m.OpenFiles,

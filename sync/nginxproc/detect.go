@@ -142,6 +142,7 @@ type build struct {
 	hasLua      bool // built in
 	hasNDK      bool // built in
 	hasHTTP3    bool
+	hasThreads  bool
 }
 
 // oldest is the first nginx that knows all directives of our configuration; keepalive_time is the youngest.
@@ -156,6 +157,7 @@ func parseVersion(text string) (build, error) {
 	}
 	b := build{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
 	for arg := range strings.FieldsSeq(text) {
+		b.hasThreads = b.hasThreads || strings.Trim(arg, "'") == "--with-threads"
 		b.hasHTTP3 = b.hasHTTP3 || strings.Trim(arg, "'") == "--with-http_v3_module"
 		if path, ok := strings.CutPrefix(arg, "--prefix="); ok {
 			b.prefix = strings.Trim(path, "'")

@@ -14,14 +14,14 @@ const (
 	debianVersion = `nginx version: nginx/1.22.1
 built with OpenSSL 3.0.15 3 Sep 2024
 TLS SNI support enabled
-configure arguments: --with-cc-opt='-g -O2' --prefix=/usr/share/nginx --conf-path=/etc/nginx/nginx.conf --modules-path=/usr/lib/nginx/modules --with-http_ssl_module
+configure arguments: --with-threads --with-cc-opt='-g -O2' --prefix=/usr/share/nginx --conf-path=/etc/nginx/nginx.conf --modules-path=/usr/lib/nginx/modules --with-http_ssl_module
 `
 	openRestyVersion = `nginx version: openresty/1.27.1.1
 built with OpenSSL 3.0.15 3 Sep 2024
-configure arguments: --prefix=/usr/local/openresty/nginx --with-cc-opt=-O2 --with-http_v3_module --add-module=../ngx_devel_kit-0.3.3 --add-module=../echo-nginx-module-0.63 --add-module=../ngx_lua-0.10.27 --add-module=../ngx_lua_upstream-0.07
+configure arguments: --with-threads --prefix=/usr/local/openresty/nginx --with-cc-opt=-O2 --with-http_v3_module --add-module=../ngx_devel_kit-0.3.3 --add-module=../echo-nginx-module-0.63 --add-module=../ngx_lua-0.10.27 --add-module=../ngx_lua_upstream-0.07
 `
 	rhelVersion = `nginx version: nginx/1.20.1
-configure arguments: --prefix=/usr/share/nginx --modules-path=/usr/lib64/nginx/modules --with-compat
+configure arguments: --with-threads --prefix=/usr/share/nginx --modules-path=/usr/lib64/nginx/modules --with-compat
 `
 )
 
@@ -300,14 +300,14 @@ func TestOldest(t *testing.T) {
 }
 
 func TestFeatures(t *testing.T) {
-	const with = "configure arguments: --with-http_v2_module --with-http_v3_module"
+	const with = "configure arguments: --with-threads --with-http_v2_module --with-http_v3_module"
 	for text, want := range map[string]Features{
 		debianVersion:                          {},
 		openRestyVersion:                       {HTTP2Directive: true, HTTP3: true},
 		"nginx version: nginx/1.25.0\n" + with: {},
 		"nginx version: nginx/1.25.2\n" + with: {HTTP2Directive: true}, // no Lua module knows its HTTP/3
 		"nginx version: nginx/1.25.3\n" + with: {HTTP2Directive: true, HTTP3: true},
-		"nginx version: nginx/1.31.0\nconfigure arguments: --with-http_v2_module": {HTTP2Directive: true},
+		"nginx version: nginx/1.31.0\nconfigure arguments: --with-http_v2_module": {HTTP2Directive: true, NoThreads: true},
 	} {
 		b, err := parseVersion(text)
 		if got := b.features(); err != nil || got != want {

@@ -14,6 +14,8 @@ type Features struct {
 	HTTP2Directive bool
 	// HTTP3: listeners of QUIC, on which every phase of the Lua module runs.
 	HTTP3 bool
+	// NoThreads: it was built without thread pools, which is the default of a build from source.
+	NoThreads bool
 	// ModSecurity is the file of that module. CoreRules are patterns for the files of the OWASP Core Rule Set, in their order and
 	// separated by ":". Each is "" if it is not installed.
 	ModSecurity, CoreRules string
@@ -31,6 +33,7 @@ func (b build) features() Features {
 	return Features{
 		HTTP2Directive: atLeast(b.version, "1.25.1"),
 		HTTP3:          b.hasHTTP3 && atLeast(b.version, "1.25.3"),
+		NoThreads:      !b.hasThreads,
 	}
 }
 

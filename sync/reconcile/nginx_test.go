@@ -103,7 +103,7 @@ func newSite(t *testing.T) *site {
 		t.Fatal(err)
 	}
 	return &site{t: t, dir: dir, address: address, binary: inst.Binary, layout: nginxconf.Layout{
-		HTTP2Directive: inst.Features.HTTP2Directive, HTTP3: inst.Features.HTTP3,
+		HTTP2Directive: inst.Features.HTTP2Directive, HTTP3: inst.Features.HTTP3, NoThreads: inst.Features.NoThreads,
 		Modules: inst.Modules, LuaPath: inst.LuaPath, LuaCPath: inst.LuaCPath,
 		PIDFile: filepath.Join(dir, "nginx.pid"), TempDir: filepath.Join(dir, "temp"),
 		ControlSocket: filepath.Join(dir, "control.sock"), ErrorLog: filepath.Join(dir, "error.log"),

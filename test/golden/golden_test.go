@@ -163,7 +163,7 @@ func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
 		t.Fatal(err)
 	}
 	l := layout()
-	l.HTTP2Directive, l.HTTP3 = found.Features.HTTP2Directive, found.Features.HTTP3
+	l.HTTP2Directive, l.HTTP3, l.NoThreads = found.Features.HTTP2Directive, found.Features.HTTP3, found.Features.NoThreads
 	l.Modules, l.LuaPath, l.LuaCPath = found.Modules, found.LuaPath, found.LuaCPath
 	l.LuaDir, l.LuaBuild = lua.Dir(filepath.Join(dir, "lua")), lua.Build()
 	l.PIDFile, l.TempDir, l.ControlSocket = filepath.Join(dir, "pid"), filepath.Join(dir, "temp"), filepath.Join(dir, "proxy/control.sock")

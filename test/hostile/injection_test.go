@@ -86,7 +86,7 @@ func layout(tb testing.TB, dir string) (nginxconf.Layout, nginxproc.Installation
 		tb.Fatal(err)
 	}
 	l := nginxconf.Layout{
-		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3,
+		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3, NoThreads: found.Features.NoThreads,
 		Modules: found.Modules, LuaPath: found.LuaPath, LuaCPath: found.LuaCPath,
 		PIDFile: dir + "/nginx.pid", TempDir: dir + "/temp", ControlSocket: dir + "/control.sock", ErrorLog: dir + "/error.log",
 		LuaDir: lua.Dir(dir + "/lua"), LuaBuild: lua.Build(),

@@ -92,7 +92,7 @@ func dpLayout(t *testing.T, dir string) nginxconf.Layout {
 	t.Helper()
 	found := dpInstallation(t)
 	l := nginxconf.Layout{
-		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3,
+		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3, NoThreads: found.Features.NoThreads,
 		Modules: found.Modules, LuaPath: found.LuaPath, LuaCPath: found.LuaCPath,
 		PIDFile: dir + "/nginx.pid", TempDir: dir + "/temp",
 		ControlSocket: dir + "/control.sock",

@@ -13,7 +13,7 @@ local RIGHT_SECONDS, WRONG_SECONDS = 3600, 60
 local MAX_CREDENTIALS = 2048
 
 --- @tparam table o ngx; get: reads variables of nginx; dict: shared; sign: function(text) gives a
---   keyed hash; hasher: see hasher.lua
+--   keyed hash; hasher: see hasher.lua; now: function() seconds
 -- @treturn function function(rule, users) gives 200, or 401 and a challenge, or 500 or 503
 function _M.new(o)
     local ngx, get, dict, sign = o.ngx, o.get, o.dict, o.sign
@@ -37,6 +37,20 @@ function _M.new(o)
         return right
     end
 
+    --- In an nginx without threads the worker hashes, and then serves others for as long.
+    local function slow_hash(password, stored)
+        if ngx.run_worker_thread then
+            local _, hash = assert(ngx.run_worker_thread(THREAD_POOL, "headgate.auth.crypt",
+                "hash", password, stored))
+            return hash
+        end
+        local started = o.now()
+        local hash = crypt.hash(password, stored)
+        ngx.update_time()
+        ngx.sleep(math.max(o.now() - started, 0.001))
+        return hash
+    end
+
     local function verify(rule, password, stored)
         local key = sign(stored .. "\0" .. password)
         local right = dict:get(key)
@@ -48,11 +62,7 @@ function _M.new(o)
         end
         return o.hasher:run({
             key = key, namespace = rule.namespace, client = get("binary_remote_addr"),
-            check = function()
-                local _, hash = assert(ngx.run_worker_thread(THREAD_POOL, "headgate.auth.crypt",
-                    "hash", password, stored))
-                return judge(key, hash, stored)
-            end,
+            check = function() return judge(key, slow_hash(password, stored), stored) end,
         })
     end
 

@@ -44,7 +44,7 @@ end
 local function new_password_check(env, sign)
     local ngx, lists = env.ngx, env.state:kind("setting", build_users)
     local o = {
-        ngx = ngx, get = env.get, dict = ngx.shared.headgate_logins, sign = sign,
+        ngx = ngx, get = env.get, dict = ngx.shared.headgate_logins, sign = sign, now = env.now,
         hasher = hasher.new({
             semaphore = semaphore, spawn = function(f) return ngx.timer.at(0, f) end,
         }),
