@@ -1,4 +1,6 @@
+local basic = require "headgate.auth.basic"
 local cache = require "headgate.auth.cache"
+local crypt = require "headgate.auth.crypt"
 local digest = require "headgate.auth.digest"
 local hasher = require "headgate.auth.hasher"
 local own_route = require "headgate.auth.own_route"
@@ -49,6 +51,30 @@ describe("the queue of password checks", function()
     end)
 end)
 
+describe("an nginx without threads", function()
+    it("checks a password itself, and then serves others for as long", function()
+        local hash, now, slept = crypt.hash, 10, nil
+        finally(function() crypt.hash = hash end)
+        crypt.hash = function(password)
+            now = now + 2
+            return "$" .. password
+        end
+        local function same(text) return text end
+        local function nothing() end
+        local check = basic.new({
+            ngx = {
+                decode_base64 = same, update_time = nothing, sleep = function(s) slept = s end,
+            },
+            now = function() return now end, get = function() return "Basic ann:secret" end,
+            sign = same, dict = { get = nothing, set = nothing },
+            hasher = { run = function(_, job) return job.check() end },
+        })
+        assert.equal(200, check({}, { ann = "$secret" }))
+        assert.equal(401, (check({ quoted_realm = "" }, { ann = "$other" })))
+        assert.equal(2, slept)
+    end)
+end)
+
 describe("a digest header", function()
     it("has tokens and quoted strings, each name once", function()
         assert.same({ a = 'x", y', b = "1" }, digest.parse('digest A="x\\", y",b = 1'))
@@ -94,12 +120,14 @@ describe("a URL that leads to the gateway", function()
         assert.same({ "server", { target = "/v1/x?a=1", host = "auth.test.inner", tls = true } },
             { find({ rewrite = { "/v1/", 1 }, peerHost = "$host.inner", pool = "_https" }) })
         assert.equal("server", (find(certified("ours"))))
+        assert.equal("server", (find({ steps = { inspection = {}, error_pages = {} } })))
     end)
 
     it("passes no guard, and reaches no catch-all", function()
         for _, route in ipairs({
             { unavailable = true }, { clients = "nobody" }, { pool = "headgate_https_1" },
             { steps = { auth = {} } }, { steps = { unknown = {} } }, certified("theirs"),
+            { steps = { error_pages = { missing = true } } },
         }) do
             assert.is_nil((find(route)))
         end

@@ -10,10 +10,11 @@ local concat, find, gsub, match = table.concat, string.find, string.gsub, string
 local _M = {}
 
 local NONE = {}
--- Steps that can be left out without admitting anybody whom the route would refuse.
+-- Steps that can be left out without admitting anybody whom the route would refuse. ModSecurity
+-- is for requests of clients: it does not see one to the name of a Service either.
 local SKIPPED = {
     canary = true, cors = true, error_pages = true, limits = true, mirror = true, new_trace = true,
-    request_headers = true, response_headers = true, response_rewrite = true,
+    inspection = true, request_headers = true, response_headers = true, response_rewrite = true,
 }
 
 --- Has the client's own request passed the same check of its certificate?
@@ -25,11 +26,13 @@ end
 
 --- @treturn string|nil why the route cannot take the request
 local function obstacle(env, route, r)
-    if route.unavailable == true or not (route.backend or route.backends) then
+    -- Where the Service is missing, the backend is default-backend, whose 200 must admit nobody.
+    local pages = (route.steps or NONE).error_pages or NONE
+    if route.unavailable == true or pages.missing or not (route.backend or route.backends) then
         return "has no backend"
     end
     for kind, conf in pairs(route.steps or NONE) do
-        if not SKIPPED[kind] and not (kind == "inspection" and r.route.steps[kind])
+        if not SKIPPED[kind]
             and not (kind == "client_certificate" and certified(conf, r.route.steps[kind])) then
             return "has the step " .. kind .. " itself"
         end
