@@ -15,6 +15,8 @@ type Redirects struct {
 	AppRoot, Permanent, Temporal model.Template
 	PermanentCode, TemporalCode  int
 	Relative, WithPort           bool
+	// Rewritten is a rewrite-target that is a URL with variables.
+	Rewritten model.Template
 }
 
 const movedPermanently, movedTemporarily = 301, 302
@@ -23,6 +25,9 @@ const movedPermanently, movedTemporarily = 301, 302
 func (r *Redirects) Step() (model.Redirect, bool) {
 	if r.Temporal != "" {
 		return model.Redirect{Status: cmp.Or(r.TemporalCode, movedTemporarily), To: r.Temporal, Relative: r.Relative}, true
+	}
+	if r.Permanent == "" && r.Rewritten != "" {
+		return model.Redirect{Status: movedTemporarily, To: r.Rewritten}, true
 	}
 	return model.Redirect{Status: cmp.Or(r.PermanentCode, movedPermanently), To: r.Permanent, Relative: r.Relative}, r.Permanent != ""
 }

@@ -3,6 +3,7 @@ package annotations
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"headgate/gateway/claim"
@@ -23,13 +24,16 @@ func rewriteTarget() Annotation {
 			"path. The path is then a regular expression, with everything that use-regex implies, unless it equals the target. Text " +
 			"after a \"?\" becomes the query, in front of the request's own. If the value is a URL instead of a path, clients are " +
 			"redirected there (302).",
-		Values: fmt.Sprintf("a path that begins with \"/\" or with a capture group, or http:// or https://, a host and a path; at most %d bytes and %d parts",
+		Values: fmt.Sprintf("a path that begins with \"/\" or with a capture group, or http:// or https://, a host and a path; only a URL may contain variables such as $host and $request_uri; at most %d bytes and %d parts",
 			maxRewriteBytes, maxRewriteParts),
 		Default: "the path stays",
 		Example: "/$2",
 		Risk:    Medium,
 		Scope:   Host,
 		parse: func(value string, into *Values) error {
+			if urlWithVariables.MatchString(value) && namedVariable.MatchString(value) {
+				return parseRewriteURL(value, into)
+			}
 			origin, path, err := cutOrigin(value)
 			if err != nil {
 				return err
@@ -41,6 +45,31 @@ func rewriteTarget() Annotation {
 			return err
 		},
 	}
+}
+
+var (
+	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
+	// Whatever follows the host begins with "/", so that no link can lead to another one.
+	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+(:[0-9]+)?((/|\$(request_)?uri\b)[^ #]*)?$`)
+	withQuery        = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
+)
+
+// parseRewriteURL makes a redirect of a URL with variables. As in nginx the client's query is added, unless the URL ends in "?";
+// unlike there, it is never written twice.
+func parseRewriteURL(value string, into *Values) error {
+	value, dropsQuery := strings.CutSuffix(value, "?")
+	to, err := model.ParseTemplate(value, model.Captures()...)
+	switch {
+	case err != nil:
+		return err
+	case dropsQuery || withQuery.MatchString(string(to)):
+	case strings.Contains(value, "?"):
+		to += "&${args}"
+	default:
+		to += "${is_args}${args}"
+	}
+	into.Redirects.Rewritten = to
+	return nil
 }
 
 // cutOrigin splits a URL into its origin and its path, which is "/" where there is none. Anything else is a path. The host is

@@ -45,10 +45,10 @@ func TestValues(t *testing.T) {
 			map[string]string{"$remote_addr": "$service_name", "$hosts": "$host", "$host:$server_port": "$service_port", "$": "$service_name", "${namespace": "$service_name", "$namespaces": "$service_name", "a b": "letters", "http://a": "1 to 65535", "a:": "1 to 65535", "a.": "dot", "a\r\nb": "letters", "$service_port:x": "1 to 65535"},
 		},
 		"rewrite-target": {
-			[]string{"/", "/$2", "$1", "https://new.example", "https://new.example/$1?from=$2", "http://10.0.0.1:8080/x"},
+			[]string{"/", "/$2", "$1", "https://new.example", "https://new.example/$1?from=$2", "http://10.0.0.1:8080/x", "https://a/$host", "$scheme://a/"},
 			map[string]string{
 				"https://": "names no host", "https://$1/x": "names no host", "https://a$1/": "names no host", "https://a b/": "names no host", "https://a:x/": "names no host",
-				"https://user@a/": "names no host", "https://a?b": "names no host", "https://a/$host": "capture group", "HTTPS://a/": "begin it with", "$scheme://a/": "capture group",
+				"https://user@a/": "names no host", "https://a?b": "names no host", "https://a/$nothing": "supported variable", "https://$host$1": "names no host", "HTTPS://a/": "begin it with", "$scheme://$arg_to/": "capture group",
 				"ftp://a/": "begin it with", "//a/\r\n": "control byte", "https://a/\nx": "control byte",
 			},
 		},

@@ -25,8 +25,8 @@ var (
 // ingress-nginx.
 func TemplateVariables() []string {
 	return []string{
-		"args", "best_http_host", "escaped_request_uri", "host", "is_args", "pass_access_scheme", "query_string", "remote_addr", "remote_user",
-		"req_id", "request_id", "request_method", "request_uri", "scheme", "server_name", "server_port", "ssl_client_fingerprint",
+		"args", "best_http_host", "escaped_request_uri", "host", "ingress_name", "is_args", "namespace", "pass_access_scheme", "query_string", "remote_addr", "remote_user",
+		"req_id", "request_id", "request_method", "request_uri", "scheme", "server_name", "server_port", "service_name", "service_port", "ssl_client_fingerprint",
 		"ssl_client_i_dn", "ssl_client_s_dn", "ssl_client_serial", "ssl_client_verify", "uri",
 	}
 }

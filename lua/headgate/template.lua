@@ -25,6 +25,10 @@ local OWN = {
     end,
 }
 
+for name, at in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
+    OWN[name] = function(r) return r.route.made_by[at] end
+end
+
 -- The handshake may have been for another host, with other authorities. Its certificate counts
 -- only where the route has checked it (steps/client_certificate.lua).
 for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do

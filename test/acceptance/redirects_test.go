@@ -49,6 +49,9 @@ func TestRedirectAnnotations(t *testing.T) {
 		tlsSecret(t, "bar", "bar", "bar.test", "www.bar.test"),
 		annotated("www.baz", "from-to-www-redirect", "true"),
 		annotated("own", "from-to-www-redirect", "true"), annotated("www.own"),
+		annotated("moved", "rewrite-target", "https://new.test$request_uri"),
+		ingress("inner", "inner.test", "/old/(.*)", "ImplementationSpecific", "echo", annotations("rewrite-target", "$scheme://www.$host/$1")),
+		annotated("named", temporal, "https://new.test/$namespace/$ingress_name/$service_name/$service_port"),
 		annotated("push", "http2-push-preload", "true"),
 	))
 	g.settled()
@@ -69,6 +72,9 @@ func TestRedirectAnnotations(t *testing.T) {
 		"https://www.bar.test/":              {"308", "https://bar.test:443"},
 		"http://baz.test:8080/a?b":           {"308", "http://www.baz.test:8080/a?b"},
 		"http://www.own.test/":               {"200 echo"},
+		"http://moved.test/a?b":              {"302", "https://new.test/a?b"},
+		"http://inner.test/old/a%20b?c":      {"302", "http://www.inner.test/a%20b?c"},
+		"http://named.test/":                 {"302", "https://new.test/default/named/echo/80"},
 		"http://push.test/":                  {"200 echo"},
 	} {
 		g.carries(g.wants(url, want[0]).header, "Location", want[1])
