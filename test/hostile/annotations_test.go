@@ -182,7 +182,7 @@ func TestHostileAnnotations(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, v := range hostileValues() {
-		takeOut(list, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, v) // where it may stand, as a word
+		takeOut(list, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v)) // where it may stand, as a word
 	}
 	if found := unexpected(list, "", mark); len(found) > 0 {
 		t.Errorf("not expected: %s", cut(strings.Join(found, ", "), 2000))
