@@ -38,7 +38,7 @@ func (l *ClientLimits) Claim() *claim.ClientLimits {
 func clientLimit(name, doc, example string, set func(*ClientLimits, int)) Annotation {
 	const most = 10_000_000
 	return Annotation{
-		Name: name, Doc: doc, Values: numberValues(0, most), Default: "0 (none)", Example: example, Risk: Low, Scope: Paths,
+		Name: name, Doc: doc, Values: numberValues(0, most), Default: "0 (none)", Example: example, Risk: Low, Scope: Paths, lenient: true,
 		parse: inNumbers(0, most, func(v *Values, n int) { set(v.clientLimits(), n) }),
 	}
 }
@@ -63,21 +63,19 @@ func limitConnections() Annotation {
 func limitBurstMultiplier() Annotation {
 	a := clientLimit("limit-burst-multiplier", "A client may be ahead of limit-rps and limit-rpm by this many times the limit. These requests are not delayed.", "2",
 		func(l *ClientLimits, n int) { l.BurstMultiplier = n })
-	a.Default, a.lenient = "5", true
+	a.Default = "5"
 	return a
 }
 
 func limitRate() Annotation {
-	a := clientLimit("limit-rate", `KiB per second at which each response is sent. As in ingress-nginx, it needs proxy-buffering: "on".`, "512",
+	return clientLimit("limit-rate", `KiB per second at which each response is sent. As in ingress-nginx, it needs proxy-buffering: "on".`, "512",
 		func(l *ClientLimits, n int) { l.BytesPerSecond = int64(n) << 10 })
-	a.lenient = true
-	return a
 }
 
 func limitRateAfter() Annotation {
 	a := clientLimit("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
 		func(l *ClientLimits, n int) { l.AfterBytes = int64(n) << 10 })
-	a.lenient, a.needs = true, "limit-rate"
+	a.needs = "limit-rate"
 	return a
 }
 

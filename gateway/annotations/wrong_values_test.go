@@ -20,7 +20,8 @@ func TestWrongValuesAreReplaced(t *testing.T) {
 		{"proxy-buffer-size", "8kb", ""}, {"proxy-busy-buffers-size", "x", ""}, {"proxy-http-version", "2", ""}, {"backend-protocol", "WS", ""},
 		{"ssl-redirect", "no", ""}, {"force-ssl-redirect", "yes", ""}, {"enable-access-log", "off", ""}, {"affinity", "true", ""},
 		{"affinity-mode", "sticky", ""}, {"session-cookie-max-age", "2d", ""}, {"upstream-hash-by-subset-size", "0", ""},
-		{"canary-by-cookie", "a=b", ""}, {"proxy-ssl-verify", "false", ""},
+		{"canary-by-cookie", "a=b", ""}, {"proxy-ssl-verify", "false", ""}, {"limit-rps", "10r/s", ""}, {"limit-connections", "-1", ""},
+		{"permanent-redirect", "example.com", ""}, {"temporal-redirect", "example.com", ""},
 
 		{"rewrite-target", "", ""}, {"limit-rps", "", ""}, {"permanent-redirect", "", ""}, {"upstream-vhost", " ", ""}, {"canary-by-header-value", "", ""},
 
@@ -45,7 +46,7 @@ func TestWrongValuesAreReplaced(t *testing.T) {
 func TestWrongValuesOpenNothing(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
-		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "limit-rps": "many", "use-regex": "yes", "proxy-ssl-verify": "true",
+		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes", "proxy-ssl-verify": "true",
 	} {
 		_, faults := annotations.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
 		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {

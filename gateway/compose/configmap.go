@@ -7,12 +7,13 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
 )
 
 // configMap returns the data of a ConfigMap that a setting names, or reports why the path is closed.
 func (h *hostBuild) configMap(c *candidate, ref claim.Ref, id claim.SettingID) (data map[string]string, closed string) {
 	key := ref.In(c.version.Meta.Namespace)
-	if key.Namespace != c.version.Meta.Namespace && !slices.Contains(h.options.SharedConfigMaps, key) {
+	if h.foreignConfigMap(c, key) {
 		return nil, h.refuseConfigMap(c, ref, id, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps")
 	}
 	h.seenConfigMaps = append(h.seenConfigMaps, key)
@@ -28,15 +29,19 @@ func (h *hostBuild) configMap(c *candidate, ref claim.Ref, id claim.SettingID) (
 	}
 }
 
-// optionalConfigMap is configMap for settings that keep nobody out. Their paths are served without them under roles that do not
-// allow ConfigMaps, as they were by the releases that printed those roles.
+func (h *hostBuild) foreignConfigMap(c *candidate, key snapshot.Key) bool {
+	return key.Namespace != c.version.Meta.Namespace && !slices.Contains(h.options.SharedConfigMaps, key)
+}
+
+// optionalConfigMap is configMap for settings that keep nobody out. Their paths are served without them, as older releases did,
+// while the administrator has not allowed the ConfigMap: by the roles, or by sharedConfigMaps.
 func (h *hostBuild) optionalConfigMap(c *candidate, ref claim.Ref, id claim.SettingID) (data map[string]string, closed string) {
 	if ref.Name == "" {
 		return nil, ""
 	}
 	key := ref.In(c.version.Meta.Namespace)
 	data, closed = h.configMap(c, ref, id)
-	if found := h.inputs.configMaps[key]; found == nil || !found.Forbidden || !slices.Contains(h.seenConfigMaps, key) {
+	if found := h.inputs.configMaps[key]; !h.foreignConfigMap(c, key) && (found == nil || !found.Forbidden) {
 		return data, closed
 	}
 	reported := &h.problems[len(h.problems)-1]

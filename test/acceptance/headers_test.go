@@ -124,7 +124,9 @@ func TestHeaderAnnotations(t *testing.T) {
 	g.apply(join(objects, configMapOf("headers", "X: changed")))
 	g.carries(g.wants("https://custom.test/", "200 echo").header, "My-Custom-Header", "", "X", "changed")
 	g.apply(objects)
-	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "private": "sharedConfigMaps", "custom": "does not exist"} {
+	g.carries(g.wants("http://private.test/", "200 echo").header, "X", "")
+	g.reportsOnce("private", "InvalidConfigMap", "sharedConfigMaps")
+	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "custom": "does not exist"} {
 		g.wants("https://"+name+".test/", "503")
 		g.reportsOnce(name, "InvalidConfigMap", words)
 	}

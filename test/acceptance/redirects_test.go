@@ -52,6 +52,7 @@ func TestRedirectAnnotations(t *testing.T) {
 		annotated("moved", "rewrite-target", "https://new.test$request_uri"),
 		ingress("inner", "inner.test", "/old/(.*)", "ImplementationSpecific", "echo", annotations("rewrite-target", "$scheme://www.$host/$1")),
 		annotated("named", temporal, "https://new.test/$namespace/$ingress_name/$service_name/$service_port"),
+		annotated("port", "force-ssl-redirect", "true", "use-port-in-redirects", "true"),
 		annotated("push", "http2-push-preload", "true"),
 	))
 	g.settled()
@@ -75,6 +76,7 @@ func TestRedirectAnnotations(t *testing.T) {
 		"http://moved.test/a?b":              {"302", "https://new.test/a?b"},
 		"http://inner.test/old/a%20b?c":      {"302", "http://www.inner.test/a%20b?c"},
 		"http://named.test/":                 {"302", "https://new.test/default/named/echo/80"},
+		"http://port.test/a":                 {"308", "https://port.test:443/a"},
 		"http://push.test/":                  {"200 echo"},
 	} {
 		g.carries(g.wants(url, want[0]).header, "Location", want[1])
