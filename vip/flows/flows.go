@@ -49,31 +49,6 @@ type Config struct {
 	Rest       func()       // as that of addr.Config
 }
 
-// Role says which end of the move this host is.
-type Role int
-
-// The roles.
-const (
-	Forwarding Role = iota // the new owner: sends on what it does not know
-	Keeping                // the old owner: answers what it still knows
-)
-
-// String is a word for people.
-func (r Role) String() string {
-	if r == Forwarding {
-		return "forwarding"
-	}
-	return "keeping"
-}
-
-// Flow is a VIP whose old flows live on.
-type Flow struct {
-	VIP   netip.Addr
-	Role  Role
-	To    netip.Addr // the old owner, of Forwarding
-	Until time.Time
-}
-
 // Flows is the second chances of this host. Its methods may be called from any goroutine; what they do happens in
 // the network namespace of the calling thread, which is that of New.
 type Flows struct {
@@ -227,17 +202,16 @@ func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Circle, until time.Tim
 // put brings targets into a table that is there, in the place of those that their VIPs have, which costs nothing for the
 // others. False: it did not, and the table must be written as a whole.
 func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
-	now := f.of(fam)
-	if len(now) == 0 && !f.tables[fam.name] {
+	if !f.tables[fam.name] && len(f.of(fam)) == 0 {
 		return false
 	}
-	old := map[netip.Addr]target{}
+	old, now := map[netip.Addr]target{}, time.Now()
 	for vip := range some {
-		if t, known := now[vip]; known {
+		if t := f.forwarded[vip]; t.until.After(now) {
 			old[vip] = t
 		}
 	}
-	if err := fam.replace(&f.socket, old, some, time.Now()); err != nil {
+	if err := fam.replace(&f.socket, old, some, now); err != nil {
 		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
@@ -465,13 +439,6 @@ func (f *Flows) apply() error {
 	return f.loopback.Apply(desired)
 }
 
-// Keeps says until when connections of VIPs that this host gave away go on here.
-func (f *Flows) Keeps() map[netip.Addr]time.Time {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return maps.Clone(f.kept)
-}
-
 func (f *Flows) stop(vips []netip.Addr) error {
 	var faults []error
 	for _, fam := range families() {
@@ -526,31 +493,6 @@ func (f *Flows) Clear() error {
 	clear(f.kept)
 	clear(f.forwarded)
 	return f.sweep()
-}
-
-// Status lists the second chances that go on, by address and role.
-func (f *Flows) Status() []Flow {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	now := time.Now()
-	var all []Flow
-	for vip, t := range f.forwarded {
-		if t.until.After(now) {
-			all = append(all, Flow{VIP: vip, Role: Forwarding, To: t.host, Until: t.until})
-		}
-	}
-	for vip, until := range f.kept {
-		if until.After(now) {
-			all = append(all, Flow{VIP: vip, Role: Keeping, Until: until})
-		}
-	}
-	slices.SortFunc(all, func(a, b Flow) int {
-		if byVIP := a.VIP.Compare(b.VIP); byVIP != 0 {
-			return byVIP
-		}
-		return int(a.Role) - int(b.Role)
-	})
-	return all
 }
 
 // slack is what the kernel may be late by: an address lives up to a second longer than asked for.

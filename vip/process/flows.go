@@ -24,6 +24,7 @@ import (
 // the old one, before it announces; the old owner goes on answering them, from before its address goes. Where only the old
 // owner's VIP process died its proxy lives: what is under way gets afterCrash to end.
 type keeper struct {
+	rest       func()       // between orders, which may be many
 	flows      *flows.Flows // nil: off
 	keep       time.Duration
 	log        *slog.Logger
@@ -79,7 +80,7 @@ func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest f
 		keep: time.Duration(c.VIP.KeepFlows), log: log, vips: map[string][]netip.Addr{}, interfaces: map[string]string{},
 		refused: map[bool]string{}, later: make(chan order, waiting), orders: map[string]int{}, owned: map[string]bool{},
 		host: election.Host(host), holders: map[string][]speaker.Holder{}, led: map[string]lead{}, takes: map[string]uint32{},
-		at: func(string) []netip.Addr { return nil },
+		at: func(string) []netip.Addr { return nil }, rest: rest,
 	}
 	for _, g := range c.VIP.All() {
 		k.interfaces[g.Name] = g.Interface
@@ -197,7 +198,7 @@ func (k *keeper) circles(vip string) bool {
 func (k *keeper) takesPart(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.owned[vip] || k.flows.Keeps()[k.vips[vip][0]].After(time.Now())
+	return k.owned[vip] || k.flows.KeptUntil(k.vips[vip][0]).After(time.Now())
 }
 
 func (k *keeper) owns(vip string) bool {
@@ -235,7 +236,7 @@ func (k *keeper) othersKeep(vip string) bool {
 // followCrashed takes half a millisecond a family, but 15 where what an earlier crash left must be written again: clients that open
 // connections do not wait for that.
 func (k *keeper) followCrashed(o order) {
-	if k.forwards(k.vips[o.vip]) {
+	if k.flows.Forwards(k.vips[o.vip]) {
 		k.soon(o)
 		return
 	}
@@ -263,10 +264,6 @@ func (k *keeper) next(vip string) int {
 	defer k.ordering.Unlock()
 	k.orders[vip]++
 	return k.orders[vip]
-}
-
-func (k *keeper) forwards(vips []netip.Addr) bool {
-	return k.has(vips, func(f flows.Flow) bool { return f.Role == flows.Forwarding })
 }
 
 // forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
@@ -310,15 +307,6 @@ func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
 	return err
 }
 
-// has reports that there is such a second chance of one of the VIPs, of which there may be a thousand.
-func (k *keeper) has(vips []netip.Addr, such func(flows.Flow) bool) bool {
-	mine := make(map[netip.Addr]bool, len(vips))
-	for _, vip := range vips {
-		mine[vip] = true
-	}
-	return slices.ContainsFunc(k.flows.Status(), func(f flows.Flow) bool { return mine[f.VIP] && such(f) })
-}
-
 func (k *keeper) run(ctx context.Context) error {
 	if k.flows == nil {
 		<-ctx.Done()
@@ -333,6 +321,7 @@ func (k *keeper) run(ctx context.Context) error {
 				return nil
 			case o := <-k.later:
 				k.catchUp(o)
+				k.rest()
 			}
 		}
 	})
@@ -361,10 +350,17 @@ func (k *keeper) status() []Flow {
 	if k.flows == nil {
 		return list
 	}
+	owned := make(map[netip.Addr]bool, len(k.all))
+	for vip, all := range k.vips {
+		owns := k.owns(vip)
+		for _, a := range all {
+			owned[a] = owns
+		}
+	}
 	for _, f := range k.flows.Status() {
 		// The owner has kept the address on its loopback since it had the VIP last, and the others pass packets on: that is how it works,
 		// and not what happens to connections.
-		if owner := k.owner(f.VIP); owner != (f.Role == flows.Forwarding) {
+		if owned[f.VIP] != (f.Role == flows.Forwarding) {
 			continue
 		}
 		flow := Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}
@@ -376,25 +372,15 @@ func (k *keeper) status() []Flow {
 	return list
 }
 
-func (k *keeper) owner(address netip.Addr) bool {
-	for vip, all := range k.vips {
-		if slices.Contains(all, address) {
-			return k.owns(vip)
-		}
-	}
-	return false
-}
-
 // kept says until when this host answers connections of VIPs that the run before gave away.
 func (k *keeper) kept() map[string]time.Time {
 	list := map[string]time.Time{}
 	if k.flows == nil {
 		return list
 	}
-	until := k.flows.Keeps()
 	for vip, all := range k.vips {
 		for _, a := range all {
-			if t, found := until[a]; found && t.After(list[vip]) {
+			if t := k.flows.KeptUntil(a); t.After(list[vip]) {
 				list[vip] = t
 			}
 		}

@@ -62,7 +62,12 @@ const moveLimit = 10 * time.Second
 // handler answers the commands. Whoever can open the socket may give them.
 func (p *Process) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, p.status()) })
+	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
+		p.rest.take() // with a thousand addresses, each of the two steps takes milliseconds
+		status := p.status()
+		p.rest.take()
+		socket.WriteJSON(w, http.StatusOK, status)
+	})
 	mux.HandleFunc("POST /v1/move", p.command(p.move))
 	mux.HandleFunc("POST /v1/release", p.command(p.release))
 	mux.HandleFunc("POST /v1/drain", p.command(p.drain))
