@@ -69,6 +69,7 @@ func (s *Set) listen() error {
 		case err != nil:
 			return fmt.Errorf("read events of addresses and links: %w", err)
 		}
+		s.rest() // a thousand addresses that leave are a thousand events
 		for _, m := range messages {
 			if s.concerns(m) {
 				s.notify()

@@ -2,6 +2,7 @@ package process
 
 import (
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"time"
 	"unsafe"
@@ -15,6 +16,9 @@ const (
 	stretch = 3 * time.Millisecond
 	// respite is what the others get then; the proxy needs some 0.1 ms for a request.
 	respite = time.Millisecond
+	// heapGrowth is the percentage by which the heap, a few MiB, may grow between two collections. The collector takes no rests, and its
+	// sweeper spins while another real-time process keeps one of our threads off a core.
+	heapGrowth = 400
 )
 
 // rest makes a real-time process stop for a moment again and again while it has much to do, as for a thousand addresses.
@@ -33,6 +37,7 @@ func newRest(realtime bool) *rest { //nolint:revive // flag-parameter: a propert
 		return nil
 	}
 	runtime.GOMAXPROCS(min(2, runtime.NumCPU()))
+	debug.SetGCPercent(heapGrowth)
 	return &rest{clock: processClock, sleep: holdStill}
 }
 
