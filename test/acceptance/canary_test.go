@@ -83,6 +83,14 @@ func TestCanaries(t *testing.T) {
 		}
 		g.explainSays("http://d.test/", "gets this request by chance")
 	})
+	g.scene("I06 only a canary may repeat a path", func(*testing.T) {
+		// No webhook can reject the copy: it gets a problem instead.
+		g.apply(join(services, main("a"), canaryIngress("a", "new", "canary-by-header", "X"),
+			ingress("copy", "a.test", "/", "Prefix", "next", created("2099-01-01T00:00:00Z"))))
+		g.awaitProblem("copy", "PathConflict", "belongs to Ingress default/a")
+		g.wants("http://a.test/", "200 main")
+		g.wants("http://a.test/", "200 new", "X: always")
+	})
 	g.scene("K05 weights", func(*testing.T) {
 		g.apply(join(services,
 			main("a"), canaryIngress("a", "new", "canary-weight", "0"), main("b"), canaryIngress("b", "new", "canary-weight", "100"),
