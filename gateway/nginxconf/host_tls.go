@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// hostTLS is a checked model.HostTLS. docs/design/0012-tls-of-one-host.md explains what is written for it.
+// hostTLS is a checked model.HostTLS. docs/design/0011-tls-of-one-host.md explains what is written for it.
 type hostTLS struct {
 	servers []tlsServer
 	// hosts are the names of each server by its ID; "" has those that the default server must claim.
