@@ -207,7 +207,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	return nextSteps(cmd, c, f.config)
 }
 
-// ask asks for what no flag told.
+// ask asks for what no flag has set.
 func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 	ctx := cmd.Context()
 	if err := f.askSource(ctx, t); err != nil {

@@ -265,7 +265,7 @@ The routes to pods stay, because the proxy uses them. --routes removes them, too
   systemctl stop headgate-vip && headgate vip cleanup --routes`,
 		Args: cobra.NoArgs,
 		RunE: withRightsOf(vipPart(), func(cmd *cobra.Command, _ []string) error {
-			c, _, err := unitConfig(cmd) // a mistake, which the process has told, leaves no address behind
+			c, _, err := unitConfig(cmd) // a mistake, which the process has reported, leaves no address behind
 			if err != nil {
 				return err
 			}

@@ -115,7 +115,7 @@ func (h *hostBuild) filters(c *candidate) []model.Filter {
 	return filters
 }
 
-// resolve finds the upstream of a path, or says why there is none, and notes the problem. The second value tells
+// resolve finds the upstream of a path, or says why there is none, and notes the problem. The second value reports
 // whether the upstream sets a sticky cookie for the path.
 func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
 	ref := c.path.Backend

@@ -25,7 +25,7 @@ type tlsClaim struct {
 	named   bool // the section names the host, or every host of its object
 }
 
-// chooseCertificate finds the oldest object that configures TLS for the host. The second value tells
+// chooseCertificate finds the oldest object that configures TLS for the host. The second value reports
 // whether there is one; the certificate is "" when the default one is to be served.
 func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 	if h.name == model.AnyHost {

@@ -1,6 +1,6 @@
 package luastate
 
-// The names of the fields in bodies. What writes bodies and what tells people of them (Describe) use these; lua/headgate reads them.
+// The names of the fields in bodies. What writes bodies and what describes them (Describe) use these; lua/headgate reads them.
 const (
 	// Of a host.
 	fieldName    = "name"

@@ -74,7 +74,7 @@ func (c conf) clientPort(l model.Listener) number {
 }
 
 // forwardedPorts declares the port that a client of a trusted proxy used: what the proxy says, else what stands in the host that it says,
-// else that of the scheme that it says. $headgate_port is the port to tell peers of, whoever asks.
+// else that of the scheme that it says. $headgate_port is the port that is sent to peers, whoever asks.
 func (c conf) forwardedPorts(w *writer) {
 	w.block(func() {
 		w.lines("default $server_port;")

@@ -172,7 +172,7 @@ func (c conf) proxied(w *writer, p profile) {
 	w.lines("proxy_pass https://$hg_pool;") // with the target of the request behind it, where nginx would write another one
 }
 
-// ownHeaders tells that its location inherits none: Lua takes away there what only trusted proxies may send (forwarding.lua).
+// ownHeaders reports that its location inherits none: Lua takes away there what only trusted proxies may send (forwarding.lua).
 func (p profile) ownHeaders() bool {
 	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
 }
@@ -362,7 +362,7 @@ func (f fastcgi) sets(n name) bool {
 const fastCGIPool = literal("headgate_fastcgi")
 
 // fastCGI speaks FastCGI to the peer. A request header of a client reaches it as HTTP_…, unless a parameter of that
-// name is set here: so the headers that tell who the client is, and "Proxy", are.
+// name is set here: so the headers that say who the client is, and "Proxy", are.
 func (c conf) fastCGI(w *writer, p profile) {
 	buffering(w, "fastcgi", p)
 	w.lines("fastcgi_ignore_headers X-Accel-Redirect;")

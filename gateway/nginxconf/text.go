@@ -145,7 +145,7 @@ func (c conf) tls(w *writer) {
 			"DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384;",
 		"ssl_ecdh_curve auto;",
 	)
-	// A new name empties the cache. A resumed session would keep the verdict of former authorities and revocation lists.
+	// A new name empties the cache. A resumed session would keep the verdict of previous authorities and revocation lists.
 	w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":10m")})
 	w.lines(
 		"ssl_session_timeout 10m;",

@@ -75,7 +75,7 @@ type Waiting struct {
 const waits = "its new settings wait for a reload of nginx"
 
 // Postpone gives a model that does without the profiles that the proxy lacks. A route that asks for one keeps the profile that it had
-// before, and everything else of it is as m has it. One that had none answers 503, and so does one whose former profile cannot run
+// before, and everything else of it is as m has it. One that had none answers 503, and so does one whose previous profile cannot run
 // its access control. m is not changed.
 func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Model, []Waiting) {
 	next := *m

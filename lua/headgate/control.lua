@@ -19,7 +19,7 @@ local LONGEST_STALLS = 60000 -- ms
 --   now: seconds of a clock that never jumps,
 --   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
 --   its counted; retired: function() true when
---   this worker must not answer any more; siblings: function() gives function(pid), which tells
+--   this worker must not answer any more; siblings: function() gives function(pid), which says
 --   whether there is such a worker
 -- @treturn function
 function _M.new(o)

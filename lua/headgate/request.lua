@@ -100,7 +100,7 @@ end
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
 --   steps: see steps.lua; note: see explain.lua, nil for requests of clients
--- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme tells
+-- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
 function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
     local get, handover, identify = o.get, o.handover, o.identify

@@ -1,5 +1,5 @@
-// Package assemble translates the administrator's configuration into what each room wants to be told: paths,
-// settings of the model, options of the build, the layout of nginx.conf; and what the rooms tell of themselves
+// Package assemble translates the administrator's configuration into what each room needs: paths,
+// settings of the model, options of the build, the layout of nginx.conf; and what the rooms report about themselves
 // into one status. It decides where things lie and nothing else; sync/daemon hands its results around.
 package assemble
 

@@ -27,7 +27,7 @@ type Reports struct {
 	Guard  lossguard.Condition
 }
 
-// Status adds what was told to base, which holds what never changes and the source's health.
+// Status adds what was reported to base, which holds what never changes and the source's health.
 func Status(base admin.Status, t Reports) admin.Status {
 	s := base
 	l := t.Loop

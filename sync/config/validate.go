@@ -278,7 +278,7 @@ func (v *checker) lossGuard(g *LossGuard) {
 	}
 }
 
-// metrics keeps the listener on loopback: the numbers tell names of hosts and services, and the listener
+// metrics keeps the listener on loopback: the numbers reveal names of hosts and services, and the listener
 // asks nobody who they are.
 func (v *checker) metrics(m *Metrics) {
 	if m.Listen == "" {

@@ -141,7 +141,7 @@ func ParseVIP(text string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// What names may look like. maxVIPs is what vip/speaker can tell its peers.
+// What names may look like. maxVIPs is what vip/speaker can send to other hosts.
 var (
 	hostName      = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 	groupName     = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._:-]{0,61}[A-Za-z0-9])?$`)

@@ -150,7 +150,7 @@ type Gossip struct {
 	cfg        Config
 	instance   uint64 // of this process: two of one name differ in it
 	begun      time.Time
-	address    netip.AddrPort // told to the others
+	address    netip.AddrPort // advertised to the others
 	list       *memberlist.Memberlist
 	keys       *memberlist.Keyring
 	ring       atomic.Pointer[keyring]

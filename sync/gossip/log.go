@@ -81,7 +81,7 @@ func (l *lines) condition(text string) bool {
 	}
 	m := fromPattern.FindStringSubmatch(text)
 	if m == nil {
-		return strings.HasPrefix(text, "Conflicting address") // NotifyConflict tells
+		return strings.HasPrefix(text, "Conflicting address") // NotifyConflict reports it
 	}
 	peer := hostOf(m[1])
 	switch {

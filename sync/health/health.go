@@ -131,7 +131,7 @@ type work struct {
 	now     Stats
 	dirty   bool // the verdicts are to be published
 	told    teller
-	helped  bool // the lack of means was told
+	helped  bool // the lack of means was logged
 	tasks   sync.WaitGroup
 
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
@@ -269,7 +269,7 @@ func upTo(most time.Duration) time.Duration {
 	return time.Duration(rand.Int64N(int64(most) + 1)) //nolint:gosec // no secret
 }
 
-// lacksMeans tells once per lack that this host has no files, ports or memory for a check.
+// lacksMeans logs once per lack that this host has no files, ports or memory for a check.
 func (w *work) lacksMeans(failure error) bool {
 	if !errors.Is(failure, errNoMeans) {
 		return false

@@ -45,7 +45,7 @@ type note struct {
 	object problem.Object
 	kind   string    // corev1.EventTypeNormal or EventTypeWarning
 	times  int       // how often it began, as far as we know
-	told   int       // the value of times that an Event tells
+	told   int       // the value of times that an Event reports
 	gone   time.Time // when it ended; zero while it is there
 
 	name string   // of its Event, for job; "" before the first
@@ -102,7 +102,7 @@ func (n *notes) update(d *Desired, now time.Time) {
 	n.forgetEnds(d.Snapshot, now)
 }
 
-// tell notes that an Event reports on the note for the nth time. True means that there is something new to tell: the Problem
+// tell notes that an Event reports on the note for the nth time. True means that there is something new to report: the Problem
 // ended while its Event was being written.
 func (n *notes) tell(one *note, times int) bool {
 	first := one.told == 0

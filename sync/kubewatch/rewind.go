@@ -39,7 +39,7 @@ const (
 )
 
 // lookBack is called when the API server answers again after something broke off, outage if that was long enough to be
-// told. An API server whose etcd was restored to an older state takes up the watches as if nothing had happened, and sends
+// reported. An API server whose etcd was restored to an older state takes up the watches as if nothing had happened, and sends
 // no event before its resourceVersion has passed the one that the watch had seen (seen with 1.36). False: it could not be
 // found out, ask again.
 func (s *session) lookBack(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch

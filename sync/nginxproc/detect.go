@@ -51,7 +51,7 @@ type Installation struct {
 	Others []string
 	// Version is nginx's own, such as "1.22.1"; OpenResty's fourth number is not part of it.
 	Version string
-	// OpenResty tells that the binary is OpenResty's.
+	// OpenResty reports that the binary is OpenResty's.
 	OpenResty bool
 	// Features are what not every proxy can.
 	Features Features
@@ -133,7 +133,7 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 	return inst, nil
 }
 
-// build is what "nginx -V" tells.
+// build is what "nginx -V" prints.
 type build struct {
 	version     string
 	openResty   bool
@@ -310,7 +310,7 @@ func (s Search) installed() []string {
 	return found
 }
 
-// SameProgram tells whether two paths lead to one file now.
+// SameProgram reports whether two paths lead to one file now.
 func SameProgram(a, b string) bool {
 	if a == b {
 		return true

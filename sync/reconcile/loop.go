@@ -2,7 +2,7 @@
 // has it built, plans the way from what the proxy was seen to have to what it should have, and goes
 // that way: a reload when there must be one, then the state log, then the push. It owns all applied
 // state and the revision counter. What to serve is decided in gateway/, how to move it in the other
-// rooms of sync/; this one knows the order, when to wait, when to try again and what to tell.
+// rooms of sync/; this one knows the order, when to wait, when to try again and what to report.
 package reconcile
 
 import (
@@ -47,7 +47,7 @@ type Checker interface {
 // Named reads objects that a source does not read by itself, as soon as they are named; *kubewatch.Source does. They stand in
 // its snapshots.
 type Named interface {
-	// Want gives true once all is known of them that can be; the source's Changed tells when that may be.
+	// Want gives true once all is known of them that can be; the source's Changed signals when that may be.
 	Want([]snapshot.Key) bool
 }
 
@@ -68,7 +68,7 @@ type Proxy interface {
 	Test(ctx context.Context, c nginxproc.Conf) error
 	// HandOver goes along with an upgrade of nginx's binary; true: another master has just taken over.
 	HandOver(context.Context) (bool, error)
-	// DrainingLoads tells how many former loads of the configuration have connections that last, and how many may have.
+	// DrainingLoads reports how many earlier loads of the configuration have connections that last, and how many may have.
 	DrainingLoads() (now, most int)
 }
 
@@ -129,7 +129,7 @@ type Pass struct {
 	Result *compose.Result
 	// Revision is the one that the proxy committed.
 	Revision uint64
-	// Changed tells that this pass pushed or reloaded.
+	// Changed signals that this pass pushed or reloaded.
 	Changed bool
 	Started time.Time
 	Took    time.Duration
@@ -148,7 +148,7 @@ const (
 	resolvePatience = 5 * time.Second
 	// rebuildPeriod is for what changes with time alone: certificates expire.
 	rebuildPeriod = time.Hour
-	// secretPatience is how long a pass waits for Secrets that are named for the first time: without them it would tell that
+	// secretPatience is how long a pass waits for Secrets that are named for the first time: without them it would report that
 	// they do not exist, and answer 503 where they are needed.
 	secretPatience = 2 * time.Second
 	// callTimeout bounds a call to the control socket, which has its own deadline for each request.
@@ -216,7 +216,7 @@ func defaultTo(d *time.Duration, otherwise time.Duration) {
 	}
 }
 
-// Run reconciles until ctx ends; then it returns nil. What fails is told by Status and the log, and
+// Run reconciles until ctx ends; then it returns nil. What fails is reported by Status and the log, and
 // is tried again.
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.endSearch()
@@ -303,7 +303,7 @@ func (l *Loop) attempt(ctx context.Context) {
 	if now.Before(l.due()) {
 		return
 	}
-	_ = l.run(ctx, now) // told by Status and the log
+	_ = l.run(ctx, now) // reported by Status and the log
 }
 
 // run runs a pass that begins now, and says when the next one is.
@@ -326,7 +326,7 @@ func (l *Loop) run(ctx context.Context, now time.Time) error {
 	l.now.Failures++
 	l.stale = true
 	if errors.Is(err, errRival) {
-		// It was told when it was met, and how long to hold back is the truce's business.
+		// It was reported when it was met, and how long to hold back is the truce's business.
 		l.retry.soon(time.Now(), time.Until(l.rival.until()))
 		l.now.Err = err
 		return err

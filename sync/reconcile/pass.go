@@ -249,7 +249,7 @@ func (l *Loop) look(ctx context.Context) error {
 	return l.resync(ctx)
 }
 
-// apply brings the proxy to what r wants. changed tells that something was pushed or reloaded. A
+// apply brings the proxy to what r wants. changed reports that something was pushed or reloaded. A
 // reload that fails does not hold up the push of what needs none.
 func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err error) {
 	l.handOver(ctx)
@@ -309,7 +309,7 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 	return changed || p.Push, reloadErr
 }
 
-// away has Status tell what must be done before the proxy can answer, in place of how the call failed.
+// away has Status say what must be done before the proxy can answer, in place of how the call failed.
 func (l *Loop) away(why error) error {
 	l.why = nil
 	var taken *takenError
@@ -319,7 +319,7 @@ func (l *Loop) away(why error) error {
 	return why
 }
 
-// afterReload looks again and tells why nothing can be pushed, if that is so.
+// afterReload looks again and says why nothing can be pushed, if that is so.
 func (l *Loop) afterReload(ctx context.Context, p plan.Plan) error {
 	l.stale = true
 	if err := l.resync(ctx); err != nil {
@@ -375,7 +375,7 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 }
 
 // record appends to the state log what turns its state into the wanted one. Where it cannot be
-// written, the log tells so itself (Condition): traffic goes first.
+// written, the log says so itself (Condition): traffic goes first.
 func (l *Loop) record(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.logged {
 		pointers, bodies := l.cfg.StateLog.Held()

@@ -41,7 +41,7 @@ func main() {
 	}
 }
 
-// errStdinClosed is the cancel cause that tells "our test is gone" from "stop, you will be started again".
+// errStdinClosed is the cancel cause that means "our test is gone" from "stop, you will be started again".
 var errStdinClosed = errors.New("stdin closed")
 
 func run(ctx context.Context, args []string) error {

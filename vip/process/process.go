@@ -194,7 +194,7 @@ func (p *Process) openMembers() error {
 	v := p.config.VIP
 	listen := v.Listen
 	if listen.Addr().IsUnspecified() {
-		// The address that gossip tells is one of this host, never a VIP.
+		// The address that gossip advertises is one of this host, never a VIP.
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string

@@ -233,7 +233,7 @@ func files(_ context.Context, g *gathering) ([]byte, error) {
 				return nil
 			}
 			if entry.IsDir() && entry.Name() == "lua" {
-				return fs.SkipDir // hundreds of files that the version tells
+				return fs.SkipDir // hundreds of files that follow from the version
 			}
 			info, err := os.Lstat(path)
 			if err != nil {

@@ -225,7 +225,7 @@ func where(rule rbac.Rule) string {
 	return text + " in namespace " + rule.Namespace
 }
 
-// grant is the command that mends it; who runs it needs another kubeconfig than ours.
+// grant is the command that fixes it; who runs it needs another kubeconfig than ours.
 func (r *run) grant() string {
 	text := "headgate rbac"
 	if r.File != "" {

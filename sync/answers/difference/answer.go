@@ -1,5 +1,5 @@
 // Package difference says what would change on the running daemon if it served other manifests: what is pushed, in
-// words of hosts, paths and peers, what makes nginx reload and why, and which problems come and go. The daemon tells
+// words of hosts, paths and peers, what makes nginx reload and why, and which problems come and go. The daemon reports
 // what it has applied and with which options it builds (Answer); the caller builds, renders and plans with those, in
 // its own process, and nothing is changed anywhere. Bodies with secrets never leave the daemon: they are compared by
 // their hashes. `headgate diff` prints the result.
@@ -72,7 +72,7 @@ func Handler(tell func(context.Context) (Moment, error)) http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(body) // a client that left has nothing to be told
+		_, _ = w.Write(body) // a client that left needs no answer
 	})
 }
 
