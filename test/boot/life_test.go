@@ -48,6 +48,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 		{"hardening", a.hardening},
 		{"routes", a.routes},
 		{"tunnel", a.tunnel},
+		{"passwords", a.passwords},
 		{"bad configuration", a.badConfiguration},
 		{"the daemon dies", a.daemonDies},
 		{"the daemon hangs", a.daemonHangs},
@@ -402,6 +403,7 @@ func (a *life) rebootWithoutCluster(t *testing.T) {
 	}
 	a.must(t, "systemctl stop headgate && systemctl restart headgate-proxy")
 	serves(t, a.address, serveLimit) // the proxy needs no daemon for it
+	a.asksForPassword(t)
 	a.cluster.Resume(t)
 	a.must(t, "systemctl start headgate")
 	a.ready(t)

@@ -1,0 +1,59 @@
+package boot
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+
+	"headgate/bench/load"
+	"headgate/test/cluster/harness"
+)
+
+// guardedSite admits the user ann with the password "secret".
+const guardedSite = `
+apiVersion: v1
+kind: Secret
+metadata: {namespace: default, name: users}
+stringData: {auth: "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  namespace: default
+  name: admin
+  annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: ` + hostName + `
+    http: {paths: [{path: /admin, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
+`
+
+func adminURL(password string) string { return "http://ann:" + password + "@" + hostName + "/admin" }
+
+// passwords are hashed in a thread inside the unit's sandbox, and a daemon that starts refuses nobody while it reads their Secret.
+func (a *life) passwords(t *testing.T) {
+	a.cluster.Apply(t, guardedSite)
+	a.asksForPassword(t)
+	signedIn := loadOn(a.address)
+	signedIn.URL = func(int64) string { return adminURL("secret") }
+	clients := &traffic{Generator: load.StartClients(t.Context(), signedIn)}
+	a.must(t, "systemctl restart headgate")
+	a.ready(t)
+	clients.await(t, 100)
+	if failed := clients.stop(t, "restart of the daemon"); failed > 0 {
+		t.Errorf("%d requests with the right password failed", failed)
+	}
+}
+
+func (a *life) asksForPassword(t *testing.T) {
+	t.Helper()
+	client := newClient(a.address)
+	defer client.CloseIdleConnections()
+	harness.Eventually(t, bootLimit, func() error {
+		if got := load.Get(t.Context(), client, adminURL("wrong")); got.Status != http.StatusUnauthorized {
+			return fmt.Errorf("a wrong password gets %+v", got)
+		}
+		return load.Get(t.Context(), client, adminURL("secret")).Expect(backendWord)
+	})
+}
