@@ -25,12 +25,15 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	}
 	answers := make(chan answer)
 	go func() {
-		// Never unlocked: the thread, which has become somebody else, ends with this goroutine.
+		// Never unlocked: the thread, whose groups have changed, ends with this goroutine.
 		runtime.LockOSThread()
 		var a answer
 		if a.err = become(owner); a.err == nil {
 			a.conn, a.err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
+		// The thread outlives the answer, and for good if it is the main thread. Calls that change all threads, such as
+		// syscall.Setregid, end the process unless every thread may make them.
+		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, unchanged, 0, unchanged) // allowed: the saved user is root
 		answers <- a
 	}()
 	a := <-answers
@@ -47,15 +50,18 @@ func ownerOf(path string) (owner unix.Stat_t, ok bool) {
 	return owner, false
 }
 
-// become gives this thread the user and group of a file. The functions of the standard library would change the whole process.
+// unchanged is the -1 of setresuid(2).
+const unchanged = ^uintptr(0)
+
+// become gives this thread the effective user and group of a file. The functions of the standard library would change the whole process.
 func become(owner unix.Stat_t) error {
 	for _, call := range []struct {
 		name         string
 		number, a, b uintptr
 	}{
 		{"setgroups", unix.SYS_SETGROUPS, 0, 0},
-		{"setresgid", unix.SYS_SETRESGID, uintptr(owner.Gid), uintptr(owner.Gid)},
-		{"setresuid", unix.SYS_SETRESUID, uintptr(owner.Uid), uintptr(owner.Uid)},
+		{"setresgid", unix.SYS_SETRESGID, unchanged, uintptr(owner.Gid)},
+		{"setresuid", unix.SYS_SETRESUID, unchanged, uintptr(owner.Uid)},
 	} {
 		if _, _, errno := unix.RawSyscall(call.number, call.a, call.b, call.a); errno != 0 {
 			return fmt.Errorf("connect as user %d: %s: %w", owner.Uid, call.name, errno)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -48,6 +49,16 @@ func TestRootFollowsNobody(t *testing.T) {
 	for _, way := range []place{p, his} {
 		if status, _, err := way.ask(t, "/"); err != nil || status != http.StatusNoContent {
 			t.Errorf("%s, which is his: %d, %v", way.socket, status, err)
+		}
+	}
+	// A thread that stays another user makes the next change of the process's group fatal.
+	for range 200 {
+		conn, err := Dial(t.Context(), p.socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(syscall.Setregid(-1, 0), conn.Close()); err != nil {
+			t.Fatal(err)
 		}
 	}
 	if got := os.Geteuid(); got != 0 {
