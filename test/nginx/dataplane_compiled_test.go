@@ -53,15 +53,21 @@ func TestHotPathIsCompiled(t *testing.T) {
 		t.Fatal(err)
 	}
 	bad := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
+	var list []byte
 	for range 4 { // LuaJIT draws lots: each start is another game
 		p.kill()
 		p.run()
 		p.push()
+		// Functions share LuaJIT's counters, so a trace may begin in one that only runs at the start.
+		if err := os.WriteFile(told, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
 		p.ask(3000, "a.test", "b.test")
-	}
-	list, err := os.ReadFile(told)
-	if err != nil && !os.IsNotExist(err) {
-		t.Fatal(err)
+		aborts, err := os.ReadFile(told)
+		if err != nil {
+			t.Fatal(err)
+		}
+		list = append(list, aborts...)
 	}
 	for line := range strings.Lines(string(list)) {
 		line = strings.TrimSpace(line)
