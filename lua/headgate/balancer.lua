@@ -394,9 +394,10 @@ function _M.new(o)
         end
         -- The last peer may be a NodePort that passes the connection to a dead pod.
         local reconnects = short and early < RECONNECTS and failure ~= "next"
+        -- A free retry has not used the promise that the request holds.
         local more = reconnects and last_early
             or counted - unsent + 1 < policy.tries
-            and (counted + 1 < upstream.count and life:may_retry()
+            and (counted + 1 < upstream.count and (free or life:may_retry())
                 or reconnects and upstream.count > 1)
         if more then
             api.set_more_tries(1)

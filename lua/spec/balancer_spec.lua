@@ -219,6 +219,15 @@ describe("balancer", function()
         assert.is_true(retried("a:1") < 10)
     end)
 
+    it("keeps a promised retry over refused connections while the budget is used up", function()
+        local three = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
+        for _ = 1, 50 do
+            run(three, { failed = "failed", addr = "a:1 : ", sent = "80" })
+        end
+        assert.is_nil(run(three, {}).more)
+        assert.equal(1, run(three, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
+    end)
+
     it("makes no more tries when the time is over", function()
         local two = build({ peers = { "a:1", "b:1" } }, "u")
         local retry = {

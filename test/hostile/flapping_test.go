@@ -65,9 +65,9 @@ func TestFlappingPeers(t *testing.T) {
 	g.await("peers died, were ejected and returned", func() bool {
 		return died.Load() >= deaths && told("ejections_total") >= 3 && told("returns_total") >= 3
 	})
+	requests, took := l.stop() // first: four peers that end together can use up the three tries of a request
 	stop()
 	flaps.Wait()
-	requests, took := l.stop()
 	steady.die()
 
 	// A connection that was refused is no load: what counts against the budget reached a peer.
