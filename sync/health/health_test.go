@@ -167,8 +167,14 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.3:80"), check("n/t/80", tcp(), "10.0.0.4:80")})
 		script.After(11 * time.Second)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80")
-		if got := s.times("10.0.0.1:80"); len(got) != len(before)+1 {
-			t.Errorf("asked %d times in an interval", len(got)-len(before))
+		got := s.times("10.0.0.1:80")
+		if len(got) == len(before) {
+			t.Error("not asked within an interval")
+		}
+		for i := len(before); i < len(got); i++ { // 11 s hold one check or two
+			if gap := got[i] - got[i-1]; gap < 9500*time.Millisecond || gap > 10500*time.Millisecond {
+				t.Errorf("asked again after %s, want 10s ± 5 %%", gap)
+			}
 		}
 		slower := tcp()
 		slower.Interval = 20 * time.Second
