@@ -532,13 +532,14 @@ func TestListenersOfOlderProxies(t *testing.T) {
 	}
 }
 
-func TestThreadPoolOnlyWhereNginxHasThreads(t *testing.T) {
-	for _, without := range []bool{false, true} {
+func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
+	for _, c := range []struct{ threads, steps bool }{{true, true}, {true, false}, {false, true}} {
 		l := testLayout()
-		l.NoThreads = without
-		got, err := Render(&model.Model{Settings: testSettings(), Listeners: overQUIC("0.0.0.0:443")}, l)
-		if has := strings.Contains(string(got.Text), "thread_pool"); err != nil || has == without {
-			t.Errorf("without threads: %t, thread_pool: %t, error %v", without, has, err)
+		l.NoThreads = !c.threads
+		m := &model.Model{Settings: testSettings(), Listeners: overQUIC("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}}}
+		got, err := Render(m, l)
+		if has := strings.Contains(string(got.Text), "thread_pool"); err != nil || has != (c.threads && c.steps) {
+			t.Errorf("%+v: thread_pool: %t, error %v", c, has, err)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (c conf) responsePhases(w *writer) {
 
 // stepLocations writes the locations that requests with steps go to after an error.
 func (c conf) stepLocations(w *writer) {
-	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps }) {
+	if !c.hasSteps() {
 		return
 	}
 	w.block(func() {
@@ -35,4 +35,8 @@ func (c conf) stepLocations(w *writer) {
 		refusedRetry(w)
 	}, "location @headgate_refused_steps")
 	c.errorLocations(w)
+}
+
+func (c conf) hasSteps() bool {
+	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }

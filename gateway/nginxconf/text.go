@@ -71,7 +71,8 @@ func (c conf) main(w *writer) {
 		w.directive("error_log", c.errorLog, literal("notice"))
 	}
 	w.lines("pcre_jit on;")
-	if !c.noThreads {
+	// A second thread makes libc and the kernel take locks for every request, so it waits for the first route that may need it.
+	if !c.noThreads && c.hasSteps() {
 		w.lines("thread_pool headgate_passwords threads=1;")
 	}
 }
