@@ -54,7 +54,7 @@ func (b *Builder) sharePeers() {
 	next := map[string]int64{}
 	for namespace, sum := range sums {
 		if sum > share {
-			next[namespace] = fairshare.Level(of[namespace], share)
+			next[namespace] = max(1, fairshare.Level(of[namespace], share))
 		}
 	}
 	for id, out := range b.upstreams {
