@@ -59,14 +59,16 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	const size = 1000 << 10
 	length := fmt.Sprintf("Content-Length: %d", size)
 	rest := strings.Repeat("x", size-1)
-	first, second := p.upload("a.test", "/", length, "x"), p.upload("a.test", "/", length, "x")
-	p.eventually("both have their room", func() error {
-		// Asks for none that would be given: it is refused only once both were seen.
-		if res := p.upload("a.test", "/", length+"\r\nExpect: 100-continue", "").answer(); res.StatusCode != 507 || res.Header.Get("Retry-After") == "" {
-			return fmt.Errorf("a third gets %d", res.StatusCode)
+	// nginx asks for a body once it has its room, so no upload overtakes another.
+	begin := func(want int) *dpUpload {
+		u := p.upload("a.test", "/", length+"\r\nExpect: 100-continue", "")
+		if res := u.answer(); res.StatusCode != want || want == 507 && res.Header.Get("Retry-After") == "" {
+			t.Fatalf("an upload gets %d %v, want %d", res.StatusCode, res.Header, want)
 		}
-		return nil
-	})
+		return u
+	}
+	first, second := begin(100), begin(100)
+	begin(507)
 	if res := p.upload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n").answer(); res.StatusCode != 507 {
 		t.Errorf("a body of unknown length gets %d", res.StatusCode)
 	}
@@ -79,7 +81,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		}
 	}
 	for _, u := range []*dpUpload{first, second} {
-		u.send(rest)
+		u.send("x" + rest)
 		if res := u.answer(); res.StatusCode != 200 {
 			t.Errorf("one that had room gets %d", res.StatusCode)
 		}
