@@ -30,6 +30,10 @@ type Model struct {
 	HostTLS HostTLS
 	// Users are the accounts that steps name, sorted by ID.
 	Users []*Users
+	// Streams are sorted by address, transport and server name.
+	Streams []*Stream `json:",omitempty"`
+	// ServiceAddresses are sorted by address.
+	ServiceAddresses []ServiceAddress `json:",omitempty"`
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
 	// them; the routes show that.
 	Profiles []Profile
