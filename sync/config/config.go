@@ -52,6 +52,9 @@ type Config struct {
 	LimitReqStatusCode  int        `mapstructure:"limitReqStatusCode"`
 	LimitConnStatusCode int        `mapstructure:"limitConnStatusCode"`
 
+	Snippets       SnippetMode    `mapstructure:"snippets"`
+	GlobalSnippets GlobalSnippets `mapstructure:"globalSnippets"`
+
 	Publish      Publish      `mapstructure:"publish"`
 	Upstreams    Upstreams    `mapstructure:"upstreams"`
 	Reach        Reach        `mapstructure:"reach"`
@@ -268,6 +271,7 @@ func Default() Config {
 		NoAuthLocations:        []string{"/.well-known/acme-challenge"},
 		LimitReqStatusCode:     503,
 		LimitConnStatusCode:    503,
+		Snippets:               TranslateSnippets,
 		HSTS:                   HSTS{Enabled: true, MaxAge: Duration(31536000 * time.Second), IncludeSubdomains: true},
 		MaxBodySize:            MiB,
 		ClientBodyTimeout:      Duration(time.Minute),

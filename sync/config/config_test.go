@@ -81,6 +81,10 @@ func TestGoodValues(t *testing.T) {
 		{"noAuthLocations: [/x]", func(c *Config) { c.NoAuthLocations = []string{"/x"} }},
 		{"limitReqStatusCode: 429", func(c *Config) { c.LimitReqStatusCode = 429 }},
 		{"limitConnStatusCode: 429", func(c *Config) { c.LimitConnStatusCode = 429 }},
+		{"snippets: ignore", func(c *Config) { c.Snippets = IgnoreSnippets }},
+		{"globalSnippets: {http: 'map $host $a {}'}", func(c *Config) { c.GlobalSnippets.HTTP = "map $host $a {}" }},
+		{"globalSnippets: {server: 'deny all;'}", func(c *Config) { c.GlobalSnippets.Server = "deny all;" }},
+		{"globalSnippets: {location: 'deny all;'}", func(c *Config) { c.GlobalSnippets.Location = "deny all;" }},
 		{"noTLSRedirectLocations: [/x]", func(c *Config) { c.NoTLSRedirectLocations = []string{"/x"} }},
 		{"hsts: {enabled: false, maxAge: 5m, includeSubdomains: false, preload: true}", func(c *Config) {
 			c.HSTS = HSTS{MaxAge: Duration(5 * time.Minute), Preload: true}

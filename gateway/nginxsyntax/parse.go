@@ -1,0 +1,216 @@
+// Package nginxsyntax reads text in the syntax of nginx.conf into a tree of directives. It splits words as nginx does
+// (ngx_conf_read_token) and knows the meaning of none. It is pure.
+package nginxsyntax
+
+import (
+	"fmt"
+	"strings"
+)
+
+const maxDepth = 8
+
+// Directive is a name with arguments, ended by a semicolon or by a block. Quotes and escapes are removed.
+type Directive struct {
+	Name     string
+	Args     []string
+	Line     int // from 1
+	HasBlock bool
+	Block    []Directive
+	// Lua is the content of a *_by_lua_block, which has no Block.
+	Lua string
+}
+
+// Parse reads a list of directives. The error names the line and quotes no argument, which may be a secret.
+func Parse(text string) ([]Directive, error) {
+	s := &scanner{text: text, line: 1}
+	return s.block(0, 0)
+}
+
+// Walk visits each directive, a block before its content.
+func Walk(list []Directive, visit func(Directive)) {
+	for _, d := range list {
+		visit(d)
+		Walk(d.Block, visit)
+	}
+}
+
+// scanner holds the text that is not read yet, and the line on which that begins.
+type scanner struct {
+	text string
+	line int
+}
+
+func (s *scanner) take(n int) string {
+	taken := s.text[:n]
+	s.text, s.line = s.text[n:], s.line+strings.Count(taken, "\n")
+	return taken
+}
+
+// through takes everything up to and including end, or the rest.
+func (s *scanner) through(end string) {
+	_, rest, _ := strings.Cut(s.text, end)
+	s.take(len(s.text) - len(rest))
+}
+
+const spaces = " \t\r\n"
+
+func (s *scanner) skipSpace() {
+	for {
+		s.take(len(s.text) - len(strings.TrimLeft(s.text, spaces)))
+		if !strings.HasPrefix(s.text, "#") {
+			return
+		}
+		s.through("\n")
+	}
+}
+
+func unclosed(line int) error { return fmt.Errorf(`line %d: the block is never closed; add "}"`, line) }
+
+func (s *scanner) block(depth, opened int) ([]Directive, error) {
+	if depth > maxDepth {
+		return nil, fmt.Errorf("line %d: blocks are nested too deeply; write at most %d levels", opened, maxDepth)
+	}
+	var list []Directive
+	for {
+		s.skipSpace()
+		switch {
+		case s.text == "" && depth == 0:
+			return list, nil
+		case s.text == "":
+			return nil, unclosed(opened)
+		case s.text[0] == '}' && depth > 0:
+			s.take(1)
+			return list, nil
+		case strings.Contains(";{}", s.text[:1]):
+			return nil, fmt.Errorf("line %d: unexpected %q; remove it", s.line, s.text[:1])
+		}
+		d, err := s.directive(depth)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, d)
+	}
+}
+
+func (s *scanner) directive(depth int) (d Directive, err error) {
+	d.Line = s.line
+	for d.Name, err = s.word(); err == nil; {
+		s.skipSpace()
+		if s.text == "" || s.text[0] == '}' {
+			return d, fmt.Errorf(`line %d: directive %.40q does not end; add ";"`, d.Line, d.Name)
+		}
+		if s.text[0] != ';' && s.text[0] != '{' {
+			var arg string
+			arg, err = s.word()
+			d.Args = append(d.Args, arg)
+			continue
+		}
+		d.HasBlock = s.take(1) == "{"
+		if d.HasBlock && strings.HasSuffix(d.Name, "_by_lua_block") {
+			d.Lua, err = s.lua()
+		} else if d.HasBlock {
+			d.Block, err = s.block(depth+1, d.Line)
+		}
+		break
+	}
+	return d, err
+}
+
+// word reads one word. Within a word without quotes, "}", "#" and quotes are letters.
+func (s *scanner) word() (string, error) {
+	if s.text[0] == '"' || s.text[0] == '\'' {
+		return s.quoted()
+	}
+	n := 0
+	for n < len(s.text) && !strings.Contains(spaces+";{", s.text[n:n+1]) {
+		if s.text[n] == '\\' || strings.HasPrefix(s.text[n:], "${") {
+			n++
+		}
+		n++
+	}
+	return unescape(s.take(min(n, len(s.text)))), nil
+}
+
+// quoteLength is the length of the quoted text at the beginning, with its quotes, or 0 if it does not end.
+func quoteLength(text string) int {
+	for n := 1; n < len(text); n++ {
+		switch text[n] {
+		case '\\':
+			n++
+		case text[0]:
+			return n + 1
+		}
+	}
+	return 0
+}
+
+func (s *scanner) quoted() (string, error) {
+	n := quoteLength(s.text)
+	if n == 0 {
+		return "", fmt.Errorf("line %d: the quote is never closed; add %s", s.line, s.text[:1])
+	}
+	word := s.take(n)
+	if s.text != "" && !strings.Contains(spaces+";{)", s.text[:1]) {
+		return "", fmt.Errorf(`line %d: text follows a closing quote; add a space or ";"`, s.line)
+	}
+	return unescape(word[1 : n-1]), nil
+}
+
+// unescape keeps a backslash that escapes nothing, so regular expressions need no doubling.
+func unescape(word string) string {
+	var b strings.Builder
+	for i := 0; i < len(word); i++ {
+		c := word[i]
+		if c == '\\' && i+1 < len(word) {
+			if at := strings.IndexByte(`"'\trn`, word[i+1]); at >= 0 {
+				c = "\"'\\\t\r\n"[at]
+				i++
+			}
+		}
+		b.WriteByte(c)
+	}
+	return b.String()
+}
+
+// lua finds the end of a block by Lua's rules for strings and comments.
+func (s *scanner) lua() (string, error) {
+	began, depth := *s, 1
+	for s.text != "" {
+		code, comment := strings.CutPrefix(s.text, "--")
+		switch c, end := s.text[0], longBracketEnd(code); {
+		case end != "":
+			s.through(end)
+			continue
+		case comment:
+			s.through("\n")
+			continue
+		case c == '"' || c == '\'':
+			n := quoteLength(s.text)
+			if n == 0 {
+				return "", unclosed(began.line)
+			}
+			s.take(n - 1)
+		case c == '{':
+			depth++
+		case c == '}':
+			depth--
+		}
+		if s.take(1); depth == 0 {
+			return began.text[:len(began.text)-len(s.text)-1], nil
+		}
+	}
+	return "", unclosed(began.line)
+}
+
+// longBracketEnd returns "]==]" for a text that begins with "[==[", and "" for one without such a bracket.
+func longBracketEnd(text string) string {
+	level, opens := strings.CutPrefix(text, "[")
+	if !opens {
+		return ""
+	}
+	rest := strings.TrimLeft(level, "=")
+	if !strings.HasPrefix(rest, "[") {
+		return ""
+	}
+	return "]" + level[:len(level)-len(rest)] + "]"
+}

@@ -1,0 +1,67 @@
+package nginxsyntax
+
+import (
+	"strings"
+	"testing"
+)
+
+var escaper = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
+
+// write quotes every word.
+func write(list []Directive) string {
+	var b strings.Builder
+	for _, d := range list {
+		b.WriteString("'" + escaper.Replace(d.Name) + "'")
+		for _, arg := range d.Args {
+			b.WriteString(" '" + escaper.Replace(arg) + "'")
+		}
+		if d.HasBlock {
+			b.WriteString("{" + d.Lua + write(d.Block) + "}")
+		} else {
+			b.WriteString(";")
+		}
+	}
+	return b.String()
+}
+
+var cases = map[string]string{
+	"a b;# c; } '\nd;":       `'a' 'b';'d';`,
+	`a "b; }" '' c#d e}f;`:   `'a' 'b; }' '' 'c#d' 'e}f';`,
+	`a "\"\n" \.\;${b}c;`:    "'a' '\"\n' '\\\\.\\\\;${b}c';",
+	`if ($a = "b"){c;}`:      `'if' '($a' '=' 'b' ')'{'c';}`,
+	"a;\nb c":                `line 2: directive "b" does not end`,
+	"a { b }":                `line 1: directive "b" does not end`,
+	"\na {\nb;":              "line 2: the block is never closed",
+	"a;\n}":                  `line 2: unexpected "}"`,
+	"a;;":                    `line 1: unexpected ";"`,
+	`a "b;`:                  "line 1: the quote is never closed",
+	`a "b"c;`:                "line 1: text follows a closing quote",
+	`a \`:                    `line 1: directive "a" does not end`,
+	strings.Repeat("a{", 99): "line 1: blocks are nested too deeply",
+
+	"a_by_lua_block {{'}'} [=[}]]]=] --[[\n}]] -- }\n} b;": "'a_by_lua_block'{{'}'} [=[}]]]=] --[[\n}]] -- }\n}'b';",
+}
+
+func TestParse(t *testing.T) {
+	for text, want := range cases {
+		list, err := Parse(text)
+		if got := write(list); got != want && (err == nil || !strings.HasPrefix(err.Error(), want)) {
+			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	for text := range cases {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		list, err := Parse(text)
+		if err != nil {
+			return
+		}
+		if again, err := Parse(write(list)); err != nil || write(again) != write(list) {
+			t.Errorf("%q reads as %q, and that as %q, %v", text, write(list), write(again), err)
+		}
+	})
+}
