@@ -91,14 +91,19 @@ The last column says how to apply a change: 'headgate reload' (systemctl reload 
 		if k.Example == "" {
 			continue
 		}
-		if section, leaf, nested := strings.Cut(k.Name, "."); nested {
-			fmt.Fprintf(&b, "# %s: {%s: %s}\n", section, leaf, quoted(k.Example))
-			continue
-		}
-		fmt.Fprintf(&b, "# %s: %s\n", k.Name, k.Example)
+		fmt.Fprintf(&b, "# %s\n", nested(k.Name, k.Example))
 	}
 	b.WriteString("```\n")
 	return b.String()
+}
+
+// nested writes a key with its value as one line of YAML.
+func nested(key, value string) string {
+	depth := strings.Count(key, ".")
+	if depth > 0 {
+		value = quoted(value)
+	}
+	return strings.ReplaceAll(key, ".", ": {") + ": " + value + strings.Repeat("}", depth)
 }
 
 // quoted protects what a flow mapping would take apart.

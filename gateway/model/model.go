@@ -104,6 +104,8 @@ type Listener struct {
 	Scheme  Scheme
 	HTTP2   bool // beside HTTP/1.1; with HTTP, a proxy that cannot do that without TLS leaves it out
 	HTTP3   bool // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
+	// ProxyProtocol expects a header of the PROXY protocol on each TCP connection. That of Settings.TrustedProxies names the client.
+	ProxyProtocol bool `json:",omitempty"`
 }
 
 // HostName is a lower-case DNS name, "*." and a DNS name (one label), or "" for any host that

@@ -1,8 +1,12 @@
 package snapshot
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"slices"
 
-// maxConfigMapBytes bounds what is kept of a ConfigMap: any Ingress can name one.
+	corev1 "k8s.io/api/core/v1"
+)
+
+// maxConfigMapBytes bounds what is kept of a ConfigMap that an Ingress names.
 const maxConfigMapBytes = 64 << 10
 
 // ConfigMap is a v1 ConfigMap, or a placeholder for one that cannot be read.
@@ -18,12 +22,26 @@ type ConfigMap struct {
 
 // FromConfigMap keeps the text entries.
 func FromConfigMap(in *corev1.ConfigMap) *ConfigMap {
+	return &ConfigMap{Meta: fromMeta(&in.ObjectMeta), Data: in.Data}
+}
+
+// Bounded drops the entries of a large ConfigMap.
+func (c *ConfigMap) Bounded() *ConfigMap {
 	size := 0
-	for key, value := range in.Data {
+	for key, value := range c.Data {
 		size += len(key) + len(value)
 	}
 	if size > maxConfigMapBytes {
-		return &ConfigMap{Meta: fromMeta(&in.ObjectMeta), TooLarge: true}
+		return &ConfigMap{Meta: c.Meta, TooLarge: true}
 	}
-	return &ConfigMap{Meta: fromMeta(&in.ObjectMeta), Data: in.Data}
+	return c
+}
+
+// ConfigMap returns the ConfigMap with this key, or nil.
+func (s *Snapshot) ConfigMap(key Key) *ConfigMap {
+	at, found := slices.BinarySearchFunc(s.ConfigMaps, key, func(c *ConfigMap, key Key) int { return c.Compare(key) })
+	if !found {
+		return nil
+	}
+	return s.ConfigMaps[at]
 }

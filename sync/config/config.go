@@ -31,6 +31,8 @@ type Config struct {
 	WatchIngressWithoutClass bool     `mapstructure:"watchIngressWithoutClass"`
 	AnnotationsPrefix        string   `mapstructure:"annotationsPrefix"`
 
+	Compat Compat `mapstructure:"compat"`
+
 	Listeners Listeners `mapstructure:"listeners"`
 	Proxy     Proxy     `mapstructure:"proxy"`
 

@@ -76,6 +76,7 @@ func validate(c *Config) []*FieldError {
 	v := &checker{}
 	v.sources(c)
 	v.classes(c)
+	v.compat(&c.Compat.IngressNginx)
 	v.listeners(&c.Listeners)
 	v.proxy(&c.Proxy)
 	v.http(c)

@@ -98,7 +98,7 @@ func newCluster(c config.Config, version string, log *slog.Logger) (source, erro
 	}
 	read := kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: room(log, "kubewatch"),
-		Features: c.Features(),
+		Features: c.Features(), ConfigMaps: c.ConfigMaps(),
 	}
 	if c.Status.Enabled {
 		read.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}

@@ -41,6 +41,7 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 // configMaps has one watch for each ConfigMap that a session is asked for.
 type configMaps struct {
 	session *session
+	pinned  []snapshot.Key // Config.ConfigMaps; tenants cannot crowd them out
 	warned  sync.Once
 
 	mu      sync.Mutex      // guards what follows, and the ConfigMaps in the tables
@@ -62,6 +63,9 @@ type configMapWatch struct {
 func (c *configMaps) begin(ctx context.Context) {
 	c.mu.Lock()
 	c.run = context.WithValue(ctx, optionalRequest{}, true)
+	for _, key := range c.pinned {
+		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
+	}
 	pending := c.follow() //nolint:contextcheck // it takes c.run, as later calls do
 	c.mu.Unlock()
 	patience, cancel := context.WithTimeout(ctx, namedPatience)
@@ -99,7 +103,10 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 
 // follow starts and ends watches, and returns those that are not settled. c.mu is held.
 func (c *configMaps) follow() (pending []<-chan struct{}) {
-	watched, left := shareWatches(c.wanted)
+	watched, left := shareWatches(slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned))
+	for _, key := range c.pinned {
+		watched[key] = struct{}{}
+	}
 	for key, w := range c.watches {
 		if _, stays := watched[key]; !stays {
 			w.cancel()
@@ -120,6 +127,8 @@ func (c *configMaps) follow() (pending []<-chan struct{}) {
 	}
 	return pending
 }
+
+func (c *configMaps) isPinned(key snapshot.Key) bool { return slices.Contains(c.pinned, key) }
 
 func (c *configMaps) leaveOut(left []snapshot.Key) {
 	if slices.Equal(left, c.leftOut) {
@@ -169,7 +178,7 @@ func (c *configMaps) watch(key snapshot.Key) *configMapWatch {
 		AddFunc: copyStore, DeleteFunc: copyStore, UpdateFunc: func(_, o any) { copyStore(o) },
 	})
 	// All three fail only on an informer that was started.
-	if err := errors.Join(err, informer.SetTransform(trimConfigMap), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
+	if err := errors.Join(err, informer.SetTransform(c.trim), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on ConfigMap %s: %v", key, err))
 	}
 	w.read = registration.HasSyncedChecker()
@@ -193,9 +202,9 @@ func (c *configMaps) take(key snapshot.Key, store cache.Store) {
 // forbidden adds a placeholder, unless an earlier version is known.
 func (c *configMaps) forbidden(key snapshot.Key) {
 	c.warned.Do(func() {
-		c.session.log.Warn("ConfigMaps that annotations name cannot be read", "err", read{verb: "watch", resource: "configmaps"}.advice())
+		c.session.log.Warn("named ConfigMaps cannot be read", "err", read{verb: "watch", resource: "configmaps"}.advice())
 	})
-	if !c.session.tables.has(identity{configMapKind, key}) {
+	if known := c.session.tables.snapshot().ConfigMap(key); known == nil || known.Unreadable != "" && !known.Forbidden {
 		c.put(&snapshot.ConfigMap{
 			Meta: snapshot.Meta{Key: key}, Forbidden: true,
 			Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator apply the output of 'headgate rbac'",
@@ -203,11 +212,14 @@ func (c *configMaps) forbidden(key snapshot.Key) {
 	}
 }
 
-func trimConfigMap(in any) (any, error) {
+func (c *configMaps) trim(in any) (any, error) {
 	o, ok := in.(*corev1.ConfigMap)
 	if !ok {
 		return in, nil
 	}
 	trimmed := snapshot.FromConfigMap(o)
+	if !c.isPinned(trimmed.Key) {
+		trimmed = trimmed.Bounded()
+	}
 	return &held{id: identity{configMapKind, trimmed.Key}, uid: o.UID, version: o.ResourceVersion, value: trimmed}, nil
 }

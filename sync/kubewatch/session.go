@@ -98,7 +98,7 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 	if s.client, err = kubernetes.NewForConfigAndClient(cluster, s.http); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
-	s.configMaps = &configMaps{session: s, watches: map[snapshot.Key]*configMapWatch{}}
+	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
 	s.named = &named{
 		client: s.client, log: s.log, tables: s.tables, memo: memo, changed: changed, failed: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{},

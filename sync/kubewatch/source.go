@@ -42,6 +42,8 @@ type Config struct {
 	// Secrets are read besides those of Namespaces, such as the default certificate. With no Namespaces
 	// they are read anyway, if they are of type kubernetes.io/tls.
 	Secrets []snapshot.Key
+	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
+	ConfigMaps []snapshot.Key
 	// Lease is the one that the edge hosts share: on it stands what Snapshot.Classless says. The zero value reads none.
 	Lease snapshot.Key
 	// Version stands in the User-Agent: "headgate/VERSION". "" means "dev".

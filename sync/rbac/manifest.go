@@ -52,6 +52,8 @@ func whyOf(role string) string {
 		return "Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
 	case classesRole:
 		return "What is required and belongs to no namespace."
+	case compatRole:
+		return "The ConfigMaps that the configuration names, and no others."
 	case edgeRole:
 		return "Everything that headgate does in this namespace."
 	default:

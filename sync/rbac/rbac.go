@@ -19,6 +19,8 @@ type Options struct {
 	Features []snapshot.Feature
 	// DefaultCertificate is namespace/name of a Secret that is read whatever the namespaces; "" means none.
 	DefaultCertificate string
+	// ConfigMaps are read by name, whatever the namespaces.
+	ConfigMaps []snapshot.Key
 	// Status reports that status and Events are written, by the host that holds the Lease.
 	Status                    bool
 	LeaseNamespace, LeaseName string
@@ -32,7 +34,7 @@ type Account struct{ Namespace, Name string }
 // From takes the options from a configuration. The account is the shipped one.
 func From(c config.Config) Options {
 	return Options{
-		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(),
+		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: c.ConfigMaps(),
 		Status: c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
 		Account: Account{Namespace: "headgate-system", Name: "headgate"},
 	}
@@ -64,6 +66,7 @@ const (
 	leaseRole    = "lease"
 	classesRole  = "classes"
 	edgeRole     = "edge"
+	compatRole   = "configmaps"
 	defaultRole  = "default-certificate"
 )
 
@@ -88,6 +91,12 @@ func Rules(o Options) []Rule {
 			}
 		}
 		rules = append(rules, defaultCertificate(o)...)
+	}
+	for _, key := range o.ConfigMaps {
+		rules = append(rules, Rule{
+			Why:       "A ConfigMap that compat.ingressNginx names.",
+			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, role: compatRole,
+		})
 	}
 	if o.Status {
 		rules = append(rules, lease(o)...)
