@@ -116,7 +116,7 @@ func golden(t *testing.T, name string, got []byte) {
 func TestJSON(t *testing.T) {
 	for name, s := range cases() {
 		t.Run(name, func(t *testing.T) {
-			out, err := json.MarshalIndent(s.normal(), "", "  ")
+			out, err := json.MarshalIndent(s.Normal(), "", "  ")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -194,7 +194,7 @@ func TestAsk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(healthy().normal(), got); diff != "" {
+	if diff := cmp.Diff(healthy().Normal(), got); diff != "" {
 		t.Errorf("status over the socket (-want +got):\n%s", diff)
 	}
 	info, err := os.Stat(filepath.Join(dir, "admin"))

@@ -233,7 +233,7 @@ func (*statusCollector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *statusCollector) Collect(out chan<- prometheus.Metric) {
-	s := c.status().normal()
+	s := c.status().Normal()
 	for _, m := range metricList() {
 		desc := m.desc()
 		m.read(s, func(label string, value float64) {

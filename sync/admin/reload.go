@@ -29,7 +29,7 @@ type Reconfiguration struct {
 	Pending string `json:"pending,omitempty"`
 }
 
-func (r Reconfiguration) normal() Reconfiguration {
+func (r Reconfiguration) Normal() Reconfiguration {
 	r.Reload, r.Restart, r.RestartVIP = append([]string{}, r.Reload...), append([]string{}, r.Restart...), append([]string{}, r.RestartVIP...)
 	return r
 }
@@ -64,7 +64,7 @@ func ReloadHandler(r Reloader) http.Handler {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
 		}
-		writeJSON(w, answer.normal())
+		writeJSON(w, answer.Normal())
 	})
 }
 

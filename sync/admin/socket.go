@@ -71,6 +71,8 @@ type Answers struct {
 	Accept http.Handler
 	// Reload answers GET and POST /v1/reload, LogLevel GET and PUT /v1/log-level; nil: neither can be changed.
 	Reload, LogLevel http.Handler
+	// API answers everything under /api/.
+	API http.Handler
 }
 
 // Serve answers until ctx ends; then it lets running requests finish for a second and removes the socket.
@@ -84,8 +86,8 @@ func (s *Socket) Close() error { return s.socket.Close() }
 // handler is read-only, but for what profiling costs, for accepting a loss, and for the configuration.
 func (a Answers) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().normal()) })
-	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().normal().Problems) })
+	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normal()) })
+	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normal().Problems) })
 	if a.Explain != nil {
 		mux.Handle("POST /v1/explain", a.Explain)
 	}
@@ -107,6 +109,9 @@ func (a Answers) handler() http.Handler {
 	}
 	if a.LogLevel != nil {
 		mux.Handle("/v1/log-level", a.LogLevel)
+	}
+	if a.API != nil {
+		mux.Handle("/api/", a.API)
 	}
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)

@@ -294,8 +294,8 @@ func seconds(s float64) time.Duration {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// normal gives the lists and maps that must not be null in JSON, and their order.
-func (s Status) normal() Status {
+// Normal gives the lists and maps that must not be null in JSON, and their order.
+func (s Status) Normal() Status {
 	if s.Reloads == nil {
 		s.Reloads = map[string]uint64{}
 	}

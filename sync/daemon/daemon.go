@@ -15,7 +15,9 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/sync/admin"
+	"headgate/sync/api"
 	"headgate/sync/assemble"
+	"headgate/sync/audit"
 	"headgate/sync/config"
 	"headgate/sync/externalname"
 	"headgate/sync/health"
@@ -57,6 +59,10 @@ type daemon struct {
 	metrics         *admin.Metrics
 	metricsListener net.Listener // nil when metrics are off
 
+	api    *api.Server
+	events *api.Events
+	trail  *audit.Trail
+
 	source   source
 	guard    *lossguard.Guard
 	resolver *externalname.Resolver
@@ -79,6 +85,7 @@ func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 		problems: kubestatus.NewProblemLog(room(log, "build")),
 		level:    new(slog.LevelVar), load: func() (config.Config, error) { return c, nil },
 		loaded: make(chan struct{}, 1),
+		events: api.NewEvents(),
 	}
 }
 
@@ -114,6 +121,7 @@ func (d *daemon) build(ctx context.Context) error {
 	d.guard = d.source.guarded(d.config, d.guardFile(), d.log)
 	d.lastGood = lastgood.New(d.paths.LastGood, room(d.log, "lastgood"))
 	d.buildLoop(binary)
+	d.buildAPI()
 	return nil
 }
 

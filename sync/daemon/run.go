@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 
 	"golang.org/x/sync/errgroup"
 
@@ -89,10 +90,12 @@ func (d *daemon) notifySystemd(ctx context.Context) error {
 }
 
 func (d *daemon) serveAdmin(ctx context.Context) error {
+	context.AfterFunc(ctx, d.events.Close)
 	return d.socket.Serve(ctx, admin.Answers{
 		Status: d.status, Explain: d.explain, Applied: difference.Handler(d.applied),
-		Peers: peers.Handler(d.control, d.upstreams), Reach: admin.ReachHandler(d.reachReport), Accept: admin.AcceptHandler(d.accept),
-		Reload: admin.ReloadHandler(d), LogLevel: loglevel.Handler(d.level, d.log),
+		Peers: peers.Handler(d.control, d.upstreams), Reach: admin.ReachHandler(d.reachReport), Accept: d.trail.Handler("accept", admin.AcceptHandler(d.accept)),
+		Reload: d.trail.Handler("reload", admin.ReloadHandler(d)), LogLevel: d.trail.Handler("setLogLevel", loglevel.Handler(d.level, d.log)),
+		API: http.HandlerFunc(d.localAPI),
 	})
 }
 

@@ -84,19 +84,22 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 				http.Error(w, err.Error(), http.StatusBadRequest)
 				return
 			}
-			set(level, l, log)
+			Set(level, l, log)
 		default:
 			w.Header().Set("Allow", "GET, PUT")
 			http.Error(w, "use GET or PUT", http.StatusMethodNotAllowed)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(Answer{name(level.Level())}) // a client that left needs no answer
+		_ = json.NewEncoder(w).Encode(Current(level)) // a client that left needs no answer
 	})
 }
 
-// set reports the change at both levels, so that a log that falls silent says why.
-func set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
+// Current names the level in force.
+func Current(level *slog.LevelVar) Answer { return Answer{name(level.Level())} }
+
+// Set reports the change at both levels, so that a log that falls silent says why.
+func Set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
 	before := name(level.Level())
 	if before == l {
 		return
@@ -123,6 +126,7 @@ func Ask(ctx context.Context, path string, wanted config.LogLevel) (config.LogLe
 	if err != nil {
 		return "", fmt.Errorf("make request: %w", err)
 	}
+	socket.Introduce(request)
 	res, err := socket.Client(path, timeout).Do(request)
 	if err != nil {
 		return "", fmt.Errorf("%w on %s: %s", ErrUnreachable, path, advice(err))

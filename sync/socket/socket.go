@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -120,7 +121,7 @@ func open(err error) error {
 // Serve runs an HTTP server on l until ctx ends; then running requests have a second, and it returns nil. It has no write
 // deadline: a CPU profile takes its time.
 func Serve(ctx context.Context, l net.Listener, h http.Handler) error {
-	server := &http.Server{Handler: h, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10}
+	server := &http.Server{Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10}
 	ended := make(chan error, 1) // so that the goroutine ends even when nobody reads
 	go func() { ended <- server.Serve(l) }()
 	select {
@@ -153,7 +154,8 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 type Question struct {
 	Socket  string
 	Method  string
-	Path    string        // with its query: "/v1/status"
+	Path    string // with its query: "/v1/status"
+	Header  http.Header
 	Body    io.Reader     // nil: none
 	Timeout time.Duration // of the whole; 0: none but that of ctx
 	Most    int64         // bytes of the answer that are read
@@ -165,6 +167,8 @@ func Ask(ctx context.Context, q Question) (int, []byte, error) {
 	if err != nil {
 		return 0, nil, fmt.Errorf("make request: %w", err)
 	}
+	maps.Copy(request.Header, q.Header)
+	Introduce(request)
 	res, err := Client(q.Socket, q.Timeout).Do(request)
 	if err != nil {
 		return 0, nil, err

@@ -1,0 +1,46 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"slices"
+)
+
+// Role says what a caller may do. Each includes those before it.
+type Role string
+
+// The roles.
+const (
+	Anonymous Role = ""       // may log in
+	Viewer    Role = "viewer" // may read
+	Admin     Role = "admin"  // may steer and apply manifests
+	Local     Role = "local"  // came through the admin socket, and may issue credentials
+)
+
+func (r Role) includes(other Role) bool {
+	order := []Role{Anonymous, Viewer, Admin, Local}
+	return slices.Index(order, r) >= slices.Index(order, other)
+}
+
+// Caller is who makes a request.
+type Caller struct {
+	Name string `json:"name"`
+	Role Role   `json:"role"`
+	// Revoked reports whether the credential has become invalid since; nil if it cannot.
+	Revoked func() bool `json:"-"`
+}
+
+// Exchange is the HTTP side of a call, for the few handlers that need it.
+type Exchange struct {
+	Caller  Caller
+	Request *http.Request
+	Header  http.Header // of the answer
+}
+
+type exchangeKey struct{}
+
+// ExchangeOf returns the exchange that a handler was called for.
+func ExchangeOf(ctx context.Context) Exchange {
+	e, _ := ctx.Value(exchangeKey{}).(Exchange)
+	return e
+}

@@ -1,0 +1,156 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	maxBodyBytes      = 16 << 20
+	maxAnonymousBytes = 4 << 10
+	transferTime      = time.Minute // for an answer or an event
+	bodyName          = "Body"
+)
+
+const inPath, inQuery, inHeader = "path", "query", "header"
+
+// Input describes the struct that a handler takes. A field with the tag path, query or header is a parameter: a string, a bool or
+// an integer that is not negative; the tag doc describes it. A field named Body is decoded from JSON, unless it is of type YAML.
+type Input struct {
+	Parameters []Parameter
+	Body       reflect.Type // nil: none
+	whole      reflect.Type
+}
+
+// YAML is a body that is handed over as it came. It is never recorded.
+type YAML []byte
+
+// Parameter is a value in the path, the query or a header.
+type Parameter struct {
+	Name, In, Doc string
+	Type          reflect.Type
+	index         []int
+}
+
+func inputOf(t reflect.Type) Input {
+	input := Input{whole: t}
+	for _, f := range reflect.VisibleFields(t) {
+		if f.Name == bodyName {
+			input.Body = f.Type
+		}
+		for _, in := range []string{inPath, inQuery, inHeader} {
+			if name := f.Tag.Get(in); name != "" {
+				input.Parameters = append(input.Parameters, Parameter{Name: name, In: in, Doc: f.Tag.Get("doc"), Type: f.Type, index: f.Index})
+			}
+		}
+	}
+	return input
+}
+
+// Raw reports whether the body is of type YAML.
+func (i Input) Raw() bool { return i.Body == reflect.TypeFor[YAML]() }
+
+// parse fills the parameters of in. An unknown one is refused: a misspelled dryRun must not apply anything.
+func (i Input) parse(r *http.Request, in reflect.Value) error {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return badRequest("the query cannot be read: %v", err)
+	}
+	var known []string
+	for _, p := range i.Parameters {
+		var text string
+		switch p.In {
+		case inPath:
+			text = r.PathValue(p.Name)
+		case inHeader:
+			text = r.Header.Get(p.Name)
+		default:
+			known = append(known, p.Name)
+			if text = query.Get(p.Name); text == "" && query.Has(p.Name) && p.Type.Kind() == reflect.Bool {
+				text = "true"
+			}
+		}
+		if err := p.set(in.FieldByIndex(p.index), text); err != nil {
+			return err
+		}
+	}
+	for name := range query {
+		if !slices.Contains(known, name) {
+			return badRequest("the parameter %q is not known: this operation takes [%s]", name, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+func (p Parameter) set(field reflect.Value, text string) error {
+	switch {
+	case text == "":
+	case field.Kind() == reflect.String:
+		field.SetString(text)
+	case field.Kind() == reflect.Bool:
+		b, err := strconv.ParseBool(text)
+		if err != nil {
+			return badRequest("%s: %q is not a boolean: write true or false", p.Name, text)
+		}
+		field.SetBool(b)
+	default:
+		n, err := strconv.ParseUint(text, 10, p.Type.Bits()-1)
+		if err != nil {
+			return badRequest("%s: %q is not a valid number: write a whole number from 0", p.Name, text)
+		}
+		field.Set(reflect.ValueOf(n).Convert(p.Type))
+	}
+	return nil
+}
+
+// readBody fills the body of in. An empty one leaves the zero value.
+func (i Input) readBody(w http.ResponseWriter, r *http.Request, in reflect.Value, most int64) error {
+	if i.Body == nil {
+		return nil
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
+	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+		return Errorf(http.StatusRequestEntityTooLarge, "the body is larger than %d bytes", most)
+	}
+	switch {
+	case err != nil:
+		return badRequest("the body cannot be read: %v", err)
+	case i.Raw():
+		in.FieldByName(bodyName).SetBytes(body)
+	case len(body) > 0:
+		decoder := json.NewDecoder(bytes.NewReader(body))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(in.FieldByName(bodyName).Addr().Interface()); err != nil {
+			return badRequest("the body is not the JSON that %s/openapi.json describes: %v", Prefix, err)
+		}
+		if decoder.More() {
+			return badRequest("the body holds more than one JSON value: send one")
+		}
+	}
+	return nil
+}
+
+// describe puts in into words for the audit trail.
+func (i Input) describe(in reflect.Value) string {
+	var words []string
+	for _, p := range i.Parameters {
+		if value := in.FieldByIndex(p.index); !value.IsZero() {
+			words = append(words, fmt.Sprintf("%s=%v", p.Name, value))
+		}
+	}
+	if i.Body != nil && !i.Raw() && !in.FieldByName(bodyName).IsZero() {
+		body, _ := json.Marshal(in.FieldByName(bodyName).Interface()) // it was decoded from JSON
+		words = append(words, string(body))
+	}
+	return strings.Join(words, " ")
+}

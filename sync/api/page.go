@@ -1,0 +1,49 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+const defaultLimit, maxLimit = 100, 1000
+
+// Paging holds the parameters of every list. Embed it in the input of an operation.
+type Paging struct {
+	Q      string `query:"q" doc:"Words that an item must all contain, in any case."`
+	Limit  int    `query:"limit" doc:"Most items to return: 100 by default, never more than 1000."`
+	Offset int    `query:"offset" doc:"Items to skip: the value of next in the previous page."`
+}
+
+// Page is a part of a list.
+type Page[T any] struct {
+	Items []T `json:"items" nullable:"false"`
+	Total int `json:"total"`          // of the items that match, on all pages
+	Next  int `json:"next,omitempty"` // offset of the next page; left out on the last
+}
+
+// Paginate filters items and cuts one page out of them. text gives what Q is searched in; nil ignores Q.
+func Paginate[T any](p Paging, items []T, text func(T) string) Page[T] {
+	limit := min(cmp.Or(p.Limit, defaultLimit), maxLimit)
+	words := strings.Fields(strings.ToLower(p.Q))
+	slices.Sort(words)
+	words = slices.Compact(words)
+	page := Page[T]{Items: []T{}}
+	for _, item := range items {
+		if text != nil && len(words) > 0 && !containsAll(strings.ToLower(text(item)), words) {
+			continue
+		}
+		if page.Total >= p.Offset && len(page.Items) < limit {
+			page.Items = append(page.Items, item)
+		}
+		page.Total++
+	}
+	if end := p.Offset + len(page.Items); end < page.Total {
+		page.Next = end
+	}
+	return page
+}
+
+func containsAll(text string, words []string) bool {
+	return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
+}

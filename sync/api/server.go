@@ -1,0 +1,144 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"reflect"
+	"strings"
+	"time"
+
+	"headgate/sync/audit"
+)
+
+// steerTime bounds an operation that changes something.
+const steerTime = 30 * time.Second
+
+// Server answers the operations of a table.
+type Server struct {
+	mux   *http.ServeMux
+	trail *audit.Trail
+}
+
+// NewServer panics if two operations have the same route.
+func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
+	s := &Server{mux: http.NewServeMux(), trail: trail}
+	for _, o := range table {
+		if !o.IsEvent() {
+			s.mux.HandleFunc(o.Method+" "+Prefix+o.Path, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, o) })
+		}
+	}
+	s.mux.Handle("GET "+Prefix+Stream().Path, newStreams(table, events))
+	s.mux.HandleFunc("/", s.unknown)
+	return s
+}
+
+// Serve answers a request of a caller.
+func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
+	w.Header().Set("Cache-Control", "no-store")
+	s.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), exchangeKey{}, Exchange{Caller: c, Request: r, Header: w.Header()})))
+}
+
+func (s *Server) answer(w http.ResponseWriter, r *http.Request, o Operation) {
+	caller := ExchangeOf(r.Context()).Caller
+	in := reflect.New(o.Input.whole).Elem()
+	out, err := o.run(w, r, caller, in)
+	if o.audited && caller.Role != Anonymous { // strangers must not be able to fill the journal
+		e := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.describe(in)}
+		if err != nil {
+			e.Error = asError(err).Message // the details may quote a manifest
+		} else if told, ok := out.(interface{ Outcome() string }); ok {
+			e.Detail += " " + told.Outcome()
+		}
+		s.trail.Record(r.Context(), e)
+	}
+	if err != nil {
+		WriteError(w, err)
+		return
+	}
+	writeJSON(w, http.StatusOK, out)
+}
+
+func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in reflect.Value) (any, error) {
+	if err := o.admit(r, caller, in); err != nil {
+		return nil, err
+	}
+	most := int64(maxBodyBytes)
+	if caller.Role == Anonymous {
+		most = maxAnonymousBytes
+	}
+	if err := o.Input.readBody(w, r, in, most); err != nil {
+		return nil, err
+	}
+	if !o.audited {
+		return o.call(r.Context(), in)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), steerTime)
+	defer cancel()
+	return o.call(ctx, in)
+}
+
+// admit checks the caller's role and parses the parameters into in.
+func (o Operation) admit(r *http.Request, caller Caller, in reflect.Value) error {
+	err := o.Input.parse(r, in)
+	switch {
+	case caller.Role.includes(o.Needs):
+		return err
+	case caller.Role == Anonymous:
+		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")
+	case o.Needs == Local:
+		return Errorf(http.StatusForbidden, "%s is served on the admin socket only: run the command on the host", o.ID)
+	}
+	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.Needs, caller.Role)
+}
+
+// unknown answers as ServeMux would, but in JSON.
+func (s *Server) unknown(w http.ResponseWriter, r *http.Request) {
+	var allowed []string
+	other := r.Clone(r.Context())
+	for _, other.Method = range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
+		if _, pattern := s.mux.Handler(other); pattern != "/" {
+			allowed = append(allowed, other.Method)
+		}
+	}
+	if len(allowed) == 0 {
+		WriteError(w, Errorf(http.StatusNotFound, "no such operation: %s/openapi.json lists them", Prefix))
+		return
+	}
+	w.Header().Set("Allow", strings.Join(allowed, ", "))
+	WriteError(w, Errorf(http.StatusMethodNotAllowed, "this path does not take %s: use %s", r.Method, strings.Join(allowed, " or ")))
+}
+
+func asError(err error) *Error {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e
+	}
+	return &Error{Status: http.StatusInternalServerError, Message: err.Error()}
+}
+
+// WriteError answers with an Error.
+func WriteError(w http.ResponseWriter, err error) {
+	e := asError(err)
+	if e.Status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Bearer realm="headgate"`)
+	}
+	writeJSON(w, e.Status, e)
+}
+
+func writeJSON(w http.ResponseWriter, status int, v any) {
+	body, err := json.Marshal(v)
+	if err != nil {
+		WriteError(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	limitWrite(w)
+	w.WriteHeader(status)
+	_, _ = w.Write(append(body, '\n')) // a client that left needs no answer
+}
+
+// limitWrite keeps a client that reads nothing from holding its connection for ever.
+func limitWrite(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTime)) // fails only without a connection
+}

@@ -1,0 +1,145 @@
+// Package spec describes a table of operations as an OpenAPI document and as TypeScript types. Both come from the Go types, by
+// the rules of encoding/json, so neither can differ from what is sent. `make generate` writes them, and the daemon serves the first.
+package spec
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+)
+
+const components = "#/components/schemas/"
+
+// schema is a Schema Object of OpenAPI 3.0.
+type schema struct {
+	Ref        string             `json:"$ref,omitempty"`
+	AllOf      []*schema          `json:"allOf,omitempty"`
+	Type       string             `json:"type,omitempty"`
+	Format     string             `json:"format,omitempty"`
+	Nullable   bool               `json:"nullable,omitempty"`
+	Items      *schema            `json:"items,omitempty"`
+	Properties map[string]*schema `json:"properties,omitempty"`
+	Values     *schema            `json:"additionalProperties,omitempty"`
+	Required   []string           `json:"required,omitempty"`
+
+	order []string // of Properties, as in the struct
+}
+
+// registry holds the schemas of named structs.
+type registry map[string]*schema
+
+// of describes every value of t.
+func (r registry) of(t reflect.Type) *schema {
+	s := r.notNull(t)
+	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Map {
+		if s.Ref != "" {
+			s = &schema{AllOf: []*schema{s}}
+		}
+		s.Nullable = true
+	}
+	return s
+}
+
+// notNull describes the values of t other than nil.
+func (r registry) notNull(t reflect.Type) *schema {
+	zero := reflect.Zero(t)
+	switch k := t.Kind(); {
+	case k == reflect.Pointer:
+		return r.notNull(t.Elem())
+	case t == reflect.TypeFor[time.Time]():
+		return &schema{Type: "string", Format: "date-time"}
+	case k == reflect.Interface, t.Implements(reflect.TypeFor[json.Marshaler]()):
+		return &schema{Nullable: true}
+	case k == reflect.String, t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
+		return &schema{Type: "string"}
+	case k == reflect.Bool:
+		return &schema{Type: "boolean"}
+	case zero.CanInt(), zero.CanUint():
+		return &schema{Type: "integer", Format: "int64"}
+	case zero.CanFloat():
+		return &schema{Type: "number", Format: "double"}
+	case k == reflect.Slice && t.Elem() == reflect.TypeFor[byte]():
+		return &schema{Type: "string", Format: "byte"}
+	case k == reflect.Slice, k == reflect.Array:
+		return &schema{Type: "array", Items: r.of(t.Elem())}
+	case k == reflect.Map:
+		return &schema{Type: "object", Values: r.of(t.Elem())}
+	case t.Name() == "":
+		return r.object(t)
+	}
+	name := nameOf(t)
+	if _, known := r[name]; !known {
+		r[name] = nil // a type may contain itself
+		r[name] = r.object(t)
+	}
+	return &schema{Ref: components + name}
+}
+
+// body describes a request, in which every field may be left out.
+func (r registry) body(t reflect.Type) *schema {
+	s := r.object(t)
+	s.Required = nil
+	return s
+}
+
+func (r registry) object(t reflect.Type) *schema {
+	s := &schema{Type: "object", Properties: map[string]*schema{}}
+	var embedded []reflect.Type
+	for f := range t.Fields() {
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if f.Anonymous && name == "" && pointee(f.Type).Kind() == reflect.Struct {
+			embedded = append(embedded, f.Type)
+			continue
+		}
+		if name == "-" || !f.IsExported() {
+			continue
+		}
+		name = cmp.Or(name, f.Name)
+		s.order = append(s.order, name)
+		optional := strings.Contains(options, "omit")
+		if s.Properties[name] = r.of(f.Type); optional || f.Tag.Get("nullable") == "false" {
+			s.Properties[name] = r.notNull(f.Type)
+		}
+		if !optional {
+			s.Required = append(s.Required, name)
+		}
+	}
+	for _, e := range embedded {
+		inner := r.object(pointee(e))
+		for _, name := range inner.order {
+			if s.Properties[name] != nil {
+				continue // the outer field hides it
+			}
+			s.order, s.Properties[name] = append(s.order, name), inner.Properties[name]
+			if e.Kind() != reflect.Pointer && slices.Contains(inner.Required, name) {
+				s.Required = append(s.Required, name)
+			}
+		}
+	}
+	return s
+}
+
+func pointee(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
+}
+
+// nameOf gives AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
+func nameOf(t reflect.Type) string {
+	words := path.Base(t.PkgPath()) + "." + t.Name()
+	if generic, argument, found := strings.Cut(t.Name(), "["); found {
+		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
+	}
+	var name strings.Builder
+	for word := range strings.SplitSeq(words, ".") {
+		name.WriteString(strings.ToUpper(word[:1]) + word[1:])
+	}
+	return name.String()
+}

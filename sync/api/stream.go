@@ -1,0 +1,185 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	maxStreams = 64
+	heartbeat  = 15 * time.Second // below the read timeout of proxies
+)
+
+type streamInput struct {
+	Types string `query:"types" doc:"Types of events to send, separated by commas; all by default."`
+	After uint64 `header:"Last-Event-ID" doc:"Continue after this event."`
+}
+
+// Stream describes the operation that sends the events.
+func Stream() Operation {
+	return Operation{
+		ID: "streamEvents", Summary: "Follow changes as server-sent events.", Method: http.MethodGet, Path: "/events", Needs: Viewer,
+		Input: inputOf(reflect.TypeFor[streamInput]()),
+	}
+}
+
+// streams serves Stream.
+type streams struct {
+	events *Events
+	topics map[string]*topic
+	open   atomic.Int32
+}
+
+func newStreams(table []Operation, events *Events) *streams {
+	s := &streams{events: events, topics: map[string]*topic{Reset().ID: {}}}
+	for _, o := range table {
+		if o.IsEvent() {
+			s.topics[o.ID] = &topic{Operation: o}
+		}
+	}
+	return s
+}
+
+func (s *streams) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var in streamInput
+	caller := ExchangeOf(r.Context()).Caller
+	if err := Stream().admit(r, caller, reflect.ValueOf(&in).Elem()); err != nil {
+		WriteError(w, err)
+		return
+	}
+	wanted, err := s.choose(in.Types)
+	if err != nil {
+		WriteError(w, err)
+		return
+	}
+	defer s.open.Add(-1)
+	if s.open.Add(1) > maxStreams {
+		WriteError(w, Errorf(http.StatusTooManyRequests, "%d event streams are open: close one", maxStreams))
+		return
+	}
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("X-Accel-Buffering", "no")
+	if r.Method == http.MethodHead {
+		return
+	}
+	s.follow(r.Context(), wanted, cmp.Or(in.After, s.events.newest()), func(frames string) bool {
+		if caller.Revoked != nil && caller.Revoked() {
+			return false
+		}
+		limitWrite(w)
+		_, err := io.WriteString(w, frames)
+		return err == nil && http.NewResponseController(w).Flush() == nil
+	})
+}
+
+func (s *streams) choose(types string) (map[string]*topic, error) {
+	if types == "" {
+		return s.topics, nil
+	}
+	wanted := map[string]*topic{}
+	for name := range strings.SplitSeq(types+","+Reset().ID, ",") {
+		if wanted[name] = s.topics[name]; wanted[name] == nil {
+			return nil, badRequest("types: %q is not known: write some of %s", name, strings.Join(slices.Sorted(maps.Keys(s.topics)), ","))
+		}
+	}
+	return wanted, nil
+}
+
+// follow sends the wanted events after the one with the ID last, until send returns false.
+func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uint64, send func(frames string) bool) {
+	var polls sync.WaitGroup
+	defer polls.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	polled := make(chan string)
+	for _, t := range wanted {
+		if t.poll != nil {
+			polls.Go(func() { t.watch(ctx, polled) })
+		}
+	}
+	beat := time.NewTicker(heartbeat)
+	defer beat.Stop()
+	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", last)
+	for {
+		events, arrived := s.events.after(last)
+		for _, e := range events {
+			if last = e.id; wanted[e.name] != nil {
+				frames += fmt.Sprintf("id: %d\n%s", e.id, frame(e.name, e.data))
+			}
+		}
+		if frames != "" && !send(frames) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.events.closed:
+			return
+		case <-arrived:
+			frames = ""
+		case frames = <-polled:
+		case <-beat.C:
+			frames = ":\n\n"
+		}
+	}
+}
+
+func frame(name string, data any) string {
+	text, err := json.Marshal(data)
+	if err != nil {
+		return fmt.Sprintf(": %s cannot be encoded: %q\n\n", name, err)
+	}
+	return fmt.Sprintf("event: %s\ndata: %s\n\n", name, text)
+}
+
+// topic is a type of event. If it is polled, all streams share its latest value.
+type topic struct {
+	Operation
+	mu    sync.Mutex
+	frame string
+	due   time.Time
+}
+
+func (t *topic) watch(ctx context.Context, frames chan<- string) {
+	var sent string
+	for {
+		current, due := t.current(ctx)
+		if current != sent && current != "" {
+			select {
+			case frames <- current:
+				sent = current
+			case <-ctx.Done():
+				return
+			}
+		}
+		select {
+		case <-time.After(time.Until(due)):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *topic) current(ctx context.Context) (string, time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !time.Now().Before(t.due) {
+		t.frame = ""
+		if value, err := t.poll(ctx); err == nil {
+			t.frame = frame(t.ID, value)
+		}
+		t.due = time.Now().Add(t.interval)
+	}
+	return t.frame, t.due
+}
