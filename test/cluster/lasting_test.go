@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"encoding/json"
-	"fmt"
 	"testing"
 	"time"
 
@@ -43,6 +42,7 @@ func TestALastingProblemIsSeenAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	want := []string{"Warning BackendNotFound 5: " + old.Message, "Warning Unsupported 1: " + young.Message}
 	for _, name := range []string{"host-2", "host-1"} { // each is a change of the leader, and the second a restart
 		e.stop()
 		e = newEdge(t, kubeconfig, name, nil)
@@ -50,23 +50,7 @@ func TestALastingProblemIsSeenAgain(t *testing.T) {
 		e.leads(t)
 		third := problemOf(i, problem.HostConflict, "seen by "+name)
 		e.setProblems(old, young, third)
-		harness.Eventually(t, soon, func() error { // the last one is told
-			for _, line := range events(t, c, shop, i.UID) {
-				if line == "Warning HostConflict 1: "+third.Message {
-					return nil
-				}
-			}
-			return fmt.Errorf("%q is not told", third.Message)
-		})
-	}
-	e.setProblems(old, young)
-	counts := map[string]bool{}
-	for _, line := range events(t, c, shop, i.UID) {
-		counts[line] = true
-	}
-	for _, want := range []string{"Warning BackendNotFound 5: " + old.Message, "Warning Unsupported 1: " + young.Message} {
-		if !counts[want] {
-			t.Errorf("no %q in %v", want, counts)
-		}
+		want = append(want, "Warning HostConflict 1: "+third.Message)
+		hasEvents(t, c, shop, i.UID, want...)
 	}
 }

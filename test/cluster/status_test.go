@@ -77,10 +77,12 @@ func events(t *testing.T, c *harness.Cluster, namespace, uid string) []string {
 	return lines
 }
 
+// hasEvents ignores the order: Events that are due together are written in any.
 func hasEvents(t *testing.T, c *harness.Cluster, namespace, uid string, want ...string) {
 	t.Helper()
+	want = slices.Sorted(slices.Values(want))
 	harness.Eventually(t, soon, func() error {
-		if got := events(t, c, namespace, uid); !slices.Equal(got, want) {
+		if got := slices.Sorted(slices.Values(events(t, c, namespace, uid))); !slices.Equal(got, want) {
 			return fmt.Errorf("events\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 		}
 		return nil

@@ -281,19 +281,18 @@ func TestWorkerRespawn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p.eventually("new workers report", func() error {
-		for _, w := range p.state().Workers {
-			if w.PID != old[0] && w.PID != old[1] && w.Revision == 1 {
-				return nil
+	p.eventually("only new workers report", func() error {
+		workers := p.state().Workers
+		for _, w := range workers {
+			if slices.Contains(old, w.PID) || w.Revision != 1 {
+				return fmt.Errorf("%+v", workers)
 			}
 		}
-		return fmt.Errorf("%+v", p.state().Workers)
-	})
-	for _, w := range p.state().Workers {
-		if slices.Contains(old, w.PID) {
-			t.Errorf("worker %d is dead and told of", w.PID)
+		if len(workers) != len(old) {
+			return fmt.Errorf("%+v", workers)
 		}
-	}
+		return nil
+	})
 	if got := p.get("a.test", "/"); got.status != 200 {
 		t.Errorf("%d", got.status)
 	}
