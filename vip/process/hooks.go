@@ -122,7 +122,10 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 }
 
 func startNormally(cmd *exec.Cmd) error {
-	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0); err != nil {
+	scheduling.Lock()
+	err := unix.SchedSetAttr(0, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0)
+	scheduling.Unlock()
+	if err != nil {
 		return fmt.Errorf("leave the real-time scheduler: %w", err)
 	}
 	return cmd.Start()

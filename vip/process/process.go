@@ -366,7 +366,7 @@ func (p *Process) Run(ctx context.Context) error {
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)
 	}
 	stages.Go(second, g, endThird, runs...)
-	stages.Go(third, g, func() {}, p.serveSocket, p.serveMetrics)
+	stages.Go(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
 	err := g.Wait()
 	if closeErr := p.close(); err == nil {
 		err = closeErr

@@ -28,17 +28,27 @@ func Realtime() error {
 	return nil
 }
 
-func realtimeThreads() (bool, error) {
-	threads, err := os.ReadDir("/proc/self/task")
+func threads() ([]int, error) {
+	entries, err := os.ReadDir("/proc/self/task")
 	if err != nil {
-		return false, fmt.Errorf("list the threads: %w", err)
+		return nil, fmt.Errorf("list the threads: %w", err)
+	}
+	var ids []int
+	for _, entry := range entries {
+		if id, err := strconv.Atoi(entry.Name()); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
+
+func realtimeThreads() (bool, error) {
+	ids, err := threads()
+	if err != nil {
+		return false, err
 	}
 	changed := false
-	for _, t := range threads {
-		id, err := strconv.Atoi(t.Name())
-		if err != nil {
-			continue
-		}
+	for _, id := range ids {
 		have, err := unix.SchedGetAttr(id, 0)
 		if err == nil && have.Policy == unix.SCHED_RR {
 			continue
