@@ -130,6 +130,7 @@ func profilesOf(m *model.Model) []model.Profile {
 func (c conf) profile(w *writer, p profile) {
 	w.block(func() {
 		c.stepPhases(w, p)
+		c.fullDisk(w, p)
 		c.inspect(w, p)
 		c.directives(w, p)
 	}, "location", literal("@"+p.Name()))

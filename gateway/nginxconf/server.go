@@ -32,17 +32,23 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	if c.settings.StrictAnswers {
 		w.lines(`header_filter_by_lua_block { headgate.check_answer() }`)
 	}
-	w.lines("error_page 502 = @headgate_refused;")
+	w.lines(refusedPage)
 	if !c.trusts() {
 		requestHeaders(w, slices.Concat(c.peerHeaders(), cleared()))
 	}
-	w.block(func() { c.directives(w, c.standard) }, "location /")
+	w.block(func() {
+		c.fullDisk(w, c.standard)
+		c.directives(w, c.standard)
+	}, "location /")
 	for _, p := range c.profiles {
 		c.profile(w, p)
 	}
 	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
 	c.stepLocations(w)
+	c.fullDiskLocation(w)
 }
+
+const refusedPage = literal("error_page 502 = @headgate_refused;")
 
 // refusedRetry gives the client the error that there was: where the balancer refuses a retry, nginx knows none but 502
 // (ngx_http_upstream_connect, NGX_BUSY). The balancer marks those that followed a time-out (peers.lua, TIMED_OUT).

@@ -19,7 +19,7 @@ local KIB = 1024
 --- Smaller bodies are not counted: there are at most as many as connections.
 _M.SMALL = 64 * KIB
 -- What is set aside for a body whose length nobody knows before its end. Most are small; a longer
--- one is bounded by the limit of its path and the free part of the disk.
+-- one is counted as it grows (growing_bodies.lua).
 local UNKNOWN = KIB * KIB
 local FREE_SHARE = 20
 local ALL = "bodies"
@@ -37,13 +37,14 @@ end
 
 --- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
 --   counters: see shared_counters.lua; free: function() bytes that may be written; place:
---   function() names the request at hand; ends: leave() will be called for each request
+--   function() names the request at hand; ends: leave() will be called for each request; watch:
+--   see growing_bodies.lua
 function _M.new(o)
     return setmetatable({
         most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
-        ends = o.ends,
+        ends = o.ends, watch = o.watch,
         -- By place, of the requests in flight: KiB, and the counters that count them.
-        sizes = {}, all = {}, hosts = {}, count = 0,
+        sizes = {}, all = {}, hosts = {}, count = 0, outgrown = {},
         -- KiB of this worker, by counter.
         mine = {},
     }, mt)
@@ -58,6 +59,44 @@ end
 
 local function sum(self, counter)
     return counter and self.counters:sum(counter) or 0
+end
+
+--- Is a host beyond its share, now that a body of n KiB is counted?
+local function exceeds(self, all, own, n)
+    self.counters:fence()
+    return sum(self, own) > self.space - (sum(self, all) - n)
+end
+
+--- Count what has come of a body of unknown length.
+-- @treturn boolean false: there is no room for it
+local function grow(self, place, bytes, complete)
+    local n, before = ceil(bytes / KIB), self.sizes[place]
+    if bytes <= UNKNOWN then
+        return true
+    end
+    local fits = complete or self.free() > 0
+    if before then
+        local all, own = self.all[place], self.hosts[place]
+        add(self, all, n - before)
+        add(self, own, n - before)
+        fits = complete or fits and not exceeds(self, all, own, n)
+        if not fits then -- its file goes at once, and others need not be stopped for it
+            add(self, all, -n)
+            add(self, own, -n)
+        end
+        self.sizes[place], self.outgrown[place] = fits and n or 0, not fits or nil
+    end
+    return fits
+end
+
+local function watch(self)
+    local place = self.place()
+    self.watch(function(bytes, complete) return grow(self, place, bytes, complete) end)
+end
+
+--- Did the request at hand fail for want of room?
+function _M:lacked_room()
+    return self.outgrown[self.place()]
 end
 
 --- Ask for room.
@@ -75,6 +114,9 @@ function _M:enter(host, length, most, profile)
         return true -- nginx answers 413, and reads nothing of it
     end
     if length < 0 then
+        if self.watch and (not most or most > UNKNOWN) then
+            watch(self)
+        end
         length = min(most or UNKNOWN, UNKNOWN)
     end
     if length <= _M.SMALL then
@@ -91,9 +133,7 @@ function _M:enter(host, length, most, profile)
     local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
     add(self, all, n)
     add(self, own, n)
-    self.counters:fence()
-    local taken = sum(self, all)
-    if sum(self, own) > self.space - (taken - n) then
+    if exceeds(self, all, own, n) then
         add(self, all, -n)
         add(self, own, -n)
         return false
@@ -114,6 +154,7 @@ function _M:leave()
         add(self, self.all[place], -n)
         add(self, self.hosts[place], -n)
         self.sizes[place], self.all[place], self.hosts[place] = nil, nil, nil
+        self.outgrown[place] = nil
         self.count = self.count - 1
     end
 end

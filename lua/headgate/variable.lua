@@ -36,6 +36,18 @@ function _M.reader(var)
     end
 end
 
+--- Read a variable of another request than the one at hand. The caller must know that it exists.
+-- @treturn string|nil nil also where it is empty
+function _M.of(request, text)
+    local name = ffi.new("headgate_name", #text, text, ffi.C.ngx_hash_key(text, #text))
+    local value = ffi.C.ngx_http_get_variable(request, name, name.hash)
+    if value == nil or band(value.bits, NOT_FOUND) ~= 0 or band(value.bits, LENGTH) == 0 then
+        return nil
+    end
+    value = ffi_string(value.data, band(value.bits, LENGTH))
+    return value
+end
+
 --- Read variables from nginx itself. The first read of each name is compared with that of ngx.var:
 -- in an nginx whose values look otherwise, that one is used for ever.
 -- @tparam table o var: ngx.var; get_request: of resty.core.base; nginx: its functions (ffi.C)

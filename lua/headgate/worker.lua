@@ -21,6 +21,7 @@ local errors = require "headgate.errors"
 local explain = require "headgate.explain"
 local forwarding = require "headgate.forwarding"
 local framing = require "headgate.framing"
+local growing_bodies = require "headgate.growing_bodies"
 local handover = require "headgate.handover"
 local heap = require "headgate.heap"
 local load_number = require "headgate.load_number"
@@ -174,7 +175,7 @@ local distrust = forwarding.new({
 
 local own_bodies = config.body_space and bodies.new({
     space = config.body_space, most = config.body_most, counters = own_counters,
-    place = handed.place,
+    place = handed.place, watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request }),
     ends = config.log_phase,
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
@@ -260,6 +261,11 @@ _M.run_steps, _M.filter_steps, _M.end_steps = own_steps.run, own_steps.header, o
 
 --- rewrite_by_lua of their error pages: function(status).
 _M.error_page = own_steps.error
+
+--- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.
+function _M.failed()
+    return ngx.exit(own_bodies:lacked_room() and 507 or 500)
+end
 
 --- log_by_lua of routes with steps.
 function _M.log_steps()

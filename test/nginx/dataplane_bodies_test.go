@@ -117,3 +117,41 @@ func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// dpEndless is a body that never ends: a first part at once, and then a trickle.
+type dpEndless struct{ first int }
+
+func (e *dpEndless) Read(b []byte) (int, error) {
+	if e.first <= 0 {
+		time.Sleep(20 * time.Millisecond) // a slow client
+		b = b[:min(len(b), 8<<10)]
+	}
+	e.first -= len(b)
+	return len(b), nil
+}
+
+// TestGrowingBodiesAreCounted: a body of unknown length that is within the limit of its path is stopped when the room is used up.
+func TestGrowingBodiesAreCounted(t *testing.T) {
+	settings := dpSettings()
+	settings.RequestMetrics, settings.BodySpaceBytes = true, 4<<20
+	route := dpRoute(model.PathPrefix, "/", "d/a/80")
+	route.Profile, route.MaxBodyBytes = model.Profile{BodyClass: model.Body256M}, 200<<20
+	p := dpStart(t, settings, route.Profile)
+	p.diskFills = true
+	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}
+	p.model.Hosts = []*model.Host{dpHost("a.test", route)}
+	p.push()
+	for _, http2 := range []bool{false, true} {
+		r := dpRequest{host: "a.test", path: "/", method: "POST", tls: http2, http2: http2, body: &dpEndless{first: 5 << 20}}
+		if got := p.do(r); got.status != 507 {
+			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.status)
+		}
+		p.eventually("there is room again", func() error {
+			r.body = io.LimitReader(&dpEndless{first: 2 << 20}, 2<<20+100<<10)
+			if got := p.do(r); got.status != 200 {
+				return fmt.Errorf("%d", got.status)
+			}
+			return nil
+		})
+	}
+}

@@ -41,6 +41,8 @@ const dpDeadline = 2 * time.Minute
 
 // dpProxy is a real nginx on loopback, with everything it writes in one folder.
 type dpProxy struct {
+	diskFills bool // bodies outgrow their room, which nginx logs as critical
+
 	t        *testing.T
 	dir      string
 	layout   nginxconf.Layout
@@ -203,7 +205,7 @@ func (p *dpProxy) end() {
 	p.control.CloseIdleConnections()
 	log := p.errorLog()
 	for line := range strings.Lines(log) {
-		if p.tellsOfKilled(line) {
+		if p.tellsOfKilled(line) || p.diskFills && strings.Contains(line, "No space left on device") {
 			continue
 		}
 		if strings.Contains(line, "[alert]") || strings.Contains(line, "[crit]") || strings.Contains(line, "[emerg]") ||
