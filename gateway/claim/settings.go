@@ -9,6 +9,7 @@ import (
 // Settings say how the requests of a path are sent to its backend. The zero value leaves everything to the configuration.
 type Settings struct {
 	NoAccessLog bool
+	Trace       *model.RouteTrace
 	// PeerHost is empty when it is not set.
 	PeerHost PeerHost
 	// FastCGIIndex is "" when it is not set.

@@ -11,6 +11,7 @@ import (
 // tune lays what the annotations say of single requests over a route.
 func (h *hostBuild) tune(r *model.Route, v *claim.Settings) {
 	r.NoAccessLog = v.NoAccessLog
+	r.Trace = v.Trace
 	p := v.Proxying
 	if p == nil {
 		return

@@ -70,15 +70,16 @@ type Settings struct {
 	DefaultProfile Profile
 	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
 	RequestMetrics bool
+	Tracing        Tracing
 	// StrictAnswers refuses what a peer answers below 200 without being asked for it, and what is not HTTP: nginx passes both on
 	// without framing. Each answer enters one more phase for it (header_filter_by_lua).
 	StrictAnswers bool
 }
 
-// LogPhase reports whether the proxy must see the end of each request: to count it, or because an
+// LogPhase reports whether the proxy must see the end of each request: to count or trace it, or because an
 // upstream's balancing or health needs it. nginx.conf depends on it, so it changes rarely.
 func (m *Model) LogPhase() bool {
-	return m.Settings.RequestMetrics || slices.ContainsFunc(m.Upstreams, (*Upstream).SeesEnds)
+	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || slices.ContainsFunc(m.Upstreams, (*Upstream).SeesEnds)
 }
 
 // HSTS is the Strict-Transport-Security header of https answers of hosts with Host.HSTS (RFC 6797).
@@ -177,6 +178,8 @@ type Route struct {
 	PeerHost string
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
+	// Trace is nil if the route follows Settings.Tracing.
+	Trace *RouteTrace `json:",omitempty"`
 	// Clients names the only addresses that the route is open to; "" is open to all.
 	Clients ClientsID
 	Source  Source

@@ -84,6 +84,7 @@ func Settings(c config.Config) model.Settings {
 		HTTPPort:              uint16(c.Publish.HTTPPort),  //nolint:gosec // likewise
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
 		RequestMetrics:        c.Metrics.Requests && c.Metrics.Listen != "",
+		Tracing:               c.Tracing.Sampling(),
 		StrictAnswers:         c.Upstreams.StrictAnswers,
 		DefaultCertificate:    model.CertificateID(c.DefaultCertificate),
 		DefaultProfile:        profile(c.Upstreams),

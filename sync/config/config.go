@@ -66,6 +66,7 @@ type Config struct {
 	LossGuard    LossGuard    `mapstructure:"lossGuard"`
 	Metrics      Metrics      `mapstructure:"metrics"`
 	AccessLog    AccessLog    `mapstructure:"accessLog"`
+	Tracing      Tracing      `mapstructure:"tracing"`
 
 	Gossip Gossip `mapstructure:"gossip"`
 	VIP    VIP    `mapstructure:"vip"`
@@ -288,6 +289,7 @@ func Default() Config {
 		Status:       Status{Enabled: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status"},
 		Metrics:      Metrics{Listen: "127.0.0.1:9790", Requests: true},
 		AccessLog:    AccessLog{Format: Combined},
+		Tracing:      defaultTracing(),
 		HealthChecks: HealthChecks{Concurrency: 512},
 		LossGuard: LossGuard{
 			Share: 50, Minimum: 10, Window: Duration(5 * time.Second), Hold: Duration(10 * time.Minute), MaxAge: Duration(24 * time.Hour),

@@ -90,6 +90,7 @@ func validate(c *Config) []*FieldError {
 	v.lossGuard(&c.LossGuard)
 	v.metrics(&c.Metrics)
 	v.accessLog(&c.AccessLog)
+	v.tracing(&c.Tracing)
 	v.gossip(&c.Gossip)
 	v.vip(c)
 	v.directories(c)
