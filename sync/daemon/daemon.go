@@ -29,6 +29,7 @@ import (
 	"headgate/sync/podreach"
 	"headgate/sync/reconcile"
 	"headgate/sync/statelog"
+	"headgate/sync/traffic"
 	"headgate/vip/process"
 )
 
@@ -58,6 +59,7 @@ type daemon struct {
 	socket          *admin.Socket
 	metrics         *admin.Metrics
 	metricsListener net.Listener // nil when metrics are off
+	traffic         traffic.Meter
 
 	api    *api.Server
 	events *api.Events

@@ -1,0 +1,243 @@
+package traffic
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+const (
+	stepSeconds = 10
+	// windowSteps make the current figures: the running step and three before it.
+	windowSteps = 4
+	hourSteps   = 3600 / stepSeconds
+	// maxRoutes bounds the memory at about 50 MiB. Further routes count only for the host.
+	maxRoutes = 100_000
+)
+
+// step holds the counts of the ten seconds that begin at the Unix time Number*stepSeconds.
+type step struct {
+	Number uint32
+	Counts counts
+}
+
+// ring holds the newest steps, each at its number modulo the length.
+type ring []step
+
+func (r ring) at(number uint32) *counts {
+	s := &r[int(number)%len(r)]
+	if s.Number != number {
+		*s = step{Number: number}
+	}
+	return &s.Counts
+}
+
+func (r ring) find(number uint32) (*counts, bool) {
+	s := &r[int(number)%len(r)]
+	return &s.Counts, s.Number == number && number != 0
+}
+
+// window adds up the steps of the window that ends with last.
+func (r ring) window(last uint32) (sum counts) {
+	for back := range uint32(windowSteps) {
+		if c, found := r.find(last - back); found {
+			sum.add(c)
+		}
+	}
+	return sum
+}
+
+func stepOf(t time.Time) uint32 { return uint32(t.Unix() / stepSeconds) }
+
+// Meter holds the figures. Its zero value is ready, and its methods may be called from any goroutine.
+type Meter struct {
+	mu     sync.RWMutex
+	hour   [hourSteps + 2]step
+	routes map[string]*[windowSteps]step // by label
+	now    time.Time                     // of the last reading
+	// seconds is the part of the window for which there are counts.
+	seconds float64
+	began   time.Time
+	err     error
+}
+
+// advance moves the window, and forgets the routes that have left it.
+func (m *Meter) advance(now time.Time) {
+	now = now.Round(0) // workers stamp their counts by the wall clock
+	last := stepOf(now)
+	if last != stepOf(m.now) {
+		maps.DeleteFunc(m.routes, func(_ string, steps *[windowSteps]step) bool {
+			return !slices.ContainsFunc(steps[:], func(s step) bool { return last-s.Number < windowSteps })
+		})
+	}
+	if len(m.routes) == 0 {
+		m.routes = map[string]*[windowSteps]step{} // a map never shrinks
+	}
+	if m.began.IsZero() || now.Before(m.began) {
+		m.began = now
+	}
+	m.now = now
+}
+
+// Add takes what the proxy has reported at a time.
+func (m *Meter) Add(now time.Time, report []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(now)
+	last := stepOf(now)
+	ring(m.hour[:]).at(last) // no requests are not the same as no reading
+	m.err = decode(report, func(second uint32, label []byte, c *counts) {
+		number := min(second/stepSeconds, last)
+		if last-number > hourSteps {
+			return
+		}
+		if begin := int64(second) - 1; begin < m.began.Unix() {
+			m.began = time.Unix(begin, 0)
+		}
+		ring(m.hour[:]).at(number).add(c)
+		if last-number >= windowSteps || string(label) == unnamed {
+			return
+		}
+		steps := m.routes[string(label)]
+		if steps == nil {
+			if len(m.routes) >= maxRoutes {
+				return
+			}
+			steps = new([windowSteps]step)
+			m.routes[string(label)] = steps
+		}
+		ring(steps[:]).at(number).add(c)
+	})
+	first := time.Unix((int64(last)-windowSteps+1)*stepSeconds, 0)
+	m.seconds = max(1, min(m.now.Sub(first), m.now.Sub(m.began)).Seconds())
+}
+
+// miss notes that there is no report.
+func (m *Meter) miss(now time.Time, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(now)
+	m.seconds, m.err = max(1, m.seconds), err
+}
+
+// Route returns the current figures of the routes of a host that have a source. It does not allocate.
+func (m *Meter) Route(host model.HostName, source model.Source) Figures {
+	var buffer [256]byte
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	steps := m.routes[string(AppendLabel(buffer[:0], host, source))]
+	if steps == nil {
+		return Figures{}
+	}
+	sum := ring(steps[:]).window(stepOf(m.now))
+	return sum.figures(m.seconds)
+}
+
+// Traffic is that of this host.
+type Traffic struct {
+	// Unavailable says why there are no new figures.
+	Unavailable string `json:"unavailable,omitempty"`
+	// Now, Busiest and Failing cover the last WindowSeconds: 30 to 40, fewer after a start.
+	WindowSeconds float64 `json:"windowSeconds"`
+	Now           Figures `json:"now"`
+	Hour          Series  `json:"hour"`
+	// Busiest are the routes with the most requests, Failing those with the most errors.
+	Busiest []RouteFigures `json:"busiest"`
+	Failing []RouteFigures `json:"failing"`
+}
+
+// Series has one value for each step, the oldest first. A value is null if it was not measured.
+type Series struct {
+	Start       time.Time  `json:"start"`
+	StepSeconds int        `json:"stepSeconds"`
+	Rate        []*float64 `json:"rate"`
+	ErrorShare  []*float64 `json:"errorShare"`
+	P50Ms       []*float64 `json:"p50Ms"`
+	P99Ms       []*float64 `json:"p99Ms"`
+}
+
+// Traffic returns the figures of the host, with at most top routes in each list.
+func (m *Meter) Traffic(top int) Traffic {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	last := stepOf(m.now)
+	busiest, failing := ranking{most: top}, ranking{most: top}
+	for label, steps := range m.routes {
+		var requests, errors uint32
+		for i := range steps {
+			if s := &steps[i]; last-s.Number < windowSteps {
+				requests, errors = requests+s.Counts.Requests, errors+s.Counts.Errors
+			}
+		}
+		busiest.offer(ranked{label, requests})
+		failing.offer(ranked{label, errors})
+	}
+	sum := ring(m.hour[:]).window(last)
+	t := Traffic{
+		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(), Busiest: m.list(busiest), Failing: m.list(failing),
+	}
+	if m.err != nil {
+		t.Unavailable = m.err.Error()
+	}
+	return t
+}
+
+// series ends with the last complete step.
+func (m *Meter) series() Series {
+	first := stepOf(cmp.Or(m.now, time.Now())) - hourSteps
+	column := func() []*float64 { return make([]*float64, hourSteps) }
+	s := Series{
+		Start: time.Unix(int64(first)*stepSeconds, 0).UTC(), StepSeconds: stepSeconds,
+		Rate: column(), ErrorShare: column(), P50Ms: column(), P99Ms: column(),
+	}
+	for i := range uint32(hourSteps) {
+		if c, found := ring(m.hour[:]).find(first + i); found {
+			f := c.figures(stepSeconds)
+			s.Rate[i], s.ErrorShare[i] = &f.Rate, &f.ErrorShare
+			if f.P99Ms > 0 {
+				s.P50Ms[i], s.P99Ms[i] = &f.P50Ms, &f.P99Ms
+			}
+		}
+	}
+	return s
+}
+
+func (m *Meter) list(r ranking) []RouteFigures {
+	list := make([]RouteFigures, len(r.best))
+	for i, route := range r.best {
+		sum := ring(m.routes[route.label][:]).window(stepOf(m.now))
+		list[i] = RouteFigures{ParseLabel(route.label), sum.figures(m.seconds)}
+	}
+	return list
+}
+
+type ranked struct {
+	label string
+	count uint32
+}
+
+func (a ranked) compare(b ranked) int {
+	if a.count != b.count {
+		return cmp.Compare(b.count, a.count)
+	}
+	return cmp.Compare(a.label, b.label)
+}
+
+// ranking keeps the routes with the highest counts above 0.
+type ranking struct {
+	most int
+	best []ranked
+}
+
+func (r *ranking) offer(route ranked) {
+	if route.count == 0 || r.most <= 0 || len(r.best) == r.most && route.compare(r.best[r.most-1]) > 0 {
+		return
+	}
+	at, _ := slices.BinarySearchFunc(r.best, route, ranked.compare)
+	r.best = slices.Insert(r.best, at, route)
+	r.best = r.best[:min(len(r.best), r.most)]
+}

@@ -1,0 +1,72 @@
+package traffic
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/google/renameio/v2"
+)
+
+const readInterval = 2 * time.Second
+
+// Config connects a Meter.
+type Config struct {
+	// Take fetches what the workers have reported since the last call. Its error becomes Traffic.Unavailable.
+	Take func(context.Context) ([]byte, error)
+	// File carries the last hour over a restart.
+	File string
+	Log  *slog.Logger
+}
+
+// Run reads the proxy's reports until ctx ends.
+func (m *Meter) Run(ctx context.Context, c Config) error {
+	m.load(c.File, time.Now())
+	ticker := time.NewTicker(readInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			if err := m.save(c.File); err != nil {
+				c.Log.Warn("the traffic figures of the last hour are not kept", "err", err)
+			}
+			return nil
+		case <-ticker.C:
+		}
+		if report, err := c.Take(ctx); err != nil {
+			m.miss(time.Now(), err)
+		} else {
+			m.Add(time.Now(), report)
+		}
+	}
+}
+
+func (m *Meter) save(file string) error {
+	m.mu.RLock()
+	text, err := json.Marshal(&m.hour)
+	m.mu.RUnlock()
+	if err != nil {
+		return err
+	}
+	return renameio.WriteFile(file, text, 0o640)
+}
+
+// load begins with an empty hour if the file is missing or damaged.
+func (m *Meter) load(file string, now time.Time) {
+	var steps []step
+	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &steps) != nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advance(now)
+	for _, s := range steps {
+		if stepOf(now)-s.Number <= hourSteps {
+			*ring(m.hour[:]).at(s.Number) = s.Counts
+		}
+	}
+	m.seconds = windowSteps * stepSeconds
+	m.began = m.now.Add(-windowSteps * stepSeconds * time.Second)
+}
