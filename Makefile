@@ -27,10 +27,10 @@ FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-chaos-long check lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel deps clean fuzz bench-cpu bench-propagation \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach
+	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach bench-l4
 
 help: ## print this list
-	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: ## install what is needed, build, and show the quick start on 127.0.0.1:8080 and :8443
 	@scripts/install-deps.sh run
@@ -152,6 +152,12 @@ bench-reach: ## measure how fast a dead node or a blocked pod network is left (r
 	@$(MAKE) build testcluster testflannel
 	$(PLAIN) go build -o bin/bench-reach ./bench/reach
 	@bin/bench-reach
+
+bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (root; QUICK=1: short)
+	@scripts/install-deps.sh test
+	@$(MAKE) build
+	$(PLAIN) go build -o bin/bench-l4 ./bench/l4
+	@bin/bench-l4
 
 deps: ## install the Debian packages of `make run` and `make test`
 	@scripts/install-deps.sh test

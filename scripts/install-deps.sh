@@ -17,7 +17,7 @@ run_packages=(
 test_packages=(
   gcc libc6-dev util-linux shellcheck
   luajit2 lua-check lua-busted wrk
-  haproxy keepalived nftables iptables
+  haproxy libnginx-mod-stream keepalived nftables iptables
   libnginx-mod-http-modsecurity modsecurity-crs
   ansible-core ansible-lint openssh-client
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c

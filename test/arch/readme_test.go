@@ -12,8 +12,8 @@ func isPage(path string) bool { return strings.HasSuffix(path, ".md") }
 
 var (
 	link      = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	target    = regexp.MustCompile(`(?m)^([a-z][a-z-]*):`)
-	makeWords = regexp.MustCompile("(?m)(?:^\\s*|`)make ([a-z][a-z-]*)")
+	target    = regexp.MustCompile(`(?m)^([a-z][a-z0-9-]*):`)
+	makeWords = regexp.MustCompile("(?m)(?:^\\s*|`)make ([a-z][a-z0-9-]*)")
 	codeSpan  = regexp.MustCompile("`([^`\n]+)`")
 )
 
