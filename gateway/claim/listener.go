@@ -14,6 +14,8 @@ type Listener struct {
 	// ClientCertificates is nil if clients are not asked for a certificate.
 	ClientCertificates *ClientCertificates
 	Ciphers            model.Ciphers
+	// Passthrough leaves TLS to the backend of the path "/" of each host.
+	Passthrough bool
 
 	names []tlsName // sorted by host, then by index
 }

@@ -66,6 +66,7 @@ const (
 	SettingPeerSecret                          // PeerTLS.Secret
 	SettingPeerVerify                          // PeerTLS.Verify
 	SettingClientCertificates                  // Listener.ClientCertificates
+	SettingPassthrough                         // Listener.Passthrough
 	SettingCiphers                             // Listener.Ciphers.List
 	SettingCipherOrder                         // Listener.Ciphers.ClientOrder
 	SettingCanaryPattern                       // Canary.Pattern

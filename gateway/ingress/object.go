@@ -79,6 +79,8 @@ func (o object) Setting(id claim.SettingID) claim.Setting {
 		name = proxySSLVerify
 	case claim.SettingClientCertificates:
 		name = authTLSSecret
+	case claim.SettingPassthrough:
+		name = "ssl-passthrough"
 	case claim.SettingCiphers:
 		name = "ssl-ciphers"
 	case claim.SettingCipherOrder:

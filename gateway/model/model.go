@@ -122,6 +122,8 @@ type Host struct {
 	HSTS bool
 	// Certificate serves the host's SNI; "" means the default certificate.
 	Certificate CertificateID
+	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
+	Passthrough bool `json:",omitzero"`
 	// Regex is true when paths of the host are matched as regular expressions, as ingress-nginx does with
 	// all of them once one of its Ingresses asks for it. Routes of the types PathExact and PathPrefix are then
 	// older ones that it changes nothing for: a regex may take from them only what lies under its Match.Path.Under.

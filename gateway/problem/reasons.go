@@ -37,6 +37,8 @@ const (
 	HostConflict Reason = "HostConflict"
 	// PathConflict: an older object holds the same path of a host.
 	PathConflict Reason = "PathConflict"
+	// StreamNotServed: the stream process of this host does not run, or cannot listen on the port.
+	StreamNotServed Reason = "StreamNotServed"
 	// CanaryUnmatched: no object in the namespace of a canary serves its path.
 	CanaryUnmatched Reason = "CanaryUnmatched"
 	// PackageMissing: an object asks for a feature whose package is not installed on this host.

@@ -55,6 +55,7 @@ func rooms() []room {
 		{path: "gateway/plan", uses: []string{"gateway/model", "gateway/nginxconf", "gateway/luastate"}, closed: impure()},
 
 		{path: "sync/script"},
+		{path: "sync/relay", uses: []string{"gateway/model", "sync/socket", "golang.org/x/sync", "golang.org/x/sys"}},
 		{path: "sync/socket", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/folderwatch", uses: []string{"github.com/fsnotify/fsnotify"}},
 		{path: "sync/kubewatch", uses: []string{"gateway/fairshare", "gateway/htpasswd", "gateway/snapshot", "sync/folderwatch", "k8s.io"}},
