@@ -177,7 +177,7 @@ func All() []Annotation {
 
 // OfService lists every annotation of a Service, sorted by name.
 func OfService() []Annotation {
-	return []Annotation{
+	all := []Annotation{
 		eject(),
 		ejectFailures(),
 		ejectMaxTime(),
@@ -200,6 +200,9 @@ func OfService() []Annotation {
 		retryBudget(),
 		slowStart(),
 	}
+	all = slices.Concat(all, streamFamily(), OfAddresses())
+	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
+	return all
 }
 
 // Values are the parsed annotations of one object. The zero value means that none is set.
@@ -231,6 +234,7 @@ type Values struct {
 	Tracing                  Tracing
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges
+	Addresses    claim.AddressWish
 }
 
 func (v *Values) proxying() *claim.Proxying {

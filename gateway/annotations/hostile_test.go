@@ -96,6 +96,9 @@ func grammars() map[string]string {
 		"headgate.io/health-check-timeout": aTime, "headgate.io/load-balance": `round_robin|least_conn|p2c|ewma|random`, "headgate.io/max-requests": aNumber,
 		"headgate.io/max-requests-per-peer": aNumber, "headgate.io/queue": aNumber, "headgate.io/queue-timeout": aTime,
 		"headgate.io/retry-budget": `off|[0-9]+%?`, "headgate.io/slow-start": aTime,
+		"headgate.io/accept-proxy-protocol": aBoolean, "headgate.io/access-log": aBoolean, "headgate.io/retry-connect": aBoolean,
+		"headgate.io/proxy-protocol": `off|v1|v2`, "headgate.io/address-pool": `[a-z0-9.-]+`, "headgate.io/allow-shared-ip": `[ -~]+`,
+		"headgate.io/loadBalancerIPs": networks,
 	}
 }
 

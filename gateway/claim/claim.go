@@ -34,8 +34,11 @@ type Claim struct {
 	// Hosts are sorted by name and hold each name once.
 	Hosts []Host
 	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
-	Root *Path
-	// Clients are the only addresses that the paths are open to; nil means all.
+	Root    *Path
+	Streams []Stream
+	// Addresses is nil for a claim that needs none of its own.
+	Addresses *Addresses
+	// Clients are the only addresses that the paths and streams are open to; nil means all.
 	Clients *model.Clients
 	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
 	Guards string

@@ -63,6 +63,7 @@ type Balancing struct {
 	RetryBudget   model.RetryBudget  `json:",omitzero"`
 	SlowStart     time.Duration      `json:",omitzero"`
 	Check         *model.HealthCheck `json:",omitzero"`
+	Stream        StreamOptions      `json:",omitzero"`
 }
 
 // PeerTLS is how the proxy speaks TLS to peers. It counts only with a Secret, as in ingress-nginx.

@@ -78,7 +78,7 @@ func wholeIPv4() AddressRange {
 	return AddressRange{netip.IPv4Unspecified(), netip.AddrFrom4([4]byte{255, 255, 255, 255})}
 }
 
-func wholeIPv6() AddressRange { return rangeOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0)) }
+func wholeIPv6() AddressRange { return RangeOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0)) }
 
 // mappedBits is the length of ::ffff:0:0/96, whose addresses are those of IPv4.
 const mappedBits = 96
@@ -91,7 +91,7 @@ func rangesOf(prefixes []netip.Prefix, v4 bool) []AddressRange { //nolint:revive
 			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-mappedBits)
 		}
 		if p.IsValid() && p.Addr().Is4() == v4 {
-			all = append(all, rangeOf(p.Masked()))
+			all = append(all, RangeOf(p.Masked()))
 		}
 	}
 	slices.SortFunc(all, func(a, b AddressRange) int { return cmp.Or(a.First.Compare(b.First), a.Last.Compare(b.Last)) })
@@ -108,8 +108,8 @@ func rangesOf(prefixes []netip.Prefix, v4 bool) []AddressRange { //nolint:revive
 	return joined
 }
 
-// rangeOf gives the first and the last address of a masked prefix.
-func rangeOf(p netip.Prefix) AddressRange {
+// RangeOf gives the first and the last address of a masked prefix.
+func RangeOf(p netip.Prefix) AddressRange {
 	last := p.Addr().AsSlice()
 	for i := range last {
 		if ones := p.Bits() - 8*i; ones <= 0 {

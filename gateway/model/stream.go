@@ -34,9 +34,9 @@ const (
 	UDP Transport = "udp"
 )
 
-// InKernel reports whether the kernel can forward the stream, because nothing has to see its bytes.
+// InKernel reports whether the kernel can forward the stream, because nothing has to see its bytes. It forwards nothing from loopback.
 func (s *Stream) InKernel() bool {
-	return s.ServerName == "" && !s.AcceptProxy && s.SendProxy == 0 && !s.Retry && !s.AccessLog
+	return s.ServerName == "" && !s.AcceptProxy && s.SendProxy == 0 && !s.Retry && !s.AccessLog && !s.Address.Addr().IsLoopback()
 }
 
 // ServiceAddress is an address from a pool, which the edge hosts share like a VIP of the configuration.

@@ -89,6 +89,22 @@ const (
 	HealthChecksLate Reason = "HealthChecksLate"
 	// TooManyEndpoints: a Service has more endpoints than there is room for; the others get its requests.
 	TooManyEndpoints Reason = "TooManyEndpoints"
+	// AllocationFailed: a load balancer cannot get the addresses that it asks for.
+	AllocationFailed Reason = "AllocationFailed"
+	// AddressConflict: an older object has the same address, and the two do not agree to share it.
+	AddressConflict Reason = "AddressConflict"
+	// AddressOutsidePools: the pool of an address is gone; the address stays in use.
+	AddressOutsidePools Reason = "AddressOutsidePools"
+	// ForeignStatus: another controller has given the load balancer an address.
+	ForeignStatus Reason = "ForeignStatus"
+	// InvalidPool: an IPAddressPool cannot be used.
+	InvalidPool Reason = "InvalidPool"
+	// InvalidSourceRange: a source range of a load balancer is not a CIDR.
+	InvalidSourceRange Reason = "InvalidSourceRange"
+	// PortConflict: an older object, the proxy or the host has the port.
+	PortConflict Reason = "PortConflict"
+	// TooManyPorts: a namespace has more TCP and UDP ports than it may.
+	TooManyPorts Reason = "TooManyPorts"
 	// ConfigRejected: nginx does not accept what the routes ask of it.
 	ConfigRejected Reason = "ConfigRejected"
 )

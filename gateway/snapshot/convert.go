@@ -57,6 +57,8 @@ func FromService(in *corev1.Service) *Service {
 		ClientIP:    fromSessionAffinity(&in.Spec),
 		Annotations: serviceAnnotations(in.Annotations),
 
+		LoadBalancer:        fromLoadBalancer(in),
+		PublishNotReady:     in.Spec.PublishNotReadyAddresses,
 		HasSelector:         len(in.Spec.Selector) > 0,
 		LocalTraffic:        in.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 		HealthCheckNodePort: portNumber(in.Spec.HealthCheckNodePort),

@@ -102,10 +102,10 @@ func TestFromService(t *testing.T) {
 		},
 		`{metadata: {name: s}, spec: {clusterIP: None, clusterIPs: [None], type: ClusterIP}}`: {Type: snapshot.ServiceClusterIP},
 		`{metadata: {name: s}, spec: {type: LoadBalancer, ports: [{port: 70000}, {port: -1}]}}`: {
-			Type: snapshot.ServiceLoadBalancer, Ports: []snapshot.ServicePort{{Protocol: "TCP"}, {Protocol: "TCP"}},
+			Type: snapshot.ServiceLoadBalancer, LoadBalancer: &snapshot.LoadBalancer{}, Ports: []snapshot.ServicePort{{Protocol: "TCP"}, {Protocol: "TCP"}},
 		},
 		`{metadata: {name: s}, spec: {type: LoadBalancer, ipFamilies: [IPv6, IPv4], externalTrafficPolicy: Local, healthCheckNodePort: 31000, allocateLoadBalancerNodePorts: false}}`: {
-			Type: snapshot.ServiceLoadBalancer, Families: []snapshot.Family{snapshot.IPv6, snapshot.IPv4},
+			Type: snapshot.ServiceLoadBalancer, LoadBalancer: &snapshot.LoadBalancer{}, Families: []snapshot.Family{snapshot.IPv6, snapshot.IPv4},
 			LocalTraffic: true, HealthCheckNodePort: 31000, NoNodePorts: true,
 		},
 		`{metadata: {name: s}, spec: {type: ExternalName, externalName: up.example.}}`: {

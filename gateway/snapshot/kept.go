@@ -9,9 +9,12 @@ type Kept struct {
 	Ingresses []*Ingress
 	// Classless are the Ingresses without a class that are served because they were before; nil: nobody has noted them yet.
 	Classless []Key
+	// PortMaps are the last good entries of tcp-services and udp-services.
+	PortMaps []*ConfigMap `json:",omitempty"`
 }
 
 // Equal reports whether both hold the same keys and pointers.
 func (k Kept) Equal(o Kept) bool {
-	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) && slices.Equal(k.Ingresses, o.Ingresses)
+	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) && slices.Equal(k.Ingresses, o.Ingresses) &&
+		slices.Equal(k.PortMaps, o.PortMaps)
 }

@@ -47,6 +47,18 @@ func Kinds() []Kind {
 		Name: "CiliumNode", Group: "cilium.io", Version: "v2", Resource: "ciliumnodes", Custom: true, Feature: PodBlocks,
 		Why:  "With Cilium: the pod networks of each node, for routes to pods.",
 		List: listOf(always(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
+	}, {
+		Name: "Namespace", Version: "v1", Resource: "namespaces", Feature: NamespaceLabels,
+		Why:  "Labels of namespaces, for address pools that select by them.",
+		List: listOf(always(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
+	}, {
+		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, Custom: true, Feature: MetalLBPools,
+		Why:  "The address pools of MetalLB, for Services of type LoadBalancer.",
+		List: listOf(fromIPAddressPool, func(s *Snapshot) *[]*IPAddressPool { return &s.IPAddressPools }),
+	}, {
+		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, Custom: true, Feature: MetalLBPools,
+		Why:  "Which pools of MetalLB are announced on the local network.",
+		List: listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
 	}}
 }
 
@@ -76,6 +88,8 @@ const (
 	NamedConfigMaps Feature = "NamedConfigMaps" // annotations that name a ConfigMap
 	NodeAddresses   Feature = "NodeAddresses"   // sending traffic to nodes, or through them
 	PodBlocks       Feature = "PodBlocks"       // programming routes to the pod networks that a CNI assigns itself
+	NamespaceLabels Feature = "NamespaceLabels" // address pools with selectors for namespaces
+	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
 )
 
 // KindsFor returns the required kinds and those of the features.

@@ -53,6 +53,10 @@ type Snapshot struct {
 	Nodes           []*Node
 	BlockAffinities []*BlockAffinity
 	CiliumNodes     []*CiliumNode
+	// Namespaces, IPAddressPools and L2Advertisements say which addresses a load balancer may have.
+	Namespaces       []*Namespace
+	IPAddressPools   []*IPAddressPool
+	L2Advertisements []*L2Advertisement
 	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.
 	Unread []Unread
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
@@ -139,6 +143,10 @@ type Service struct {
 	HealthCheckNodePort uint16
 	// NoNodePorts is allocateLoadBalancerNodePorts: false. A port that names a NodePort still has it.
 	NoNodePorts bool
+	// PublishNotReady is spec.publishNotReadyAddresses.
+	PublishNotReady bool
+	// LoadBalancer is nil for the other types.
+	LoadBalancer *LoadBalancer
 	// HasSelector is true if a controller writes its EndpointSlices.
 	HasSelector bool
 	// ClientIP is the timeout of spec.sessionAffinity: ClientIP; 0 for None.

@@ -1,0 +1,90 @@
+package annotations
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/problem"
+)
+
+// ProxyProtocol is the annotation by which a Service asks for PROXY protocol headers.
+const ProxyProtocol = ServicePrefix + "/proxy-protocol"
+
+// streamFamily are the annotations for the TCP ports of a Service that is served as a stream.
+func streamFamily() []Annotation {
+	const proxied = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
+	versions := []string{"off", "v1", "v2"}
+	flag := func(name, doc string, set func(*Values, bool)) Annotation {
+		return Annotation{Name: name, Doc: doc + proxied, Values: boolValues, Default: "false", Example: "true", Risk: Low, Scope: Service, parse: inBooleans(set)}
+	}
+	return []Annotation{
+		flag("accept-proxy-protocol", "Expects a PROXY protocol header, v1 or v2, on each TCP connection to the load balancer. "+
+			"Limit who may send one with spec.loadBalancerSourceRanges.", func(v *Values, on bool) { v.balancing().Stream.AcceptProxy = on }),
+		flag("access-log", "Logs each TCP connection, if there is an access log.", func(v *Values, on bool) { v.balancing().Stream.AccessLog = on }),
+		flag("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) { v.balancing().Stream.Retry = on }),
+		{
+			Name: "proxy-protocol", Doc: "Begins each TCP connection to a pod with a PROXY protocol header, which names the client." + proxied,
+			Values: wordValues(versions), Default: "off", Example: "v2", Risk: Low, Scope: Service,
+			parse: inWords(versions, func(v *Values, word string) { v.balancing().Stream.SendProxy = uint8(slices.Index(versions, word)) }),
+		},
+	}
+}
+
+var (
+	poolName   = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`)
+	sharingKey = regexp.MustCompile(`^[ -~]{1,253}$`)
+)
+
+// OfAddresses lists the annotations by which a Service of type LoadBalancer asks for its addresses. They have the names of MetalLB's.
+func OfAddresses() []Annotation {
+	const also = " It is also read with the prefixes metallb.io and metallb.universe.tf."
+	matching := func(pattern *regexp.Regexp, what string, set func(*Values, string)) func(string, *Values) error {
+		return func(value string, into *Values) error {
+			if !pattern.MatchString(value) {
+				return fmt.Errorf("%s is invalid; write %s", problem.Quote(value), what)
+			}
+			set(into, value)
+			return nil
+		}
+	}
+	const poolValues, keyValues = "the name of a pool", "up to 253 printable ASCII characters"
+	return []Annotation{{
+		Name: "address-pool", Doc: "The pool that a load balancer gets its addresses from." + also,
+		Values: poolValues, Default: "any pool that assigns automatically", Example: "public", Risk: Low, Scope: Service,
+		parse: matching(poolName, poolValues, func(v *Values, name string) { v.Addresses.Pool = name }),
+	}, {
+		Name: "allow-shared-ip", Doc: "Load balancers with the same value share an address if their ports differ." + also,
+		Values: keyValues, Default: "the address is not shared", Example: "dns", Risk: Low, Scope: Service,
+		parse: matching(sharingKey, keyValues, func(v *Values, key string) { v.Addresses.SharingKey = key }),
+	}, {
+		Name: "loadBalancerIPs", Doc: "The addresses that a load balancer asks for. They must be in a pool." + also,
+		Values: "an address, or one of each family with a comma between them", Default: "spec.loadBalancerIP, or any free address",
+		Example: "192.0.2.20,2001:db8::20", Risk: Low, Scope: Service,
+		parse: func(value string, into *Values) error {
+			wanted, err := ParseWanted(value)
+			if err == nil {
+				into.Addresses.Wanted = wanted
+			}
+			return err
+		},
+	}}
+}
+
+// ParseWanted reads the addresses that a load balancer asks for.
+func ParseWanted(value string) ([]netip.Addr, error) {
+	var wanted []netip.Addr
+	for text := range strings.SplitSeq(value, ",") {
+		a, err := netip.ParseAddr(strings.TrimSpace(text))
+		if err != nil || a.Zone() != "" || a.Is4In6() {
+			return nil, fmt.Errorf("%s is not an IP address; write one such as 192.0.2.20", problem.Quote(text))
+		}
+		if slices.ContainsFunc(wanted, func(w netip.Addr) bool { return w.Is4() == a.Is4() }) {
+			return nil, fmt.Errorf("%s has two addresses of one family; write at most one of IPv4 and one of IPv6", problem.Quote(value))
+		}
+		wanted = append(wanted, a)
+	}
+	return wanted, nil
+}

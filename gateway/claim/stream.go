@@ -1,0 +1,69 @@
+package claim
+
+import (
+	"net/netip"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Stream asks for the TCP connections or UDP datagrams of a port to be sent to a backend.
+type Stream struct {
+	// Field is the place in the object, for messages.
+	Field     string
+	On        Place
+	Port      uint16 // not used with OnHTTPS
+	Transport model.Transport
+	// ServerName is set with OnHTTPS only.
+	ServerName model.HostName
+
+	Backend Backend
+	// Namespace is that of the backend; "" means that of the claim.
+	Namespace string
+	// Options add to those of the backend's Service.
+	Options StreamOptions
+	// OnlyWithPeers keeps the port closed while the backend has no endpoints.
+	OnlyWithPeers bool
+}
+
+// Place says on which addresses a stream is served.
+type Place uint8
+
+// The places.
+const (
+	OnAllocated Place = iota // those that Claim.Addresses gets
+	OnListeners              // those of the proxy's listeners
+	OnHTTPS                  // the https listeners themselves, by SNI
+)
+
+// StreamOptions are the features that need to see the bytes of a TCP connection. See model.Stream.
+type StreamOptions struct {
+	AcceptProxy bool
+	SendProxy   uint8
+	Retry       bool
+	AccessLog   bool
+}
+
+// Addresses asks for one address of each family from the pools.
+type Addresses struct {
+	AddressWish
+	// Field is where the object has its wish, for messages.
+	Field string
+	// Unreadable is set if the wish cannot be read: the object keeps what it has, and gets nothing new.
+	Unreadable bool
+	// Families are at least one. With AnyFamily, an address of one of them is enough.
+	Families  []snapshot.Family
+	AnyFamily bool
+	// Labels are what pools select by.
+	Labels map[string]string
+	// Status is what the object's status says, whoever wrote it.
+	Status snapshot.AddressStatus
+}
+
+// AddressWish narrows which addresses an object gets. The zero value takes any.
+type AddressWish struct {
+	Wanted []netip.Addr // at most one of each family
+	Pool   string
+	// SharingKey lets objects with the same key have the same address, on different ports.
+	SharingKey string
+}

@@ -1,0 +1,93 @@
+package snapshot
+
+import (
+	"bytes"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// FieldManager stands in managedFields of what headgate writes.
+const FieldManager = "headgate"
+
+// The annotations of others that are kept of a Service of type LoadBalancer.
+const (
+	MetalLBPrefix          = "metallb.io/"
+	OldMetalLBPrefix       = "metallb.universe.tf/"
+	SourceRangesAnnotation = corev1.AnnotationLoadBalancerSourceRangesKey
+)
+
+// LoadBalancer is what only a Service of that type has. Texts are as written.
+type LoadBalancer struct {
+	Class, IP    string
+	SourceRanges []string
+	// DualStack is true for both policies that ask for two families, and RequireDualStack for the strict one.
+	DualStack, RequireDualStack bool
+	Labels, Annotations         map[string]string
+	Status                      AddressStatus
+}
+
+// AddressStatus is what the status of an object says about its addresses.
+type AddressStatus struct {
+	Addresses []netip.Addr
+	// Named is set if there is an entry without an address, such as the host name of a cloud's load balancer.
+	Named bool
+	// Ours is set if headgate wrote it.
+	Ours bool
+}
+
+// FamilyOf returns the family of an address.
+func FamilyOf(a netip.Addr) Family {
+	if a.Unmap().Is4() {
+		return IPv4
+	}
+	return IPv6
+}
+
+func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
+	if in.Spec.Type != corev1.ServiceTypeLoadBalancer {
+		return nil
+	}
+	policy := value(in.Spec.IPFamilyPolicy)
+	out := &LoadBalancer{
+		Class: intern(value(in.Spec.LoadBalancerClass)), IP: in.Spec.LoadBalancerIP, SourceRanges: slices.Clone(in.Spec.LoadBalancerSourceRanges),
+		DualStack: policy != "" && policy != corev1.IPFamilyPolicySingleStack, RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
+		Labels: maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
+	}
+	maps.DeleteFunc(out.Annotations, func(name, _ string) bool {
+		return !strings.HasPrefix(name, MetalLBPrefix) && !strings.HasPrefix(name, OldMetalLBPrefix) && name != SourceRangesAnnotation
+	})
+	for _, entry := range in.Status.LoadBalancer.Ingress {
+		if a, err := netip.ParseAddr(entry.IP); err == nil {
+			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
+		} else {
+			out.Status.Named = true
+		}
+	}
+	// The list is atomic, so whoever changed it last is its only manager.
+	out.Status.Ours = slices.ContainsFunc(in.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+		if m.Manager != FieldManager || m.Subresource != "status" || m.FieldsV1 == nil {
+			return false
+		}
+		fields, err := m.FieldsV1.MarshalJSON()
+		return err == nil && bytes.Contains(fields, []byte(`"f:ingress"`))
+	})
+	return out
+}
+
+// Namespace is a core/v1 Namespace.
+type Namespace struct {
+	Meta
+	Labels map[string]string
+}
+
+func fromNamespace(in *corev1.Namespace) *Namespace {
+	out := &Namespace{Meta: unversioned(fromMeta(&in.ObjectMeta)), Labels: map[string]string{}}
+	maps.Copy(out.Labels, in.Labels)
+	out.Labels[corev1.LabelMetadataName] = in.Name // as the API server does
+	return out
+}

@@ -1,0 +1,88 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// IPAddressPool is a metallb.io/v1beta1 IPAddressPool. Selectors are in the syntax of kubectl --selector.
+type IPAddressPool struct {
+	Meta
+	Labels                                           map[string]string
+	Addresses                                        []string
+	Manual, AvoidBuggyIPs                            bool
+	Priority                                         int
+	Namespaces, NamespaceSelectors, ServiceSelectors []string
+}
+
+// L2Advertisement is a metallb.io/v1beta1 L2Advertisement. Without Pools and PoolSelectors it is for all pools.
+type L2Advertisement struct {
+	Meta
+	Pools, PoolSelectors, ServiceSelectors []string
+	// Interfaces are those of the nodes, not of the edge hosts.
+	Interfaces []string
+}
+
+type rawIPAddressPool struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Addresses     []string `json:"addresses"`
+		AutoAssign    *bool    `json:"autoAssign"`
+		AvoidBuggyIPs bool     `json:"avoidBuggyIPs"`
+		Allocation    struct {
+			Priority           int                    `json:"priority"`
+			Namespaces         []string               `json:"namespaces"`
+			NamespaceSelectors []metav1.LabelSelector `json:"namespaceSelectors"`
+			ServiceSelectors   []metav1.LabelSelector `json:"serviceSelectors"`
+		} `json:"serviceAllocation"`
+	} `json:"spec"`
+}
+
+type rawL2Advertisement struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Pools            []string               `json:"ipAddressPools"`
+		PoolSelectors    []metav1.LabelSelector `json:"ipAddressPoolSelectors"`
+		ServiceSelectors []metav1.LabelSelector `json:"serviceSelectors"`
+		Interfaces       []string               `json:"interfaces"`
+	} `json:"spec"`
+}
+
+func fromIPAddressPool(in *rawIPAddressPool) (*IPAddressPool, error) {
+	to := &in.Spec.Allocation
+	namespaces, namespacesErr := selectors("spec.serviceAllocation.namespaceSelectors", to.NamespaceSelectors)
+	services, servicesErr := selectors("spec.serviceAllocation.serviceSelectors", to.ServiceSelectors)
+	if err := errors.Join(namespacesErr, servicesErr); err != nil {
+		return nil, err
+	}
+	return &IPAddressPool{
+		Meta: unversioned(fromMeta(&in.ObjectMeta)), Labels: in.Labels, Addresses: in.Spec.Addresses,
+		Manual: in.Spec.AutoAssign != nil && !*in.Spec.AutoAssign, AvoidBuggyIPs: in.Spec.AvoidBuggyIPs,
+		Priority: to.Priority, Namespaces: to.Namespaces, NamespaceSelectors: namespaces, ServiceSelectors: services,
+	}, nil
+}
+
+func fromL2Advertisement(in *rawL2Advertisement) (*L2Advertisement, error) {
+	pools, poolsErr := selectors("spec.ipAddressPoolSelectors", in.Spec.PoolSelectors)
+	services, servicesErr := selectors("spec.serviceSelectors", in.Spec.ServiceSelectors)
+	if err := errors.Join(poolsErr, servicesErr); err != nil {
+		return nil, err
+	}
+	return &L2Advertisement{
+		Meta: unversioned(fromMeta(&in.ObjectMeta)), Pools: in.Spec.Pools, PoolSelectors: pools, ServiceSelectors: services, Interfaces: in.Spec.Interfaces,
+	}, nil
+}
+
+func selectors(field string, in []metav1.LabelSelector) ([]string, error) {
+	var out []string
+	for i := range in {
+		selector, err := metav1.LabelSelectorAsSelector(&in[i])
+		if err != nil {
+			return nil, fmt.Errorf("%s[%d]: %w", field, i, err)
+		}
+		out = append(out, selector.String())
+	}
+	return out, nil
+}
