@@ -1,0 +1,176 @@
+package ipam
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// choose finds the addresses that a request should have, and takes none of them. The error says what to write instead.
+func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
+	if len(r.held) == 0 && a.PerNamespace > 0 && len(a.tenants[r.Meta.Namespace]) >= a.PerNamespace {
+		return nil, fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
+			r.Meta.Namespace, a.PerNamespace)
+	}
+	wish := r.Addresses
+	for _, wanted := range wish.Wanted {
+		if family := snapshot.FamilyOf(wanted); !slices.Contains(wish.Families, family) {
+			return nil, fmt.Errorf("%s is an %s address, and the %s has only %s; ask for an address of that family", wanted, family, r.Kind, wish.Families[0])
+		}
+	}
+	var chosen []model.ServiceAddress
+	var lack error
+	for _, family := range wish.Families {
+		var wanted netip.Addr
+		if at := slices.IndexFunc(wish.Wanted, func(w netip.Addr) bool { return snapshot.FamilyOf(w) == family }); at >= 0 {
+			wanted = wish.Wanted[at]
+		}
+		switch one, err := a.chooseOne(r, family, wanted); {
+		case err == nil:
+			chosen = append(chosen, one)
+		case wanted.IsValid() || !wish.AnyFamily:
+			return nil, err
+		default:
+			lack = cmp.Or(lack, err)
+		}
+	}
+	if len(chosen) == 0 {
+		return nil, lack
+	}
+	return chosen, nil
+}
+
+func (a *allocator) chooseOne(r *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
+	for _, held := range r.held {
+		inPool := r.Addresses.Pool == "" || r.Addresses.Pool == held.Pool
+		if snapshot.FamilyOf(held.Address) == family && inPool && (!wanted.IsValid() || wanted == held.Address) {
+			return held, nil
+		}
+	}
+	if wanted.IsValid() {
+		return a.chooseWanted(r, wanted)
+	}
+	pools, err := a.poolsFor(r, family)
+	if err != nil {
+		return model.ServiceAddress{}, err
+	}
+	for _, address := range slices.Concat(Addresses(r.previous.Assigned), a.shared[r.Addresses.SharingKey]) {
+		pool := a.poolOf(address)
+		if snapshot.FamilyOf(address) == family && slices.Contains(pools, pool) && a.available(r, address) == nil {
+			return pool.lease(address), nil
+		}
+	}
+	return a.chooseFree(r, family, pools)
+}
+
+func (a *allocator) chooseWanted(r *request, wanted netip.Addr) (model.ServiceAddress, error) {
+	pool := a.poolOf(wanted)
+	switch name := r.Addresses.Pool; {
+	case pool == nil:
+		return model.ServiceAddress{}, fmt.Errorf("%s is in no pool; ask for an address of a pool, or have the administrator add it to loadBalancer.pools", wanted)
+	case name != "" && name != pool.Name:
+		return model.ServiceAddress{}, fmt.Errorf("%s is in pool %s, not in %s; ask for the address or for the pool", wanted, pool.Name, name)
+	}
+	return pool.lease(wanted), cmp.Or(a.admits(pool, r), a.available(r, wanted))
+}
+
+func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
+	var offset uint64
+	if !a.ByStatus {
+		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(r.Addresses.SharingKey, r.Key().String()))))
+	}
+	var names []string
+	for _, pool := range pools {
+		for address := range pool.addresses(family, offset) {
+			if len(a.holders[address]) == 0 && a.owner(address) == "" && !slices.Contains(a.VIPs, address) {
+				return pool.lease(address), nil
+			}
+		}
+		names = append(names, pool.Name)
+	}
+	return model.ServiceAddress{}, fmt.Errorf("no %s address is free in pool %s; share an address, or have the administrator add some", family, strings.Join(names, ", "))
+}
+
+// poolsFor lists the pools that may give the request any address, the preferred one first.
+func (a *allocator) poolsFor(r *request, family snapshot.Family) ([]*Pool, error) {
+	name := r.Addresses.Pool
+	var pools []*Pool
+	var refusal error
+	for i := range a.Pools {
+		pool := &a.Pools[i]
+		if !pool.has(family) || pool.Name != name && (name != "" || pool.Manual) {
+			continue
+		}
+		if err := a.admits(pool, r); err != nil {
+			refusal = cmp.Or(refusal, err)
+		} else {
+			pools = append(pools, pool)
+		}
+	}
+	switch {
+	case len(pools) > 0:
+		return pools, nil
+	case refusal != nil:
+		return nil, refusal
+	case name != "":
+		return nil, fmt.Errorf("there is no pool %s with %s addresses; name one that `headgate services` lists", name, family)
+	}
+	return nil, fmt.Errorf("no pool assigns %s addresses automatically; ask for a pool or an address, or have the administrator add to loadBalancer.pools", family)
+}
+
+func (a *allocator) admits(pool *Pool, r *request) error {
+	namespace := r.Meta.Namespace
+	if len(pool.Namespaces)+len(pool.NamespaceSelectors) > 0 && !slices.Contains(pool.Namespaces, namespace) {
+		labels, known := a.namespaces[namespace]
+		if !known && len(pool.NamespaceSelectors) > 0 {
+			return fmt.Errorf("pool %s selects namespaces by label, and Namespace %s has not been read; have the administrator apply "+
+				"`headgate rbac` and restart headgate", pool.Name, namespace)
+		}
+		if !anyMatches(pool.NamespaceSelectors, labels) {
+			return fmt.Errorf("pool %s is not for namespace %s; ask for another pool", pool.Name, namespace)
+		}
+	}
+	if len(pool.Selectors) > 0 && !anyMatches(pool.Selectors, r.Addresses.Labels) {
+		return fmt.Errorf("pool %s is for the labels %q; add them, or ask for another pool", pool.Name, pool.Selectors)
+	}
+	return nil
+}
+
+// owner names who has an address outside of headgate's leases, or is "".
+func (a *allocator) owner(address netip.Addr) string {
+	return cmp.Or(a.others[address], a.Reserved[address])
+}
+
+// available says why the request cannot get an address that it does not have yet.
+func (a *allocator) available(r *request, address netip.Addr) error {
+	if owner := a.owner(address); owner != "" && len(a.holders[address]) == 0 {
+		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
+	}
+	if err := a.sharable(r, address); err != nil {
+		return err
+	}
+	for _, other := range a.holders[address] {
+		for _, s := range r.Streams {
+			if other != r && slices.ContainsFunc(other.Streams, func(o claim.Stream) bool { return o.Port == s.Port && o.Transport == s.Transport }) {
+				return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address", s.Port, s.Transport, address, other.Key())
+			}
+		}
+	}
+	return nil
+}
+
+func (a *allocator) sharable(r *request, address netip.Addr) error {
+	for _, other := range a.holders[address] {
+		if key := r.Addresses.SharingKey; other != r && (key == "" || key != other.Addresses.SharingKey) {
+			return fmt.Errorf("%s belongs to %s; ask for another address, or give both the same headgate.io/allow-shared-ip", address, other.Key())
+		}
+	}
+	return nil
+}
