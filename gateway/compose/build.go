@@ -17,6 +17,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
@@ -48,6 +49,9 @@ type Options struct {
 	ErrorBackend snapshot.Key
 	// Listeners stand in the model, sorted.
 	Listeners []model.Listener
+	// Addresses are the pools for claims that ask for addresses. HostPorts are not forwarded from the hosts' own addresses.
+	Addresses ipam.Config
+	HostPorts []HostPort
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
 	DefaultMaxBodyBytes int64
 	// Defaults hold where neither object nor Service says anything.
@@ -67,6 +71,11 @@ type Result struct {
 	Problems []problem.Problem
 	// Served are the objects that are meant for this gateway, by kind and sorted: their status is ours.
 	Served map[string][]snapshot.Key
+	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
+	Leases []ipam.Lease
+	Pools  []ipam.Pool
+	// ClosedStreams are not in the model until they have peers.
+	ClosedStreams []*model.Stream
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
 	ExternalNames []string
 	// Checks are the active health checks to be run, sorted by upstream; the answers belong into Snapshot.Verdicts.
@@ -114,6 +123,9 @@ type memory struct {
 	peers        map[snapshot.Key]*peerSecret  // by Secret: the newest that was good
 	// services are the last good annotations by Service.
 	services map[snapshot.Key]*servicePolicy
+	// leasedHere are the addresses of this host that come from leases, present or past. Neither list is changed in place.
+	leases     []ipam.Lease
+	leasedHere []netip.Addr
 }
 
 func newMemory() memory {
@@ -132,6 +144,7 @@ func (m memory) clone() memory {
 	return memory{
 		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
 		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
+		leases: m.leases, leasedHere: m.leasedHere,
 	}
 }
 
@@ -165,6 +178,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.settle()
 	b.shareState()
 	b.preparseSecrets()
+	b.buildStreams()
 	b.markHosts()
 	b.buildHosts()
 	b.limitServers()

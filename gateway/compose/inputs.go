@@ -33,6 +33,9 @@ type inputs struct {
 
 	// withPatterns are the entries with regexes, and standIns those of which an older version is served.
 	withPatterns, standIns map[*entry]struct{}
+	// withStreams are those with streams or addresses, ours or not.
+	withStreams  map[*entry]struct{}
+	dirtyStreams bool
 
 	unsettled      map[*entry]struct{}
 	dirtyHosts     map[model.HostName]struct{}
@@ -71,6 +74,8 @@ func newInputs() inputs {
 		byAlias:        map[model.HostName][]aliasClaim{},
 		configMaps:     map[snapshot.Key]*snapshot.ConfigMap{},
 		withPatterns:   map[*entry]struct{}{},
+		withStreams:    map[*entry]struct{}{},
+		dirtyStreams:   true,
 		standIns:       map[*entry]struct{}{},
 		unsettled:      map[*entry]struct{}{},
 		dirtyHosts:     map[model.HostName]struct{}{},
@@ -115,6 +120,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 		in.dirtyServices[keyOfName(key.Name)] = struct{}{}
 	})
 	b.takeVerdicts(s.Verdicts)
+	in.dirtyStreams = in.dirtyStreams || movedPools(in.last, s)
 	in.last = s
 }
 
@@ -225,6 +231,9 @@ func (b *Builder) settle() {
 
 // link puts a served object into its hosts, in the order of age.
 func (in *inputs) link(e *entry) {
+	if e.parsed.hasStreams() || e.served.hasStreams() {
+		in.withStreams[e], in.dirtyStreams = struct{}{}, true
+	}
 	if e.served == nil || e.share == fairshare.Left {
 		return
 	}
@@ -239,6 +248,10 @@ func (in *inputs) link(e *entry) {
 }
 
 func (in *inputs) unlink(e *entry) {
+	if _, linked := in.withStreams[e]; linked {
+		delete(in.withStreams, e)
+		in.dirtyStreams = true
+	}
 	if e.served == nil {
 		return
 	}

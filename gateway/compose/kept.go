@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
 )
 
@@ -16,6 +17,8 @@ type Kept struct {
 	// PeerSecrets are the good versions of all Secrets that are named for TLS to peers: one that cannot be read when the daemon
 	// starts is no reason to answer 503.
 	PeerSecrets []*KeptSecret
+	// Leases keep addresses stable where no status records them, or their pool is gone. The oldest object comes first.
+	Leases []ipam.Lease `json:",omitempty"`
 }
 
 // KeptService is the last good version of a Service whose annotations are broken.
@@ -46,7 +49,8 @@ func (KeptData) GoString() string { return "[redacted]" }
 
 // Equal reports whether both hold the same pointers.
 func (k Kept) Equal(o Kept) bool {
-	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && slices.Equal(k.PeerSecrets, o.PeerSecrets)
+	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && slices.Equal(k.PeerSecrets, o.PeerSecrets) &&
+		slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal)
 }
 
 // LastGood gives what is to be kept over a restart of the daemon.
@@ -59,7 +63,7 @@ func (b *Builder) LastGood() Kept {
 		}
 		versions = append(versions, served)
 	}
-	k := Kept{Kept: b.keepVersions(versions)}
+	k := Kept{Kept: b.keepVersions(versions), Leases: b.memory.leases}
 	for key, last := range b.memory.services {
 		if last.of != b.inputs.services[key] {
 			k.Services = append(k.Services, last.kept)
@@ -76,6 +80,7 @@ func (b *Builder) LastGood() Kept {
 // Remember gives back what LastGood gave before a restart. It is called before the first Build. What is invalid by the
 // present options is forgotten.
 func (b *Builder) Remember(k Kept) {
+	b.memory.leases = k.Leases
 	for _, v := range b.restoreVersions(k.Kept) {
 		b.rememberRegexes(v)
 		if v.Withheld == "" {

@@ -15,7 +15,8 @@ import (
 
 // outputs are the parts of the last model, and the way back from an input to the parts it reaches.
 type outputs struct {
-	notes notes
+	notes   notes
+	streams streamOutputs
 
 	hosts            map[model.HostName]*hostOutput
 	hostList         []*model.Host
@@ -99,6 +100,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	clear(b.changedBackends)
 	clear(b.changedHosts)
 	clear(b.changedUpstreams)
+	streams, closed := b.openStreams()
 	return &Result{
 		Model: &model.Model{
 			Settings:     b.settings,
@@ -112,9 +114,14 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			Users:        b.userLists.sorted(),
 			Profiles:     b.profiles.sorted(),
 			HostTLS:      b.servers.list,
+
+			Streams: streams, ServiceAddresses: b.streams.addresses,
 		},
 		Problems:       b.notes.list(),
 		Served:         b.inputs.served.sorted(),
+		Leases:         b.memory.leases,
+		Pools:          b.streams.pools,
+		ClosedStreams:  closed,
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
 		Backends:       b.backendList,
 		Ways:           b.ways,
@@ -137,15 +144,7 @@ func (b *Builder) use(name model.HostName, out *hostOutput) {
 		b.hostsOfConfigMap.add(key, name)
 	}
 	for _, ref := range out.upstreams {
-		id := ref.id()
-		up := b.upstreams[id]
-		if up == nil {
-			up = &upstreamOutput{ref: ref, over: out.overlays[ref.policy]}
-			b.upstreams[id] = up
-			b.upstreamsOfService.add(ref.service, id)
-			b.dirtyUpstreams[id] = struct{}{}
-		}
-		up.users++
+		b.useUpstream(ref, out.overlays[ref.policy])
 	}
 	for _, key := range out.peerSecrets {
 		b.peerSecretUsers[key]++
@@ -177,11 +176,7 @@ func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
 	release(b.hostsOfSecret, out.secrets, next.secrets)
 	release(b.hostsOfConfigMap, out.configMaps, next.configMaps)
 	for _, ref := range out.upstreams {
-		up := b.upstreams[ref.id()]
-		up.users--
-		if up.users == 0 {
-			b.dirtyUpstreams[ref.id()] = struct{}{}
-		}
+		b.unuseUpstream(ref)
 	}
 	for _, key := range out.peerSecrets {
 		b.peerSecretUsers[key]--
@@ -197,6 +192,26 @@ func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
 	b.wishes.unuse(out.wanted)
 	if id := out.host.Certificate; id != "" {
 		b.useCertificate(keyOfCertificate(id), -1)
+	}
+}
+
+func (b *Builder) useUpstream(ref upstreamRef, over *claim.Balancing) {
+	id := ref.id()
+	up := b.upstreams[id]
+	if up == nil {
+		up = &upstreamOutput{ref: ref, over: over}
+		b.upstreams[id] = up
+		b.upstreamsOfService.add(ref.service, id)
+		b.dirtyUpstreams[id] = struct{}{}
+	}
+	up.users++
+}
+
+func (b *Builder) unuseUpstream(ref upstreamRef) {
+	up := b.upstreams[ref.id()]
+	up.users--
+	if up.users == 0 {
+		b.dirtyUpstreams[ref.id()] = struct{}{}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/gateway/ipam"
 	"headgate/gateway/reach"
 )
 
@@ -24,6 +25,14 @@ func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 		return
 	}
 	o.OwnAddresses, o.APIServers, o.EdgeAddresses = slices.Clone(own), slices.Clone(apiServers), slices.Clone(edge)
+	b.inputs.dirtyStreams = true
+	b.renewDenyList()
+}
+
+// renewDenyList also refuses the addresses of load balancers, on every host and not only on their owner.
+func (b *Builder) renewDenyList() {
+	o := b.options
+	o.VIPs = slices.Concat(o.VIPs, ipam.Addresses(b.streams.addresses))
 	b.refuse = o.refuse()
 	for id, out := range b.upstreams {
 		if out.ref.policy == byURL {

@@ -21,7 +21,7 @@ import (
 type upstreamRef struct {
 	service snapshot.Key
 	port    uint16
-	policy  string // see policyName
+	policy  string // see policyName and streamRef
 }
 
 func (r upstreamRef) id() model.UpstreamID {
@@ -125,7 +125,7 @@ func (u *upstreamBuild) build() {
 	case u.service.Type == snapshot.ServiceExternalName:
 		u.fromExternalName()
 	default:
-		if u.policy.service {
+		if u.policy.service && (!u.ref.ofStream() || u.policy.mode == model.ReachService) {
 			u.fromService()
 		}
 		u.fromSlices()
@@ -139,7 +139,8 @@ func (u *upstreamBuild) fromService() {
 	if u.policy.mode == model.ReachService {
 		asker = "the mode service"
 	}
-	if len(u.service.ClusterIPs) == 0 {
+	at := slices.IndexFunc(u.service.ClusterIPs, u.ref.takes)
+	if at < 0 {
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.UnusedAnnotation, Warning: true,
 			Message: asker + " asks for the address of the Service, and it has none; its endpoints are used; " +
@@ -148,7 +149,7 @@ func (u *upstreamBuild) fromService() {
 		return
 	}
 	refused := refusals{}
-	address := u.service.ClusterIPs[0] // the others are the same Service in another family (KEP-563)
+	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
 	if why := u.refuse.RefuseAt(netip.AddrPortFrom(address, u.ref.port)); why != reach.Allowed {
 		refused[address] = why
 		u.problems = append(u.problems, problem.Problem{
@@ -163,7 +164,7 @@ func (u *upstreamBuild) fromService() {
 
 // fromSlices merges all slices of the service; the port is found by its name (KEP-752).
 func (u *upstreamBuild) fromSlices() {
-	port := servicePort(u.service, u.ref.port)
+	port := servicePort(u.service, u.ref.port, u.ref.protocol())
 	if port == nil {
 		return
 	}
@@ -197,11 +198,12 @@ func (u *upstreamBuild) fromSlices() {
 // addEndpoint takes ready endpoints, and those that still serve while they end. Of several addresses only the first has a
 // meaning (discovery/v1).
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused refusals) {
-	draining := !e.Ready && e.Serving && e.Terminating
-	if !e.Ready && !draining {
+	ready := e.Ready || u.service.PublishNotReady && u.ref.ofStream() && !e.Terminating
+	draining := !ready && e.Serving && e.Terminating
+	if !ready && !draining {
 		return
 	}
-	if len(e.Addresses) == 0 {
+	if len(e.Addresses) == 0 || !u.ref.takes(e.Addresses[0]) {
 		return
 	}
 	address := e.Addresses[0]
@@ -225,7 +227,7 @@ func (u *upstreamBuild) addPeer(p model.Peer) {
 func (u *upstreamBuild) fromExternalName() {
 	u.outside = true
 	port := u.ref.port
-	if p := servicePort(u.service, port); p != nil && p.TargetNumber != 0 {
+	if p := servicePort(u.service, port, u.ref.protocol()); p != nil && p.TargetNumber != 0 {
 		port = p.TargetNumber
 	}
 	name := strings.TrimSuffix(u.service.ExternalName, ".")
@@ -261,6 +263,9 @@ func (u *upstreamBuild) fromExternalName() {
 func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 	refused := refusals{}
 	for _, a := range addresses {
+		if !u.ref.takes(a) {
+			continue
+		}
 		if why := u.refuse.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed {
 			refused[a] = why
 			continue
@@ -295,9 +300,13 @@ func (u *upstreamBuild) sortedPeers() []model.Peer {
 
 // findPort gives the port number of a service that a backend means, or says what to write instead.
 func findPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
+	return findPortOf(service, b, "TCP")
+}
+
+func findPortOf(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
 	for i := range service.Ports {
 		p := &service.Ports[i]
-		if p.Protocol == "TCP" && p.Number != 0 && (p.Number == b.PortNumber || (b.PortName != "" && p.Name == b.PortName)) {
+		if p.Protocol == protocol && p.Number != 0 && (p.Number == b.PortNumber || (b.PortName != "" && p.Name == b.PortName)) {
 			return p.Number, ""
 		}
 	}
@@ -305,14 +314,14 @@ func findPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
 	if service.Type == snapshot.ServiceExternalName && b.PortNumber != 0 {
 		return b.PortNumber, ""
 	}
-	return 0, fmt.Sprintf("Service %s has no TCP port %s; %s", service.Key, b.Port(), portsToWrite(service))
+	return 0, fmt.Sprintf("Service %s has no %s port %s; %s", service.Key, protocol, b.Port(), portsToWrite(service, protocol))
 }
 
-func portsToWrite(service *snapshot.Service) string {
+func portsToWrite(service *snapshot.Service, protocol string) string {
 	var ports []string
 	for _, p := range service.Ports {
 		switch {
-		case p.Protocol != "TCP":
+		case p.Protocol != protocol:
 		case p.Name == "":
 			ports = append(ports, fmt.Sprint(p.Number))
 		default:
@@ -320,14 +329,14 @@ func portsToWrite(service *snapshot.Service) string {
 		}
 	}
 	if len(ports) == 0 {
-		return "it has no TCP port at all: add one to its spec.ports"
+		return "it has no " + protocol + " port at all: add one to its spec.ports"
 	}
 	return "write one of " + strings.Join(ports, ", ")
 }
 
-func servicePort(service *snapshot.Service, number uint16) *snapshot.ServicePort {
+func servicePort(service *snapshot.Service, number uint16, protocol string) *snapshot.ServicePort {
 	for i := range service.Ports {
-		if p := &service.Ports[i]; p.Protocol == "TCP" && p.Number == number {
+		if p := &service.Ports[i]; p.Protocol == protocol && p.Number == number {
 			return p
 		}
 	}
@@ -338,7 +347,7 @@ func servicePort(service *snapshot.Service, number uint16) *snapshot.ServicePort
 // means that the slice does not say, so the service does.
 func slicePort(slice *snapshot.EndpointSlice, port *snapshot.ServicePort) (uint16, bool) {
 	for _, p := range slice.Ports {
-		if p.Name == port.Name && p.Protocol == "TCP" {
+		if p.Name == port.Name && p.Protocol == port.Protocol {
 			return cmp.Or(p.Number, port.TargetNumber, port.Number), true
 		}
 	}

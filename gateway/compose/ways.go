@@ -58,7 +58,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	u.backend = &reach.Backend{Endpoints: u.endpoints, Terms: reach.Terms{
 		Upstream: u.id, Mode: u.policy.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
-		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6,
+		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6, UDP: u.ref.isUDP(),
 	}}
 	choice := u.ways.Choose(u.backend)
 	nodePorts, probed := 0, false
@@ -76,6 +76,9 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0 // one lost SYN must not move a session
 	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 { // packets to a ClusterIP are often dropped
 		policy.Reconnect = u.options.Reconnect
+	}
+	if policy.Check != nil && u.ref.isUDP() {
+		policy.Check = u.checkOverTCP(*policy.Check, choice.Peers)
 	}
 	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.peers) {
 		policy.Check = &model.HealthCheck{

@@ -24,6 +24,7 @@ type Terms struct {
 	NodePort   uint16 // 0: there is none
 	Local      bool   // externalTrafficPolicy: Local
 	PreferIPv6 bool   // IPv6 is its primary family
+	UDP        bool   // probes use TCP, so the best answer is a reset
 }
 
 // Endpoint is one address of a pod that is ready or draining.

@@ -19,8 +19,10 @@ type check struct {
 	failed []netip.AddrPort
 	// connected is set once a target has accepted a connection. A reset can also come from a firewall on the way.
 	connected bool
-	nextTurn  time.Time // of other candidates; the prober tries new targets at once
-	result    Probe     // without attempts before the first round
+	// udpOnly is set if nothing behind the way listens for TCP, so that a reset is all that can be expected.
+	udpOnly  bool
+	nextTurn time.Time // of other candidates; the prober tries new targets at once
+	result   Probe     // without attempts before the first round
 }
 
 func (c *check) active() bool { return len(c.targets) > 0 }
@@ -65,6 +67,10 @@ func (p *Planner) stop(c *check) {
 func (p *Planner) aim(c *check, key ProbeKey, uses []use) {
 	if c.key != key || len(uses) == 0 {
 		p.stop(c)
+	}
+	c.udpOnly = !slices.ContainsFunc(uses, func(u use) bool { return !u.terms.UDP && !u.draining })
+	if isUDP := func(u use) bool { return u.terms.UDP }; !c.udpOnly && slices.ContainsFunc(uses, isUDP) {
+		uses = slices.DeleteFunc(slices.Clone(uses), isUDP)
 	}
 	old := c.candidates
 	c.key, c.stale = key, false

@@ -220,7 +220,7 @@ func (p *Planner) judgeNodePort(n *node, f family, pods *NodeState) State {
 		c.stale = spare // so that it is aimed once more when that is over
 	}
 	state := p.verdict(c)
-	if state == Up && !c.connected {
+	if state == Up && !c.connected && !c.udpOnly {
 		return Down // a reset comes from the node itself: nothing forwards the port
 	}
 	return state

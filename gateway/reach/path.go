@@ -222,7 +222,7 @@ func (p *Planner) probe(n *node, pa *path) State {
 		p.aim(c, ProbeKey{n.object.Name, pa.family == ipv6, fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)}, uses)
 	}
 	state := p.verdict(c)
-	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked {
+	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked && (!c.udpOnly || p.canRoute(n, pa) && p.routeIsLikely(n, pa)) {
 		return Down
 	}
 	return state

@@ -1,0 +1,89 @@
+package compose
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// movedPools reports whether anything but claims has changed that an allocation depends on.
+func movedPools(old, next *snapshot.Snapshot) bool {
+	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
+		!slices.Equal(old.Namespaces, next.Namespaces) || !slices.Equal(old.Nodes, next.Nodes)
+}
+
+// allocate gives addresses to the entries that ask for them. The oldest entry comes first.
+func (b *Builder) allocate(entries []*entry) {
+	s := b.inputs.last
+	in := ipam.Input{Config: b.options.Addresses, Previous: b.memory.leases, Namespaces: s.Namespaces, VIPs: b.options.VIPs, Reserved: b.reserved()}
+	pools, poolProblems := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
+	in.Pools = pools
+	for _, e := range entries {
+		switch {
+		case e.parsed.Addresses == nil:
+		case e.ours:
+			in.Claims = append(in.Claims, e.parsed.Claim)
+		default:
+			for _, a := range e.parsed.Addresses.Status.Addresses {
+				in.Reserved[a] = e.parsed.Key().String()
+			}
+		}
+	}
+	leases, problems := ipam.Allocate(in)
+	if !in.ByStatus && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {
+		in.Previous = leases // addresses that were given up are free now, and no change of a status will cause another build
+		leases, problems = ipam.Allocate(in)
+	}
+	b.memory.leases, b.streams.pools = leases, pools
+	b.notes.set("addresses", "", append(problems, poolProblems...))
+
+	byAddress := map[netip.Addr]model.ServiceAddress{}
+	for _, l := range leases {
+		for _, a := range l.Served {
+			if !slices.Contains(b.options.VIPs, a.Address) {
+				byAddress[a.Address] = a
+			}
+		}
+	}
+	addresses := slices.SortedFunc(maps.Values(byAddress), func(x, y model.ServiceAddress) int { return x.Address.Compare(y.Address) })
+	if !slices.Equal(addresses, b.streams.addresses) {
+		b.streams.addresses = addresses
+		b.renewDenyList()
+	}
+}
+
+// reserved names the owners of addresses that a pool may cover by mistake.
+func (b *Builder) reserved() map[netip.Addr]string {
+	o, owners := &b.options, map[netip.Addr]string{}
+	reserve := func(owner string, addresses ...netip.Addr) {
+		for _, a := range addresses {
+			owners[a] = owner
+		}
+	}
+	reserve("an edge host", o.OwnAddresses...)
+	// The host also has the addresses of leases, until a moment after they have ended.
+	leased := slices.Clone(b.memory.leasedHere)
+	for _, l := range b.memory.leases {
+		leased = append(leased, ipam.Addresses(l.Served)...)
+	}
+	b.memory.leasedHere = nil
+	for _, a := range leased {
+		if owners[a] != "" {
+			b.memory.leasedHere = append(b.memory.leasedHere, a)
+			delete(owners, a)
+		}
+	}
+	reserve("an edge host", slices.Concat(o.EdgeAddresses, o.PublicAddresses)...)
+	reserve("the API server", o.APIServers...)
+	for _, n := range b.inputs.last.Nodes {
+		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)
+	}
+	for _, vip := range o.VIPs {
+		delete(owners, vip)
+	}
+	return owners
+}

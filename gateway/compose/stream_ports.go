@@ -1,0 +1,135 @@
+package compose
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// HostPort is a port that the edge hosts need on their own addresses.
+type HostPort struct {
+	Port uint16
+	// Setting is the key of the configuration that names it.
+	Setting string
+}
+
+// addressesOf lists where a stream is to be served.
+func (s *streamBuild) addressesOf(e *entry, c *claim.Stream) []netip.AddrPort {
+	var addresses []netip.Addr
+	switch c.On {
+	case claim.OnHTTPS:
+		return s.httpsListeners(e, c)
+	case claim.OnAllocated:
+		addresses = ipam.Addresses(s.leases[e.served.Key()])
+	case claim.OnListeners:
+		addresses = s.listenerAddresses(e, c)
+	}
+	var all []netip.AddrPort
+	for _, a := range addresses {
+		all = append(all, netip.AddrPortFrom(a, c.Port))
+	}
+	return all
+}
+
+// httpsListeners returns none where passing a host through would take it from another namespace.
+func (s *streamBuild) httpsListeners(e *entry, c *claim.Stream) []netip.AddrPort {
+	s.serverNames[c.ServerName] = struct{}{}
+	for _, other := range s.inputs.byHost[c.ServerName] {
+		if compareAge(other, e) < 0 && other.served.Meta.Namespace != e.served.Meta.Namespace {
+			s.report(e, c, problem.HostConflict, "TLS for host %q is not passed through, because the older %s serves it; write another host, or remove one of the two",
+				c.ServerName, other.served.Key())
+			return nil
+		}
+	}
+	var all []netip.AddrPort
+	for _, l := range s.options.Listeners {
+		if l.Scheme == model.HTTPS {
+			all = append(all, l.Address)
+		}
+	}
+	return all
+}
+
+// listenerAddresses returns only the VIPs for a port that the hosts need: forwarding port 22 must not lock the administrator out.
+func (s *streamBuild) listenerAddresses(e *entry, c *claim.Stream) []netip.Addr {
+	var addresses []netip.Addr
+	for _, l := range s.options.Listeners {
+		addresses = appendChanged(addresses, l.Address.Addr())
+	}
+	at := slices.IndexFunc(s.options.HostPorts, func(p HostPort) bool { return p.Port == c.Port })
+	if at < 0 {
+		return addresses
+	}
+	vips := slices.DeleteFunc(slices.Clone(s.options.VIPs), func(vip netip.Addr) bool {
+		return !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return overlapping(a, vip) })
+	})
+	if len(vips) == 0 {
+		s.report(e, c, problem.PortConflict, "the edge hosts need port %d themselves (%s), and there is no VIP to serve it on; write another port",
+			c.Port, s.options.HostPorts[at].Setting)
+	}
+	return vips
+}
+
+func overlapping(a, b netip.Addr) bool {
+	return a == b || a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+}
+
+// portIsFree reports a problem if an older stream or a listener of the proxy has the port.
+func (s *streamBuild) portIsFree(e *entry, c *claim.Stream, stream *model.Stream) bool {
+	if owner := s.byKey[keyOfStream(stream)]; owner != nil {
+		reason, what := problem.PortConflict, fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
+		if stream.ServerName != "" {
+			reason, what = problem.HostConflict, fmt.Sprintf("TLS for host %q", stream.ServerName)
+		}
+		s.report(e, c, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two", what, owner.Kind, owner.Namespace, owner.Name)
+		return false
+	}
+	address := stream.Address.Addr()
+	pooled := c.On == claim.OnAllocated && !slices.Contains(s.options.VIPs, address)
+	if c.On == claim.OnHTTPS || pooled && stream.InKernel() { // the kernel takes the packets before any listener sees them
+		return true
+	}
+	for _, l := range s.options.Listeners {
+		if l.Address.Port() != c.Port || !overlapping(l.Address.Addr(), address) || c.Transport == model.UDP && !l.HTTP3 {
+			continue
+		}
+		advice := "write another port"
+		if pooled {
+			advice += ", do without PROXY protocol, retries and access log, or have the administrator name single addresses in listeners." + string(l.Scheme)
+		}
+		s.report(e, c, problem.PortConflict, "the gateway serves %s on port %d/%s; %s", l.Scheme, c.Port, c.Transport, advice)
+		return false
+	}
+	return true
+}
+
+// What the streams of one namespace may take. A port counts once for each of its addresses, and a source range once for each port.
+const (
+	maxStreams      = 8192
+	maxSockets      = 256
+	maxSourceRanges = 65536
+)
+
+type streamShare struct{ streams, sockets, sourceRanges int }
+
+func (s *streamBuild) withinShare(e *entry, c *claim.Stream, stream *model.Stream) bool {
+	used := s.used[stream.Namespace]
+	used.streams++
+	used.sourceRanges += len(stream.Sources)
+	if !stream.InKernel() && stream.ServerName == "" {
+		used.sockets++
+	}
+	if used.streams <= maxStreams && used.sockets <= maxSockets && used.sourceRanges <= maxSourceRanges {
+		s.used[stream.Namespace] = used
+		return true
+	}
+	s.problems = append(s.problems, e.served.Problem(e.served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
+		"not all %s ports are served: a namespace may have %d ports, %d of them with PROXY protocol, retries or access log, and %d source ranges "+
+			"over all ports; write fewer", c.Transport, maxStreams, maxSockets, maxSourceRanges)))
+	return false
+}

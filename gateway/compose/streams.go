@@ -1,0 +1,212 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// streamOutputs are the streams of the last model, and what they were made from. Streams compete for addresses and ports, so all are
+// composed again when one changes. A change of endpoints reaches only upstreams.
+type streamOutputs struct {
+	streamParts
+	pools     []ipam.Pool
+	addresses []model.ServiceAddress
+	all, open []*model.Stream // sorted; see claim.Stream.OnlyWithPeers
+}
+
+type streamParts struct {
+	byKey         map[streamKey]*model.Stream
+	onlyWithPeers map[streamKey]bool
+	refs          map[upstreamRef]struct{}
+	services      map[snapshot.Key]struct{} // looked at, existing or not
+	serverNames   map[model.HostName]struct{}
+}
+
+// streamKey is what may exist once.
+type streamKey struct {
+	address    netip.AddrPort
+	transport  model.Transport
+	serverName model.HostName
+}
+
+func keyOfStream(s *model.Stream) streamKey { return streamKey{s.Address, s.Transport, s.ServerName} }
+
+// streamBuild is the work on all streams.
+type streamBuild struct {
+	*Builder
+	streamParts
+	leases   map[claim.Key][]model.ServiceAddress
+	used     map[string]streamShare // by namespace
+	problems []problem.Problem
+}
+
+func (v *version) hasStreams() bool { return v != nil && (len(v.Streams) > 0 || v.Addresses != nil) }
+
+func intersect[K comparable](few, many map[K]struct{}) bool {
+	for key := range few {
+		if _, both := many[key]; both {
+			return true
+		}
+	}
+	return false
+}
+
+// buildStreams allocates addresses and composes the streams, if anything has changed that they depend on.
+func (b *Builder) buildStreams() {
+	in, out := &b.inputs, &b.streams
+	if !in.dirtyStreams && !intersect(in.dirtyServices, out.services) && !intersect(in.dirtyHosts, out.serverNames) {
+		return
+	}
+	entries := slices.SortedFunc(maps.Keys(in.withStreams), compareAge)
+	b.allocate(entries)
+	s := &streamBuild{Builder: b, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamShare{}, streamParts: streamParts{
+		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstreamRef]struct{}{},
+		services: map[snapshot.Key]struct{}{}, serverNames: map[model.HostName]struct{}{},
+	}}
+	for _, l := range b.memory.leases {
+		s.leases[l.Owner] = l.Served
+	}
+	for _, e := range entries {
+		if e.served == nil {
+			continue
+		}
+		sources := e.clients.Prefixes()
+		for i := range e.served.Streams {
+			s.compose(e, &e.served.Streams[i], sources)
+		}
+	}
+	for ref := range s.refs {
+		b.useUpstream(ref, nil)
+	}
+	for ref := range out.refs {
+		b.unuseUpstream(ref)
+	}
+	out.streamParts, in.dirtyStreams = s.streamParts, false
+	out.all = slices.SortedFunc(maps.Values(s.byKey), func(x, y *model.Stream) int {
+		return cmp.Or(x.Address.Compare(y.Address), cmp.Compare(x.Transport, y.Transport), cmp.Compare(x.ServerName, y.ServerName))
+	})
+	b.notes.set("streams", "", s.problems)
+}
+
+// openStreams returns the streams of the model, in the same list as before while they are the same, and those that wait for peers.
+func (b *Builder) openStreams() (open, closed []*model.Stream) {
+	out := &b.streams
+	open = out.all
+	if len(out.onlyWithPeers) > 0 {
+		open = slices.DeleteFunc(slices.Clone(open), func(s *model.Stream) bool {
+			waits := out.onlyWithPeers[keyOfStream(s)] && (s.Upstream == "" || len(b.upstreams[s.Upstream].upstream.Peers) == 0)
+			if waits {
+				closed = append(closed, s)
+			}
+			return waits
+		})
+	}
+	if !slices.Equal(open, out.open) {
+		out.open = append([]*model.Stream(nil), open...)
+	}
+	return out.open, closed
+}
+
+// compose adds one stream for each address of a claimed one.
+func (s *streamBuild) compose(e *entry, c *claim.Stream, sources []netip.Prefix) {
+	addresses := s.addressesOf(e, c)
+	if len(addresses) == 0 {
+		return
+	}
+	service, port := s.backendOf(e, c)
+	template := model.Stream{
+		Kind: e.served.Kind, Namespace: e.served.Meta.Namespace, Name: e.served.Meta.Name,
+		Transport: c.Transport, ServerName: c.ServerName, Sources: sources,
+	}
+	s.setOptions(&template, c, service)
+	for _, address := range addresses {
+		stream := template
+		stream.Address = address
+		if c.On == claim.OnListeners && stream.InKernel() && service != nil && !hasFamily(service, address.Addr()) {
+			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
+				s.report(e, c, problem.InvalidBackend, "Service %s has no address family in common with the listeners; add one to its spec.ipFamilies", service.Key)
+			}
+			continue
+		}
+		if !s.portIsFree(e, c, &stream) || !s.withinShare(e, c, &stream) {
+			continue
+		}
+		if port != 0 && e.closed == "" {
+			ref := streamRef(service.Key, port, &stream)
+			stream.Upstream, s.refs[ref] = ref.id(), struct{}{}
+		}
+		key := keyOfStream(&stream)
+		if s.byKey[key] = s.streams.byKey[key]; !reflect.DeepEqual(s.byKey[key], &stream) {
+			s.byKey[key] = &stream
+		}
+		if c.OnlyWithPeers && !stream.InKernel() { // the kernel refuses connections by itself
+			s.onlyWithPeers[key] = true
+		}
+	}
+}
+
+// hasFamily takes a Service that names no family for one of IPv4.
+func hasFamily(service *snapshot.Service, a netip.Addr) bool {
+	return slices.Contains(service.Families, snapshot.FamilyOf(a)) || len(service.Families) == 0 && a.Is4()
+}
+
+// setOptions joins what the claim and the Service say.
+func (s *streamBuild) setOptions(stream *model.Stream, c *claim.Stream, service *snapshot.Service) {
+	if c.Transport != model.TCP {
+		return
+	}
+	var more claim.StreamOptions
+	if service != nil && s.servicePolicies[service.Key] != nil {
+		more = s.servicePolicies[service.Key].Stream
+	}
+	// Only the object that has the port says what its clients send.
+	stream.AcceptProxy = c.Options.AcceptProxy || more.AcceptProxy && c.On == claim.OnAllocated
+	stream.SendProxy = cmp.Or(more.SendProxy, c.Options.SendProxy)
+	stream.Retry, stream.AccessLog = c.Options.Retry || more.Retry, c.Options.AccessLog || more.AccessLog
+}
+
+// backendOf returns the Service of a stream, or nil, and its port, or 0 if connections are to be refused.
+func (s *streamBuild) backendOf(e *entry, c *claim.Stream) (*snapshot.Service, uint16) {
+	const meanwhile = "; until then connections are refused"
+	if c.Backend.Invalid != "" {
+		return nil, 0 // the source has reported it
+	}
+	key := snapshot.Key{Namespace: cmp.Or(c.Namespace, e.served.Meta.Namespace), Name: c.Backend.Service}
+	s.services[key] = struct{}{}
+	service := s.inputs.services[key]
+	if service == nil {
+		s.report(e, c, problem.BackendNotFound, "Service %s does not exist; create it"+meanwhile, key)
+		return nil, 0
+	}
+	// Without our header, pods would believe one that a client sends.
+	if _, expected := service.Annotations[annotations.ProxyProtocol]; expected && s.lacksProxyProtocol(service) && c.Transport == model.TCP {
+		s.report(e, c, problem.InvalidBackend, "Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
+		return service, 0
+	}
+	port, wrong := findPortOf(service, c.Backend, protocolOf(c.Transport))
+	if wrong != "" {
+		s.report(e, c, problem.PortNotFound, "%s"+meanwhile, wrong)
+	}
+	return service, port
+}
+
+// lacksProxyProtocol reports whether the annotations of a Service are broken, and no last good ones say anything about the PROXY protocol.
+func (s *streamBuild) lacksProxyProtocol(service *snapshot.Service) bool {
+	last := s.memory.services[service.Key]
+	return last == nil || last.kept.Annotations[annotations.ProxyProtocol] == ""
+}
+
+func (s *streamBuild) report(e *entry, c *claim.Stream, reason problem.Reason, format string, args ...any) {
+	s.problems = append(s.problems, e.served.Problem(c.Field, reason, fmt.Sprintf(format, args...)))
+}

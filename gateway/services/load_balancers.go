@@ -1,0 +1,166 @@
+// Package services has the sources of TCP and UDP services: Services of type LoadBalancer, and the ConfigMaps tcp-services and
+// udp-services of ingress-nginx. It turns each object into a claim; addresses, conflicts and backends are left to gateway/compose.
+package services
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Kind is the kind of the claims of LoadBalancers.
+const Kind = "Service"
+
+// LoadBalancers is the claim.Source of Services of type LoadBalancer.
+type LoadBalancers struct {
+	// Class is the spec.loadBalancerClass that is served. WithoutClass also serves Services that have none.
+	Class        string
+	WithoutClass bool
+}
+
+// Kind implements claim.Source.
+func (LoadBalancers) Kind() string { return Kind }
+
+// NewReader implements claim.Source.
+func (l LoadBalancers) NewReader() claim.Reader { return &serviceReader{LoadBalancers: l} }
+
+// serviceReader keeps no last good versions: a mistake in a Service costs only its field.
+type serviceReader struct {
+	LoadBalancers
+	last []*snapshot.Service
+}
+
+func (r *serviceReader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key }, func(key snapshot.Key, old, next *snapshot.Service) {
+		if next != nil && next.LoadBalancer != nil {
+			change(key, claimOf(next))
+		} else if old != nil && old.LoadBalancer != nil {
+			change(key, nil)
+		}
+	})
+	r.last = s.Services
+	return false
+}
+
+func (r *serviceReader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
+	class := c.Object.(object).class
+	return class == r.Class || class == "" && r.WithoutClass, nil
+}
+
+func (*serviceReader) Keep([]*claim.Claim, *snapshot.Kept)  {}
+func (*serviceReader) Restore(snapshot.Kept) []*claim.Claim { return nil }
+
+// object implements claim.Object for objects that have only streams.
+type object struct{ plural, ports, class string }
+
+func (o object) Plural() string                           { return o.plural }
+func (o object) RulesField() string                       { return o.ports }
+func (object) PathFields(claim.Position) claim.PathFields { return claim.PathFields{} }
+func (object) TLSFields(int) claim.TLSFields              { return claim.TLSFields{} }
+func (object) Setting(claim.SettingID) claim.Setting      { return claim.Setting{} }
+
+func claimOf(s *snapshot.Service) *claim.Claim {
+	lb := s.LoadBalancer
+	c := &claim.Claim{
+		Kind: Kind, Meta: &s.Meta, Object: object{"Services", "spec.ports", lb.Class},
+		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
+	}
+	// Without a class, the status may be that of another installation of headgate.
+	c.Addresses.Status.Ours = lb.Status.Ours && lb.Class != ""
+	readWish(c, s)
+	c.Addresses.Families = familiesOf(s, c.Addresses.Wanted)
+	readSourceRanges(c, lb)
+	for i, port := range s.Ports {
+		field, transport := fmt.Sprintf("spec.ports[%d]", i), model.Transport(strings.ToLower(port.Protocol))
+		if transport != model.TCP && transport != model.UDP {
+			c.Problems = append(c.Problems, c.Problem(field, problem.Unsupported, fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP",
+				port.Number, problem.Quote(port.Protocol))))
+			continue
+		}
+		c.Streams = append(c.Streams, claim.Stream{
+			Field: field, On: claim.OnAllocated, Port: port.Number, Transport: transport, Backend: claim.Backend{Service: s.Name, PortNumber: port.Number},
+		})
+	}
+	return c
+}
+
+// familiesOf fills in for a manifest what the API server would.
+func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
+	switch {
+	case len(s.Families) > 0:
+		return s.Families
+	case s.LoadBalancer.DualStack || len(wanted) > 1:
+		return []snapshot.Family{snapshot.IPv4, snapshot.IPv6}
+	case len(wanted) == 1:
+		return []snapshot.Family{snapshot.FamilyOf(wanted[0])}
+	}
+	return []snapshot.Family{snapshot.IPv4}
+}
+
+func readWish(c *claim.Claim, s *snapshot.Service) {
+	wish := c.Addresses
+	fail := func(field string, err error) {
+		wish.Unreadable = true
+		c.Problems = append(c.Problems, c.Problem(field, problem.AllocationFailed, err.Error()+"; until then its addresses stay as they are"))
+	}
+	var values annotations.Values
+	for _, a := range annotations.OfAddresses() {
+		if name, value := annotation(s, a.Name); value != "" {
+			wish.Field = annotations.Field(name)
+			if err := a.Parse(strings.TrimSpace(value), &values); err != nil {
+				fail(wish.Field, err)
+			}
+		}
+	}
+	wish.AddressWish = values.Addresses
+	if s.LoadBalancer.IP == "" {
+		return
+	}
+	const field = "spec.loadBalancerIP"
+	switch wanted, err := annotations.ParseWanted(s.LoadBalancer.IP); {
+	case err != nil:
+		fail(field, err)
+	case len(wish.Wanted) == 0:
+		wish.Wanted, wish.Field = wanted, field
+	case !slices.Contains(wish.Wanted, wanted[0]):
+		fail(field, fmt.Errorf("%s contradicts %s; remove one of the two", wanted[0], wish.Field))
+	}
+}
+
+// annotation looks a name up under our prefix, and then under those of MetalLB.
+func annotation(s *snapshot.Service, name string) (full, value string) {
+	full, value = snapshot.ServicePrefix+name, s.Annotations[snapshot.ServicePrefix+name]
+	for _, prefix := range []string{snapshot.MetalLBPrefix, snapshot.OldMetalLBPrefix} {
+		if value == "" {
+			full, value = prefix+name, s.LoadBalancer.Annotations[prefix+name]
+		}
+	}
+	return full, value
+}
+
+func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
+	field, texts := "spec.loadBalancerSourceRanges", lb.SourceRanges
+	if list := strings.TrimSpace(lb.Annotations[snapshot.SourceRangesAnnotation]); len(texts) == 0 && list != "" {
+		field, texts = annotations.Field(snapshot.SourceRangesAnnotation), strings.Split(list, ",")
+	}
+	if len(texts) == 0 {
+		return
+	}
+	allowed := []netip.Prefix{}
+	for i, text := range texts {
+		if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
+			allowed = append(allowed, p)
+		} else if len(allowed) == i { // the first one
+			c.Problems = append(c.Problems, c.Problem(field, problem.InvalidSourceRange,
+				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
+		}
+	}
+	c.Clients = model.NewClients(allowed, nil)
+}

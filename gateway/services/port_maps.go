@@ -1,0 +1,144 @@
+package services
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// PortMaps is the claim.Source of the ConfigMaps tcp-services and udp-services. A key without a name stands for none.
+type PortMaps struct{ TCP, UDP snapshot.Key }
+
+// Kind implements claim.Source.
+func (PortMaps) Kind() string { return "ConfigMap" }
+
+func (p PortMaps) keys() []snapshot.Key {
+	return slices.DeleteFunc(slices.Compact([]snapshot.Key{p.TCP, p.UDP}), func(k snapshot.Key) bool { return k.Name == "" })
+}
+
+// NewReader implements claim.Source.
+func (p PortMaps) NewReader() claim.Reader {
+	return &portReader{PortMaps: p, last: map[snapshot.Key]*snapshot.ConfigMap{}, good: map[snapshot.Key]*snapshot.ConfigMap{}}
+}
+
+type portReader struct {
+	PortMaps
+	last map[snapshot.Key]*snapshot.ConfigMap
+	// good has the last good value of each entry, so that a mistake in one neither closes its port nor holds up the others.
+	good map[snapshot.Key]*snapshot.ConfigMap
+}
+
+func (r *portReader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+	for _, key := range r.keys() {
+		next := s.ConfigMap(key)
+		last, seen := r.last[key]
+		switch r.last[key] = next; {
+		case seen && next == last:
+		case next != nil:
+			change(key, r.claimOf(next))
+		default:
+			delete(r.good, key)
+			c := r.emptyClaim(&snapshot.Meta{Key: key})
+			c.Problems = append(c.Problems, c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
+			change(key, c)
+		}
+	}
+	return false
+}
+
+func (*portReader) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return true, nil }
+
+func (r *portReader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
+	into.PortMaps = slices.SortedFunc(maps.Values(r.good), func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
+}
+
+func (r *portReader) Restore(kept snapshot.Kept) []*claim.Claim {
+	for _, c := range kept.PortMaps {
+		if c != nil && slices.Contains(r.keys(), c.Key) {
+			r.good[c.Key] = c
+		}
+	}
+	return nil
+}
+
+func (r *portReader) emptyClaim(meta *snapshot.Meta) *claim.Claim {
+	return &claim.Claim{Kind: r.Kind(), Meta: meta, Object: object{plural: "ConfigMaps", ports: "data"}}
+}
+
+func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
+	c := r.emptyClaim(&in.Meta)
+	data, before := in.Data, cmp.Or(r.good[in.Key], &snapshot.ConfigMap{}).Data
+	if in.TooLarge || in.Unreadable != "" {
+		data = before
+		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
+			cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")+"; until then its ports stay as they were"))
+	}
+	good := map[string]string{}
+	for _, port := range slices.Sorted(maps.Keys(data)) {
+		value := data[port]
+		stream, err := parseEntry(port, value)
+		if err != nil {
+			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error())
+			value = before[port]
+			if stream, err = parseEntry(port, value); err == nil {
+				p.Message += "; until then its last good value holds"
+			}
+			c.Problems = append(c.Problems, p)
+		}
+		if err == nil {
+			good[port] = value
+			r.add(c, stream)
+		}
+	}
+	r.good[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: good}
+	return c
+}
+
+func (r *portReader) add(c *claim.Claim, stream claim.Stream) {
+	if c.Meta.Key == r.TCP {
+		stream.Transport = model.TCP
+		c.Streams = append(c.Streams, stream)
+	} else if stream.Options != (claim.StreamOptions{}) {
+		c.Problems = append(c.Problems, c.Warning(stream.Field, problem.InvalidConfigMap, "PROXY does nothing for UDP; remove it"))
+	}
+	if c.Meta.Key == r.UDP {
+		stream.Transport, stream.Options = model.UDP, claim.StreamOptions{}
+		c.Streams = append(c.Streams, stream)
+	}
+}
+
+var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z0-9-]{1,63})(?i::(PROXY)?(?::(PROXY)?)?)?$`)
+
+// parseEntry reads "namespace/service:port[:PROXY[:PROXY]]". The first PROXY expects a header, and the second sends one. Field is always set.
+func parseEntry(key, value string) (claim.Stream, error) {
+	s := claim.Stream{Field: "data[" + key + "]", On: claim.OnListeners, OnlyWithPeers: true}
+	port, err := strconv.ParseUint(key, 10, 16)
+	if err != nil || port == 0 {
+		return s, fmt.Errorf("%s is not a port; write a number from 1 to 65535", problem.Quote(key))
+	}
+	parts := entryForm.FindStringSubmatch(strings.TrimSpace(value))
+	if parts == nil {
+		return s, fmt.Errorf("%s is invalid; write namespace/service:port, followed by :PROXY to accept the PROXY protocol, ::PROXY to send it, "+
+			"or :PROXY:PROXY for both", problem.Quote(value))
+	}
+	s.Port, s.Namespace, s.Backend.Service = uint16(port), parts[1], parts[2]
+	if number, err := strconv.ParseUint(parts[3], 10, 16); err == nil {
+		s.Backend.PortNumber = uint16(number)
+	} else {
+		s.Backend.PortName = parts[3]
+	}
+	s.Options.AcceptProxy = parts[4] != ""
+	if parts[5] != "" {
+		s.Options.SendProxy = 1
+	}
+	return s, nil
+}
