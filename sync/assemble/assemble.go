@@ -207,7 +207,7 @@ func Secrets(c config.Config) []snapshot.Key {
 // Build gives the options of the translation. The addresses that are refused because they are the host's own
 // or the API server's change, and are not among them: Builder.RefuseAddresses.
 func Build(c config.Config) compose.Options {
-	return compose.Options{
+	return withServices(c, compose.Options{
 		Sources: []claim.Source{ingress.Source{
 			IngressClass:      c.IngressClass,
 			ControllerNames:   c.ControllerNames,
@@ -238,7 +238,7 @@ func Build(c config.Config) compose.Options {
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
-	}
+	})
 }
 
 // objectKeys splits each "namespace/name".

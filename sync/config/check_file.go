@@ -57,6 +57,9 @@ func (l *loading) checkNode(node *yaml.Node, to reflect.Type, key string) []*Fie
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
+	if to.Kind() == reflect.Pointer {
+		to = to.Elem()
+	}
 	if key != "" {
 		l.lines[strings.ToLower(key)] = node.Line
 	}

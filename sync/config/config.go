@@ -68,6 +68,9 @@ type Config struct {
 	AccessLog    AccessLog    `mapstructure:"accessLog"`
 	Tracing      Tracing      `mapstructure:"tracing"`
 
+	LoadBalancer  LoadBalancer `mapstructure:"loadBalancer"`
+	ReservedPorts []int        `mapstructure:"reservedPorts"`
+
 	Gossip Gossip `mapstructure:"gossip"`
 	VIP    VIP    `mapstructure:"vip"`
 
@@ -294,6 +297,10 @@ func Default() Config {
 		LossGuard: LossGuard{
 			Share: 50, Minimum: 10, Window: Duration(5 * time.Second), Hold: Duration(10 * time.Minute), MaxAge: Duration(24 * time.Hour),
 		},
+
+		LoadBalancer:  LoadBalancer{Class: "headgate.io/load-balancer", PerNamespace: 1000},
+		ReservedPorts: []int{22},
+
 		Gossip:     defaultGossip(),
 		VIP:        defaultVIP(),
 		StateDir:   "/var/lib/headgate",

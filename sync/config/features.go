@@ -9,5 +9,5 @@ func (c Config) Features() []snapshot.Feature {
 	if c.Reach.Routes {
 		features = append(features, snapshot.PodBlocks)
 	}
-	return features
+	return append(features, c.LoadBalancer.features()...)
 }

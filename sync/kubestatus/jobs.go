@@ -33,6 +33,7 @@ type tries struct {
 	mu      sync.Mutex // guards what follows; jobs run in parallel
 	failed  map[string]failure
 	written map[string]string // by UID: the resourceVersion that a status write was based on
+	patched map[string]string // the same for Services
 	told    map[string]bool   // refusals that were logged
 }
 

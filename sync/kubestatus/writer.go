@@ -1,5 +1,6 @@
 // Package kubestatus tells the cluster what happened to its objects: the addresses of the gateway in the status of
-// every served Ingress, and an Event for every Problem. It decides nothing about what is served. Of all edge hosts, the one that
+// every served Ingress, those of load balancers in that of their Services,
+// and an Event for every Problem. It decides nothing about what is served. Of all edge hosts, the one that
 // holds a Lease writes; the others keep count, so that any of them can take over without repeating what was reported.
 //
 // It is run by cmd where the source is a cluster and status is enabled. The loop calls Update after each pass. ProblemLog, which
@@ -23,6 +24,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -35,7 +37,7 @@ const (
 )
 
 // fieldManager stands in managedFields of what is written.
-const fieldManager = "headgate"
+const fieldManager = snapshot.FieldManager
 
 // Config says what to write and who may.
 type Config struct {
@@ -62,6 +64,8 @@ type Desired struct {
 	Problems []problem.Problem
 	// Classless are Ingresses without a class that are served, sorted. They are noted on the Lease for hosts that join.
 	Classless []snapshot.Key
+	// Leases are the addresses of Services of type LoadBalancer.
+	Leases []ipam.Lease
 }
 
 // Writer writes status and Events. Its methods may be called from any goroutine.
@@ -255,7 +259,7 @@ func (w *Writer) pass(ctx context.Context, tries *tries) time.Time {
 	d := w.latest.Load()
 	now := time.Now()
 	w.mu.Lock()
-	jobs := w.statusJobs(d, tries)
+	jobs := append(w.serviceJobs(d, tries), w.statusJobs(d, tries)...) // traffic waits for the former
 	events, later := w.eventJobs(now)
 	w.mu.Unlock()
 	jobs = append(jobs, events...)

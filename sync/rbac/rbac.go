@@ -24,6 +24,8 @@ type Options struct {
 	// Status reports that status and Events are written, by the host that holds the Lease.
 	Status                    bool
 	LeaseNamespace, LeaseName string
+	// LoadBalancers reports that Services of that type get addresses.
+	LoadBalancers bool
 	// Account is whom the roles are bound to. Its name begins the names of all roles.
 	Account Account
 }
@@ -36,7 +38,8 @@ func From(c config.Config) Options {
 	return Options{
 		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: c.ConfigMaps(),
 		Status: c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
-		Account: Account{Namespace: "headgate-system", Name: "headgate"},
+		LoadBalancers: c.LoadBalancer.Enabled(),
+		Account:       Account{Namespace: "headgate-system", Name: "headgate"},
 	}
 }
 
@@ -139,6 +142,12 @@ func (o Options) inOne(namespace string) []Rule {
 				Why:   "Reports what is wrong with an object as an Event on it; patch keeps the Event as long as the problem lasts.",
 				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, role: statusRole,
 			})
+	}
+	if o.Status && o.LoadBalancers {
+		rules = append(rules, Rule{
+			Why:      "The addresses from loadBalancer.pools, in the status of each served Service of type LoadBalancer.",
+			Resource: "services/status", Verbs: []string{"patch"}, role: statusRole,
+		})
 	}
 	for i := range rules {
 		rules[i].Namespace = namespace

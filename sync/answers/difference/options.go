@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/ingress"
+	"headgate/gateway/services"
 )
 
 // Options are compose.Options that can be sent: the function in them is the same on both sides.
@@ -19,6 +20,8 @@ type Options struct {
 type sentOptions struct {
 	compose.Options
 	ingress.Source
+	LoadBalancers *services.LoadBalancers `json:",omitempty"`
+	PortMaps      *services.PortMaps      `json:",omitempty"`
 	// These hide the fields of compose.Options that JSON cannot carry.
 	Sources, ProfileName *struct{} `json:",omitempty"`
 }
@@ -27,8 +30,14 @@ type sentOptions struct {
 func (o Options) MarshalJSON() ([]byte, error) {
 	sent := sentOptions{Options: o.Options}
 	for _, source := range o.Sources {
-		var known bool
-		if sent.Source, known = source.(ingress.Source); !known {
+		switch source := source.(type) {
+		case ingress.Source:
+			sent.Source = source
+		case services.LoadBalancers:
+			sent.LoadBalancers = &source
+		case services.PortMaps:
+			sent.PortMaps = &source
+		default:
 			return nil, fmt.Errorf("the source of kind %s has no field in sentOptions", source.Kind())
 		}
 	}
@@ -43,5 +52,11 @@ func (o *Options) UnmarshalJSON(text []byte) error {
 	}
 	o.Options = sent.Options
 	o.Sources = []claim.Source{sent.Source}
+	if sent.LoadBalancers != nil {
+		o.Sources = append(o.Sources, *sent.LoadBalancers)
+	}
+	if sent.PortMaps != nil {
+		o.Sources = append(o.Sources, *sent.PortMaps)
+	}
 	return nil
 }

@@ -1,0 +1,37 @@
+package assemble
+
+import (
+	"headgate/gateway/compose"
+	"headgate/gateway/ipam"
+	"headgate/gateway/services"
+	"headgate/sync/config"
+)
+
+// withServices adds the sources of TCP and UDP services that the configuration turns on.
+func withServices(c config.Config, o compose.Options) compose.Options {
+	if l := c.LoadBalancer; l.Enabled() {
+		o.Sources = append(o.Sources, services.LoadBalancers{Class: l.Class, WithoutClass: l.WithoutClass})
+		o.Addresses = ipam.Config{MetalLBNamespace: l.MetalLBNamespace, PerNamespace: l.PerNamespace, ByStatus: c.Kubeconfig != ""}
+		for _, p := range l.Pools {
+			o.Addresses.Pools = append(o.Addresses.Pools, p.Parsed())
+		}
+	}
+	tcp, hasTCP := config.ParseKey(c.Compat.IngressNginx.TCPServices)
+	udp, hasUDP := config.ParseKey(c.Compat.IngressNginx.UDPServices)
+	if hasTCP || hasUDP {
+		o.Sources, o.HostPorts = append(o.Sources, services.PortMaps{TCP: tcp, UDP: udp}), hostPorts(c)
+	}
+	return o
+}
+
+func hostPorts(c config.Config) []compose.HostPort {
+	ports := []compose.HostPort{
+		{Port: c.Gossip.Listen.Port(), Setting: "gossip.listen"},
+		{Port: c.VIP.Listen.Port(), Setting: "vip.listen"},
+		{Port: uint16(c.Reach.VXLANPort), Setting: "reach.vxlanPort"},
+	}
+	for _, port := range c.ReservedPorts {
+		ports = append(ports, compose.HostPort{Port: uint16(port), Setting: "reservedPorts"})
+	}
+	return ports
+}

@@ -1,0 +1,117 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"headgate/gateway/ipam"
+	"headgate/gateway/snapshot"
+)
+
+// LoadBalancer says which Services of type LoadBalancer are served, and at which addresses.
+type LoadBalancer struct {
+	Class            string `mapstructure:"class"`
+	WithoutClass     bool   `mapstructure:"withoutClass"`
+	Pools            []Pool `mapstructure:"pools"`
+	MetalLBNamespace string `mapstructure:"metallbNamespace"`
+	PerNamespace     int    `mapstructure:"perNamespace"`
+}
+
+// Pool is an ipam.Pool as it is written.
+type Pool struct {
+	Name               string   `mapstructure:"name" yaml:"name"`
+	Addresses          []string `mapstructure:"addresses" yaml:"addresses,flow"`
+	Interface          string   `mapstructure:"interface" yaml:"interface,omitempty"`
+	AutoAssign         *bool    `mapstructure:"autoAssign" yaml:"autoAssign,omitempty"` // nil means true
+	AvoidBuggyIPs      bool     `mapstructure:"avoidBuggyIPs" yaml:"avoidBuggyIPs,omitempty"`
+	Priority           int      `mapstructure:"priority" yaml:"priority,omitempty"`
+	Namespaces         []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty"`
+	NamespaceSelectors []string `mapstructure:"namespaceSelectors" yaml:"namespaceSelectors,flow,omitempty"`
+	ServiceSelectors   []string `mapstructure:"serviceSelectors" yaml:"serviceSelectors,flow,omitempty"`
+}
+
+// Enabled reports whether there are pools, or may be.
+func (l LoadBalancer) Enabled() bool { return len(l.Pools) > 0 || l.MetalLBNamespace != "" }
+
+func (l LoadBalancer) features() []snapshot.Feature {
+	switch {
+	case l.MetalLBNamespace != "":
+		return []snapshot.Feature{snapshot.NamespaceLabels, snapshot.MetalLBPools}
+	case slices.ContainsFunc(l.Pools, func(p Pool) bool { return len(p.NamespaceSelectors) > 0 }):
+		return []snapshot.Feature{snapshot.NamespaceLabels}
+	}
+	return nil
+}
+
+// Parsed returns the pool without the ranges that Load refuses.
+func (p Pool) Parsed() ipam.Pool {
+	pool := ipam.Pool{
+		Name: p.Name, Interface: p.Interface, Manual: !*cmp.Or(p.AutoAssign, new(true)), AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
+		Namespaces: p.Namespaces, NamespaceSelectors: ipam.Selectors(p.NamespaceSelectors), Selectors: ipam.Selectors(p.ServiceSelectors),
+	}
+	for _, text := range p.Addresses {
+		if r, err := ipam.ParseRange(text); err == nil {
+			pool.Ranges = append(pool.Ranges, r)
+		}
+	}
+	return pool
+}
+
+var loadBalancerClass = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9][\w.-]*$`)
+
+func (v *checker) loadBalancer(c *Config) {
+	l := &c.LoadBalancer
+	v.match("loadBalancer.class", l.Class, loadBalancerClass, "a class: write one such as headgate.io/load-balancer")
+	within(v, "loadBalancer.perNamespace", l.PerNamespace, 1, 65536)
+	if name := l.MetalLBNamespace; name != "" {
+		v.match("loadBalancer.metallbNamespace", name, dnsLabel, "a namespace: write one such as metallb-system")
+		if len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, name) {
+			v.fail("loadBalancer.metallbNamespace", "namespace %s is not read: add it to namespaces", name)
+		}
+	}
+	for i, port := range c.ReservedPorts {
+		within(v, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)
+	}
+	var ranges []ipam.Pool // one for each range, with its key as the name
+	for i, p := range l.Pools {
+		key := fmt.Sprintf("loadBalancer.pools[%d]", i)
+		v.pool(key, p)
+		if slices.ContainsFunc(l.Pools[:i], func(o Pool) bool { return o.Name == p.Name }) {
+			v.fail(key+".name", "two pools are named %q: rename one", p.Name)
+		}
+		for j, text := range p.Addresses {
+			r, err := ipam.ParseRange(text)
+			one := ipam.Pool{Name: fmt.Sprintf("%s.addresses[%d]", key, j), Ranges: []ipam.Range{r}}
+			if err != nil {
+				v.fail(one.Name, "%v", err)
+			} else if at := slices.IndexFunc(ranges, func(o ipam.Pool) bool { return o.Overlaps(&one) }); at >= 0 {
+				v.fail(one.Name, "%q overlaps %s: write each address once", text, ranges[at].Name)
+			}
+			ranges = append(ranges, one)
+		}
+	}
+}
+
+func (v *checker) pool(key string, p Pool) {
+	v.match(key+".name", p.Name, dnsName, "a name for a pool: write lower-case letters, digits, '-' and '.'")
+	if len(p.Addresses) == 0 {
+		v.fail(key, "the pool has no addresses: write some, such as addresses: [192.0.2.20-192.0.2.29]")
+	}
+	if p.Interface != "" {
+		v.match(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+	}
+	within(v, key+".priority", p.Priority, 0, 1<<31-1)
+	v.each(key+".namespaces", p.Namespaces, dnsLabel, "a namespace: write lower-case letters, digits and '-'")
+	v.selectors(key+".namespaceSelectors", p.NamespaceSelectors)
+	v.selectors(key+".serviceSelectors", p.ServiceSelectors)
+}
+
+func (v *checker) selectors(key string, texts []string) {
+	for i, selector := range ipam.Selectors(texts) {
+		if err := selector.Check(); err != nil {
+			v.fail(fmt.Sprintf("%s[%d]", key, i), "%v", err)
+		}
+	}
+}

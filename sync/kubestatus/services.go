@@ -1,0 +1,80 @@
+package kubestatus
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"headgate/gateway/ipam"
+	"headgate/gateway/snapshot"
+)
+
+const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: run headgate rbac | kubectl apply -f -"
+
+// serviceJobs writes the addresses that are not in the status yet. Nothing is ever withdrawn: the API server clears the status of a
+// Service that stops being a load balancer.
+func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
+	kind, _ := snapshot.KindNamed("Service")
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var jobs []job
+	patched := map[string]string{}
+	for _, lease := range d.Leases {
+		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
+			continue
+		}
+		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
+		addresses := ipam.Addresses(lease.Assigned)
+		switch {
+		case !found || service.LoadBalancer == nil || slices.Equal(sorted(addresses), sorted(service.LoadBalancer.Status.Addresses)):
+		case t.patched[service.UID] == service.ResourceVersion:
+			patched[service.UID] = service.ResourceVersion // the snapshot has not shown it yet
+		default:
+			jobs = append(jobs, job{
+				name: "assign " + service.UID, denied: serviceStatusDenied,
+				do: func(ctx context.Context) error { return w.assign(ctx, service, addresses, t) },
+			})
+		}
+	}
+	t.patched = patched
+	return jobs
+}
+
+func sorted(addresses []netip.Addr) []netip.Addr {
+	return slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare)
+}
+
+// assign writes on top of the version that was looked at and of no other, so a controller that was faster is not overwritten.
+func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresses []netip.Addr, t *tries) error {
+	if err := wait(ctx, w.statuses); err != nil {
+		return err
+	}
+	var status corev1.ServiceStatus
+	for _, a := range addresses {
+		// With the default mode, kube-proxy takes the address for one of the node's: it bypasses the edge, and with IPVS drops packets from it.
+		status.LoadBalancer.Ingress = append(status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: new(corev1.LoadBalancerIPModeProxy)})
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": service.UID, "resourceVersion": service.ResourceVersion}, "status": status})
+	if err != nil {
+		return fmt.Errorf("encoding the status of Service %s: %w", service.Key, err)
+	}
+	_, err = w.config.Client().CoreV1().Services(service.Namespace).
+		Patch(ctx, service.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager}, "status")
+	switch {
+	case err == nil:
+		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses)
+	case !apierrors.IsNotFound(err):
+		return fmt.Errorf("writing the status of Service %s: %w", service.Key, err)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.patched[service.UID] = service.ResourceVersion
+	return nil
+}
