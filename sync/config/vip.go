@@ -38,9 +38,18 @@ type VIP struct {
 	Realtime      bool           `mapstructure:"realtime"`
 	ProxyTimeout  Duration       `mapstructure:"proxyTimeout"`
 	KeepFlows     Duration       `mapstructure:"keepFlows"` // 0: not kept
+	FlowPort      int            `mapstructure:"flowPort"`  // 0: flows are not copied
+	SNAT          string         `mapstructure:"snat"`
 	Notify        []string       `mapstructure:"notify"`
 	MetricsListen string         `mapstructure:"metricsListen"`
 }
+
+// The values of VIP.SNAT: the source address that pods see of connections that the kernel forwards.
+const (
+	SNATAuto = "auto"
+	SNATVIP  = "vip"
+	SNATHost = "host"
+)
 
 // VIPGroup is a VIP of several addresses. A zero field is as in VIP.
 type VIPGroup struct {
@@ -62,7 +71,7 @@ func defaultVIP() VIP {
 	return VIP{
 		Priority: 100, PreemptDelay: Duration(10 * time.Second), Listen: netip.MustParseAddrPort("0.0.0.0:7947"), Misses: 3,
 		LinkHeartbeat: true, Realtime: true, ProxyTimeout: Duration(100 * time.Millisecond), KeepFlows: Duration(5 * time.Minute),
-		MetricsListen: "127.0.0.1:9791",
+		MetricsListen: "127.0.0.1:9791", FlowPort: 7948, SNAT: SNATAuto,
 	}
 }
 
@@ -200,6 +209,10 @@ func (v *checker) vip(c *Config) {
 	within(v, "vip.misses", p.Misses, 2, 100)
 	within(v, "vip.proxyTimeout", p.ProxyTimeout, Duration(20*time.Millisecond), Duration(10*time.Second))
 	within(v, "vip.keepFlows", p.KeepFlows, 0, Duration(24*time.Hour))
+	within(v, "vip.flowPort", p.FlowPort, 0, 65535)
+	if !slices.Contains([]string{SNATAuto, SNATVIP, SNATHost}, p.SNAT) {
+		v.fail("vip.snat", "%q is unknown: write auto, vip or host", p.SNAT)
+	}
 	if len(p.Notify) > 0 {
 		v.match("vip.notify[0]", p.Notify[0], safePath, "an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
 	}

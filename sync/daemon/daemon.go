@@ -20,6 +20,7 @@ import (
 	"headgate/sync/audit"
 	"headgate/sync/config"
 	"headgate/sync/externalname"
+	"headgate/sync/forwarding"
 	"headgate/sync/health"
 	"headgate/sync/kubestatus"
 	"headgate/sync/lastgood"
@@ -70,6 +71,7 @@ type daemon struct {
 	resolver *externalname.Resolver
 	checker  *health.Checker
 	ways     *podreach.Keeper
+	kernel   *forwarding.Client
 	control  *luapush.Client
 	stateLog *statelog.Log
 	lastGood *lastgood.Keeper
@@ -200,7 +202,9 @@ func (d *daemon) buildLoop(binary string) {
 	d.ways = podreach.New(podreach.Config{
 		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: room(d.log, "reach"),
 	})
+	d.kernel = forwarding.NewClient(builder.edge.socket, room(d.log, "forwarding"))
 	if !d.private { // a daemon that only explains leaves the network alone
+		c.Forward = d.forward
 		c.Ways, builder.ways = d.ways, d.ways
 	}
 	d.configure(&c, f, builder)

@@ -120,6 +120,8 @@ type Config struct {
 	// Applied is called after each pass that went all the way, on the loop's goroutine: it must not
 	// block, and it may use the Builder. May be nil.
 	Applied func(Pass)
+	// Forward gets each model before the proxy does; nil: nobody.
+	Forward func(context.Context, *model.Model)
 	// Log may be nil.
 	Log *slog.Logger
 }

@@ -69,6 +69,9 @@ func (l *Loop) pass(ctx context.Context) error {
 		if result == nil {
 			return err
 		}
+		if l.cfg.Forward != nil {
+			l.cfg.Forward(ctx, result.Model)
+		}
 		c, err := l.apply(ctx, result)
 		changed = changed || c
 		if errors.Is(err, errRebuild) {

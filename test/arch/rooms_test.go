@@ -54,6 +54,7 @@ func rooms() []room {
 		{path: "gateway/nginxconf", uses: []string{"gateway/model", hash}, closed: impure()},
 		{path: "gateway/luastate", uses: []string{"gateway/model", hash}, closed: impure()},
 		{path: "gateway/reach", uses: []string{"gateway/snapshot", "gateway/model"}, closed: impure()},
+		{path: "gateway/forward", uses: []string{"gateway/model"}, closed: impure()},
 		{path: "gateway/plan", uses: []string{"gateway/model", "gateway/nginxconf", "gateway/luastate"}, closed: impure()},
 
 		{path: "sync/script"},
@@ -68,6 +69,7 @@ func rooms() []room {
 		{path: "sync/statelog", uses: []string{"gateway/luastate", "gateway/plan", "github.com/google/renameio/v2", "golang.org/x/sys"}},
 		{path: "sync/gossip", uses: []string{"sync/socket", "github.com/hashicorp/memberlist", "github.com/google/renameio/v2"}},
 		{path: "sync/hostnet", uses: []string{"gateway/reach", "github.com/vishvananda/netlink", "github.com/mdlayher/netlink", "golang.org/x/sync", "golang.org/x/sys"}},
+		{path: "sync/forwarding", uses: []string{"gateway/forward", "sync/socket", "github.com/google/renameio/v2"}},
 		{path: "sync/nodeprobe", uses: []string{"gateway/reach", "golang.org/x/sys"}},
 		{path: "sync/noderoutes", uses: []string{
 			"gateway/reach", "sync/hostnet", "sync/socket", "github.com/vishvananda/netlink", "github.com/mdlayher/netlink", "github.com/google/renameio/v2",

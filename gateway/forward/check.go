@@ -1,0 +1,41 @@
+package forward
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// The limits of one service.
+const (
+	MaxPeers    = 4096
+	MaxSources  = 4096
+	maxAffinity = 24 * time.Hour
+)
+
+// Check says why the kernel must not be given the service.
+func (s *Service) Check() error {
+	ip := s.Address.Addr()
+	switch {
+	case s.Transport != model.TCP && s.Transport != model.UDP:
+		return errors.New("the transport is neither tcp nor udp")
+	case s.Address.Port() == 0 || !Routable(ip) && !ip.IsUnspecified():
+		return fmt.Errorf("the kernel cannot forward from %s: use a port on a routable unicast address", s.Address)
+	case len(s.Peers) > MaxPeers || len(s.Sources) > MaxSources:
+		return fmt.Errorf("the limits are %d peers and %d source ranges", MaxPeers, MaxSources)
+	case s.Affinity != 0 && (s.Affinity < time.Second || s.Affinity > maxAffinity):
+		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
+	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) || !slices.Equal(s.Sources, disjoint(s.Sources, ip)):
+		return errors.New("the source ranges are not sorted, disjoint networks of the service's address family")
+	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
+		return errors.New("the peers are not sorted")
+	}
+	return nil
+}
+
+// Routable reports whether an address is unicast and neither loopback, link-local, in 0.0.0.0/8 nor in ::/8.
+func Routable(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" && a.AsSlice()[0] != 0 }

@@ -1,0 +1,146 @@
+// Package forward turns the streams of a model into what the kernel has to know of them, and spreads their peers over hash slots in
+// the same way on all hosts. Its types travel between the daemon and the VIP process. It touches no kernel.
+package forward
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// Key is where clients connect. The unspecified address means all addresses of the host, except service addresses.
+type Key struct {
+	Address   netip.AddrPort  `json:"address"`
+	Transport model.Transport `json:"transport"`
+}
+
+func (k Key) String() string { return string(k.Transport) + "://" + k.Address.String() }
+
+// Compare orders keys by address, port and transport.
+func (k Key) Compare(o Key) int {
+	return cmp.Or(k.Address.Compare(o.Address), cmp.Compare(k.Transport, o.Transport))
+}
+
+// Service is one port. It is never changed once it is made.
+type Service struct {
+	Key
+	// Local is set if a process serves the port. The kernel then only filters and counts.
+	Local bool `json:"local,omitempty"`
+	// Peers get the new connections; they are sorted by address. Without any, connections are refused.
+	Peers []Peer `json:"peers,omitempty"`
+	// Affinity is how long a client stays with its peer after its last new connection.
+	Affinity time.Duration `json:"affinity,omitempty"`
+	// Restricted admits only clients in Sources.
+	Restricted bool           `json:"restricted,omitempty"`
+	Sources    []netip.Prefix `json:"sources,omitempty"`
+}
+
+// Peer is a pod or a NodePort.
+type Peer struct {
+	Address netip.AddrPort `json:"address"`
+	Weight  uint16         `json:"weight"`
+}
+
+// Equal reports whether both are served in the same way.
+func (s *Service) Equal(o *Service) bool {
+	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers)
+}
+
+// EqualButPeers reports whether both exist and differ at most in their peers.
+func (s *Service) EqualButPeers(o *Service) bool {
+	return s != nil && o != nil && s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
+		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources)
+}
+
+// Has reports whether the address is one of the peers.
+func (s *Service) Has(peer netip.AddrPort) bool {
+	_, found := slices.BinarySearchFunc(s.Peers, peer, func(p Peer, a netip.AddrPort) int { return p.Address.Compare(a) })
+	return found
+}
+
+// Desired is all that the VIP process is asked for.
+type Desired struct {
+	Services map[Key]*Service
+	// Addresses are the service addresses, each with its interface; "" is the one whose network holds the address.
+	Addresses map[netip.Addr]string
+}
+
+// Empty reports whether nothing is asked for.
+func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 }
+
+// Plan returns what the kernel has to do for a model.
+func Plan(m *model.Model) Desired {
+	d := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
+	for _, a := range m.ServiceAddresses {
+		d.Addresses[a.Address] = a.Interface
+	}
+	for _, stream := range m.Streams {
+		s := &Service{Key: Key{stream.Address, stream.Transport}, Local: !stream.InKernel()}
+		ip := s.Address.Addr()
+		// Streams with server names share their port, so only the process can tell whose sources apply.
+		if s.Restricted = stream.Sources != nil && stream.ServerName == ""; s.Restricted {
+			s.Sources = disjoint(stream.Sources, ip)
+		}
+		if _, pooled := d.Addresses[ip]; s.Local && !pooled && (!s.Restricted || ip.IsLoopback()) {
+			continue
+		}
+		at, found := slices.BinarySearchFunc(m.Upstreams, stream.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
+		if found && !s.Local {
+			s.Peers, s.Affinity = usable(m.Upstreams[at].Peers, ip), m.Upstreams[at].ClientIP
+		}
+		d.Services[s.Key] = s
+	}
+	return d
+}
+
+// usable returns the best peers of the address's family: healthy ones, else draining ones, else those that fail their checks.
+func usable(all []model.Peer, like netip.Addr) []Peer {
+	peers := make([]Peer, 0, len(all))
+	for _, class := range []model.Peer{{}, {Draining: true}, {Down: true}, {Down: true, Draining: true}} {
+		for _, p := range all {
+			if p.Down == class.Down && p.Draining == class.Draining && p.Address.Addr().Is4() == like.Is4() {
+				peers = append(peers, Peer{p.Address, max(p.Weight, 1)})
+			}
+		}
+		if len(peers) > 0 {
+			break
+		}
+	}
+	return peers[:min(len(peers), MaxPeers)]
+}
+
+// disjoint returns the networks of the address's family, sorted, without those that lie within another.
+func disjoint(all []netip.Prefix, like netip.Addr) []netip.Prefix {
+	var sorted, list []netip.Prefix
+	for _, p := range all {
+		if p.Addr().Is4() == like.Is4() {
+			sorted = append(sorted, p.Masked())
+		}
+	}
+	slices.SortFunc(sorted, func(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) })
+	for _, p := range sorted {
+		if len(list) == 0 || !list[len(list)-1].Overlaps(p) {
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// Figures are what the kernel of one host has counted for a service. They outlive restarts of headgate, but not a reboot.
+type Figures struct {
+	// Error says why the service is not served as desired.
+	Error string `json:"error,omitempty"`
+	// Active counts the open connections and UDP flows that this host forwards; Unprotected those of them that a failover would cut.
+	Active      uint64 `json:"active,omitempty"`
+	Unprotected uint64 `json:"unprotected,omitempty"`
+	Connections uint64 `json:"connections,omitempty"`
+	// BytesIn came from clients and BytesOut went to them, both with the headers of IP and TCP or UDP.
+	BytesIn  uint64 `json:"bytesIn,omitempty"`
+	BytesOut uint64 `json:"bytesOut,omitempty"`
+	// Denied counts packets from outside the source ranges, Refused those that found no peer.
+	Denied  uint64 `json:"denied,omitempty"`
+	Refused uint64 `json:"refused,omitempty"`
+}

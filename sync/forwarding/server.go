@@ -1,0 +1,154 @@
+package forwarding
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/google/renameio/v2"
+
+	"headgate/gateway/forward"
+)
+
+// Kernel is what a Server hands the services to.
+type Kernel interface {
+	// Apply returns once the kernel has been given d. It reports failures through Figures, and tries again by itself.
+	Apply(ctx context.Context, d forward.Desired)
+	Figures() (map[forward.Key]forward.Figures, error)
+}
+
+// Server is the VIP process's side. Its fields are set before the first call.
+type Server struct {
+	File   string
+	Kernel Kernel
+	// Rest is called between small pieces of work that may be many.
+	Rest func()
+	Log  *slog.Logger
+
+	mu      sync.Mutex // guards the rest, and lets one change at a time through
+	desired forward.Desired
+	version string // "" until the daemon has spoken
+}
+
+// Stored returns the services of the last run, or nil if they are unknown. A damaged file is reported and moved aside.
+func (s *Server) Stored() *forward.Desired {
+	text, err := os.ReadFile(s.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var lines []line
+	if err == nil {
+		lines, err = readLines(bytes.NewReader(text), s.Rest)
+	}
+	if err != nil {
+		err = errors.Join(err, os.Rename(s.File, s.File+".refused"))
+		s.Log.Warn("cannot read the stored services; the daemon will send them again", "file", s.File, "err", err)
+		return nil
+	}
+	d := patched(forward.Desired{}, lines)
+	return &d
+}
+
+// ServeHTTP answers a GET with the figures. A PUT replaces what is desired, and a PATCH changes it; both wait for the kernel.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch r.Method {
+	case http.MethodGet:
+		s.serveFigures(w)
+	case http.MethodPut, http.MethodPatch:
+		s.serveChange(w, r)
+	default:
+		http.Error(w, "use GET, PUT or PATCH", http.StatusMethodNotAllowed)
+	}
+}
+
+func (s *Server) serveFigures(w http.ResponseWriter) {
+	all, err := s.Kernel.Figures()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	lines := make([]line, 0, len(all)+1)
+	for key, f := range all {
+		lines = append(lines, line{Service: &forward.Service{Key: key}, Figures: f})
+	}
+	_ = writeLines(w, lines, s.Rest) // the client has left
+}
+
+func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
+	lines, err := readLines(r.Body, s.Rest)
+	if err != nil {
+		http.Error(w, "invalid list of services: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var base forward.Desired
+	if r.Method == http.MethodPatch {
+		if base = s.desired; s.version == "" || r.Header.Get(versionHeader) != s.version {
+			http.Error(w, "unknown version: send everything with PUT", http.StatusConflict)
+			return
+		}
+	}
+	if r.Method == http.MethodPut || len(lines) > 0 {
+		d := patched(base, lines)
+		if len(d.Services)+len(d.Addresses) > maxEntries {
+			http.Error(w, fmt.Sprintf("more than %d services and addresses", maxEntries), http.StatusBadRequest)
+			return
+		}
+		s.desired, s.version = d, rand.Text()
+		s.Kernel.Apply(context.WithoutCancel(r.Context()), d)
+	}
+	w.Header().Set(versionHeader, s.version)
+	_ = writeLines(w, nil, s.Rest) // the client has left
+}
+
+// Run keeps the file equal to what is desired until ctx ends, so that a slow disk delays no change.
+func (s *Server) Run(ctx context.Context) error {
+	ticker := time.NewTicker(200 * time.Millisecond)
+	defer ticker.Stop()
+	saved, failed := "", false
+	for last := false; !last; {
+		select {
+		case <-ctx.Done():
+			last = true
+		case <-ticker.C:
+		}
+		s.mu.Lock()
+		d, version := s.desired, s.version
+		s.mu.Unlock()
+		if version == saved {
+			continue
+		}
+		err := s.save(d)
+		if err == nil {
+			saved = version
+		} else if !failed {
+			s.Log.Error("cannot store the services; after a restart they will be outdated until the daemon runs", "err", err)
+		}
+		failed = err != nil
+	}
+	return nil
+}
+
+func (s *Server) save(d forward.Desired) error {
+	if d.Empty() {
+		if err := os.Remove(s.File); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	var text bytes.Buffer
+	if err := writeLines(&text, difference(forward.Desired{}, d), s.Rest); err != nil {
+		return err
+	}
+	return renameio.WriteFile(s.File, text.Bytes(), 0o600, renameio.WithTempDir(filepath.Dir(s.File)))
+}
