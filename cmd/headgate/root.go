@@ -78,5 +78,6 @@ The daemon is 'headgate run'. The other commands show its state, control it, or 
 		return usageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
 	root.AddCommand(newInit(), newJoin(), newRun(), newRender(), newStatus(), newExplain(), newPeers(), newReach(), newAccept(), newCheck(), newDoctor(), newSupportBundle(), newDiff(), newRBAC(), newReload(), newLogLevel(), newGossip(), newVIP(), newDrain(), newUndrain(), newProxy(), newVersion(), newDev())
+	root.AddCommand(newDashboard(), newToken())
 	return root
 }

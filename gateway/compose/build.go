@@ -57,6 +57,8 @@ type Options struct {
 	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
 	Firewall FirewallOptions
+	// Dashboard says how the daemon's own dashboard is published.
+	Dashboard Dashboard
 	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
 	Reach     model.ReachMode
 	Reconnect time.Duration

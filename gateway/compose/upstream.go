@@ -122,6 +122,8 @@ func (u *upstreamBuild) build() {
 	u.peers = map[netip.AddrPort]model.Peer{}
 	switch {
 	case u.service == nil:
+	case u.ref.service == u.options.Dashboard.Service && u.ref.policy != byURL:
+		u.fromDashboard()
 	case u.service.Type == snapshot.ServiceExternalName:
 		u.fromExternalName()
 	default:

@@ -64,6 +64,9 @@ func (v *version) eachPattern(visit func(string)) {
 // chooseVersion sets ours, served and closed, and gives the problems that do not depend on a host.
 func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	id := e.parsed.id()
+	if d := b.options.Dashboard; d.refuses(b.memory.lastGood[id]) { // from before the host was reserved
+		delete(b.memory.lastGood, id)
+	}
 	last := b.memory.lastGood[id]
 	var lastClaim *claim.Claim
 	if last != nil {
@@ -71,6 +74,9 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	}
 	var problems []problem.Problem
 	e.ours, problems = b.readers[e.parsed.Kind].Owns(e.parsed.Claim, lastClaim)
+	if d := b.options.Dashboard; e.ours && d.refuses(e.parsed) {
+		e.ours, problems = false, append(problems, d.conflict(e.parsed))
+	}
 	e.served, e.closed, e.clients = nil, "", e.parsed.Clients
 	if !e.ours {
 		delete(b.memory.lastGood, id)

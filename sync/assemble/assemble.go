@@ -221,6 +221,7 @@ func Build(c config.Config) compose.Options {
 			LimitRateStatus:     c.LimitReqStatusCode,
 			LimitInFlightStatus: c.LimitConnStatusCode,
 		}},
+		Dashboard:           dashboard(c.Dashboard),
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,
 		Allow:               c.Upstreams.Allow,

@@ -24,6 +24,8 @@ type Config struct {
 	Kubeconfig string   `mapstructure:"kubeconfig"`
 	Manifests  []string `mapstructure:"manifests"`
 	Namespaces []string `mapstructure:"namespaces"`
+	Standalone bool     `mapstructure:"standalone"`
+	AllowApply bool     `mapstructure:"allowApply"`
 
 	IngressClass             string   `mapstructure:"ingressClass"`
 	ControllerNames          []string `mapstructure:"controllerNames"`
@@ -70,6 +72,8 @@ type Config struct {
 
 	LoadBalancer  LoadBalancer `mapstructure:"loadBalancer"`
 	ReservedPorts []int        `mapstructure:"reservedPorts"`
+
+	Dashboard Dashboard `mapstructure:"dashboard"`
 
 	Gossip Gossip `mapstructure:"gossip"`
 	VIP    VIP    `mapstructure:"vip"`
@@ -263,6 +267,7 @@ func (h Host) defaults() Config {
 // Default gives the configuration of an empty file. It has no source: Load asks for one.
 func Default() Config {
 	return Config{
+		AllowApply:        true,
 		IngressClass:      "headgate",
 		ControllerNames:   []string{"headgate.io/ingress"},
 		AnnotationsPrefix: "nginx.ingress.kubernetes.io",
@@ -291,6 +296,7 @@ func Default() Config {
 		Reach:        defaultReach(),
 		Status:       Status{Enabled: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status"},
 		Metrics:      Metrics{Listen: "127.0.0.1:9790", Requests: true},
+		Dashboard:    Dashboard{Listen: "127.0.0.1:9792"},
 		AccessLog:    AccessLog{Format: Combined},
 		Tracing:      defaultTracing(),
 		HealthChecks: HealthChecks{Concurrency: 512},

@@ -24,9 +24,11 @@ const (
 // Keys lists every key in the order of the reference page. A test holds it equal to the fields of Config.
 func Keys() []Key {
 	return []Key{
-		{"kubeconfig", "path of a file", "Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. Either this or manifests is needed.", "/etc/headgate/kubeconfig", ByRestart},
+		{"kubeconfig", "path of a file", "Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone is needed.", "/etc/headgate/kubeconfig", ByRestart},
 		{"manifests", "list of folders", "Folders of Kubernetes objects in YAML or JSON, watched. A relative path starts at the working directory.", "[/etc/headgate/manifests]", ByRestart},
 		{"namespaces", "list of namespaces", "With kubeconfig: only objects of these namespaces are read; empty means all.", "[shop, blog]", ByRestart},
+		{"standalone", "true or false", "Read neither a cluster nor a folder: serve only the manifests that headgate apply or the API stores on this host.", "", ByRestart},
+		{"allowApply", "true or false", "Accept headgate apply, delete and rollback, and the same through the API. If false, the manifests that are stored already stay served.", "", ByReload},
 		{"ingressClass", "name", "Value of the annotation kubernetes.io/ingress.class that selects an Ingress without spec.ingressClassName.", "", ByReload},
 		{"controllerNames", "list of domain/path", "An Ingress is served if its IngressClass has one of these values in spec.controller.", "", ByReload},
 		{"takeOverIngressNginx", "true or false", "Also serve what ingress-nginx serves: controller k8s.io/ingress-nginx and the class annotation \"nginx\".", "", ByReload},
@@ -149,6 +151,10 @@ func Keys() []Key {
 		{"loadBalancer.metallbNamespace", "namespace", "Also use the IPAddressPools of MetalLB in this namespace that an L2Advertisement selects.", "metallb-system", ByRestart},
 		{"loadBalancer.perNamespace", "1–65536", "How many Services of one namespace get addresses. Lowering it takes no address away.", "", ByReload},
 		{"reservedPorts", "list of ports", "Ports of the edge host's own programs. An entry of tcp-services or udp-services for such a port is served on the VIPs only, so that the host stays reachable. The ports of headgate are always reserved.", "[22, 9100]", ByReload},
+		{"dashboard.listen", "loopback address:port", "The dashboard and the API; both ask for credentials. \"\" turns the listener off, and port 0 takes a free one. While the port is in use the daemon runs without it.", "", ByRestart},
+		{"dashboard.url", "https URL", "Where a proxy publishes the dashboard. Requests for any other name than this one and loopback are refused.", "https://edge1.example.com", ByReload},
+		{"dashboard.service", "namespace/name", "Service that leads to the dashboard of this host, for an Ingress that publishes it. The host of dashboard.url is then reserved for this namespace.", "headgate-system/dashboard", ByReload},
+		{"dashboard.tokens", "list of {name, role, sha256}", "Tokens for the API, beside those of headgate token create. role is viewer or admin. sha256 is the hash of a random token of at least 32 characters; shorter ones are refused.", "[{name: terraform, role: admin, sha256: 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08}]", ByReload},
 		{"gossip.cluster", "name", "Name of the cluster of hosts that share VIPs; the same on all of them. Hosts of another cluster are refused.", "", ByVIPRestart},
 		{"gossip.host", "name", "Name of this host, unique in the cluster; empty: the host name, up to its first dot.", "edge1", ByVIPRestart},
 		{"gossip.listen", "address:port", "Address for gossip, TCP and UDP. With 0.0.0.0 or [::], the other hosts are given the address that leads to the first peer.", "10.0.0.11:7946", ByVIPRestart},

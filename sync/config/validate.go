@@ -89,6 +89,7 @@ func validate(c *Config) []*FieldError {
 	within(v, "healthChecks.concurrency", c.HealthChecks.Concurrency, 1, 65536)
 	v.lossGuard(&c.LossGuard)
 	v.metrics(&c.Metrics)
+	v.dashboard(&c.Dashboard)
 	v.accessLog(&c.AccessLog)
 	v.tracing(&c.Tracing)
 	v.gossip(&c.Gossip)

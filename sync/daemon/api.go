@@ -18,6 +18,9 @@ func Operations() []api.Operation { return new(daemon).operations() }
 // operations is the table of the API. Whatever makes a part of it may use d inside handlers only: see Operations.
 func (d *daemon) operations() []api.Operation {
 	return slices.Concat(
+		d.answerOperations(),
+		d.steeringOperations(),
+		d.site.Operations(),
 		d.ownOperations(),
 	)
 }
@@ -39,6 +42,7 @@ func (d *daemon) ownOperations() []api.Operation {
 func (d *daemon) buildAPI() {
 	d.trail = audit.New(room(d.log, "audit"), func(e audit.Entry) { d.events.Publish("audit", e) })
 	d.api = api.NewServer(d.operations(), d.events, d.trail)
+	d.site.API, d.site.Trail = d.api, d.trail
 }
 
 // localAPI answers on the admin socket. Whoever can open it may do everything.

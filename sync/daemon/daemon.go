@@ -19,6 +19,7 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/audit"
 	"headgate/sync/config"
+	"headgate/sync/dashboard"
 	"headgate/sync/externalname"
 	"headgate/sync/forwarding"
 	"headgate/sync/health"
@@ -65,6 +66,7 @@ type daemon struct {
 	api    *api.Server
 	events *api.Events
 	trail  *audit.Trail
+	site   dashboard.Site
 
 	source   source
 	guard    *lossguard.Guard
@@ -124,6 +126,7 @@ func (d *daemon) build(ctx context.Context) error {
 	d.openStateLog()
 	d.guard = d.source.guarded(d.config, d.guardFile(), d.log)
 	d.lastGood = lastgood.New(d.paths.LastGood, room(d.log, "lastgood"))
+	d.openDashboard(ctx)
 	d.buildLoop(binary)
 	d.buildAPI()
 	return nil
@@ -279,6 +282,9 @@ func (d *daemon) close() error {
 		if err := d.metricsListener.Close(); !errors.Is(err, net.ErrClosed) { // Serve closed it when it ran
 			errs = append(errs, err)
 		}
+	}
+	if d.site.Listener != nil {
+		d.site.Listener.Close()
 	}
 	if d.socket != nil {
 		errs = append(errs, d.socket.Close())

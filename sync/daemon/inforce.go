@@ -25,6 +25,7 @@ func (d *daemon) compose(c config.Config) *inForce {
 	machine.OpenFiles = assemble.OpenFiles(c)
 	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine)}
 	f.layout.Private = d.private
+	f.options.Dashboard.Address, _ = d.site.Listener.Address() // none while the port is in use
 	f.options.Firewall = assemble.Firewall(c, f.layout)
 	for _, l := range assemble.Lacking(c, machine.Features) {
 		d.log.Warn("the proxy does not support what is configured", "key", l.Key, "feature", l.Feature, "served", l.Served, "needed", l.Needed)

@@ -34,6 +34,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 		return e, fmt.Errorf("open the folder to nginx: %w", err)
 	}
 	c.Kubeconfig, c.Metrics.Listen, c.Status.Enabled = "", "", false
+	c.Dashboard.Listen, c.Standalone = "", false
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
 	c.Proxy.Mode, c.Proxy.StopWithDaemon, c.Proxy.WorkerProcesses = config.Managed, true, 1
 

@@ -74,6 +74,7 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 // takeEffect brings f to all others than the loop, which has taken it.
 func (d *daemon) takeEffect(f *inForce) {
 	d.inForce.Store(f)
+	d.configureTokens(f.config.Dashboard.Tokens)
 	d.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))
 	if err := d.source.publish(f.config.Publish); err != nil { // config has parsed the addresses
 		d.log.Error("publish.addresses are not changed", "err", err)

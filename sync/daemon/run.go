@@ -60,7 +60,7 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 //  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that;
 //  3. what the loop works with: the source and its guard, the resolver, the health checks, the state log (a last fsync), the last good versions;
 //  4. the proxy, which goes on serving until here and, unless told otherwise, beyond;
-//  5. the admin socket and the metrics, so that a stop that hangs can be looked into.
+//  5. the admin socket, the dashboard and the metrics, so that a stop that hangs can be looked into.
 //
 // An error of one of them stops all, in the same order.
 func (d *daemon) run(ctx context.Context) error {
@@ -74,7 +74,7 @@ func (d *daemon) run(ctx context.Context) error {
 	stages.Go(second, g, endThird, d.source.writer)
 	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.resolver.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
 	stages.Go(fourth, g, endFifth, d.proxy.Run)
-	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveAdmin)
+	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveAdmin, d.serveDashboard)
 	err := g.Wait()
 	if closeErr := d.close(); err == nil {
 		err = closeErr

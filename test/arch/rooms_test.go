@@ -102,7 +102,7 @@ func rooms() []room {
 		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "github.com/google/renameio/v2", "golang.org/x/sync"}},
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
-			"sync/account", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
+			"sync/account", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
 		}},
 

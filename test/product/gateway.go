@@ -78,6 +78,9 @@ func NewGateway(tb testing.TB, extra string) *Gateway {
 	if err := os.Mkdir(g.Manifests, 0o755); err != nil { //nolint:gosec // no secret in it
 		tb.Fatal(err)
 	}
+	if !strings.Contains(extra, "dashboard:") {
+		extra += "\ndashboard: {listen: \"\"}\n"
+	}
 	conf := fmt.Sprintf(`
 manifests: [%q]
 listeners: {http: [%q], https: [%q]}

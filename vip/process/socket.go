@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/sync/audit"
 	"headgate/sync/noderoutes"
 	"headgate/sync/socket"
 	"headgate/vip/election"
@@ -62,22 +63,23 @@ const moveLimit = 10 * time.Second
 // handler answers the commands. Whoever can open the socket may give them.
 func (p *Process) handler() http.Handler {
 	mux := http.NewServeMux()
+	trail := audit.New(p.log, nil)
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		p.rest.take() // with a thousand addresses, each of the two steps takes milliseconds
 		status := p.status()
 		p.rest.take()
 		socket.WriteJSON(w, http.StatusOK, status)
 	})
-	mux.HandleFunc("POST /v1/move", p.command(p.move))
-	mux.HandleFunc("POST /v1/release", p.command(p.release))
-	mux.HandleFunc("POST /v1/drain", p.command(p.drain))
-	mux.HandleFunc("POST /v1/undrain", p.command(p.undrain))
+	mux.Handle("POST /v1/move", trail.Handler("moveVIP", p.command(p.move)))
+	mux.Handle("POST /v1/release", trail.Handler("releaseVIP", p.command(p.release)))
+	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
+	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
 	mux.Handle(noderoutes.Path, p.routes)
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	if p.LogLevel != nil {
-		mux.Handle("/v1/log-level", p.LogLevel)
+		mux.Handle("/v1/log-level", trail.Handler("setLogLevel", p.LogLevel))
 	}
 	if p.gossip != nil {
 		mux.Handle("/v1/gossip", p.gossip.Handler())

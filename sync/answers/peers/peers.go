@@ -62,21 +62,26 @@ func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 
 func answer(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (any, error) {
 	if name == "" {
-		return list(ctx, proxy, known)
+		return All(ctx, proxy, known)
 	}
+	return One(ctx, proxy, known, name)
+}
+
+// One returns the peers of the upstream that name stands for. The error wraps ErrUnknown if there is none.
+func One(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (luapush.UpstreamPeers, error) {
 	id, err := find(known, name)
 	if err != nil {
-		return nil, err
+		return luapush.UpstreamPeers{}, err
 	}
 	view, err := proxy.View(ctx, id)
 	if refused := (*luapush.Refused)(nil); errors.As(err, &refused) && refused.Status == http.StatusNotFound {
-		return nil, fmt.Errorf("%w in the proxy: %s is not pushed yet; ask again", ErrUnknown, id)
+		return view, fmt.Errorf("%w in the proxy: %s is not pushed yet; ask again", ErrUnknown, id)
 	}
 	return view, err
 }
 
-// list joins what is known of all upstreams with what the proxy reports on those that it uses.
-func list(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
+// All joins what is known of all upstreams with what the proxy reports on those that it uses.
+func All(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
 	overview, err := proxy.Overview(ctx)
 	if err != nil {
 		return List{}, err

@@ -1,0 +1,133 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/text"
+	"headgate/sync/access"
+	"headgate/sync/admin"
+	"headgate/sync/api"
+	"headgate/sync/dashboard"
+)
+
+// grantFlags say what a new credential allows.
+type grantFlags struct {
+	role     api.Role
+	lifetime time.Duration
+}
+
+func (g *grantFlags) add(cmd *cobra.Command, lifetime string) {
+	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: viewer may read; admin may also steer and apply manifests")
+	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetime)
+}
+
+func (g *grantFlags) grant() (access.Grant, error) {
+	const longest = 87600 * time.Hour
+	if g.role != api.Viewer && g.role != api.Admin {
+		return access.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin", g.role))
+	}
+	if g.lifetime != 0 && (g.lifetime < time.Second || g.lifetime > longest) {
+		return access.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
+	}
+	return access.Grant{Role: g.role, Seconds: int32(g.lifetime.Seconds())}, nil
+}
+
+func newDashboard() *cobra.Command {
+	output, flags := textOutput, grantFlags{api.Admin, access.SessionLifetime}
+	cmd := &cobra.Command{
+		Use:   "dashboard",
+		Short: "Print a one-time link to the dashboard of this host",
+		Long: `dashboard prints a link that logs one browser in. The link works once, within 10 minutes. The session that it opens
+outlives restarts of the daemon; 'headgate token list' shows it, and 'headgate token revoke' ends it.
+
+The dashboard listens on loopback (dashboard.listen). From another machine, forward the port with ssh, or publish it
+with dashboard.url.` + exitCodesOfCalls,
+		Example: `  headgate dashboard
+  headgate dashboard --role viewer --valid-for 2160h    # for a screen on the wall`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			grant, err := flags.grant()
+			if err != nil {
+				return err
+			}
+			host, _ := os.Hostname() // only for a hint
+			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant}, func(w io.Writer, l dashboard.Link) error {
+				return errors.Join(sentence("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
+			})
+		},
+	}
+	flags.add(cmd, "`time` until the session ends")
+	return withCallFlags(cmd, &output)
+}
+
+func newToken() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "token",
+		Short: "Create, list and revoke tokens for the API",
+		Long: `A token lets a program use the API of this host, and a person log in to its dashboard. The daemon keeps only its hash.
+For one token on many hosts, use dashboard.tokens in the configuration.`,
+		Example: "  headgate token create terraform --role admin",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
+		},
+	}
+	cmd.AddCommand(newTokenCreate(), newTokenList(), newTokenRevoke())
+	return cmd
+}
+
+func newTokenCreate() *cobra.Command {
+	output, flags := textOutput, grantFlags{role: api.Viewer}
+	cmd := &cobra.Command{
+		Use:     "create NAME",
+		Short:   "Create a token and print it",
+		Long:    `create prints a new token, which cannot be shown again. The journal names it with everything that it changes.` + exitCodesOfCalls,
+		Example: "  headgate token create terraform --role admin --valid-for 2160h",
+		Args:    named("NAME"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			grant, err := flags.grant()
+			if err != nil {
+				return err
+			}
+			r := admin.Request{Method: http.MethodPost, Path: "/tokens", Body: access.TokenRequest{Name: args[0], Grant: grant}}
+			return printCall(cmd, output, r, func(w io.Writer, t access.Issued) error { return sentence("%s", t.Secret)(w) })
+		},
+	}
+	flags.add(cmd, "`time` until the token expires (default: never)")
+	return withCallFlags(cmd, &output)
+}
+
+func newTokenList() *cobra.Command {
+	output := textOutput
+	return withCallFlags(&cobra.Command{
+		Use:     "list",
+		Short:   "List the tokens and the sessions of browsers",
+		Long:    `list shows every valid token and session of this host, without their secrets.` + exitCodesOfCalls,
+		Example: "  headgate token list",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return printList(cmd, output, "/tokens", text.Credentials) },
+	}, &output)
+}
+
+func newTokenRevoke() *cobra.Command {
+	output := textOutput
+	return withCallFlags(&cobra.Command{
+		Use:     "revoke NAME",
+		Short:   "End a token or a session",
+		Long:    `revoke ends a token or a session at once, with the sessions and event streams that were opened with it.` + exitCodesOfCalls,
+		Example: "  headgate token revoke terraform",
+		Args:    named("NAME"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r := admin.Request{Method: http.MethodDelete, Path: "/tokens/" + url.PathEscape(args[0])}
+			return printCall(cmd, output, r, func(w io.Writer, c access.Credential) error { return sentence("%s is revoked", c.Name)(w) })
+		},
+	}, &output)
+}

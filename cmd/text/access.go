@@ -1,0 +1,41 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"net/url"
+	"text/tabwriter"
+	"time"
+
+	"headgate/sync/access"
+	"headgate/sync/admin"
+	"headgate/sync/dashboard"
+)
+
+// LinkAdvice says how to open a link to the dashboard of a host from elsewhere.
+func LinkAdvice(w io.Writer, l dashboard.Link, host string) error {
+	local, err := url.Parse(l.URL)
+	if err != nil {
+		return err
+	}
+	advice := fmt.Sprintf("first run: ssh -N -L %s:%s %s", local.Port(), local.Host, host)
+	if l.PublicURL != "" {
+		advice = "open " + l.PublicURL
+	}
+	_, err = fmt.Fprintf(w, "The link works once, until %s. On another machine, %s\n", l.Expires.Format("15:04 MST"), advice)
+	return err
+}
+
+// Credentials prints tokens and sessions.
+func Credentials(w io.Writer, list []access.Credential) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "NAME\tKIND\tROLE\tEXPIRES\tISSUED BY")
+	for _, c := range list {
+		expires := "never"
+		if !c.Expires.IsZero() {
+			expires = c.Expires.UTC().Format(time.RFC3339)
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", c.Name, c.Kind, c.Role, expires, admin.OneLine(c.Issuer))
+	}
+	return t.Flush()
+}

@@ -1,0 +1,67 @@
+package access
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+const (
+	// SessionLifetime applies unless a link asks for another.
+	SessionLifetime = 12 * time.Hour
+	linkLifetime    = 10 * time.Minute
+	// mostSessions bounds the unused links, the sessions of links, and those of each token. The oldest makes room.
+	mostSessions = 100
+)
+
+// CreateLink issues the code of a one-time link. The grant is that of the session that it opens.
+func (k *Keyring) CreateLink(g Grant, issuer string) (Issued, error) {
+	if err := g.check(); err != nil {
+		return Issued{}, err
+	}
+	e, issued := mint(Credential{Kind: link, Role: g.Role, Issuer: issuer}, linkLifetime)
+	e.Lifetime = cmp.Or(g.lifetime(), SessionLifetime)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.links = append(k.links[max(0, len(k.links)+1-mostSessions):], e)
+	return issued, nil
+}
+
+// Redeem uses up the code of a link and opens a session.
+func (k *Keyring) Redeem(code string) (Issued, bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l, ok := k.find(link, hashOf(code))
+	if !ok {
+		return Issued{}, false
+	}
+	k.links = slices.DeleteFunc(k.links, func(e entry) bool { return e.Hash == l.Hash })
+	return k.openSession(Credential{Kind: Session, Role: l.Role, Issuer: l.Issuer}, l.Lifetime, ""), true
+}
+
+// LogIn opens a session for the holder of a token.
+func (k *Keyring) LogIn(token string) (Issued, bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t, ok := k.find(Token, hashOf(token))
+	if !ok {
+		return Issued{}, false
+	}
+	return k.openSession(Credential{Kind: Session, Role: t.Role, Issuer: t.Who()}, SessionLifetime, t.Hash), true
+}
+
+// openSession also succeeds on a full disk, which is when people need the dashboard.
+func (k *Keyring) openSession(c Credential, lifetime time.Duration, parent string) Issued {
+	e, issued := mint(c, lifetime)
+	issued.Name = "session-" + e.Hash[:8]
+	e.Name, e.Parent = issued.Name, parent
+	k.issued = append(k.valid(), e)
+	siblings := slices.DeleteFunc(slices.Clone(k.issued), func(o entry) bool { return o.Kind != Session || o.Parent != parent })
+	if len(siblings) > mostSessions {
+		k.issued = slices.DeleteFunc(k.issued, named(siblings[0].Name))
+	}
+	if err := k.save(k.issued); err != nil {
+		k.log.Warn("a session of the dashboard will not outlive a restart", "err", err)
+	}
+	return issued
+}

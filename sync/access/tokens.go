@@ -1,0 +1,75 @@
+package access
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+
+	"headgate/sync/api"
+)
+
+var tokenName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+
+// TokenRequest asks for a token. Without Seconds it is valid until it is revoked.
+type TokenRequest struct {
+	Name string `json:"name"`
+	Grant
+}
+
+func named(name string) func(entry) bool { return func(e entry) bool { return e.Name == name } }
+
+// CreateToken issues a token.
+func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
+	if !tokenName.MatchString(r.Name) {
+		return Issued{}, api.Errorf(http.StatusBadRequest, "%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
+	}
+	if err := r.check(); err != nil {
+		return Issued{}, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if slices.ContainsFunc(append(k.valid(), k.configured...), named(r.Name)) {
+		return Issued{}, api.Errorf(http.StatusConflict, "there is a token %s already: revoke it first, or choose another name", r.Name)
+	}
+	e, issued := mint(Credential{Name: r.Name, Kind: Token, Role: r.Role, Issuer: issuer}, r.lifetime())
+	next := append(k.valid(), e)
+	if err := k.save(next); err != nil {
+		return Issued{}, err
+	}
+	k.issued = next
+	return issued, nil
+}
+
+// List returns the valid tokens, then the sessions, each by name.
+func (k *Keyring) List() []Credential {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	var list []Credential
+	for _, e := range append(k.valid(), k.configured...) {
+		list = append(list, e.Credential)
+	}
+	slices.SortFunc(list, func(a, b Credential) int { return cmp.Or(cmp.Compare(b.Kind, a.Kind), cmp.Compare(a.Name, b.Name)) })
+	return list
+}
+
+// Revoke ends a token or a session at once, even if that cannot be saved.
+func (k *Keyring) Revoke(name string) (Credential, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.issued = k.valid()
+	at := slices.IndexFunc(k.issued, named(name))
+	switch {
+	case at < 0 && slices.ContainsFunc(k.configured, named(name)):
+		return Credential{}, api.Errorf(http.StatusConflict, "the token %s is in the configuration: remove it from dashboard.tokens and run `headgate reload`", name)
+	case at < 0:
+		return Credential{}, api.Errorf(http.StatusNotFound, "there is no token or session %q: see `headgate token list`", name)
+	}
+	revoked := k.issued[at].Credential
+	k.issued = slices.Delete(k.issued, at, at+1)
+	if err := k.save(k.valid()); err != nil {
+		return revoked, fmt.Errorf("%s is revoked only until the daemon restarts: %w", name, err)
+	}
+	return revoked, nil
+}

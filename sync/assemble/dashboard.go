@@ -1,0 +1,19 @@
+package assemble
+
+import (
+	"strings"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+// dashboard leaves out the address, which only the running daemon knows.
+func dashboard(c config.Dashboard) compose.Dashboard {
+	namespace, name, published := strings.Cut(c.Service, "/")
+	if !published {
+		return compose.Dashboard{}
+	}
+	return compose.Dashboard{Service: snapshot.Key{Namespace: namespace, Name: name}, Host: model.HostName(c.Host())}
+}

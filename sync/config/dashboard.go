@@ -1,0 +1,74 @@
+package config
+
+import (
+	"fmt"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Dashboard is the listener of the dashboard and the API; an empty Listen turns it off.
+type Dashboard struct {
+	Listen  string  `mapstructure:"listen"`
+	URL     string  `mapstructure:"url"` // an origin, as browsers write it
+	Service string  `mapstructure:"service"`
+	Tokens  []Token `mapstructure:"tokens"`
+}
+
+// Token lets a program use the API. The configuration holds only its hash.
+type Token struct {
+	Name   string `mapstructure:"name"`
+	Role   string `mapstructure:"role"`
+	SHA256 string `mapstructure:"sha256"`
+}
+
+var (
+	httpsOrigin = regexp.MustCompile(`^https://[a-z0-9.-]+(:[1-9]\d{0,4})?$`)
+	sha256Hex   = regexp.MustCompile(`^[0-9a-f]{64}$`)
+)
+
+// Host is the host name in URL, or "".
+func (d Dashboard) Host() string {
+	u, err := url.Parse(d.URL)
+	if err != nil {
+		return ""
+	}
+	return u.Hostname()
+}
+
+// dashboard keeps the listener on loopback: it has no TLS, and credentials pass through it.
+func (v *checker) dashboard(d *Dashboard) {
+	switch a, err := netip.ParseAddrPort(d.Listen); {
+	case d.Listen == "":
+		if d.URL != "" {
+			v.fail("dashboard.url", "dashboard.listen is empty, so there is nothing to publish: remove one of the two")
+		}
+	case err != nil:
+		v.fail("dashboard.listen", "%q is not address:port: write 127.0.0.1:9792, or \"\" to turn the dashboard off", d.Listen)
+	case !a.Addr().IsLoopback():
+		v.fail("dashboard.listen", "%s is not a loopback address: write 127.0.0.1:%d; from elsewhere use ssh -L, or publish it with dashboard.url", d.Listen, a.Port())
+	}
+	if d.URL != "" {
+		d.URL = strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(d.URL), "/"), ":443")
+		v.match("dashboard.url", d.URL, httpsOrigin, "an https URL without a path: write one such as https://edge1.example.com")
+	}
+	if d.Service != "" {
+		v.match("dashboard.service", d.Service, objectKey, "namespace/name: write one such as headgate-system/dashboard")
+		if d.URL == "" {
+			v.fail("dashboard.service", "dashboard.url is empty: write there the URL of the Ingress that leads to this Service")
+		}
+	}
+	for i, t := range d.Tokens {
+		key := fmt.Sprintf("dashboard.tokens[%d]", i)
+		v.match(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
+		oneOf(v, key+".role", t.Role, "viewer", "admin")
+		if !sha256Hex.MatchString(t.SHA256) { // not quoted: it may be the token itself
+			v.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")
+		}
+		if slices.ContainsFunc(d.Tokens[:i], func(o Token) bool { return o.Name == t.Name || o.SHA256 == t.SHA256 }) {
+			v.fail(key, "an earlier token has the same name or hash: keep one")
+		}
+	}
+}
