@@ -120,6 +120,11 @@ func (s *Status) byClock(now time.Time) {
 	wall(&s.Started)
 	for i := range s.VIPs {
 		wall(&s.VIPs[i].Since)
+		wall(&s.VIPs[i].OwnerSince)
+	}
+	s.OwnerChanges = slices.Clone(s.OwnerChanges)
+	for i := range s.OwnerChanges {
+		wall(&s.OwnerChanges[i].At)
 	}
 	for i := range s.Members {
 		wall(&s.Members[i].Since)

@@ -274,6 +274,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 	}
 	s.machine.begin(time.Now())
 	var stepped time.Time
+	var history owners
 	stop := ctx.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -305,6 +306,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		stepped = now
 		next := s.machine.step(now)
 		status := s.machine.snapshot(now)
+		history.note(&status)
 		s.status.Store(&status)
 		if s.machine.stopped {
 			return nil

@@ -111,6 +111,8 @@ type Status struct {
 	Members []MemberStatus `json:"peers"`
 	// Recent are the last transitions, the oldest first.
 	Recent []Transition `json:"recent"`
+	// OwnerChanges are the last ones among all hosts, the oldest first.
+	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
 }
 
 // VIPStatus is what this host knows of one VIP.
@@ -134,6 +136,8 @@ type VIPStatus struct {
 	Released  bool          `json:"released"`      // given up because the administrator asked for it
 	Moves     uint64        `json:"becameActive"`  // how often it became active here
 	Views     []View        `json:"views"`         // of each host
+	// OwnerSince is when this host first saw Owner.
+	OwnerSince time.Time `json:"ownerSince,omitzero"`
 }
 
 // View is what a host said last about a VIP.
