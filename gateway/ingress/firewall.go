@@ -18,6 +18,9 @@ func (in *parser) readFirewall() {
 }
 
 func (in *parser) readTracing() {
+	if t := in.values.Trace; t != nil {
+		in.filters.Bytes += emptyStepBytes + 2*len(t.Name) // JSON may escape each byte
+	}
 	if t := in.values.Tracing; t.Distrust && !t.Disabled {
 		in.filters.Add(model.NewTrace{}, emptyStepBytes)
 	}

@@ -82,6 +82,7 @@ func describeRoute(f fields, o References) []Setting {
 	w = w.add("upstream-vhost", read[string](f, fieldPeerHost), "")
 	w = w.add("session-cookie-path", or(f, fieldCookiePath, "/"), "/")
 	w = w.add("enable-access-log", strconv.FormatBool(!read[bool](f, fieldNoLog)), "true")
+	w = append(w, describeTrace(f)...)
 	w = append(w, describePolicy(read[string](f, fieldPolicy))...)
 	w = append(w, describeSteps(read[map[string]fields](f, fieldSteps), o)...)
 	profile := read[string](f, fieldProfile)

@@ -35,6 +35,10 @@ const (
 	fieldCookiePath  = "cookiePath"
 	fieldPeerHost    = "peerHost"
 	fieldNoLog       = "noLog"
+	fieldTraceOn     = "traceOn"
+	fieldTraceOff    = "traceOff"
+	fieldTraceTrust  = "traceTrust"
+	fieldTraceName   = "traceName"
 	fieldSource      = "source"
 
 	// Of an upstream.

@@ -237,6 +237,7 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 		j.nonEmpty(fieldCookiePath, r.CookiePath)
 	}
 	j.nonEmpty(fieldPeerHost, r.PeerHost)
+	encodeTrace(j, r.Trace)
 	if r.NoAccessLog {
 		j.yes(fieldNoLog)
 	}

@@ -41,6 +41,7 @@ func (c conf) lua(w *writer, generation name) {
 		"lua_regex_match_limit 100000;",
 		"lua_regex_cache_max_entries 65536;",
 	)
+	c.outboxes(w)
 	w.block(func() {
 		w.block(func() {
 			w.lines("schema = 1,")
@@ -50,6 +51,7 @@ func (c conf) lua(w *writer, generation name) {
 			if c.settings.RequestMetrics {
 				w.lines("metrics = true,")
 			}
+			c.tracing(w)
 			if c.hasAccessLog {
 				w.lines("access_log = true,")
 			}

@@ -48,6 +48,7 @@ func (c conf) maps(w *writer) {
 		`map "" $headgate_target { default ""; }`,
 	)
 	c.hstsMap(w)
+	c.traceMap(w)
 	if !c.trusts() {
 		w.lines("")
 		return

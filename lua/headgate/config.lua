@@ -8,6 +8,7 @@ local _M = {
     authorities = {}, -- by host with a server of its own: see steps/client_certificate.lua
     listeners = 0, -- how many there are
     metrics = false, -- requests are counted
+    tracing = nil, -- see tracing.lua
     log_phase = false, -- the end of each request is seen
     access_log = false, -- there is one
     hsts = false, -- hosts with TLS get Strict-Transport-Security

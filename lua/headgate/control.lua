@@ -1,6 +1,7 @@
 --- The control API (docs/design/0001-seams.md), served on a unix socket. Keys and certificates pass
 -- through it; nothing of a body is ever logged or sent back.
 local json = require "headgate.json"
+local outbox = require "headgate.outbox"
 local push = require "headgate.control.push"
 local stall = require "headgate.stall"
 local state = require "headgate.control.state"
@@ -20,7 +21,7 @@ local LONGEST_STALLS = 60000 -- ms
 --   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
 --   its counted; retired: function() true when
 --   this worker must not answer any more; siblings: function() gives function(pid), which says
---   whether there is such a worker
+--   whether there is such a worker; traffic, traces: see outbox.lua
 -- @treturn function
 function _M.new(o)
     local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
@@ -91,6 +92,8 @@ function _M.new(o)
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
         ["GET /v1/metrics"] = get_metrics,
         ["GET /v1/stalls"] = get_stalls,
+        ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
+        ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
     }
 
     return function()

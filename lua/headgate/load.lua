@@ -7,6 +7,7 @@ local boot = require "headgate.boot"
 local config = require "headgate.config"
 local load_number = require "headgate.load_number"
 local metrics = require "headgate.metrics"
+local outbox = require "headgate.outbox"
 local random = require "headgate.random"
 local schema = require "headgate.schema"
 
@@ -41,6 +42,10 @@ return function(o)
         new_id = new_id, encode = cjson.encode,
     }))
     metrics.prepare(ngx.shared.headgate_metrics)
+    config.tracing = o.tracing
+    if o.tracing then
+        outbox.prepare(ngx.shared.headgate_traces)
+    end
     config.load = load_number.number(ngx.shared.headgate_meta)
     -- LuaJIT compiles the read of a global, but not the require that each phase would begin with
     -- (require alone was 2 % of a request).

@@ -42,6 +42,7 @@ _M.UPSTREAM_LABEL = "\1"
 
 local TUNNEL = 101
 local RADIX = 16 -- a code is status * RADIX + method
+_M.RADIX = RADIX
 --- A peer may invent statuses: of so many codes of a route, each has its series; the rest has one.
 _M.MAX_CODES = 64
 local OTHER = _M.MAX_CODES
@@ -116,12 +117,12 @@ end
 -- @tparam table o dict; get: reads variables of nginx; numbers: see variable.lua; handover: see
 --   handover.lua; now: the time of day; age: function() seconds since the request at hand began;
 --   yield; peers: see peers.lua, or nil; exists: function(label) reports whether its route or
---   upstream is still pushed
+--   upstream is still pushed; traffic: see traffic.lua, or nil
 function _M.new(o)
     return setmetatable({
         dict = o.dict, get = o.get, whole = o.numbers.whole, seconds = o.numbers.seconds,
         filled = o.numbers.filled, handover = o.handover, now = o.now, age = o.age,
-        yield = o.yield, peers = o.peers, exists = o.exists,
+        yield = o.yield, peers = o.peers, exists = o.exists, traffic = o.traffic,
         entries = {}, idle = {}, changed = {}, count_changed = 0, spare = {},
         open = 0, flushes = 0, leaving = false,
     }, mt)
@@ -293,13 +294,20 @@ local function add_entry(self, e)
     return (dict:safe_set("v/" .. id, ffi.string(scratch, BYTES)))
 end
 
-local function empty(e)
+--- @tparam table|nil traffic gets what the entry has counted
+local function empty(e, traffic)
     e.changed = false
+    for code, n in pairs(e.codes) do
+        if traffic then
+            traffic.code(code, n)
+        end
+        e.codes[code] = 0
+    end
+    if traffic and #e == SLOTS then
+        traffic.route(e)
+    end
     for i = 1, #e do
         e[i] = 0
-    end
-    for code in pairs(e.codes) do
-        e.codes[code] = 0
     end
 end
 
@@ -331,7 +339,7 @@ local function add_entries(self, list, from, to)
         if not add_entry(self, list[i]) then
             self.dict:incr("dropped", 1)
         end
-        empty(list[i])
+        empty(list[i], self.traffic)
     end
     return to - from + 1
 end
@@ -374,8 +382,14 @@ function _M:flush(yield)
         if not lock(self, yield) then
             break
         end
+        if self.traffic then
+            self.traffic.begin()
+        end
         i = i + add_entries(self, list, i, math.min(i + ENTRIES_A_TURN - 1, n))
         unlock(self)
+        if self.traffic then
+            self.traffic.send()
+        end
         if i <= n then
             yield()
         end

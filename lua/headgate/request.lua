@@ -100,12 +100,14 @@ end
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
 --   steps: see steps.lua; note: see explain.lua, nil for requests of clients
+--   trace: begin of tracing.lua, or nil
 -- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
 function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
     local get, handover, identify = o.get, o.handover, o.identify
     local state, router, upstreams, hsts = o.state, o.router, o.upstreams, o.hsts
     local distrust, body_length, bodies = o.distrust, o.body, o.bodies
+    local trace = o.trace
 
     --- nginx would ask a client that waits (Expect: 100-continue) for a body that nobody reads.
     local function ask_for_no_body()
@@ -372,6 +374,9 @@ function _M.new(o)
         end
         local host, broken = router:host(name, stamp)
         if not host then
+            if trace then
+                trace(nil)
+            end
             -- Before the first push, nobody knows which hosts there are.
             return answer((broken or state:committed() == 0) and 503 or 404)
         end
@@ -385,6 +390,9 @@ function _M.new(o)
         end
         if o.metrics then
             handover.tell(route and route.label or label(host.name))
+        end
+        if trace then
+            trace(route)
         end
         if not route then
             if err then

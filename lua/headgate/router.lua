@@ -22,6 +22,7 @@ local FIELDS = {
     "unavailable", "weights", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
     "capturing", "made_by",
+    "traceOn", "traceOff", "traceTrust", "traceName",
 }
 -- anchored, case-insensitive, compiled by the JIT of PCRE, once.
 _M.REGEX_OPTIONS = "aijo"

@@ -40,6 +40,9 @@ local siblings = require "headgate.siblings"
 local spare_try = require "headgate.spare_try"
 local state = require "headgate.state"
 local steps = require "headgate.steps"
+local traceparent = require "headgate.traceparent"
+local tracing = require "headgate.tracing"
+local traffic = require "headgate.traffic"
 local variable = require "headgate.variable"
 
 local ngx = ngx
@@ -165,7 +168,15 @@ local own_metrics = metrics.new({
     dict = ngx.shared.headgate_metrics, get = get, now = ngx.now,
     numbers = variables, handover = handed,
     age = request_age, peers = own_peers, exists = has_route,
+    traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = pause,
+})
+
+local trace_ids = traceparent.generator({ get_request = base.get_request, nginx = ffi.C })
+local tracer = config.tracing and tracing.new({
+    settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
+    req = ngx.req, ids = trace_ids, random = math.random, encode = cjson.encode, now = steady,
+    clock = tracing.clock, started = ngx.req.start_time, age = request_age,
 })
 
 local distrust = forwarding.new({
@@ -200,6 +211,7 @@ local function new_route(o)
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
         own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
+        trace = o.trace,
     })
 end
 
@@ -207,6 +219,7 @@ end
 _M.route = new_route({
     router = own_router, upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
+    trace = tracer and tracer.begin,
 })
 
 local watched = explain.watch({
@@ -240,6 +253,9 @@ _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
     upstreams = upstreams, spare = spare,
 })
+if tracer then
+    _M.balance = tracer.timed(_M.balance)
+end
 
 --- log_by_lua: the end of each request.
 function _M.log()
@@ -252,6 +268,9 @@ function _M.log()
     end
     if own_bodies then
         own_bodies:leave()
+    end
+    if tracer then
+        tracer.finish(status)
     end
     handed.forget()
 end
@@ -306,6 +325,7 @@ _M.control = control.new({
     decode = cjson.decode, now = steady, state = view, upstreams = upstreams, peers = own_peers,
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
     retired = retired,
+    traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     siblings = function() return siblings.new(io.open) end,
     exposition = {
         dict = ngx.shared.headgate_metrics, get = get, connections = connections,
@@ -351,6 +371,7 @@ function _M.start()
     own_metrics.pid = own_report.pid
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     own_ids.seed(random.bytes(16))
+    trace_ids.seed(random.bytes(24))
     load_number.claim(meta, config.load)
     if not own_counters:claim(own_report.pid, siblings.new(io.open)) then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")

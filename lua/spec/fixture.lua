@@ -78,6 +78,13 @@ function dict:lpush(key, value)
     table.insert(self.lists[key], 1, value)
 end
 
+function dict:rpush(key, value)
+    self.lists = self.lists or {}
+    self.lists[key] = self.lists[key] or {}
+    table.insert(self.lists[key], value)
+    return #self.lists[key]
+end
+
 function dict:rpop(key)
     return self.lists and self.lists[key] and table.remove(self.lists[key])
 end

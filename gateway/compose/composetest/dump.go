@@ -131,6 +131,9 @@ func dumpTuning(w io.Writer, r *model.Route) {
 	if r.PeerHost != "" {
 		fmt.Fprintf(w, " peerHost=%q", r.PeerHost)
 	}
+	if r.Trace != nil {
+		fmt.Fprintf(w, " trace=%+v", *r.Trace)
+	}
 	if r.NoAccessLog {
 		fmt.Fprint(w, " noLog")
 	}

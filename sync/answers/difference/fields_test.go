@@ -93,8 +93,10 @@ func everything(certificate []byte) *model.Model {
 	guarded.Clients, guarded.PeerHost, guarded.Profile.PeerHost = clients.ID, "$host.internal", true
 	guarded.Profile.Protocol, guarded.Profile.Identity, guarded.Profile.FastCGI = model.ProtocolFastCGI, "", fastCGI.ID
 	renamed := route(model.PathPrefix, "/renamed")
+	renamed.Trace = &model.RouteTrace{On: true, Trust: true, Name: "checkout"}
 	renamed.PeerHost, renamed.Profile.PeerHost = "shop.internal", true
 	pattern := route(model.PathRegex, "/new(/|$)(.*)")
+	pattern.Trace = &model.RouteTrace{Off: true}
 	pattern.Match.Path.Under = "/new/"
 	pattern.Filters = append(pattern.Filters, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
 	elsewhere := route(model.PathRegex, "/away(.*)")
@@ -286,6 +288,7 @@ func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Steps`:       "the steps",
+		`.*\.Trace\.On`:            "enable-opentelemetry",
 		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
 		`.*\.Profile\.PeerHost`:    "upstream-vhost",
 		`.*\.Profile\.BodyMinutes`: "proxy-read-timeout and proxy-send-timeout",

@@ -1,0 +1,38 @@
+package luastate
+
+import "headgate/gateway/model"
+
+// encodeTrace writes the fields of a route "traceOn", "traceOff", "traceTrust": true, and "traceName".
+func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
+	if t == nil {
+		return
+	}
+	if t.On {
+		j.yes(fieldTraceOn)
+	}
+	if t.Off {
+		j.yes(fieldTraceOff)
+	}
+	if t.Trust {
+		j.yes(fieldTraceTrust)
+	}
+	j.nonEmpty(fieldTraceName, t.Name)
+}
+
+func describeTrace(f fields) settingList {
+	var enabled, trust string
+	switch {
+	case read[bool](f, fieldTraceOff):
+		enabled = "false"
+	case read[bool](f, fieldTraceOn):
+		enabled = "true"
+	}
+	if read[bool](f, fieldTraceTrust) {
+		trust = "true"
+	}
+	w := settingList{}.add("enable-opentelemetry", enabled, "")
+	if trust != "" { // the step NewTrace says "false" under the same name
+		w = w.add("opentelemetry-trust-incoming-span", trust, "")
+	}
+	return w.add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")
+}

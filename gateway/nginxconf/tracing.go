@@ -1,0 +1,49 @@
+package nginxconf
+
+import "slices"
+
+// outboxes writes the queues to the daemon (outbox.lua). They hold the counts of about 100,000 routes and seconds, and the records
+// of 16,000 requests.
+func (c conf) outboxes(w *writer) {
+	if c.settings.RequestMetrics {
+		w.lines("lua_shared_dict headgate_traffic 16m;")
+	}
+	if c.settings.Tracing.Enabled {
+		w.lines("lua_shared_dict headgate_traces 16m;")
+	}
+}
+
+// tracing writes the settings of tracing.lua.
+func (c conf) tracing(w *writer) {
+	t := c.settings.Tracing
+	if !t.Enabled {
+		return
+	}
+	boolean := map[bool]literal{true: "true", false: "false"}
+	w.lines("tracing = {")
+	w.depth++
+	c.assignValue(w, "all_routes", boolean[t.AllRoutes])
+	c.assignValue(w, "trust", boolean[t.TrustIncoming])
+	c.assignValue(w, "parent_based", boolean[t.ParentBased])
+	c.assignValue(w, "per_million", number(t.PerMillion))
+	c.assignValue(w, "errors", boolean[t.Errors])
+	c.assignValue(w, "slow_ms", number(t.Slow.Milliseconds()))
+	c.assignValue(w, "per_second", number(t.MaxPerSecond))
+	w.depth--
+	w.lines("},")
+}
+
+// traceMap declares the traceparent for peers. Lua sets it for unsampled requests that have none, which costs far less than adding
+// a header to the request.
+func (c conf) traceMap(w *writer) {
+	if c.settings.Tracing.Enabled {
+		w.lines(`map "" $hg_tp { default $http_traceparent; }`)
+	}
+}
+
+func (c conf) withTraceparent(headers []header) []header {
+	if !c.settings.Tracing.Enabled {
+		return headers
+	}
+	return append(slices.Clip(headers), header{"traceparent", literal("$hg_tp")})
+}

@@ -1,0 +1,28 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTracingIsChecked(t *testing.T) {
+	for _, endpoint := range []string{"collector:4318", "grpc://collector", "http://", "http://a:70000", "https://a:hush@b", "https://a/?key=hush"} {
+		c := Default()
+		c.Tracing.Endpoint = endpoint
+		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "tracing.endpoint") || strings.Contains(err.Error(), "hush") {
+			t.Errorf("%s: %v", endpoint, err)
+		}
+	}
+	const refused = -1
+	for share, want := range map[string]int{"0%": 0, "0.0001%": 1, "0.29%": 2900, "100%": 1e6, "0.01": refused, "101%": refused, "-1%": refused} {
+		c := Default()
+		c.Tracing.Endpoint, c.Tracing.Share = "http://[::1]:4318", share
+		got := c.Tracing.Sampling().PerMillion
+		if c.Check() != nil {
+			got = refused
+		}
+		if got != want {
+			t.Errorf("%s: got %d, want %d", share, got, want)
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package luapush
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+)
+
+// TakeTraffic removes the counts that the workers have queued, and returns them in the format of traffic.lua.
+func (c *Client) TakeTraffic(ctx context.Context) ([]byte, error) {
+	items, _, err := c.take(ctx, "/v1/traffic")
+	return items, err
+}
+
+// TakeTraces removes the records of traced requests, and returns them as lines of JSON, with the number of those that the proxy has
+// dropped since the last call.
+func (c *Client) TakeTraces(ctx context.Context) ([]byte, uint64, error) {
+	return c.take(ctx, "/v1/traces")
+}
+
+// take empties a queue of outbox.lua. Once it has items, it returns them instead of an error: they cannot be taken again.
+func (c *Client) take(ctx context.Context, path string) (items []byte, dropped uint64, err error) {
+	const maxCalls = 32 // a full queue
+	for i := range maxCalls {
+		part, err := c.takeOnce(ctx, path)
+		if err != nil && i == 0 {
+			return nil, 0, err
+		}
+		items, dropped = append(items, part.items...), dropped+part.dropped
+		if part.left == 0 {
+			break
+		}
+	}
+	return items, dropped, nil
+}
+
+type taken struct {
+	items         []byte
+	left, dropped uint64
+}
+
+func (c *Client) takeOnce(ctx context.Context, path string) (taken, error) {
+	a, err := c.call(ctx, request{method: http.MethodPost, path: path, limit: 4 << 20})
+	if err != nil {
+		return taken{}, err
+	}
+	if a.status != http.StatusOK {
+		return taken{}, fmt.Errorf("POST %s: %w", path, refusal(a))
+	}
+	head, items, _ := bytes.Cut(a.body, []byte("\n"))
+	t := taken{items: items}
+	if _, err := fmt.Sscan(string(head), &t.left, &t.dropped); err != nil {
+		return taken{}, fmt.Errorf("decode the answer of POST %s: %w", path, err)
+	}
+	return t, nil
+}
