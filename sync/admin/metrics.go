@@ -35,6 +35,8 @@ type Metrics struct {
 	build    prometheus.Histogram
 	push     prometheus.Histogram
 	ask      func(context.Context) ([]byte, error) // see Follow; nil: nobody is asked
+
+	exemplars Exemplars
 }
 
 // NewMetrics makes a registry of its own. status is called for each scrape.
@@ -88,7 +90,9 @@ func single(value func(Status) float64) func(Status, func(string, float64)) {
 // truth is 1 or 0.
 func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
 
-func metricList() []metric {
+func metricList() []metric { return slices.Concat(daemonMetrics(), tracingMetrics()) }
+
+func daemonMetrics() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 	return []metric{
 		{"headgate_daemon_version_info", "Always 1; the version of the daemon and of the Go that built it.", gauge, "version", func(s Status, set func(string, float64)) {

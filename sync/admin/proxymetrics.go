@@ -32,10 +32,11 @@ func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) {
 	gatherers := prometheus.Gatherers{m.registry}
 	if m.ask != nil {
 		families := m.proxyFamilies(r.Context())
+		m.exemplars.attach(families)
 		gatherers = append(gatherers, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return families, nil }))
 	}
 	// What is wrong with one family must not hide the others.
-	promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(w, r)
+	promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}).ServeHTTP(w, r)
 }
 
 // proxyFamilies asks the proxy. Where it does not answer, or with something else, that alone is reported.

@@ -30,6 +30,7 @@ type Status struct {
 	Health    Health        `json:"health"`
 	LossGuard LossGuard     `json:"lossGuard"`
 	Reach     reach.Summary `json:"reach,omitzero"`
+	Tracing   Tracing       `json:"tracing,omitzero"`
 
 	// LastKnownGood reports that what is served comes from the state log alone: no source has been
 	// complete since the start.

@@ -87,7 +87,7 @@ func rooms() []room {
 		{path: "sync/api", uses: []string{"sync/audit"}},
 		{path: "sync/access", uses: []string{"sync/api", "github.com/google/renameio/v2"}},
 		{path: "sync/dashboard", uses: []string{"sync/access", "sync/api", "sync/audit", "sync/socket", "golang.org/x/net/netutil"}},
-		{path: "sync/admin", uses: []string{"gateway", "sync/api", "sync/socket", "github.com/prometheus/client_golang", "github.com/prometheus/client_model", "github.com/prometheus/common"}},
+		{path: "sync/admin", uses: []string{"gateway", "sync/api", "sync/socket", "github.com/prometheus/client_golang", "github.com/prometheus/client_model", "github.com/prometheus/common", "google.golang.org/protobuf"}},
 
 		// The configuration, and what the processes are made of.
 		{path: "sync/config", uses: []string{"gateway", "github.com/spf13/viper", "github.com/go-viper/mapstructure/v2", "go.yaml.in/yaml/v3"}},

@@ -1,0 +1,77 @@
+package admin
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// Tracing counts traced requests since the start, except RejectedSpans and Retries.
+type Tracing struct {
+	Exported        uint64 `json:"exported"`
+	DroppedByProxy  uint64 `json:"droppedByProxy"`
+	DroppedByQueue  uint64 `json:"droppedByQueue"`
+	DroppedByExport uint64 `json:"droppedByExport"`
+	RejectedSpans   uint64 `json:"rejectedSpans"`
+	Retries         uint64 `json:"retries"`
+	Queued          int    `json:"queued"`
+	Error           string `json:"error,omitempty"` // why the last export failed
+}
+
+func tracingMetrics() []metric {
+	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
+	return []metric{
+		{"headgate_tracing_exported_total", "Traced requests whose spans were delivered.", counter, "", single(func(s Status) float64 { return float64(s.Tracing.Exported) })},
+		{"headgate_tracing_dropped_total", "Traced requests that were dropped: proxy (tracing.maxPerSecond, or the daemon did not fetch them), queue (tracing.queueSize), export (refused, or tried for five minutes).", counter, "stage", func(s Status, set func(string, float64)) {
+			set("proxy", float64(s.Tracing.DroppedByProxy))
+			set("queue", float64(s.Tracing.DroppedByQueue))
+			set("export", float64(s.Tracing.DroppedByExport))
+		}},
+		{"headgate_tracing_rejected_spans_total", "Spans that the receiver rejected within a delivery that it accepted.", counter, "", single(func(s Status) float64 { return float64(s.Tracing.RejectedSpans) })},
+		{"headgate_tracing_retries_total", "Deliveries that were tried again.", counter, "", single(func(s Status) float64 { return float64(s.Tracing.Retries) })},
+		{"headgate_tracing_queued", "Traced requests that wait for the receiver.", gauge, "", single(func(s Status) float64 { return float64(s.Tracing.Queued) })},
+	}
+}
+
+// Exemplar is a traced request that a bucket has counted.
+type Exemplar struct {
+	TraceID string
+	Seconds float64
+	Time    time.Time
+}
+
+// Exemplars links the histogram of request durations to traces.
+type Exemplars struct {
+	// Enabled also offers OpenMetrics, the only text format with exemplars. It writes le="1" as le="1.0", so it is not offered always.
+	Enabled func() bool
+	// Find takes the labels of a series and the index of a bucket.
+	Find func(labels map[string]string, bucket int) (Exemplar, bool)
+}
+
+// Link must be called before Serve.
+func (m *Metrics) Link(x Exemplars) { m.exemplars = x }
+
+func (x Exemplars) enabled() bool { return x.Enabled != nil && x.Enabled() }
+
+func (x Exemplars) attach(families []*dto.MetricFamily) {
+	labels := map[string]string{}
+	for _, f := range families {
+		if f.GetName() != proxyPrefix+"request_duration_seconds" || !x.enabled() {
+			continue
+		}
+		for _, series := range f.GetMetric() {
+			for _, l := range series.GetLabel() {
+				labels[l.GetName()] = l.GetValue()
+			}
+			for i, bucket := range series.GetHistogram().GetBucket() {
+				if e, found := x.Find(labels, i); found {
+					bucket.Exemplar = &dto.Exemplar{
+						Label: []*dto.LabelPair{{Name: new("trace_id"), Value: new(e.TraceID)}}, Value: new(e.Seconds), Timestamp: timestamppb.New(e.Time),
+					}
+				}
+			}
+		}
+	}
+}

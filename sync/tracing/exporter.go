@@ -1,0 +1,225 @@
+package tracing
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/sync/config"
+)
+
+const (
+	takeInterval = 500 * time.Millisecond
+	firstBackoff = 500 * time.Millisecond
+	maxBackoff   = 30 * time.Second
+	// retryFor is how long one batch is tried.
+	retryFor = 5 * time.Minute
+	// flushTimeout is how long a receiver may delay the end of the daemon.
+	flushTimeout = time.Second
+)
+
+// Config connects an Exporter. The functions are called from its goroutines.
+type Config struct {
+	// Settings returns those in force.
+	Settings func() config.Tracing
+	// Take fetches the proxy's records as lines, and the number of those that it has dropped.
+	Take func(context.Context) ([]byte, uint64, error)
+	// Model returns what is served, or nil.
+	Model         func() *model.Model
+	Host, Version string
+	Log           *slog.Logger
+}
+
+// Stats count traced requests since the start, except RejectedSpans and Retries.
+type Stats struct {
+	Exported, DroppedByProxy, DroppedByQueue, DroppedByExport uint64
+	RejectedSpans, Retries                                    uint64
+	Queued                                                    int
+	// Error is why the last export failed.
+	Error string
+}
+
+// Exporter moves records from the proxy to the receiver. Neither waits for the other.
+type Exporter struct {
+	Exemplars
+
+	config Config
+	sender sender
+	post   func(context.Context, config.Tracing, []byte) (uint64, error)
+	full   chan struct{} // capacity 1: a batch is complete
+
+	mu    sync.Mutex // guards the rest
+	queue [][]byte   // a batch leaves it once it is exported or given up
+	stats Stats
+}
+
+// New returns an Exporter that does nothing while Settings has no endpoint.
+func New(c Config) *Exporter {
+	e := &Exporter{config: c, sender: sender{agent: "headgate/" + c.Version}, full: make(chan struct{}, 1)}
+	e.post = e.sender.post
+	return e
+}
+
+// Stats may be called from any goroutine.
+func (e *Exporter) Stats() Stats {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s := e.stats
+	s.Queued = len(e.queue)
+	return s
+}
+
+// Run exports until ctx ends, and then tries to deliver the queue. What the proxy still holds is left to the next daemon.
+func (e *Exporter) Run(ctx context.Context) error {
+	defer e.sender.close()
+	sending, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	var taking sync.WaitGroup
+	taking.Go(func() {
+		for wait(ctx, min(takeInterval, time.Duration(e.config.Settings().Interval)), nil) {
+			e.take(ctx)
+		}
+		time.AfterFunc(flushTimeout, stop)
+	})
+	for wait(ctx, time.Duration(e.config.Settings().Interval), e.full) {
+		e.drain(sending)
+	}
+	taking.Wait()
+	e.drain(sending)
+	return nil
+}
+
+// wait returns false if ctx has ended.
+func wait(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+	case <-timer.C:
+	case <-wake:
+	}
+	return ctx.Err() == nil
+}
+
+func (e *Exporter) take(ctx context.Context) {
+	settings := e.config.Settings()
+	if settings.Endpoint == "" {
+		return
+	}
+	lines, dropped, err := e.config.Take(ctx)
+	if err != nil {
+		return // the status reports a proxy that does not answer
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.stats.DroppedByProxy += dropped
+	for line := range bytes.Lines(lines) {
+		if len(e.queue) < settings.QueueSize {
+			e.queue = append(e.queue, bytes.Clone(line))
+		} else {
+			e.stats.DroppedByQueue++
+		}
+	}
+	if len(e.queue) >= min(settings.BatchSize, settings.QueueSize) {
+		select {
+		case e.full <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func (e *Exporter) drain(ctx context.Context) {
+	for ctx.Err() == nil {
+		settings := e.config.Settings()
+		e.mu.Lock()
+		batch := slices.Clone(e.queue[:min(len(e.queue), settings.BatchSize)])
+		if settings.Endpoint == "" {
+			e.stats.Error = ""
+		}
+		e.mu.Unlock()
+		if len(batch) == 0 {
+			return
+		}
+		exported := e.export(ctx, settings, batch)
+		e.mu.Lock()
+		e.queue = slices.Delete(e.queue, 0, len(batch))
+		e.stats.Exported += uint64(exported)
+		e.stats.DroppedByExport += uint64(len(batch) - exported)
+		e.mu.Unlock()
+	}
+}
+
+// export returns how many of the records have arrived.
+func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch [][]byte) int {
+	var records []*record
+	var spans []span
+	served := e.config.Model()
+	for _, line := range batch {
+		if r, ok := parseRecord(line); ok {
+			records, spans = append(records, r), append(spans, r.spans(served, settings.OperationName)...)
+		}
+	}
+	var resource attributes
+	resource.text("service.name", settings.ServiceName)
+	resource.text("service.version", e.config.Version)
+	resource.text("service.instance.id", e.config.Host)
+	resource.text("host.name", e.config.Host)
+	if len(records) == 0 || !e.deliver(ctx, e.sender.compress(exportRequest(resource, spans))) {
+		return 0
+	}
+	e.remember(records)
+	return len(records)
+}
+
+// deliver reads the settings for each attempt, so that a corrected endpoint gets what was meant for the wrong one.
+func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
+	deadline := time.Now().Add(retryFor)
+	for backoff := firstBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		settings := e.config.Settings()
+		if settings.Endpoint == "" {
+			return false
+		}
+		rejected, err := e.post(ctx, settings, body)
+		e.report(rejected, err)
+		if err == nil {
+			return true
+		}
+		pause := backoff/2 + rand.N(backoff/2)
+		if refusal, ok := errors.AsType[*statusError](err); ok {
+			if !refusal.retryable() {
+				return false
+			}
+			pause = max(pause, min(refusal.after, retryFor))
+		}
+		if !wait(ctx, pause, nil) || time.Now().After(deadline) {
+			return false
+		}
+		e.mu.Lock()
+		e.stats.Retries++
+		e.mu.Unlock()
+	}
+}
+
+// report logs when exports begin to fail, and when they work again.
+func (e *Exporter) report(rejected uint64, err error) {
+	e.mu.Lock()
+	failing := e.stats.Error != ""
+	e.stats.RejectedSpans += rejected
+	e.stats.Error = ""
+	if err != nil {
+		e.stats.Error = err.Error()
+	}
+	e.mu.Unlock()
+	switch {
+	case err != nil && !failing:
+		e.config.Log.Warn("traces are not exported", "err", err)
+	case err == nil && failing:
+		e.config.Log.Info("traces are exported again")
+	}
+}

@@ -1,0 +1,164 @@
+package tracing
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"headgate/sync/config"
+)
+
+const (
+	sendTimeout      = 10 * time.Second
+	maxResponseBytes = 64 << 10
+)
+
+// statusError is an answer of the receiver other than success. Its body is left out: it may repeat credentials.
+type statusError struct {
+	status int
+	after  time.Duration // Retry-After
+}
+
+func (e *statusError) Error() string {
+	return fmt.Sprintf("the receiver answers %d %s", e.status, http.StatusText(e.status))
+}
+
+// retryable follows the specification of OTLP/HTTP.
+func (e *statusError) retryable() bool {
+	return e.status == http.StatusTooManyRequests || e.status >= http.StatusBadGateway && e.status <= http.StatusGatewayTimeout
+}
+
+// sender posts to the receiver. It belongs to one goroutine.
+type sender struct {
+	agent       string
+	transport   *http.Transport
+	authorities []byte // that transport was made for
+	zipper      *gzip.Writer
+}
+
+func (s *sender) close() {
+	if s.transport != nil {
+		s.transport.CloseIdleConnections()
+	}
+}
+
+// trust makes a new transport when the file has changed.
+func (s *sender) trust(caFile string) (err error) {
+	var pem []byte
+	var pool *x509.CertPool
+	if caFile != "" {
+		if pem, err = os.ReadFile(caFile); err != nil {
+			return fmt.Errorf("tracing.caFile: %w", err)
+		}
+		pem = append(pem, '\n') // an empty file is not the same as none
+	}
+	if s.transport != nil && bytes.Equal(pem, s.authorities) {
+		return nil
+	}
+	if caFile != "" {
+		if pool = x509.NewCertPool(); !pool.AppendCertsFromPEM(pem) {
+			return fmt.Errorf("tracing.caFile: %s holds no certificate: write them as PEM", caFile)
+		}
+	}
+	s.close()
+	s.authorities = pem
+	s.transport = &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: sendTimeout, IdleConnTimeout: 30 * time.Second, MaxConnsPerHost: 2,
+	}
+	return nil
+}
+
+// readHeaders never quotes the file in an error.
+func readHeaders(file string) (http.Header, error) {
+	header := http.Header{}
+	if file == "" {
+		return header, nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("tracing.headersFile: %w", err)
+	}
+	for i, line := range strings.Split(string(text), "\n") {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		name, value, found := strings.Cut(line, ":")
+		if !found || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+			return nil, fmt.Errorf("tracing.headersFile: %s:%d is not a header: write 'Name: value'", file, i+1)
+		}
+		header.Add(name, strings.TrimSpace(value))
+	}
+	return header, nil
+}
+
+func (s *sender) compress(m message) []byte {
+	var packed bytes.Buffer
+	if s.zipper == nil {
+		s.zipper, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
+	}
+	s.zipper.Reset(&packed)
+	_, _ = s.zipper.Write(m) // a buffer takes everything
+	_ = s.zipper.Close()
+	return packed.Bytes()
+}
+
+// post returns how many spans the receiver has rejected. It follows no redirect, which would take the credentials elsewhere.
+func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.Endpoint, bytes.NewReader(body))
+	if err != nil {
+		return 0, fmt.Errorf("tracing.endpoint: %w", err)
+	}
+	if request.URL.Path == "" || request.URL.Path == "/" {
+		request.URL.Path = "/v1/traces"
+	}
+	request.Header, err = readHeaders(c.HeadersFile)
+	if err = errors.Join(err, s.trust(c.CAFile)); err != nil {
+		return 0, err
+	}
+	request.Header.Set("Content-Type", "application/x-protobuf")
+	request.Header.Set("Content-Encoding", "gzip")
+	request.Header.Set("User-Agent", s.agent)
+	response, err := s.transport.RoundTrip(request)
+	if err != nil {
+		return 0, fmt.Errorf("%w%s", err, portHint(request.URL))
+	}
+	defer func() { _ = response.Body.Close() }()
+	answer, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status says whether the spans have arrived
+	if response.StatusCode/100 != 2 {
+		return 0, &statusError{response.StatusCode, retryAfter(response.Header.Get("Retry-After"))}
+	}
+	return rejectedSpans(answer), nil
+}
+
+func portHint(u *url.URL) string {
+	if u.Port() == "4317" {
+		return " (4317 is the port of OTLP/gRPC: write that of OTLP/HTTP, usually 4318)"
+	}
+	return ""
+}
+
+func retryAfter(value string) time.Duration {
+	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	if at, err := http.ParseTime(value); err == nil {
+		return time.Until(at)
+	}
+	return 0
+}
