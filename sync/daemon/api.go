@@ -22,6 +22,7 @@ func (d *daemon) operations() []api.Operation {
 		d.steeringOperations(),
 		d.site.Operations(),
 		d.ownOperations(),
+		d.overviewOperations(),
 	)
 }
 

@@ -31,6 +31,7 @@ import (
 	"headgate/sync/podreach"
 	"headgate/sync/reconcile"
 	"headgate/sync/statelog"
+	"headgate/sync/tracing"
 	"headgate/sync/traffic"
 	"headgate/vip/process"
 )
@@ -62,6 +63,7 @@ type daemon struct {
 	metrics         *admin.Metrics
 	metricsListener net.Listener // nil when metrics are off
 	traffic         traffic.Meter
+	traces          *tracing.Exporter
 
 	api    *api.Server
 	events *api.Events
@@ -123,6 +125,7 @@ func (d *daemon) build(ctx context.Context) error {
 	d.resolver = externalname.New(externalname.Config{Servers: d.config.DNS.Servers, Logger: room(d.log, "externalname")})
 	d.control = luapush.New(luapush.Config{Socket: d.paths.ControlSocket})
 	d.metrics.Follow(d.control.Metrics)
+	d.openTracing()
 	d.openStateLog()
 	d.guard = d.source.guarded(d.config, d.guardFile(), d.log)
 	d.lastGood = lastgood.New(d.paths.LastGood, room(d.log, "lastgood"))
@@ -259,6 +262,7 @@ func (d *daemon) status() admin.Status {
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
 	base.Source = d.source.health()
 	base.Reach = d.ways.Summary()
+	base.Tracing = admin.Tracing(d.traces.Stats())
 	reports := assemble.Reports{Loop: d.loop.Status(), Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = d.logged()

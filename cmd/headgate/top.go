@@ -1,0 +1,157 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"headgate/cmd/text"
+	"headgate/sync/admin"
+	"headgate/sync/answers/overview"
+	"headgate/sync/config"
+)
+
+// top holds the flags of the command.
+type top struct {
+	runtimeDir string
+	view       text.TopView
+	interval   time.Duration
+	routes     int
+}
+
+func newTop() *cobra.Command {
+	var t top
+	var once bool
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Show traffic, hosts, VIPs and what needs attention, live",
+		Long: `top is the dashboard's overview in a terminal. It shows what needs a person, the traffic of this host now and over the last
+hour, the hosts of the group, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
+
+Keys: e switches between the busiest routes and those with the most errors, q ends. It keeps running while the daemon restarts.
+With --once or -o json, or without a terminal, it prints once.
+
+Exit codes:
+  0  shown
+  1  the daemon refused; the reason is printed
+  2  the daemon does not answer, or this user has no access to it
+  3  wrong usage or configuration`,
+		Example: `  headgate top
+  headgate top --once --errors
+  headgate top -o json | jq .traffic.now`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if t.interval < 100*time.Millisecond {
+				return usageError(fmt.Errorf("--interval %s is too short: write 100ms or more", t.interval))
+			}
+			if t.routes < 1 || t.routes > 200 {
+				return usageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.routes))
+			}
+			c, err := loadConfig(cmd, config.NoSource)
+			if err != nil {
+				return err
+			}
+			t.runtimeDir = c.RuntimeDir
+			o, err := t.ask(cmd.Context())
+			if err != nil {
+				return asked(err)
+			}
+			screen, ok := cmd.OutOrStdout().(*os.File)
+			if once || output != textOutput || !ok || !term.IsTerminal(int(screen.Fd())) || os.Getenv("TERM") == "dumb" {
+				return printAnswer(cmd.OutOrStdout(), output, o, t.view.Top)
+			}
+			return t.live(cmd.Context(), screen)
+		},
+	}
+	cmd.Flags().BoolVar(&once, "once", false, "print once and end")
+	cmd.Flags().BoolVar(&t.view.Failing, "errors", false, "list the routes with the most errors instead of the busiest")
+	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
+	cmd.Flags().IntVar(&t.routes, "routes", 50, "highest `number` of routes in a list, up to 200")
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &output)
+	return cmd
+}
+
+func (t *top) ask(ctx context.Context) (o overview.Overview, err error) {
+	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: fmt.Sprint("/overview?routes=", t.routes)}, &o)
+	return o, err
+}
+
+// live redraws until a key or a signal ends it, and leaves the terminal as it was.
+func (t *top) live(ctx context.Context, screen *os.File) error {
+	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l" // the alternate screen, without a cursor
+	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer quit()
+	toggled, resized := make(chan struct{}, 1), make(chan os.Signal, 1)
+	signal.Notify(resized, syscall.SIGWINCH)
+	defer signal.Stop(resized)
+	if before, err := term.MakeRaw(syscall.Stdin); err == nil {
+		defer func() { _ = term.Restore(syscall.Stdin, before) }() // the terminal may be gone
+		go readTopKeys(os.Stdin, toggled, quit)
+	}
+	fmt.Fprint(screen, enter)
+	defer fmt.Fprint(screen, leave)
+	ticker := time.NewTicker(t.interval)
+	defer ticker.Stop()
+	for {
+		if err := t.draw(ctx, screen); err != nil {
+			return &exitError{exitFailed, fmt.Errorf("print: %w", err)}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-toggled:
+			t.view.Failing = !t.view.Failing
+		case <-resized:
+		case <-ticker.C:
+		}
+	}
+}
+
+func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
+	const ctrlC, ctrlD = 3, 4
+	defer quit()
+	for key := make([]byte, 1); ; {
+		if _, err := io.ReadFull(in, key); err != nil {
+			return
+		}
+		switch key[0] {
+		case 'q', ctrlC, ctrlD:
+			return
+		case 'e':
+			select {
+			case toggled <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+// draw writes over the last page, which does not flicker. It leaves the last column free: erasing from there would take its letter.
+func (t *top) draw(ctx context.Context, screen *os.File) error {
+	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
+	width, height, err := term.GetSize(int(screen.Fd()))
+	if err != nil || width < 2 || height < 2 {
+		width, height = 80, 24
+	}
+	t.view.Width, t.view.Height = width-1, height-1
+	var page strings.Builder
+	if o, err := t.ask(ctx); err != nil {
+		page.WriteString(t.view.Fit("Waiting for the daemon:\n" + admin.OneLine(err.Error())))
+	} else if err := t.view.Top(&page, o); err != nil {
+		return err
+	}
+	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
+	_, err = fmt.Fprintf(screen, "%s%s%s\x1b[%dH%s", home, strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n"), eraseBelow, height, keys)
+	return err
+}

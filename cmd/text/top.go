@@ -1,0 +1,177 @@
+package text
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"headgate/sync/admin"
+	"headgate/sync/answers/overview"
+	"headgate/sync/traffic"
+)
+
+// TopView says how Top shows an overview. The zero value shows everything, with the busiest routes.
+type TopView struct {
+	// Width and Height are those of the terminal.
+	Width, Height int
+	Failing       bool
+}
+
+// sparkWidth leaves room for a label and a value in 80 columns.
+const sparkWidth = 45
+
+// Top prints an overview.
+func (v TopView) Top(w io.Writer, o overview.Overview) error {
+	var page strings.Builder
+	t := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
+	fmt.Fprintf(t, "%s  %s  revision %d: %d hosts, %d routes, %d peers\n\n",
+		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
+	v.attention(t, o)
+	topTraffic(t, o.Traffic)
+	v.group(t, o)
+	v.routes(t, o.Traffic)
+	_ = t.Flush() // a builder takes everything
+	_, err := io.WriteString(w, v.Fit(page.String()))
+	return err
+}
+
+// Fit cuts a page to the terminal.
+func (v TopView) Fit(page string) string {
+	var fitted strings.Builder
+	for i, line := range slices.Collect(strings.Lines(page)) {
+		if v.Height > 0 && i >= v.Height {
+			break
+		}
+		runes := []rune(strings.TrimRight(line, " \n"))
+		if v.Width > 0 && len(runes) > v.Width {
+			runes = append(runes[:v.Width-1], '…')
+		}
+		fitted.WriteString(string(runes) + "\n")
+	}
+	return fitted.String()
+}
+
+// room returns how many of n items a section shows, so that the routes stay on the screen.
+func (v TopView) room(n int) int {
+	if v.Height == 0 {
+		return n
+	}
+	return min(n, max(1, v.Height/10))
+}
+
+func (v TopView) attention(w io.Writer, o overview.Overview) {
+	if len(o.Attention) == 0 {
+		fmt.Fprintln(w, "Nothing needs attention.")
+	}
+	shown := v.room(len(o.Attention))
+	for _, a := range o.Attention[:shown] {
+		fmt.Fprintf(w, "%s\t%s\n\t→ %s\n", strings.ToUpper(string(a.Severity)), a.Sentence, a.Remedy)
+	}
+	if n := len(o.Attention) - shown + o.MoreAttention; n > 0 {
+		fmt.Fprintf(w, "and %d more: headgate top --once, headgate status\n", n)
+	}
+}
+
+func topTraffic(w io.Writer, t traffic.Traffic) {
+	if t.Unavailable != "" {
+		fmt.Fprintf(w, "\nNo traffic figures: %s\n", admin.OneLine(t.Unavailable))
+		return
+	}
+	fmt.Fprintln(w, "\n\tNOW\tLAST HOUR\tPEAK")
+	row := func(label string, now float64, hour []*float64, format func(float64) string) {
+		line, peak := sparkline(hour)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", label, format(now), line, format(max(now, peak)))
+	}
+	row("req/s", t.Now.Rate, t.Hour.Rate, perSecond)
+	row("5xx", t.Now.ErrorShare, t.Hour.ErrorShare, percent)
+	row("p99", t.Now.P99Ms, t.Hour.P99Ms, latency)
+}
+
+// sparkline draws the highest value of each column, and a dot where nothing was measured.
+func sparkline(values []*float64) (line string, peak float64) {
+	columns := slices.Repeat([]float64{-1}, sparkWidth)
+	for i, value := range values {
+		if at := i * sparkWidth / len(values); value != nil {
+			columns[at], peak = max(columns[at], *value), max(peak, *value)
+		}
+	}
+	bars, drawn := []rune("▁▂▃▄▅▆▇█"), slices.Repeat([]rune{'·'}, sparkWidth)
+	for i, value := range columns {
+		if value >= 0 {
+			drawn[i] = bars[int(value/cmp.Or(peak, 1)*float64(len(bars)-1)+0.5)]
+		}
+	}
+	return string(drawn), peak
+}
+
+func perSecond(rate float64) string {
+	if rate < 10 {
+		return fmt.Sprintf("%.2f", rate)
+	}
+	return fmt.Sprintf("%.0f", rate)
+}
+
+func percent(share float64) string {
+	if share > 0 && share < 0.001 {
+		return "<0.1%"
+	}
+	return fmt.Sprintf("%.1f%%", 100*share)
+}
+
+// latency claims no more than the first and the last bucket know.
+func latency(ms float64) string {
+	switch {
+	case ms == 0:
+		return "-"
+	case ms <= 5:
+		return "<5ms"
+	case ms < 1000:
+		return fmt.Sprintf("%.0fms", ms)
+	case ms < 10000:
+		return fmt.Sprintf("%.1fs", ms/1000)
+	}
+	return ">10s"
+}
+
+func (v TopView) group(w io.Writer, o overview.Overview) {
+	lasting := func(since time.Time) string {
+		if since.IsZero() {
+			return ""
+		}
+		return " for " + max(0, o.Time.Sub(since)).Round(time.Second).String()
+	}
+	fmt.Fprintln(w)
+	for _, h := range o.Hosts {
+		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), h.Health, word(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
+	}
+	shown := v.room(len(o.VIPs))
+	for _, vip := range o.VIPs[:shown] {
+		fmt.Fprintf(w, "VIP\t%s\t%s%s\n", admin.OneLine(vip.Name), word(vip.Owner != "", "at "+admin.OneLine(vip.Owner), "NO OWNER"), lasting(vip.Since))
+	}
+	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
+		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
+	}
+}
+
+func (v TopView) routes(w io.Writer, t traffic.Traffic) {
+	routes := t.Busiest
+	if v.Failing {
+		routes = t.Failing
+	}
+	if len(routes) == 0 {
+		if t.Unavailable == "" {
+			fmt.Fprintf(w, "\nNo %s in the last half minute.\n", word(v.Failing, "errors", "requests"))
+		}
+		return
+	}
+	fmt.Fprintln(w, "\nREQ/S\t5XX\t4XX\tP50\tP99\tHOST\tSERVICE\tOBJECT")
+	for _, r := range routes {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", perSecond(r.Rate), percent(r.ErrorShare), percent(r.ClientErrorShare),
+			latency(r.P50Ms), latency(r.P99Ms), admin.OneLine(cmp.Or(r.Host, "*")),
+			admin.OneLine(word(r.Service != "", r.Service+":"+r.Port, "-")), admin.OneLine(cmp.Or(r.Object, "(no route)")))
+	}
+}

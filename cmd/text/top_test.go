@@ -1,0 +1,9 @@
+package text
+
+import "testing"
+
+func TestTop(t *testing.T) { printAll(t, "sync/answers/overview", "top", TopView{}.Top) }
+
+func TestTopInASmallTerminal(t *testing.T) {
+	printAll(t, "sync/answers/overview", "top-small", TopView{Width: 79, Height: 23}.Top)
+}

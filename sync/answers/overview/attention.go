@@ -1,0 +1,173 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/shell"
+	"headgate/sync/admin"
+	"headgate/sync/traffic"
+)
+
+const (
+	// perKind bounds the items of one topic and severity, so that a thousand broken Ingresses do not hide a certificate.
+	perKind = 5
+	// expiresSoon is well after cert-manager should have renewed a certificate of 90 days.
+	expiresSoon = 14 * 24 * time.Hour
+	// A route needs a person with at least this share and number of errors in the window.
+	failingShare, failingErrors = 0.05, 5
+)
+
+type kind struct {
+	severity Severity
+	topic    string
+}
+
+type agenda struct {
+	items  []Attention
+	counts map[kind]int
+	more   int
+}
+
+// add calls describe only if there is room for the item.
+func (a *agenda) add(severity Severity, topic string, describe func() (subject, sentence, remedy string)) {
+	k := kind{severity, topic}
+	if a.counts[k]++; a.counts[k] > perKind {
+		a.more++
+		return
+	}
+	subject, sentence, remedy := describe()
+	a.items = append(a.items, Attention{severity, topic, subject, admin.OneLine(sentence), admin.OneLine(remedy)})
+}
+
+func attention(f Facts) (items []Attention, more int) {
+	a := &agenda{items: []Attention{}, counts: map[kind]int{}}
+	a.degraded("host", f.Status.Degraded(), hostAdvice())
+	if err := f.Group.Err; err != nil {
+		a.add(Critical, "vip", func() (string, string, string) { return "", err.Error(), "systemctl restart headgate-vip" })
+	}
+	a.degraded("vip", f.Group.Degraded, vipAdvice())
+	for _, id := range f.Status.Health.AllDown {
+		a.add(Critical, "service", func() (string, string, string) {
+			return id, "all pods of " + id + " fail their health check", "headgate peers " + shell.Word(id)
+		})
+	}
+	a.failing(f.Traffic.Failing)
+	a.certificates(f.Status)
+	a.problems(f.Status.Problems)
+	if why := f.Status.Tracing.Error; why != "" {
+		a.add(Warning, "host", func() (string, string, string) {
+			return "", "traces are not exported: " + why, "headgate.yaml: tracing.endpoint"
+		})
+	}
+	slices.SortStableFunc(a.items, func(x, y Attention) int { return cmp.Compare(x.Severity, y.Severity) })
+	return a.items, a.more
+}
+
+// advice is for the lines of `headgate status` or `headgate vip status` that contain a phrase. The last one of a list is for all
+// others, so that nothing that those commands report is missing here.
+type advice struct {
+	phrase   string
+	severity Severity
+	remedy   string
+}
+
+func hostAdvice() []advice {
+	return []advice{
+		{"the proxy does not answer", Critical, "systemctl restart headgate-proxy"},
+		{"`headgate accept`", Warning, "headgate accept"},
+		{"`headgate reach`", Critical, "headgate reach"},
+		{"the last sync run failed", Warning, "journalctl -u headgate -n 50"},
+		{"too large for the proxy", Warning, "headgate status -o json"},
+		{" errors", Warning, "headgate status"},
+		{"", Warning, "headgate doctor"},
+	}
+}
+
+func vipAdvice() []advice {
+	return []advice{
+		{"has no owner", Critical, "headgate vip status"},
+		{"'headgate undrain'", Warning, "headgate undrain"},
+		{"'headgate reach'", Warning, "headgate reach"},
+		{"the proxy of this host", Warning, "headgate status"},
+		{"is not there", Warning, "systemctl restart headgate-vip  # on that host"},
+		{"its proxy cannot serve", Warning, "headgate doctor  # on that host"},
+		{"", Warning, "headgate vip status"},
+	}
+}
+
+func (a *agenda) degraded(topic string, lines []string, list []advice) {
+	for _, line := range lines {
+		found := list[slices.IndexFunc(list, func(d advice) bool { return strings.Contains(line, d.phrase) })]
+		a.add(found.severity, topic, func() (string, string, string) { return "", line, found.remedy })
+	}
+}
+
+func (a *agenda) failing(routes []traffic.RouteFigures) {
+	for _, r := range routes {
+		// Any client can cause errors that belong to no route, such as 505.
+		if r.Service == "" || r.ErrorShare < failingShare || r.ErrorShare*float64(r.Requests)+0.5 < failingErrors {
+			continue
+		}
+		a.add(Critical, "route", func() (string, string, string) {
+			namespace, _, _ := strings.Cut(r.Object, "/")
+			return r.Host, fmt.Sprintf("%.0f%% of the requests for %s to the Service %s/%s end with a status of 500 or above",
+				100*r.ErrorShare, cmp.Or(r.Host, "any host"), namespace, r.Service), "headgate peers " + shell.Word(namespace+"/"+r.Service+"/"+r.Port)
+		})
+	}
+}
+
+func (a *agenda) certificates(s admin.Status) {
+	var due []admin.Certificate
+	soon := s.Time.Add(expiresSoon)
+	for _, c := range s.Certificates {
+		if c.NotAfter.Before(soon) && !c.NotAfter.IsZero() && strings.Contains(c.ID, "/") { // the generated one has no Secret
+			due = append(due, c)
+		}
+	}
+	slices.SortStableFunc(due, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
+	for _, c := range due {
+		severity, verb := Warning, "expires"
+		if c.NotAfter.Before(s.Time) {
+			severity, verb = Critical, "expired"
+		}
+		a.add(severity, "certificate", func() (string, string, string) {
+			namespace, name, _ := strings.Cut(c.ID, "/")
+			remedy := "Secret " + c.ID + ": data[tls.crt], data[tls.key]"
+			if s.Source.Kind == "cluster" {
+				remedy = fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
+					shell.Word(namespace), shell.Word(name))
+			}
+			return c.ID, fmt.Sprintf("the certificate %s %s on %s", c.ID, verb, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC")), remedy
+		})
+	}
+}
+
+func (a *agenda) problems(list []admin.Problem) {
+	for i := range list {
+		p, severity := &list[i], Critical
+		if p.Warning {
+			severity = Warning
+		}
+		a.add(severity, "route", func() (string, string, string) {
+			return strings.TrimPrefix(p.Namespace+"/"+p.Name, "/"), p.Object() + ": " + p.Message, whereToEdit(p)
+		})
+	}
+}
+
+func whereToEdit(p *admin.Problem) string {
+	if p.Origin != "" {
+		return strings.TrimSuffix(p.Origin+": "+p.Field, ": ")
+	}
+	if p.Name == "" {
+		return "headgate doctor"
+	}
+	command := "kubectl edit " + shell.Word(strings.ToLower(p.Kind)+"/"+p.Name)
+	if p.Namespace != "" {
+		command += " -n " + shell.Word(p.Namespace)
+	}
+	return command
+}

@@ -1,0 +1,91 @@
+package overview
+
+import (
+	"cmp"
+
+	"headgate/sync/admin"
+	"headgate/sync/traffic"
+	"headgate/vip/process"
+	"headgate/vip/speaker"
+)
+
+const (
+	maxVIPs = 50
+	drained = "it takes VIPs only if no other host can"
+)
+
+// Facts are what an Overview is made of.
+type Facts struct {
+	// Host is the name of this host, for when no VIP process says it.
+	Host    string
+	Status  admin.Status
+	Group   Group
+	Traffic traffic.Traffic
+}
+
+// Group is what the VIP process knows. It is empty on a host without VIPs.
+type Group struct {
+	process.Status
+	// Err is why the process does not answer although VIPs are configured.
+	Err error
+}
+
+// Of puts the overview together.
+func Of(f Facts) Overview {
+	s, all := f.Status, f.Group.VIPs
+	o := Overview{
+		Time: s.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: s.Version, Started: s.Started, Source: s.Source,
+		Revision: s.Revision.Applied, Counts: s.Counts, Traffic: f.Traffic,
+		VIPs: f.Group.describe(all[:min(len(all), maxVIPs)]), MoreVIPs: max(0, len(all)-maxVIPs),
+	}
+	o.Attention, o.MoreAttention = attention(f)
+	self := EdgeHost{Name: o.Host, Self: true, Since: s.Started}
+	self.Health, self.Reason = f.health()
+	o.Hosts = []EdgeHost{self}
+	for _, m := range f.Group.Members {
+		h := EdgeHost{Name: string(m.Host), Since: m.Since}
+		h.Health, h.Reason = healthOf(m)
+		o.Hosts = append(o.Hosts, h)
+	}
+	for i := range o.Hosts {
+		for j := range all {
+			if string(all[j].Owner) == o.Hosts[i].Name {
+				o.Hosts[i].Owns++
+			}
+		}
+	}
+	return o
+}
+
+func (f Facts) health() (health, reason string) {
+	degraded := f.Status.Degraded()
+	switch g := f.Group; {
+	case !f.Status.Proxy.Reachable:
+		return "unready", "its proxy does not answer"
+	case len(g.VIPs) > 0 && !g.Ready:
+		return "unready", g.Health
+	case g.Draining:
+		return "drained", drained
+	case g.Err != nil:
+		return "degraded", "its VIP process does not answer"
+	case len(degraded) > 0:
+		return "degraded", degraded[0]
+	}
+	return "healthy", ""
+}
+
+func healthOf(m speaker.MemberStatus) (health, reason string) {
+	switch {
+	case !m.Alive:
+		return "down", cmp.Or(m.Reason, "it is not heard")
+	case m.Error != "":
+		return "degraded", m.Error
+	case m.Leaving:
+		return "unready", "it is stopping"
+	case !m.Ready:
+		return "unready", "its proxy cannot serve"
+	case m.Draining:
+		return "drained", drained
+	}
+	return "healthy", ""
+}

@@ -1,0 +1,102 @@
+package overview
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/sync/admin"
+	"headgate/sync/traffic"
+	"headgate/vip/speaker"
+)
+
+var (
+	update = flag.Bool("update", false, "rewrite the golden files")
+	now    = time.Date(2026, 1, 1, 3, 0, 0, 0, time.UTC)
+)
+
+func healthy() Facts {
+	return Facts{Host: "edge-1", Status: admin.Status{
+		Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
+	}}
+}
+
+func TestATroubledGroup(t *testing.T) {
+	f := healthy()
+	f.Status.Certificates = []admin.Certificate{{ID: "shop/new", NotAfter: now.AddDate(0, 2, 0)}, {ID: "shop/old", NotAfter: now.AddDate(0, 0, 3)}}
+	f.Status.Problems = []admin.Problem{
+		{Kind: "Ingress", Namespace: "shop", Name: "a;b", Message: "two\nlines\x1b[31m", Warning: true},
+		{Kind: "Ingress", Namespace: "blog", Name: "web", Origin: "blog.yaml:12", Field: "spec.rules[0].host", Message: "write a DNS name"},
+	}
+	f.Group.Degraded = []string{"this host is drained: 'headgate undrain' ends that", "edge-3 is not there: silent"}
+	f.Group.Status.Status = speaker.Status{
+		Host: "edge-1", Ready: true, Draining: true,
+		Members: []speaker.MemberStatus{{Host: "edge-2", Alive: true, Ready: true}, {Host: "edge-3", Reason: "silent"}},
+		VIPs: []speaker.VIPStatus{{Name: "192.0.2.10", Owner: "edge-2", OwnerSince: now.Add(-time.Minute), Views: []speaker.View{
+			{Host: "edge-1", Able: true, Priority: 150}, {Host: "edge-2", Able: true, Priority: 100}, {Host: "edge-3", Able: true, Priority: 200},
+		}}},
+	}
+	figures := traffic.Figures{Requests: 3000, Rate: 100, ErrorShare: 0.2, P50Ms: 3, P99Ms: 1800}
+	routes := []traffic.RouteFigures{{RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: figures}}
+	f.Traffic = traffic.Traffic{Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}}}
+	got, err := json.MarshalIndent(Of(f), "", "  ")
+	const file = "testdata/troubled.json"
+	if got = append(got, '\n'); err == nil && *update {
+		err = os.WriteFile(file, got, 0o600)
+	}
+	want, readErr := os.ReadFile(file)
+	if err := errors.Join(err, readErr); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(string(want), string(got)); diff != "" {
+		t.Errorf("-want +got; -update rewrites:\n%s", diff)
+	}
+}
+
+func TestRemedies(t *testing.T) {
+	if o := Of(healthy()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
+		t.Errorf("%+v", o)
+	}
+	for want, fault := range map[string]func(*Facts){
+		"systemctl restart headgate-proxy": func(f *Facts) { f.Status.Proxy.Reachable = false },
+		"systemctl restart headgate-vip":   func(f *Facts) { f.Group.Err = errors.New("no answer") },
+		"headgate accept":                  func(f *Facts) { f.Status.LossGuard.Held = &admin.Held{} },
+		"headgate reach":                   func(f *Facts) { f.Status.Reach.Frozen = "most nodes are lost" },
+		"headgate doctor":                  func(f *Facts) { f.Status.Source.Healthy = false },
+		"journalctl -u headgate -n 50":     func(f *Facts) { f.Status.Error = "no reload" },
+		"headgate peers 'a/b/80#1'":        func(f *Facts) { f.Status.Health.AllDown = []string{"a/b/80#1"} },
+	} {
+		f := healthy()
+		fault(&f)
+		if got := Of(f).Attention; len(got) != 1 || got[0].Remedy != want {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
+}
+
+func TestManyProblemsHideNothingElse(t *testing.T) {
+	f := healthy()
+	f.Status.Problems, f.Status.Tracing.Error = slices.Repeat([]admin.Problem{{Name: "a"}}, 1000), "refused"
+	if o := Of(f); len(o.Attention) != perKind+1 || o.MoreAttention != 1000-perKind {
+		t.Errorf("%d items and %d more", len(o.Attention), o.MoreAttention)
+	}
+}
+
+func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
+	var got []string
+	for _, m := range moves([]speaker.OwnerChange{
+		{At: now, From: "a", Reason: speaker.OwnerSilent}, {At: now.Add(time.Second), To: "b", Reason: speaker.Vacant},
+		{At: now.Add(time.Minute), From: "b", Reason: speaker.LinkDown}, {At: now.Add(time.Hour), To: "a", Reason: speaker.Vacant},
+	}) {
+		got = append(got, m.From+">"+m.To+" "+m.Sentence)
+	}
+	if want := []string{">a it had no owner", "b> the link of b went down", "a>b a fell silent"}; !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,116 @@
+package overview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/vip/election"
+	"headgate/vip/speaker"
+)
+
+// failover is how long a VIP may be without an owner for its loss and its takeover to be shown as one move.
+const failover = 3 * time.Second
+
+// Owners returns all VIPs with their candidates and moves.
+func (g Group) Owners() VIPs {
+	v := VIPs{VIPs: g.describe(g.VIPs), Moves: moves(g.OwnerChanges)}
+	if g.Err != nil {
+		v.Unavailable = g.Err.Error()
+	}
+	return v
+}
+
+func (g Group) describe(list []speaker.VIPStatus) []VIP {
+	hosts := map[election.Host]speaker.MemberStatus{g.Host: {Alive: true, Ready: g.Ready, Draining: g.Draining, Leaving: g.Stopping}}
+	for _, m := range g.Members {
+		hosts[m.Host] = m
+	}
+	vips := make([]VIP, len(list))
+	for i, v := range list {
+		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: string(v.Owner), Since: v.OwnerSince, Candidates: candidates(v, g.Host, hosts)}
+	}
+	return vips
+}
+
+func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host]speaker.MemberStatus) []Candidate {
+	var eligible []election.Candidate
+	var others []Candidate
+	for _, view := range v.Views {
+		host := hosts[view.Host]
+		_, reason := healthOf(host)
+		switch {
+		case !host.Alive || !host.Ready || host.Leaving:
+		case view.Able:
+			eligible = append(eligible, election.Candidate{Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining})
+			continue
+		case view.Host == self:
+			reason = v.Why
+		default:
+			reason = "it cannot take the address; 'headgate vip status' there says why"
+		}
+		others = append(others, Candidate{Host: string(view.Host), Priority: int(view.Priority), Reason: reason})
+	}
+	list := make([]Candidate, 0, len(v.Views))
+	for _, c := range election.Rank(v.Name, eligible) {
+		_, reason := healthOf(hosts[c.Host])
+		list = append(list, Candidate{Host: string(c.Host), Priority: int(c.Priority), Eligible: true, Reason: reason})
+	}
+	return append(list, others...)
+}
+
+func moves(changes []speaker.OwnerChange) []VIPMove {
+	list := make([]VIPMove, 0, len(changes))
+	last := map[string]int{}
+	for _, c := range changes {
+		if i, found := last[c.VIP]; found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < failover {
+			list[i].To = string(c.To)
+			continue
+		}
+		last[c.VIP] = len(list)
+		list = append(list, VIPMove{Time: c.At, VIP: c.VIP, From: string(c.From), To: string(c.To), Reason: string(c.Reason), Sentence: why(c)})
+	}
+	slices.Reverse(list)
+	return list
+}
+
+func why(c speaker.OwnerChange) string {
+	text := string(c.Reason)
+	switch c.Reason {
+	case speaker.Started:
+		text = "$to owned it when this host first looked"
+	case speaker.Adopted:
+		text = "$to kept it over a restart"
+	case speaker.Vacant:
+		text = "it had no owner"
+	case speaker.HandedOver:
+		text = "it was handed over as planned"
+	case speaker.OwnerReleased:
+		text = "$from gave it up"
+	case speaker.Released:
+		text = "the administrator released it"
+	case speaker.OwnerCrashed:
+		text = "the VIP process of $from crashed"
+	case speaker.Stopped:
+		text = "the VIP process of $from was stopped"
+	case speaker.Stalled:
+		text = "the VIP process of $from did not get to run"
+	case speaker.OwnerSilent:
+		text = "$from fell silent"
+	case speaker.OwnerUnready, speaker.ProxyNotReady:
+		text = "the proxy of $from could not serve"
+	case speaker.LinkDown:
+		text = "the link of $from went down"
+	case speaker.KernelRefused:
+		text = "the kernel of $from refused the address"
+	case speaker.HigherTerm, speaker.LowerRank, speaker.DeafRival, speaker.RivalAnswers:
+		text = "two hosts claimed it, and $from gave way"
+	default:
+	}
+	text = strings.NewReplacer("$from", cmp.Or(string(c.From), "the owner"), "$to", string(c.To)).Replace(text)
+	if c.Detail != "" {
+		text += ": " + c.Detail
+	}
+	return text
+}

@@ -1,0 +1,97 @@
+package traffic
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+var (
+	noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	shop = model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"}
+)
+
+func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
+
+// record has requests of 10 to 25 ms, and errors of more than 10 s.
+func record(second int, host model.HostName, requests, errors uint32) []byte {
+	label := AppendLabel(nil, host, shop)
+	words := [recordBytes / 4]uint32{uint32(after(second).Unix()), uint32(len(label)), requests, 0, errors, 0, math.Float32bits(1000)}
+	words[7+2], words[7+Buckets-1] = requests-errors, errors
+	b, _ := binary.Append(nil, binary.NativeEndian, words)
+	return append(b, label...)
+}
+
+func TestFiguresFollowTheWindow(t *testing.T) {
+	var m Meter
+	for s := 1; s <= 20; s++ {
+		m.Add(after(s), append(record(s, "a.test", 100, 0), record(s, "b.test", 10, 5)...))
+	}
+	if got, want := m.Route("a.test", shop), (Figures{Requests: 2000, Rate: 100, P50Ms: 17.5, P99Ms: 24.9, SentBytesPerSecond: 1000}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	all := m.Traffic(1)
+	if f := all.Failing[0]; len(all.Busiest) != 1 || all.Busiest[0].Host != "a.test" || all.Now.Rate != 110 ||
+		f.RouteKey != (RouteKey{"b.test", "Ingress", "shop/web", "web", "80"}) || f.ErrorShare != 0.5 || f.P99Ms != 10000 {
+		t.Errorf("%+v", all)
+	}
+	m.miss(after(35), errors.New("no proxy"))
+	if got := m.Traffic(1).Unavailable; got != "no proxy" {
+		t.Errorf("unavailable: %q", got)
+	}
+	m.Add(after(55), nil)
+	m.Add(after(60), nil)
+	all = m.Traffic(1)
+	if rate := all.Hour.Rate[hourSteps-6:]; len(m.routes) > 0 || all.Now != (Figures{}) || *rate[1] != 110 || rate[3] != nil || *rate[5] != 0 {
+		t.Errorf("%d routes are kept; %+v", len(m.routes), all)
+	}
+}
+
+func TestTheHourSurvivesARestart(t *testing.T) {
+	var before, m Meter
+	before.Add(after(1), record(1, "a.test", 100, 0))
+	file := filepath.Join(t.TempDir(), "traffic.json")
+	if err := before.save(file); err != nil {
+		t.Fatal(err)
+	}
+	m.load(file, after(100))
+	m.Add(after(100), record(15, "a.test", 50, 0)) // the proxy has kept it meanwhile
+	if all := m.Traffic(1); *all.Hour.Rate[hourSteps-10] != 10 || *all.Hour.Rate[hourSteps-9] != 5 || len(all.Busiest) > 0 {
+		t.Errorf("%+v", all)
+	}
+}
+
+func TestAClockThatIsSetBackAndACutReport(t *testing.T) {
+	var m Meter
+	m.Add(after(7200), record(7200, "a.test", 100, 0))
+	m.Add(after(1), append(record(1, "a.test", 7, 0), record(1, "b.test", 1, 0)[:recordBytes+1]...))
+	if all := m.Traffic(5); all.Now.Rate != 7 || all.Unavailable == "" {
+		t.Errorf("%+v", all)
+	}
+}
+
+// BenchmarkFiftyThousandRoutes measures a report and a look while every route has requests.
+func BenchmarkFiftyThousandRoutes(b *testing.B) {
+	var m Meter
+	var report []byte
+	for i := range uint32(50_000) {
+		report = append(report, record(1, model.HostName(fmt.Sprint("host-", i, ".test")), 1+i%100, i%2)...)
+	}
+	m.Add(after(1), report)
+	b.Run("report", func(b *testing.B) {
+		for b.Loop() {
+			m.Add(after(1), report)
+		}
+	})
+	b.Run("look", func(b *testing.B) {
+		for b.Loop() {
+			m.Traffic(10)
+		}
+	})
+}
