@@ -26,7 +26,7 @@ GOTEST := go test -vet=off -race -shuffle=on
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-chaos-long check lint unit arch lua-lint lua-test shell-lint generate \
-	generate-check vulncheck tidy-check testcluster testflannel deps clean fuzz bench-cpu bench-propagation \
+	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach bench-l4
 
 help: ## print this list
@@ -45,7 +45,7 @@ package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same byte
 
 test: ## run every test; installs and builds what is missing (root, Debian)
 	@scripts/install-deps.sh test
-	@$(MAKE) build testcluster testflannel
+	@$(MAKE) build testcluster testflannel testcollector
 	@$(MAKE) lint lua-test generate-check tidy-check vulncheck
 	$(GOTEST) -timeout 40m ./...
 
@@ -63,6 +63,7 @@ check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: u
 lint: lua-lint shell-lint ## run golangci-lint, luacheck and shellcheck
 	$(PLAIN) $(TOOL) golangci-lint run --allow-parallel-runners ./...
 	cd test/testflannel && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
+	cd test/testcollector && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
 
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi
@@ -94,6 +95,7 @@ tidy-check: ## fail when a go.mod or go.sum is not tidy
 	go mod tidy -diff
 	cd tools && go mod tidy -diff
 	cd test/testflannel && go mod tidy -diff
+	cd test/testcollector && go mod tidy -diff
 
 vulncheck: ## look for known vulnerabilities that our code calls
 	cd tools && go test ./...
@@ -104,6 +106,9 @@ testcluster: ## build bin/testcluster, the real API server of the tests
 
 testflannel: ## build bin/testflannel, the real flannel of test/cni
 	@test/testflannel/build.sh
+
+testcollector: ## build bin/testcollector, the real OTLP receiver of the tests
+	@test/testcollector/build.sh
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh test

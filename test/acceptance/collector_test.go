@@ -1,0 +1,104 @@
+package acceptance
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// collector is the OTLP receiver of the OpenTelemetry Collector (test/testcollector).
+type collector struct {
+	address string
+	output  product.Log
+}
+
+type collectedSpan struct {
+	Trace, ID, Parent, State, Name, Kind, Status string
+	Start, End                                   time.Time
+	Attributes, Resource                         map[string]any
+}
+
+func startCollector(t *testing.T) *collector {
+	t.Helper()
+	product.LookAt(t, "test/testcollector")
+	if out, err := exec.Command("../testcollector/build.sh").CombinedOutput(); err != nil {
+		t.Fatalf("build the collector: %v\n%s", err, out)
+	}
+	c := &collector{address: product.FreeAddress(t)}
+	cmd := exec.Command("../../bin/testcollector", c.address)
+	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr
+	input, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = input.Close()
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("the collector: %v", err)
+		}
+	})
+	return c
+}
+
+// spans returns those of the requests for a path, in the order of the export.
+func (c *collector) spans(path string) []collectedSpan {
+	var list []collectedSpan
+	var request string
+	for line := range strings.Lines(c.output.String()) {
+		var s collectedSpan
+		if json.Unmarshal([]byte(line), &s) != nil {
+			break // it is still being written
+		}
+		if s.Attributes["url.path"] == path {
+			request = s.ID
+		}
+		if request != "" && (s.ID == request || s.Parent == request) {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// await waits for spans with these names and errors, and checks that they follow each other within the first.
+func (c *collector) await(g *gateway, path, want string) []collectedSpan {
+	g.t.Helper()
+	var list []collectedSpan
+	seen := &strings.Builder{}
+	g.await(path+": "+want, func() bool {
+		seen.Reset()
+		list = c.spans(path)
+		for _, s := range list {
+			fmt.Fprint(seen, ", ", s.Name)
+			if s.Status == "Error" {
+				fmt.Fprint(seen, " !", s.Attributes["error.type"])
+			}
+		}
+		return seen.String() == ", "+want
+	}, seen)
+	after := list[0].Start
+	for _, s := range list[1:] {
+		if s.Trace != list[0].Trace || s.Start.Before(after) || s.End.Before(s.Start) || s.End.After(list[0].End) {
+			g.t.Errorf("the span %s is out of place in %+v", s.ID, list)
+		}
+		after = s.End
+	}
+	return list
+}
+
+func (s collectedSpan) has(t *testing.T, pairs ...string) {
+	t.Helper()
+	for _, pair := range pairs {
+		if key, want, _ := strings.Cut(pair, "="); fmt.Sprint(s.Attributes[key]) != want {
+			t.Errorf("the span %q lacks %s: %v", s.Name, pair, s.Attributes)
+		}
+	}
+}

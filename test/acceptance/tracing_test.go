@@ -1,0 +1,219 @@
+package acceptance
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/sync/answers/overview"
+	"headgate/sync/traffic"
+)
+
+const (
+	clientTrace     = "4bf92f3577b34da6a3ce929d0e0e4736"
+	clientSpan      = "00f067aa0ba902b7"
+	sampledParent   = "traceparent: 00-" + clientTrace + "-" + clientSpan + "-01"
+	unsampledParent = "traceparent: 00-" + clientTrace + "-" + clientSpan + "-00"
+)
+
+// serviceOfAddresses is a Service with an endpoint at each address.
+func serviceOfAddresses(name string, addresses ...string) string {
+	text := fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {ports: [{name: web, port: 80}]}\n", name)
+	for i, address := range addresses {
+		host, port, _ := net.SplitHostPort(address)
+		text += slice(fmt.Sprint(name, i), name, fmt.Sprintf("ports: [{name: web, port: %s}]\nendpoints: [{addresses: [%s]}]\n", port, host))
+	}
+	return text
+}
+
+// moodyService has two endpoints that behave as the path says.
+func moodyService(t *testing.T) string {
+	var seen sync.Map
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, again := seen.LoadOrStore(r.URL.Path, true)
+		w.Header().Set("Seen", r.Header.Get("Traceparent"))
+		switch path := r.URL.Path; {
+		case strings.HasPrefix(path, "/fail"):
+			w.WriteHeader(http.StatusInternalServerError)
+		case path == "/busy-once" && !again:
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case path == "/hang":
+			<-r.Context().Done()
+		case path == "/slow":
+			<-time.After(100 * time.Millisecond)
+		}
+	})
+	a, b := httptest.NewServer(handler), httptest.NewServer(handler)
+	t.Cleanup(a.Close)
+	t.Cleanup(b.Close)
+	return serviceOfAddresses("moody", a.Listener.Addr().String(), b.Listener.Addr().String())
+}
+
+func TestTracing(t *testing.T) {
+	c := startCollector(t)
+	settings := func(more string) string {
+		return fmt.Sprintf("tracing: {endpoint: 'http://%s', interval: 20ms, %s}", c.address, more)
+	}
+	g := start(t, settings("share: 0%"))
+	_, port, _ := net.SplitHostPort(g.echo("echo").address)
+	site := func(name, service string, pairs ...string) string {
+		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
+	}
+	g.apply(join(g.service("echo"), moodyService(t), serviceOfAddresses("closed", "127.0.0.77:"+port), serviceOfAddresses("empty"),
+		ingress("shop", "shop.test", "/cart", "Prefix", "echo"), site("closed", "closed"), site("empty", "empty"),
+		site("moody", "moody", "proxy-next-upstream", "error timeout http_503"),
+		site("late", "moody", "proxy-read-timeout", "2", "proxy-next-upstream-timeout", "1"),
+		site("untraced", "moody", "enable-opentelemetry", "false"),
+		site("named", "echo", "enable-opentelemetry", "true", "opentelemetry-operation-name", "$request_method ${service_name} $other"),
+		site("trusting", "echo", "enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", "true"),
+		site("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
+	g.settled()
+	run := func(name string, f func(t *testing.T)) {
+		t.Run(name, func(t *testing.T) {
+			g.t = t
+			defer func() { g.t = g.owner }()
+			f(t)
+		})
+	}
+	sent := func(url string, header ...string) (traceparent, tracestate string) {
+		h := g.wants(url, "200 echo", header...).echoed.Header
+		return strings.Join(h.Values("Traceparent"), ","), h.Get("Tracestate")
+	}
+	file := filepath.Join(g.dir, "headgate.yaml")
+	configuration, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reload := func(tracing string) {
+		if err := os.WriteFile(file, []byte(strings.Replace(string(configuration), settings("share: 0%"), tracing, 1)), 0o600); err != nil {
+			g.t.Fatal(err)
+		}
+		if out, err := exec.Command(binary, "reload", "--config", file).CombinedOutput(); err != nil {
+			g.t.Fatalf("reload: %v: %s", err, out)
+		}
+		g.settled()
+	}
+	scrape := func() string {
+		address := regexp.MustCompile(`metrics: {listen: "(.*?)"`).FindSubmatch(configuration)[1]
+		req, _ := http.NewRequest(http.MethodGet, "http://"+string(address)+"/metrics", nil)
+		req.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;q=0.5")
+		res, err := (&http.Client{Timeout: time.Minute}).Do(req)
+		if err != nil {
+			g.t.Fatal(err)
+		}
+		defer func() { _ = res.Body.Close() }()
+		body, _ := io.ReadAll(res.Body)
+		return string(body)
+	}
+
+	run("unsampled requests get a context, or keep theirs", func(t *testing.T) {
+		if got, state := sent("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1"); "traceparent: "+got != unsampledParent || state != "a=1" {
+			t.Errorf("the backend got %q and %q", got, state)
+		}
+		seen := map[string]bool{clientTrace: true}
+		for _, r := range [][]string{
+			{"shop"}, {"shop"}, {"shop"}, {"shop", sampledParent + "0", "tracestate: a=1"}, {"wary", sampledParent, "tracestate: a=1"},
+		} {
+			got, state := sent("http://"+r[0]+".test/cart/quiet", r[1:]...)
+			if !regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-00$`).MatchString(got) || seen[got[3:35]] || state != "" {
+				t.Fatalf("%q: the backend got %q and %q", r, got, state)
+			}
+			seen[got[3:35]] = true
+		}
+		if got := g.wants("http://untraced.test/fail/quiet", "500", sampledParent).header.Get("Seen"); "traceparent: "+got != sampledParent {
+			t.Errorf("without tracing, the backend got %q", got)
+		}
+	})
+	run("a sampled trace is continued", func(t *testing.T) {
+		got, state := sent("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush", "Cookie: a=hush", "User-Agent: a\xffb")
+		s := c.await(g, "/cart/7", "GET /cart, pick, GET")
+		if got != "00-"+clientTrace+"-"+s[2].ID+"-01" || state != "a=1" || s[0].Trace != clientTrace || s[0].Parent != clientSpan || s[0].State != state ||
+			s[0].Kind+s[1].Kind+s[2].Kind != "ServerInternalClient" || s[0].Resource["service.name"] != "headgate" {
+			t.Errorf("the backend got %q and %q; spans: %+v", got, state, s)
+		}
+		s[0].has(t, "http.route=/cart", "server.address=shop.test", "http.response.status_code=200", "headgate.source.name=default/shop",
+			"headgate.sampling.reason=parent", "user_agent.original=a\uFFFDb", "network.protocol.version=1.1")
+		s[2].has(t, "network.peer.address=127.0.0.1", "network.peer.port="+port, "headgate.try.reason=first")
+		exemplar := regexp.MustCompile(`request_duration_seconds_bucket{host="shop.test",.* # {trace_id="` + clientTrace + `"}`)
+		g.await("an exemplar", func() bool { return exemplar.MatchString(scrape()) })
+	})
+	run("each try says how it ended", func(t *testing.T) {
+		got := g.wants("http://moody.test/busy-once", "200", sampledParent).header.Get("Seen")
+		s := c.await(g, "/busy-once", "GET /, pick, GET !503, pick, GET")
+		s[4].has(t, "http.request.resend_count=1", "headgate.try.reason=503")
+		if !strings.Contains(got, s[4].ID) || s[2].Attributes["server.port"] == s[4].Attributes["server.port"] {
+			t.Errorf("the backend got %q; spans: %+v", got, s)
+		}
+		g.wants("http://closed.test/closed", "502")
+		c.await(g, "/closed", "GET / !502, pick, GET !connect_failed")
+		g.wants("http://late.test/hang", "504", sampledParent)
+		c.await(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
+		g.wants("http://unknown.test/nowhere", "404", sampledParent)
+		c.await(g, "/nowhere", "GET")
+	})
+	run("errors are exported under the ID that the backend got", func(t *testing.T) {
+		got := g.wants("http://moody.test/fail", "500").header.Get("Seen")
+		s := c.await(g, "/fail", "GET / !500, pick, GET !500")
+		s[0].has(t, "headgate.sampling.reason=error")
+		if got != "00-"+s[2].Trace+"-"+s[2].ID+"-00" {
+			t.Errorf("the backend got %q; spans: %+v", got, s)
+		}
+		g.wants("http://empty.test/empty", "503", unsampledParent)
+		if s := c.await(g, "/empty", "GET / !503"); s[0].Trace != clientTrace || s[0].Parent != clientSpan {
+			t.Errorf("spans: %+v", s)
+		}
+	})
+	run("top names the route that fails", func(*testing.T) {
+		var o overview.Overview
+		g.await("figures and an item for empty.test", func() bool {
+			g.wants("http://empty.test/", "503")
+			g.wants("http://shop.test/cart", "200 echo")
+			out, err := exec.Command(binary, "top", "-o", "json", "--config", file).Output()
+			return err == nil && json.Unmarshal(out, &o) == nil &&
+				slices.ContainsFunc(o.Attention, func(a overview.Attention) bool { return a.Remedy == "headgate peers default/empty/80" }) &&
+				slices.ContainsFunc(o.Traffic.Busiest, func(r traffic.RouteFigures) bool {
+					return r.Object == "default/shop" && r.ErrorShare == 0 && r.P99Ms > 0 && r.SentBytesPerSecond > r.ReceivedBytesPerSecond
+				})
+		}, &o)
+	})
+	run("slow requests", func(t *testing.T) {
+		reload(settings("share: 0%, slow: 50ms"))
+		g.wants("http://moody.test/slow", "200")
+		c.await(g, "/slow", "GET /, pick, GET")[0].has(t, "headgate.sampling.reason=slow")
+	})
+	run("annotations win over the configuration", func(t *testing.T) {
+		reload(settings("share: 100%, allRoutes: false, trustIncoming: false"))
+		if got, _ := sent("http://shop.test/cart/quiet"); got != "" {
+			t.Errorf("the backend of a route that is not traced got %q", got)
+		}
+		sent("http://named.test/on", sampledParent)
+		if s := c.await(g, "/on", "GET echo $other, pick, GET"); s[0].Trace == clientTrace || s[0].Parent != "" {
+			t.Errorf("spans: %+v", s)
+		}
+		sent("http://trusting.test/trusting", sampledParent)
+		if s := c.await(g, "/trusting", "GET /, pick, GET"); s[0].Parent != clientSpan {
+			t.Errorf("spans: %+v", s)
+		}
+	})
+	run("off", func(t *testing.T) {
+		reload("")
+		if got, _ := sent("http://named.test/quiet"); got != "" || strings.Contains(scrape(), "# EOF") {
+			t.Errorf("the backend got %q, or the metrics are still OpenMetrics", got)
+		}
+	})
+	if found := regexp.MustCompile(`.*(hush|quiet).*`).FindString(c.output.String()); found != "" {
+		t.Errorf("this must not be exported: %s", found)
+	}
+}

@@ -1,0 +1,82 @@
+// Command testcollector runs the OTLP/HTTP receiver of the OpenTelemetry Collector, and prints each span that it accepts as a line
+// of JSON. It ends with its standard input.
+//
+//	testcollector ADDRESS:PORT
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"go.opentelemetry.io/collector/component"
+	"go.opentelemetry.io/collector/confmap"
+	"go.opentelemetry.io/collector/consumer"
+	"go.opentelemetry.io/collector/pdata/pcommon"
+	"go.opentelemetry.io/collector/pdata/ptrace"
+	"go.opentelemetry.io/collector/receiver"
+	"go.opentelemetry.io/collector/receiver/otlpreceiver"
+	nometrics "go.opentelemetry.io/otel/metric/noop"
+	notraces "go.opentelemetry.io/otel/trace/noop"
+	"go.uber.org/zap"
+)
+
+func main() {
+	if err := run(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, "testcollector:", err)
+		os.Exit(1)
+	}
+}
+
+type host struct{}
+
+func (host) GetExtensions() map[component.ID]component.Component { return nil }
+
+func run(ctx context.Context) error {
+	if len(os.Args) != 2 {
+		return errors.New("usage: testcollector ADDRESS:PORT")
+	}
+	factory := otlpreceiver.NewFactory()
+	config := factory.CreateDefaultConfig()
+	if err := confmap.NewFromStringMap(map[string]any{"protocols::http::endpoint": os.Args[1]}).Unmarshal(config); err != nil {
+		return err
+	}
+	sink, err := consumer.NewTraces(printSpans)
+	if err != nil {
+		return err
+	}
+	r, err := factory.CreateTraces(ctx, receiver.Settings{
+		ID: component.NewID(factory.Type()),
+		TelemetrySettings: component.TelemetrySettings{
+			Logger: zap.NewNop(), TracerProvider: notraces.NewTracerProvider(), MeterProvider: nometrics.NewMeterProvider(), Resource: pcommon.NewResource(),
+		},
+	}, config, sink)
+	if err != nil {
+		return err
+	}
+	if err := r.Start(ctx, host{}); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, os.Stdin)
+	return errors.Join(err, r.Shutdown(ctx))
+}
+
+func printSpans(_ context.Context, traces ptrace.Traces) error {
+	var errs []error
+	for _, resource := range traces.ResourceSpans().All() {
+		for _, scope := range resource.ScopeSpans().All() {
+			for _, s := range scope.Spans().All() {
+				errs = append(errs, json.NewEncoder(os.Stdout).Encode(map[string]any{
+					"trace": s.TraceID().String(), "id": s.SpanID().String(), "parent": s.ParentSpanID().String(), "state": s.TraceState().AsRaw(),
+					"name": s.Name(), "kind": s.Kind().String(), "status": s.Status().Code().String(),
+					"start": s.StartTimestamp().AsTime(), "end": s.EndTimestamp().AsTime(),
+					"attributes": s.Attributes().AsRaw(), "resource": resource.Resource().Attributes().AsRaw(),
+				}))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
