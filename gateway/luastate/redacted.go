@@ -39,6 +39,14 @@ func Redacted(s State) []byte {
 	return out.Bytes()
 }
 
+// RedactedBody is one body as Redacted shows it.
+func RedactedBody(pointer string, body []byte) []byte {
+	if body == nil {
+		return nil
+	}
+	return redactedBody(&Object{Pointer: pointer, Body: body})
+}
+
 // redactedBody never shows a body under cert/ that it cannot read: it may hold a key.
 func redactedBody(o *Object) []byte {
 	switch {

@@ -149,7 +149,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 func (l *Loop) giveUp(generation string, reasons []plan.Reason, err error) {
 	now := time.Now()
 	l.failed.note(generation, err, now)
-	l.now.LastReload = Reload{Time: now, Reasons: reasons, Err: err}
+	l.noteReload(Reload{Time: now, Reasons: reasons, Err: err})
 }
 
 // load has nginx run a configuration. What nginx -t does not accept (*nginxproc.ConfError) is not noted as a failure: who is at
@@ -167,7 +167,7 @@ func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model
 	if errors.As(err, &refused) {
 		return err
 	}
-	l.now.LastReload = Reload{Time: started, Reasons: p.Reload, Took: time.Since(started), Err: err}
+	l.noteReload(Reload{Time: started, Reasons: p.Reload, Took: time.Since(started), Err: err})
 	switch {
 	case err == nil:
 		l.loaded(config, m, p)

@@ -98,6 +98,7 @@ type Config struct {
 	Secrets    Named    // nil: the source has them all
 	ConfigMaps Named    // likewise
 	Ways       Ways     // nil: nothing is probed
+	Witness    Witness  // nil: no history is kept
 	Builder    Builder
 	Proxy      Proxy
 	Control    Control

@@ -362,6 +362,7 @@ func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, er
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
+	witnessed := l.witnessPush(state, delta)
 	l.record(l.revision, state, records)
 	l.beats.Add(1)
 	pushing, cancel := context.WithTimeout(ctx, callTimeout)
@@ -374,6 +375,7 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	l.applied.Revision, l.applied.MemoryRefused, l.applied.State = committed, false, state
 	l.logged = true
 	l.now.Pushes++
+	witnessed()
 	return nil
 }
 

@@ -99,7 +99,7 @@ func rooms() []room {
 		{path: "sync/stages", uses: []string{"golang.org/x/sync"}},
 		{path: "sync/rbac", uses: []string{"gateway/snapshot", "sync/config", yaml}, closed: impure()},
 		{path: "sync/assemble", uses: []string{"gateway", "sync", "lua", "github.com/google/renameio/v2", "golang.org/x/sys"}},
-		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "github.com/google/renameio/v2", "golang.org/x/sync"}},
+		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "web", "github.com/google/renameio/v2", "golang.org/x/sync"}},
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
 			"sync/account", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
@@ -108,7 +108,10 @@ func rooms() []room {
 
 		// Answers to questions, as data.
 		{path: "sync/answers/explain", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/luapush"}},
-		{path: "sync/answers/peers", uses: []string{"gateway/model", "sync/admin", "sync/luapush"}},
+		{path: "sync/answers/peers", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/luapush"}},
+		{path: "sync/answers/routes", uses: []string{"gateway", "sync/admin", "sync/answers/difference", "sync/assemble", "sync/traffic"}},
+		{path: "sync/answers/certificates", uses: []string{"gateway", "sync/admin", "sync/assemble"}},
+		{path: "sync/answers/changes", uses: []string{"gateway", "sync/answers/difference", "sync/reconcile"}},
 		{path: "sync/answers/difference", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/config", "sync/lastgood", "sync/luapush", "sync/manifests"}},
 		{path: "sync/answers/overview", uses: []string{"gateway/shell", "sync/admin", "sync/traffic", "vip/election", "vip/process", "vip/speaker"}},
 		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/account", "sync/admin", "sync/assemble", "sync/config", "sync/defaultcert", "sync/manifests", "sync/nginxproc"}},
@@ -126,6 +129,7 @@ func rooms() []room {
 		{path: "vip/speaker", uses: []string{"vip/election"}},
 
 		{path: "lua"},
+		{path: "web"},
 		{path: "test", uses: []string{"*"}},
 		{path: "bench", uses: []string{"*"}},
 	}

@@ -13,27 +13,17 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 )
 
 // references look up what pushed objects only name: profiles of nginx.conf, and lists of client addresses. Each is named by a hash
 // of its content, so that the same references serve both sides.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
-	p := profiles{
-		all: map[string]model.Profile{"": defaults}, identities: map[model.IdentityID]Identity{}, fastCGI: map[model.FastCGIID]*model.FastCGI{},
-		cache: map[string][]luastate.Setting{},
-	}
-	for _, i := range slices.Concat(c.answer.Identities, Identities(desired.Config.Identities)) {
-		p.identities[i.ID] = i
-	}
-	for _, config := range []nginxconf.Config{c.answer.Config, desired.Config} {
-		for _, profile := range config.ProfileList {
-			p.all[profile.Name()] = profile
-		}
-		for _, f := range config.FastCGI {
-			p.fastCGI[f.ID] = f
-		}
+	glossary := Glossary{
+		Default: defaults, DefaultBody: c.answer.Options.DefaultMaxBodyBytes,
+		Profiles:   slices.Concat(c.answer.Config.ProfileList, desired.Config.ProfileList),
+		Identities: slices.Concat(c.answer.Identities, Identities(desired.Config.Identities)),
+		FastCGI:    slices.Concat(c.answer.Config.FastCGI, desired.Config.FastCGI),
 	}
 	lists := bodiesOf(desired.State)
 	clients := func(pointer string) []byte {
@@ -46,7 +36,7 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 		}
 		return body
 	}
-	return luastate.References{Profile: p.describe, Clients: clients, MaxBody: defaults.BodyClass.Bytes(), DefaultBody: c.answer.Options.DefaultMaxBodyBytes}
+	return glossary.References(clients)
 }
 
 // Identity is a model.Identity without its secrets.

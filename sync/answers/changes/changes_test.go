@@ -1,0 +1,91 @@
+package changes
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/plan"
+	"headgate/sync/reconcile"
+)
+
+func history() *History { return New(func() int64 { return 0 }, func(Entry) {}) }
+
+func edit(pointer, before, after string) reconcile.Push {
+	return reconcile.Push{Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: pointer, Existed: true, Before: []byte(before), After: []byte(after)}}}
+}
+
+func details(t *testing.T, h *History, id uint64) string {
+	t.Helper()
+	e, found := h.Entry(id)
+	if !found {
+		t.Fatalf("no entry %d", id)
+	}
+	return strings.Join(e.Pushes[0].Details, "\n")
+}
+
+func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
+	h := history()
+	reasons := []plan.Reason{plan.NewProfile}
+	for pass := range uint64(3) {
+		h.Reloaded(pass, reconcile.Reload{Reasons: reasons, Err: errors.New("no")})
+	}
+	h.Reloaded(3, reconcile.Reload{Reasons: reasons})
+	h.Pushed(3, edit("host/a", `{}`, `{"hsts":true}`))
+	h.Reloaded(4, reconcile.Reload{Reasons: reasons})
+	h.Pushed(5, edit("host/a", `{"hsts":true}`, `{}`))
+	var got []string
+	for _, e := range h.List(All) {
+		got = append(got, fmt.Sprint(e.ID, e.Reload, e.Objects, e.Error))
+	}
+	if want := []string{"6 [] 1", "5 [new-profile] 0", "4 [new-profile] 1", "3 [new-profile] 0no"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if got := details(t, h, 4); got != "~ Strict-Transport-Security: off -> on" {
+		t.Error(got)
+	}
+	if got := h.List(Reloads); len(got) != 3 {
+		t.Error(got)
+	}
+}
+
+func TestPodsDoNotPushOutOtherChanges(t *testing.T) {
+	h := history()
+	h.Pushed(0, edit("host/a", `{}`, `{"hsts":true}`))
+	large := edit("upstream/a/b/80", `{"peers":[]}`+strings.Repeat(" ", 100_000), `{"peers":["10.0.0.1:80"]}`)
+	for range 2 * maxEntries {
+		h.Pushed(1, large)
+	}
+	all := h.List(All)
+	if len(all) != maxEntries+1 || len(h.List(Routing)) != 1 || details(t, h, 1) == "" {
+		t.Errorf("%d entries, of routing %v", len(all), h.List(Routing))
+	}
+	if newest, oldest := details(t, h, all[0].ID), details(t, h, all[maxEntries-1].ID); !strings.Contains(newest, "10.0.0.1:80") || oldest != "" {
+		t.Errorf("details of the newest %q, of the oldest %q", newest, oldest)
+	}
+	kept := 0
+	for _, r := range h.upstreams.records {
+		for _, e := range r.edits {
+			kept += len(e.Before) + len(e.After)
+		}
+	}
+	if kept > maxBytes {
+		t.Errorf("%d bytes are kept", kept)
+	}
+}
+
+func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
+	h := history()
+	h.Pushed(1, edit("cert/a/b", `{"chain":"","key":"SECRET1"}`, `{"chain":"","key":"SECRET2"}`))
+	h.Pushed(2, edit("upstream/a/b/80", `{"cookie":{"key":"SECRET1"}}`, `{"cookie":{"key":"SECRET2"}}`))
+	for _, got := range []string{details(t, h, 1), details(t, h, 2)} {
+		if strings.Contains(got, "SECRET") || !strings.Contains(got, "changed") {
+			t.Error(got)
+		}
+	}
+	if e := h.others.records[0].edits[0]; strings.Contains(string(e.Before)+string(e.After), "SECRET") {
+		t.Error("a private key is kept")
+	}
+}

@@ -1,0 +1,95 @@
+package reconcile
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/plan"
+)
+
+// maxEdits bounds the objects that a Push lists, so that a large push takes no longer for being witnessed.
+const maxEdits = 50
+
+// Witness learns what is done to the proxy. It is called on the loop's goroutine and must not block. A reload and the push that
+// needed it have the same number of the pass.
+type Witness interface {
+	Reloaded(pass uint64, r Reload)
+	Pushed(pass uint64, p Push)
+}
+
+// Push is one that the proxy has committed.
+type Push struct {
+	Time     time.Time
+	Took     time.Duration
+	Revision uint64
+	// Objects counts what was added, changed or removed. Edits lists some or all of it, hosts first.
+	Objects int
+	Edits   []Edit
+	// Config and Default hold the profiles that the bodies name.
+	Config  nginxconf.Config
+	Default model.Profile
+}
+
+// Edit is one object before and after a push. The bodies may hold secrets, and are never changed.
+type Edit struct {
+	Pointer string
+	Existed bool
+	// Before is nil for a new object, and where the old version is not known. After is nil for a removed one.
+	Before, After []byte
+}
+
+// noteReload records a reload that succeeded or failed.
+func (l *Loop) noteReload(r Reload) {
+	l.now.LastReload = r
+	if l.cfg.Witness != nil {
+		l.cfg.Witness.Reloaded(l.now.Passes, r)
+	}
+}
+
+// witnessPush collects the old bodies while they are still there, and returns what to call after the commit.
+func (l *Loop) witnessPush(state luastate.State, delta plan.Delta) (committed func()) {
+	if l.cfg.Witness == nil {
+		return func() {}
+	}
+	p := Push{Time: time.Now(), Objects: len(delta.Set) + len(delta.Delete), Config: l.applied.Config, Default: l.memory.Default}
+	add := func(pointer, hash string) {
+		if len(p.Edits) == maxEdits {
+			return
+		}
+		old, existed := l.applied.Pointers[pointer]
+		e := Edit{Pointer: pointer, Existed: existed, Before: bodyIn(l.applied.State, pointer, old), After: bodyIn(state, pointer, hash)}
+		if existed && e.Before == nil {
+			e.Before, _ = l.cfg.StateLog.Body(old) // without it, the edit is listed without its details
+		}
+		p.Edits = append(p.Edits, e)
+	}
+	for _, referring := range []bool{true, false} {
+		for _, pointer := range delta.Delete {
+			if luastate.Referring(pointer) == referring {
+				add(pointer, "")
+			}
+		}
+		for _, set := range delta.Set {
+			if luastate.Referring(set.Name) == referring {
+				add(set.Name, set.Hash)
+			}
+		}
+	}
+	return func() {
+		p.Revision, p.Took = l.applied.Revision, time.Since(p.Time)
+		l.cfg.Witness.Pushed(l.now.Passes, p)
+	}
+}
+
+// bodyIn returns the body under a pointer if it has that hash.
+func bodyIn(s luastate.State, pointer, hash string) []byte {
+	at, found := slices.BinarySearchFunc(s.Objects, pointer, func(o *luastate.Object, p string) int { return strings.Compare(o.Pointer, p) })
+	if !found || s.Objects[at].Hash != hash {
+		return nil
+	}
+	return s.Objects[at].Body
+}

@@ -1,0 +1,54 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// notebook writes down reloads, and what happens to hosts.
+type notebook struct {
+	mu    sync.Mutex // guards lines
+	lines []string
+}
+
+func (n *notebook) Reloaded(_ uint64, r Reload) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lines = append(n.lines, fmt.Sprint(r.Reasons))
+}
+
+func (n *notebook) Pushed(_ uint64, p Push) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, e := range p.Edits {
+		if name, isHost := strings.CutPrefix(e.Pointer, "host/"); isHost {
+			n.lines = append(n.lines, fmt.Sprintf("%d %.1s before %t after %t", p.Revision, name, e.Before != nil, e.After != nil))
+		}
+	}
+}
+
+func TestTheWitnessGetsOldBodiesAlsoAfterARestart(t *testing.T) {
+	scenario(t, func(t *testing.T, w *world) {
+		var n notebook
+		w.cfg.Witness = &n
+		w.serve("a")
+		w.follow("b", "push")
+		w.stop()
+		w.daemon("second")
+		w.cfg.Witness = &n
+		w.start()
+		w.follow("c", "push")
+		w.stop()
+		want := []string{
+			"[first-start]", "1 a before false after true",
+			"2 a before true after false", "2 b before false after true",
+			"3 b before true after false", "3 c before false after true",
+		}
+		if !slices.Equal(n.lines, want) {
+			t.Errorf("%q, want %q", n.lines, want)
+		}
+	})
+}
