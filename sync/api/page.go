@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 )
@@ -20,6 +21,20 @@ type Page[T any] struct {
 	Items []T `json:"items" nullable:"false"`
 	Total int `json:"total"`          // of the items that match, on all pages
 	Next  int `json:"next,omitempty"` // offset of the next page; left out on the last
+}
+
+// End is how many of the first items it takes to fill the page.
+func (p Paging) End() int {
+	return min(p.Offset, math.MaxInt-maxLimit) + min(cmp.Or(p.Limit, defaultLimit), maxLimit)
+}
+
+// Described turns the items of a page into what is sent, so that this work is not done for the whole list.
+func Described[T, U any](p Page[T], describe func(T) U) Page[U] {
+	out := Page[U]{Items: make([]U, len(p.Items)), Total: p.Total, Next: p.Next}
+	for i, item := range p.Items {
+		out.Items[i] = describe(item)
+	}
+	return out
 }
 
 // Paginate filters items and cuts one page out of them. text gives what Q is searched in; nil ignores Q.

@@ -23,6 +23,7 @@ func (d *daemon) operations() []api.Operation {
 		d.site.Operations(),
 		d.ownOperations(),
 		d.overviewOperations(),
+		d.inventoryOperations(),
 	)
 }
 

@@ -70,6 +70,8 @@ type daemon struct {
 	trail  *audit.Trail
 	site   dashboard.Site
 
+	inventory *inventory
+
 	source   source
 	guard    *lossguard.Guard
 	resolver *externalname.Resolver
@@ -213,6 +215,8 @@ func (d *daemon) buildLoop(binary string) {
 		c.Forward = d.forward
 		c.Ways, builder.ways = d.ways, d.ways
 	}
+	d.inventory = newInventory(d)
+	c.Witness = d.inventory.history
 	d.configure(&c, f, builder)
 	d.loop = reconcile.New(c)
 }

@@ -52,6 +52,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		kept := builder.LastGood()
 		d.lastGood.Keep(kept)
 		d.explain.built.Store(builder.built)
+		d.inventory.outline.Store(nil)
 		d.source.tell(kubestatus.Desired{
 			Snapshot: builder.built, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
 			Leases: p.Result.Leases,

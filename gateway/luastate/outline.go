@@ -1,0 +1,124 @@
+package luastate
+
+import (
+	"cmp"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// Outline reads back enough of a pushed state to list it: hosts with their paths, sources, filters and backends, upstreams with their
+// peers, and certificates without their keys. Filters and steps lack their settings, so the model must never be encoded or served.
+// What cannot be read is left out.
+func Outline(pointers map[string]string, body func(hash string) ([]byte, error)) *model.Model {
+	load := func(pointer string) (f fields) {
+		if hash, there := pointers[pointer]; there {
+			if text, err := body(hash); err == nil {
+				_ = json.Unmarshal(text, &f) // see above
+			}
+		}
+		return f
+	}
+	m := &model.Model{}
+	m.Settings.DefaultCertificate = read[model.CertificateID](load(settingsPointer), fieldDefaultCertificate)
+	for _, pointer := range slices.Sorted(maps.Keys(pointers)) {
+		switch kind, name, _ := strings.Cut(pointer, "/"); kind {
+		case "host":
+			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
+			m.Hosts = append(m.Hosts, &model.Host{
+				Name: model.HostName(name), TLS: certificate != "", Certificate: certificate, Routes: outlineRoutes(load(pointer)),
+			})
+		case "upstream":
+			m.Upstreams = append(m.Upstreams, &model.Upstream{ID: model.UpstreamID(name), Peers: outlinePeers(load(pointer))})
+		case "cert":
+			m.Certificates = append(m.Certificates, outlineCertificate(model.CertificateID(name), load(pointer)))
+		}
+	}
+	return m
+}
+
+func outlineRoutes(host fields) []*model.Route {
+	var routes []*model.Route
+	bodies := read[[]fields](host, fieldRoutes)
+	add := func(kind model.PathType, path string, n int) {
+		if n >= 1 && n <= len(bodies) {
+			routes = append(routes, outlineRoute(model.PathMatch{Type: kind, Value: cmp.Or(path, "/")}, bodies[n-1]))
+		}
+	}
+	plain := func(kind model.PathType, paths map[string]int) {
+		for _, path := range slices.Backward(slices.Sorted(maps.Keys(paths))) {
+			add(kind, path, paths[path])
+		}
+	}
+	plain(model.PathExact, read[map[string]int](host, fieldExact))
+	plain(model.PathPrefix, read[map[string]int](host, fieldPrefix))
+	for _, regex := range read[[][]any](host, fieldRegex) {
+		pattern, _ := at(regex, 0).(string)
+		n, _ := at(regex, 1).(float64)
+		add(model.PathRegex, pattern, int(n))
+	}
+	plain(model.PathPrefix, read[map[string]int](read[fields](host, fieldElder), fieldPrefix))
+	return routes
+}
+
+// outlinedStep is a step of which only the kind is known.
+type outlinedStep string
+
+func (s outlinedStep) Kind() string { return string(s) }
+
+func outlineRoute(path model.PathMatch, f fields) *model.Route {
+	s := read[[]string](f, fieldSource)
+	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
+		if inner := read[fields](f, wrapper); inner != nil {
+			f = inner
+		}
+	}
+	r := &model.Route{
+		Match: model.Match{Path: path}, Clients: read[model.ClientsID](f, fieldClients),
+		Source: model.Source{Kind: at(s, 0), Namespace: at(s, 1), Name: at(s, 2), Service: at(s, 3), Port: at(s, 4)},
+	}
+	if read[bool](f, fieldUnavailable) {
+		r.Unavailable = "it was unavailable in the last known good state"
+	}
+	for _, id := range read[[]model.UpstreamID](f, fieldBackends) {
+		r.Backends = append(r.Backends, model.Backend{Upstream: id, Weight: 1})
+	}
+	if f[fieldRedirect] != nil {
+		r.Filters = append(r.Filters, model.RedirectHTTPS{})
+	}
+	if f[fieldRewrite] != nil {
+		r.Filters = append(r.Filters, model.RewritePath{})
+	}
+	for _, kind := range slices.Sorted(maps.Keys(read[fields](f, fieldSteps))) {
+		r.Steps = append(r.Steps, outlinedStep(kind))
+	}
+	return r
+}
+
+func outlinePeers(upstream fields) []model.Peer {
+	var peers []model.Peer
+	down := read[[]string](upstream, fieldDown)
+	for _, field := range []string{fieldPeers, fieldDraining} {
+		for _, text := range read[[]string](upstream, field) {
+			address, _ := netip.ParseAddrPort(text)
+			peers = append(peers, model.Peer{Address: address, Weight: 1, Draining: field == fieldDraining, Down: slices.Contains(down, text)})
+		}
+	}
+	return peers
+}
+
+func outlineCertificate(id model.CertificateID, f fields) *model.Certificate {
+	c := &model.Certificate{ID: id}
+	if block, _ := pem.Decode([]byte(read[string](f, fieldChain))); block != nil {
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+			c.Chain, c.NotAfter = [][]byte{block.Bytes}, leaf.NotAfter
+		}
+	}
+	return c
+}

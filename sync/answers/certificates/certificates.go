@@ -1,0 +1,94 @@
+// Package certificates lists the certificates that are served to clients: when they expire, and which hosts use them. It reads only
+// their public part. The daemon serves it in the API.
+package certificates
+
+import (
+	"cmp"
+	"crypto/x509"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/admin"
+	"headgate/sync/assemble"
+)
+
+// Generated is the ID of the certificate that headgate makes for itself.
+const Generated = "default"
+
+// maxNames bounds the names and the hosts that one certificate lists.
+const maxNames = 20
+
+// Certificate is one that is served.
+type Certificate struct {
+	// ID is the Secret, "namespace/name", or "default" for the generated certificate.
+	ID string `json:"id"`
+	// NotAfter is left out if the Secret is broken and the proxy keeps what it has.
+	NotAfter time.Time `json:"notAfter,omitzero"`
+	Issuer   string    `json:"issuer,omitempty"`
+	// Names are the first 20 of the NameCount that it is valid for, Hosts the first 20 of the HostCount that use it.
+	Names     []string         `json:"names,omitempty"`
+	NameCount int              `json:"nameCount"`
+	Hosts     []model.HostName `json:"hosts,omitempty"`
+	HostCount int              `json:"hostCount"`
+	// Default marks the one for names that have no certificate of their own.
+	Default  bool            `json:"default"`
+	Problems []admin.Problem `json:"problems,omitempty"`
+}
+
+// Use is a certificate and its hosts: enough to sort and search without parsing thousands of them.
+type Use struct {
+	certificate *model.Certificate
+	hosts       []model.HostName
+	isDefault   bool
+}
+
+// List puts the certificate that expires next first. generatedUntil is when the generated one expires.
+func List(m *model.Model, generatedUntil time.Time) []Use {
+	all, fallback := m.Certificates, m.Settings.DefaultCertificate
+	if fallback == "" {
+		all, fallback = append(slices.Clip(all), &model.Certificate{ID: Generated, NotAfter: generatedUntil}), Generated
+	}
+	hosts := make(map[model.CertificateID][]model.HostName, len(all))
+	for _, h := range m.Hosts {
+		if h.TLS || h.Certificate != "" {
+			id := cmp.Or(h.Certificate, fallback)
+			hosts[id] = append(hosts[id], h.Name)
+		}
+	}
+	uses := make([]Use, len(all))
+	for i, c := range all {
+		uses[i] = Use{c, hosts[c.ID], c.ID == fallback}
+	}
+	slices.SortFunc(uses, func(a, b Use) int {
+		return cmp.Or(a.certificate.NotAfter.Compare(b.certificate.NotAfter), cmp.Compare(a.certificate.ID, b.certificate.ID))
+	})
+	return uses
+}
+
+// Text is what a search looks at.
+func (u Use) Text() string {
+	words := []string{string(u.certificate.ID)}
+	for _, host := range u.hosts {
+		words = append(words, string(host))
+	}
+	return strings.Join(words, " ")
+}
+
+// Describe parses the certificate, and picks the problems of its Secret from a sorted list.
+func (u Use) Describe(problems []problem.Problem) Certificate {
+	c := Certificate{
+		ID: string(u.certificate.ID), NotAfter: u.certificate.NotAfter, Default: u.isDefault,
+		Hosts: u.hosts[:min(len(u.hosts), maxNames)], HostCount: len(u.hosts),
+	}
+	namespace, name, _ := strings.Cut(c.ID, "/")
+	c.Problems = assemble.ProblemsOf(problems, "Secret", namespace, name)
+	if chain := u.certificate.Chain; len(chain) > 0 {
+		if leaf, err := x509.ParseCertificate(chain[0]); err == nil {
+			c.Issuer, c.Names, c.NameCount = leaf.Issuer.String(), leaf.DNSNames[:min(len(leaf.DNSNames), maxNames)], len(leaf.DNSNames)
+		}
+	}
+	return c
+}

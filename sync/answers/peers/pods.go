@@ -1,0 +1,188 @@
+package peers
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/luapush"
+)
+
+// State says whether a pod gets requests.
+type State string
+
+// The states.
+const (
+	Up       State = "up"
+	Draining State = "draining"
+	Down     State = "down"
+	Ejected  State = "ejected"
+	NotReady State = "not ready"
+	// Unused is a ready pod that the proxy does not connect to, and Indirect one that is left to a NodePort or the ClusterIP.
+	Unused   State = "unused"
+	Indirect State = "indirect"
+)
+
+// Pod is a peer of an upstream, or an endpoint of its Service that is not a peer.
+type Pod struct {
+	Address string `json:"address"`
+	Name    string `json:"name,omitempty"`
+	Node    string `json:"node,omitempty"`
+	State   State  `json:"state"`
+	// Why explains every state but "up".
+	Why string `json:"why,omitempty"`
+	// Peer is how the proxy sees it. It is left out for what is not a peer, and while the proxy does not answer.
+	Peer *luapush.PeerView `json:"peer,omitempty"`
+}
+
+// Text is what a search looks at.
+func (p Pod) Text() string { return p.Address + " " + p.Name + " " + p.Node + " " + string(p.State) }
+
+// Service is what holds for all pods of an upstream.
+type Service struct {
+	Upstream  string `json:"upstream"`
+	Algorithm string `json:"algorithm"`
+	Panic     bool   `json:"panic"`
+	Queued    int    `json:"queued"`
+	// ProxyError says why load and ejections are not known.
+	ProxyError string          `json:"proxyError,omitempty"`
+	Problems   []admin.Problem `json:"problems,omitempty"`
+}
+
+// Troubled lists all upstreams, those without a usable peer first, then those with some that are out. While the proxy does not answer,
+// load and ejections are 0.
+func Troubled(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstream {
+	l, err := All(ctx, proxy, known)
+	if err != nil {
+		for _, u := range known {
+			l.Upstreams = append(l.Upstreams, count(u))
+		}
+	}
+	slices.SortStableFunc(l.Upstreams, func(a, b Upstream) int { return b.trouble() - a.trouble() })
+	return l.Upstreams
+}
+
+func (u Upstream) trouble() int {
+	if u.Panic || u.Down == u.Peers {
+		return 2
+	}
+	return min(1, u.Down+u.Ejected)
+}
+
+// Pods joins the peers of an upstream with the endpoints of its Service; those that are out come first. s is what r was built from,
+// or nil. The error wraps ErrUnknown.
+func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snapshot, name string) (Service, []Pod, error) {
+	id, err := find(r.Model.Upstreams, name)
+	if err != nil {
+		return Service{}, nil, err
+	}
+	u := r.Model.Upstreams[slices.IndexFunc(r.Model.Upstreams, func(u *model.Upstream) bool { return string(u.ID) == id })]
+	view, err := proxy.View(ctx, id)
+	key := serviceOf(id)
+	service := Service{
+		Upstream: id, Algorithm: cmp.Or(view.Algorithm, string(u.Algorithm), string(model.RoundRobin)), Panic: view.Panic, Queued: view.Queued,
+		Problems: assemble.ProblemsOf(r.Problems, "Service", key.Namespace, key.Name),
+	}
+	if err != nil {
+		service.ProxyError = err.Error()
+	}
+	var endpoints []snapshot.Endpoint
+	for _, slice := range cmp.Or(s, &snapshot.Snapshot{}).EndpointSlices {
+		if slice.Service == key {
+			endpoints = append(endpoints, slice.Endpoints...)
+			service.Problems = append(service.Problems, assemble.ProblemsOf(r.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
+		}
+	}
+	endpoints = slices.DeleteFunc(endpoints, func(e snapshot.Endpoint) bool { return len(e.Addresses) == 0 })
+	pods := slices.Concat(ofPeers(u, view, endpoints), leftOut(r, u, endpoints))
+	order := []State{Down, Ejected, Unused, NotReady, Draining, Up, Indirect}
+	slices.SortStableFunc(pods, func(a, b Pod) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
+	return service, pods, nil
+}
+
+func serviceOf(upstream string) snapshot.Key {
+	namespace, rest, _ := strings.Cut(upstream, "/")
+	name, _, _ := strings.Cut(rest, "/")
+	return snapshot.Key{Namespace: namespace, Name: name}
+}
+
+func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {
+	seen := map[string]*luapush.PeerView{}
+	for i := range view.Peers {
+		seen[view.Peers[i].Address] = &view.Peers[i]
+	}
+	byAddress := map[netip.Addr]snapshot.Endpoint{}
+	for _, e := range endpoints {
+		byAddress[e.Addresses[0].Unmap()] = e
+	}
+	pods := make([]Pod, len(u.Peers))
+	for i, peer := range u.Peers {
+		e := byAddress[peer.Address.Addr()]
+		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: seen[peer.Address.String()]}
+		switch {
+		case peer.Down:
+			p.State, p.Why = Down, "it fails its health check"
+		case p.Peer != nil && p.Peer.EjectedMs > 0:
+			left := (time.Duration(p.Peer.EjectedMs) * time.Millisecond).Round(time.Second)
+			p.State, p.Why = Ejected, fmt.Sprintf("several requests in a row failed; it is tried again in %s", left)
+		case peer.Draining && e.Terminating:
+			p.State, p.Why = Draining, "it is terminating, and keeps only its sticky sessions"
+		case peer.Draining:
+			p.State, p.Why = Draining, "it gets new requests only if no other peer is left"
+		}
+		pods[i] = p
+	}
+	return pods
+}
+
+// leftOut lists the endpoints that are not peers. A pod with an address of each family counts once.
+func leftOut(r *compose.Result, u *model.Upstream, endpoints []snapshot.Endpoint) []Pod {
+	isPeer, offered, listed := map[netip.Addr]bool{}, map[netip.Addr]bool{}, map[string]bool{}
+	for _, p := range u.Peers {
+		isPeer[p.Address.Addr()] = true
+	}
+	if at := slices.IndexFunc(r.Backends, func(b *reach.Backend) bool { return b.Upstream == u.ID }); at >= 0 {
+		for _, e := range r.Backends[at].Endpoints {
+			offered[e.Address.Addr()] = true
+		}
+	}
+	indirect := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !offered[p.Address.Addr()] })
+	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
+	for _, e := range endpoints {
+		if isPeer[e.Addresses[0].Unmap()] {
+			listed[identity(e)] = true
+		}
+	}
+	var pods []Pod
+	for _, e := range endpoints {
+		if listed[identity(e)] {
+			continue
+		}
+		listed[identity(e)] = true
+		p := Pod{Address: e.Addresses[0].String(), Name: e.Pod, Node: e.Node}
+		switch {
+		case !e.Ready && e.Terminating:
+			p.State, p.Why = NotReady, "it is terminating"
+		case !e.Ready:
+			p.State, p.Why = NotReady, "Kubernetes reports it as not ready; see `kubectl describe pod`"
+		case !offered[e.Addresses[0].Unmap()]:
+			p.State, p.Why = Unused, "it does not have this port, or its address is refused"
+		case indirect:
+			p.State, p.Why = Indirect, "requests go through a NodePort or the ClusterIP; see `headgate reach`"
+		default:
+			p.State, p.Why = Unused, "this host cannot reach it (see `headgate reach`), or its namespace has too many peers"
+		}
+		pods = append(pods, p)
+	}
+	return pods
+}

@@ -1,0 +1,59 @@
+package peers_test
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/peers"
+	"headgate/sync/luapush"
+)
+
+// ejecting has ejected 10.0.0.2, and has no overview.
+type ejecting struct{}
+
+func (ejecting) View(context.Context, string) (luapush.UpstreamPeers, error) {
+	return luapush.UpstreamPeers{Peers: []luapush.PeerView{{Address: "10.0.0.2:80", EjectedMs: 4000}}}, nil
+}
+
+func (ejecting) Overview(context.Context) (luapush.Overview, error) {
+	return luapush.Overview{}, errors.New("away")
+}
+
+func TestPodsSayWhyTheyAreOut(t *testing.T) {
+	u := &model.Upstream{ID: "shop/web/80"}
+	backend := &reach.Backend{Terms: reach.Terms{Upstream: u.ID}}
+	slice := &snapshot.EndpointSlice{Service: snapshot.Key{Namespace: "shop", Name: "web"}}
+	for i, pod := range []string{"well", "failing", "sick", "far", "starting", "well"} { // the last is a second address
+		address := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 80)
+		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address.Addr()}, Pod: pod, Ready: pod != "starting"})
+		backend.Endpoints = append(backend.Endpoints, reach.Endpoint{Address: address})
+		if i < 3 {
+			u.Peers = append(u.Peers, model.Peer{Address: address, Down: pod == "sick"})
+		}
+	}
+	r := &compose.Result{Model: &model.Model{Upstreams: []*model.Upstream{u}}, Backends: []*reach.Backend{backend}}
+	_, pods, err := peers.Pods(t.Context(), ejecting{}, r, &snapshot.Snapshot{EndpointSlices: []*snapshot.EndpointSlice{slice}}, "shop/web")
+	var got []string
+	for _, p := range pods {
+		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == peers.Up) {
+			t.Errorf("%+v", p)
+		}
+	}
+	if want := []string{"sick down", "failing ejected", "far unused", "starting not ready", "well up"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+}
+
+func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
+	got := peers.Troubled(t.Context(), ejecting{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
+	if len(got) != 3 || got[0].Upstream != "c" || got[1].Upstream != "b" {
+		t.Errorf("%+v", got)
+	}
+}

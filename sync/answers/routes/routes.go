@@ -1,0 +1,123 @@
+// Package routes searches the routes of a model, and describes them with their sources, filters, backends, traffic and problems.
+// It keeps no index: a search reads all routes, which takes milliseconds at 50,000 and costs nothing while nobody asks. The daemon
+// serves it in the API.
+package routes
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/traffic"
+)
+
+// Route is one path of a host.
+type Route struct {
+	// Host is "" for the routes that serve any host.
+	Host model.HostName `json:"host"`
+	Type model.PathType `json:"type"`
+	Path string         `json:"path"`
+	TLS  bool           `json:"tls"`
+	// Kind and Object, "namespace/name", are the source of the route.
+	Kind     string    `json:"kind"`
+	Object   string    `json:"object"`
+	Filters  []string  `json:"filters,omitempty"`
+	Backends []Backend `json:"backends,omitempty"`
+	// Unavailable says why the route answers 503.
+	Unavailable string `json:"unavailable,omitempty"`
+	// Traffic is shared by the paths of one host and one object that lead to the same port of a Service.
+	Traffic traffic.Figures `json:"traffic"`
+	// Problems are those of its object, its Service and its certificate.
+	Problems []admin.Problem `json:"problems,omitempty"`
+}
+
+// Backend is an upstream that gets requests of a route.
+type Backend struct {
+	Upstream model.UpstreamID `json:"upstream"`
+	Peers    int              `json:"peers"`
+	// Canary is set for a canary, whose traffic is counted apart.
+	Canary *traffic.Figures `json:"canary,omitempty"`
+}
+
+// Table is what routes are looked up in.
+type Table struct {
+	Model *model.Model
+	// Problems are sorted.
+	Problems []problem.Problem
+	Traffic  func(model.HostName, model.Source) traffic.Figures
+}
+
+// Describe fills in a route that was found.
+func (t Table) Describe(hit Hit) Route {
+	h, r := hit.host, hit.route
+	out := Route{
+		Host: h.Name, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, Kind: r.Source.Kind,
+		Object: strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/"), Filters: appendFilters(nil, r),
+		Unavailable: t.unavailable(r), Traffic: t.Traffic(h.Name, r.Source), Problems: t.problems(h, r),
+	}
+	for _, b := range r.Backends {
+		out.Backends = append(out.Backends, Backend{Upstream: b.Upstream, Peers: t.peers(b.Upstream)})
+	}
+	for _, c := range canaries(r) {
+		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.peers(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source))})
+	}
+	return out
+}
+
+func canaries(r *model.Route) []model.Canary {
+	step, _ := model.StepOf[model.Canaries](r.Steps)
+	return step.List
+}
+
+func (t Table) peers(id model.UpstreamID) int {
+	at, found := slices.BinarySearchFunc(t.Model.Upstreams, id, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
+	if !found {
+		return 0
+	}
+	return len(t.Model.Upstreams[at].Peers)
+}
+
+func (t Table) unavailable(r *model.Route) string {
+	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.peers(b.Upstream) > 0 })
+	if r.Unavailable == "" && len(r.Backends) > 0 && !served && !r.Elsewhere() {
+		return "its Service has no ready endpoints"
+	}
+	return r.Unavailable
+}
+
+func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
+	namespace, secret, _ := strings.Cut(string(h.Certificate), "/")
+	var found []admin.Problem
+	for _, o := range []problem.Object{
+		{Kind: r.Source.Kind, Namespace: r.Source.Namespace, Name: r.Source.Name},
+		{Kind: "Service", Namespace: r.Source.Namespace, Name: r.Source.Service},
+		{Kind: "Secret", Namespace: namespace, Name: secret},
+	} {
+		if o.Name != "" {
+			found = append(found, assemble.ProblemsOf(t.Problems, o.Kind, o.Namespace, o.Name)...)
+		}
+	}
+	return found
+}
+
+func appendFilters(names []string, r *model.Route) []string {
+	if r.Clients != "" {
+		names = append(names, "source_range")
+	}
+	for _, f := range r.Filters {
+		switch f.(type) {
+		case model.RedirectHTTPS:
+			names = append(names, "to_https")
+		case model.RewritePath:
+			names = append(names, "rewrite")
+		}
+	}
+	for _, s := range r.Steps {
+		names = append(names, s.Kind())
+	}
+	return names
+}

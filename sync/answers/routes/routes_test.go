@@ -1,0 +1,120 @@
+package routes
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/traffic"
+)
+
+func route(kind model.PathType, path, name string, steps ...model.Step) *model.Route {
+	return &model.Route{
+		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Steps: steps, Profile: model.Profile{Steps: len(steps) > 0},
+		Source:   model.Source{Kind: "Ingress", Namespace: "shop", Name: name, Service: name, Port: "80"},
+		Backends: []model.Backend{{Upstream: model.UpstreamID("shop/" + name + "/80"), Weight: 1}},
+	}
+}
+
+func shop() Table {
+	return Table{
+		Model: &model.Model{
+			Hosts: []*model.Host{
+				{Name: "a.test", Routes: []*model.Route{route(model.PathExact, "/Cart", "cart", model.CORS{}), route(model.PathPrefix, "/", "web")}},
+				{Name: "b.test", Regex: true, Routes: []*model.Route{route(model.PathRegex, "/x+", "empty")}},
+			},
+			Upstreams: []*model.Upstream{{ID: "shop/cart/80", Peers: make([]model.Peer, 1)}, {ID: "shop/empty/80"}, {ID: "shop/web/80", Peers: make([]model.Peer, 2)}},
+		},
+		Problems: []problem.Problem{{Object: problem.Object{Kind: "Service", Namespace: "shop", Name: "cart", UID: "1"}}},
+		Traffic: func(_ model.HostName, s model.Source) traffic.Figures {
+			return map[string]traffic.Figures{"web": {Rate: 9}, "empty": {Rate: 1, ErrorShare: 1}}[s.Name]
+		},
+	}
+}
+
+func TestSearch(t *testing.T) {
+	for q, want := range map[Query]string{
+		{}:                             "3: /Cart /",
+		{Words: "https://A.test/cART"}: "1: /Cart",
+		{Words: "shop/web/80 test"}:    "1: /",
+		{Words: "cors"}:                "1: /Cart",
+		{Words: "cors b.test"}:         "0: ",
+		{Troubled: true}:               "2: /Cart /x+",
+		{Sort: "rate"}:                 "3: / /x+",
+		{Sort: "errors"}:               "3: /x+ /Cart",
+	} {
+		hits, total, err := shop().Search(q, 2)
+		var paths []string
+		for _, hit := range hits {
+			paths = append(paths, shop().Describe(hit).Path)
+		}
+		if got := fmt.Sprintf("%d: %s", total, strings.Join(paths, " ")); got != want || err != nil {
+			t.Errorf("%+v: %q, %v; want %q", q, got, err, want)
+		}
+	}
+	if _, _, err := shop().Search(Query{Sort: "size"}, 1); err == nil {
+		t.Error("an unknown order is accepted")
+	}
+}
+
+func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
+	table := shop()
+	hit, _ := table.Find("a.test", model.PathExact, "/Cart")
+	hit.route.Timeouts.Read, hit.route.Profile.Buffering = 7*time.Second, true
+	got := table.Settings(hit, 0)
+	for _, want := range []Setting{{"proxy-read-timeout", "7s"}, {"enable-cors", "true"}, {"proxy-buffering", "on"}} {
+		if !slices.Contains(got, want) {
+			t.Errorf("%v lacks %v", got, want)
+		}
+	}
+}
+
+func TestAnOutlineListsTheSameRoutes(t *testing.T) {
+	list := func(table Table) (all []Route) {
+		hits, _, _ := table.Search(Query{}, 10)
+		for _, hit := range hits {
+			all = append(all, table.Describe(hit))
+		}
+		return all
+	}
+	table, pointers, bodies := shop(), map[string]string{}, map[string][]byte{}
+	for _, o := range luastate.NewEncoder().Encode(table.Model).Objects {
+		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+	}
+	table.Model = luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
+	if d := cmp.Diff(list(shop()), list(table)); d != "" {
+		t.Error(d)
+	}
+}
+
+func large() Table {
+	table := shop()
+	for i := range 10_000 {
+		name := fmt.Sprint("site-", i)
+		table.Model.Hosts = append(table.Model.Hosts, &model.Host{
+			Name: model.HostName(name + ".example.com"), Routes: slices.Repeat([]*model.Route{route(model.PathPrefix, "/api/v1", name)}, 5),
+		})
+	}
+	return table
+}
+
+func TestASearchAllocatesNothingPerRoute(t *testing.T) {
+	table := large()
+	if n := testing.AllocsPerRun(1, func() { _, _, _ = table.Search(Query{Words: "site api"}, 50) }); n > 500 {
+		t.Errorf("%.0f allocations", n)
+	}
+}
+
+func BenchmarkSearch(b *testing.B) {
+	table := large()
+	for b.Loop() {
+		_, _, _ = table.Search(Query{Words: "site-77 api"}, 50)
+	}
+}

@@ -1,0 +1,107 @@
+package routes
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/sync/traffic"
+)
+
+// Query selects and orders routes.
+type Query struct {
+	// Words must all occur, in any case, in host and path, the object, a backend or a filter.
+	Words string
+	// Troubled leaves only the routes that have problems or answer 503.
+	Troubled bool
+	// Sort is "rate", "errors" or "p99", the highest first. With "", hosts are sorted by name, and their paths as they are matched.
+	Sort string
+}
+
+// Hit is a route that was found.
+type Hit struct {
+	host  *model.Host
+	route *model.Route
+	rank  float64
+}
+
+// Search counts the routes that match, and returns as many of the first ones as are wanted. The error is about the query.
+func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
+	rank, known := map[string]func(traffic.Figures) float64{
+		"":       nil,
+		"rate":   func(f traffic.Figures) float64 { return f.Rate },
+		"errors": func(f traffic.Figures) float64 { return f.ErrorShare },
+		"p99":    func(f traffic.Figures) float64 { return f.P99Ms },
+	}[q.Sort]
+	if !known {
+		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
+	}
+	m := newMatcher(q.Words)
+	var ranked []Hit
+	for _, h := range t.Model.Hosts {
+		for _, r := range h.Routes {
+			if !m.matches(h, r) || q.Troubled && t.unavailable(r) == "" && len(t.problems(h, r)) == 0 {
+				continue
+			}
+			total++
+			hit := Hit{host: h, route: r}
+			if rank != nil {
+				hit.rank = rank(t.Traffic(h.Name, r.Source))
+			}
+			if hit.rank > 0 {
+				ranked = append(ranked, hit)
+			} else if len(hits) < wanted {
+				hits = append(hits, hit)
+			}
+		}
+	}
+	slices.SortStableFunc(ranked, func(a, b Hit) int { return cmp.Compare(b.rank, a.rank) })
+	return append(ranked, hits...)[:min(total, wanted)], total, nil
+}
+
+// matcher reuses its buffers for all routes.
+type matcher struct {
+	words   [][]byte
+	text    []byte
+	filters []string
+}
+
+func newMatcher(words string) *matcher {
+	m := &matcher{}
+	for _, word := range slices.Compact(slices.Sorted(strings.FieldsSeq(strings.ToLower(words)))) {
+		m.words = append(m.words, []byte(strings.TrimPrefix(strings.TrimPrefix(word, "https://"), "http://")))
+	}
+	return m
+}
+
+func (m *matcher) matches(h *model.Host, r *model.Route) bool {
+	if len(m.words) == 0 {
+		return true
+	}
+	m.text, m.filters = m.text[:0], appendFilters(m.filters[:0], r)
+	m.add(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
+	m.add(r.Source.Namespace, "/", r.Source.Name)
+	if len(r.Backends) == 0 {
+		m.add(r.Source.Namespace, "/", r.Source.Service)
+	}
+	for _, b := range r.Backends {
+		m.add(string(b.Upstream))
+	}
+	for _, c := range canaries(r) {
+		m.add(string(c.Upstream), " ", c.Source.Namespace, "/", c.Source.Name)
+	}
+	for _, name := range m.filters {
+		m.add(name)
+	}
+	return !slices.ContainsFunc(m.words, func(word []byte) bool { return !bytes.Contains(m.text, word) })
+}
+
+func (m *matcher) add(parts ...string) {
+	for _, part := range parts {
+		m.text = append(m.text, part...)
+	}
+	m.text = append(m.text, ' ')
+}

@@ -1,0 +1,22 @@
+package assemble
+
+import (
+	"slices"
+
+	"headgate/gateway/problem"
+	"headgate/sync/admin"
+)
+
+// ProblemsOf picks the first 20 problems of one object from a sorted list.
+func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
+	const most = 20
+	at, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}}, problem.Compare)
+	var found []admin.Problem
+	for _, p := range sorted[at:min(len(sorted), at+most)] {
+		if o := p.Object; o.Kind != kind || o.Namespace != namespace || o.Name != name {
+			break
+		}
+		found = append(found, Problem(p))
+	}
+	return found
+}
