@@ -1,0 +1,16 @@
+package main
+
+import "github.com/spf13/cobra"
+
+func newMigrate() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "migrate",
+		Short:   "Translate the configuration of what headgate replaces",
+		Long:    "migrate reads the configuration of another product, prints that of headgate, and says what will be different. It changes nothing.",
+		Example: "  headgate migrate metallb pools.yaml",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(newMigrateMetalLB())
+	return cmd
+}

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/metallb"
+	"headgate/sync/manifests"
+)
+
+func newMigrateMetalLB() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "metallb FILE",
+		Short: "Translate the address pools of MetalLB into headgate.yaml",
+		Long: `metallb reads IPAddressPools and L2Advertisements, or the ConfigMap of a MetalLB before 0.13, from a file; - is standard
+input. It prints the section loadBalancer for headgate.yaml, and changes nothing. If the input also has the Services,
+comments say what will be different for them. Services keep their addresses and their MetalLB annotations.
+
+Exit codes:
+  0  everything is translated
+  1  something would not be served, such as a pool for BGP, or there is no pool
+  3  wrong usage, or the file cannot be read`,
+		Example: `  kubectl get ipaddresspools,l2advertisements,services -A -o yaml | headgate migrate metallb -
+  headgate migrate metallb pools.yaml >> /etc/headgate/headgate.yaml`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return usageError(fmt.Errorf("write one file, or - for standard input; see '%s --help'", cmd.CommandPath()))
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, read := args[0], os.ReadFile
+			if name == "-" {
+				name, read = "stdin", func(string) ([]byte, error) { return io.ReadAll(cmd.InOrStdin()) }
+			}
+			content, err := read(name)
+			if err != nil {
+				return usageError(err)
+			}
+			m, err := metallb.Translate(manifests.Decode(name, content))
+			if err != nil {
+				return &exitError{exitFailed, err}
+			}
+			err = printAs(cmd.OutOrStdout(), output, m, func(w io.Writer) error {
+				_, err := fmt.Fprint(w, m)
+				return err
+			})
+			if err == nil && len(m.Lost) > 0 {
+				return &exitError{exitFailed, fmt.Errorf("not everything would be served: %s", m.Lost[0])}
+			}
+			return err
+		},
+	}
+	outputFlag(cmd, &output)
+	return cmd
+}

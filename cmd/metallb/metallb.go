@@ -1,0 +1,187 @@
+// Package metallb translates the pools of MetalLB into the section loadBalancer of headgate.yaml, and says what will be different
+// for each Service. It reads and writes nothing; `headgate migrate metallb` runs it.
+package metallb
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"headgate/gateway/ipam"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+// Migration is the result. Its JSON is what `headgate migrate metallb -o json` prints.
+type Migration struct {
+	// Config is YAML for headgate.yaml.
+	Config string `json:"config"`
+	// Lost is what would not be served. Notes are differences that need a look.
+	Lost  []string `json:"lost"`
+	Notes []string `json:"notes"`
+}
+
+type section struct {
+	Class        string        `yaml:"class,omitempty"`
+	WithoutClass bool          `yaml:"withoutClass"`
+	Pools        []config.Pool `yaml:"pools"`
+}
+
+// Translate fails if there is no pool at all.
+func Translate(objects *snapshot.Snapshot) (Migration, error) {
+	m := Migration{Lost: []string{}, Notes: []string{}}
+	for _, f := range objects.Faults {
+		if !f.Warning {
+			m.lose("%s: %s", f.Origin, f.Message)
+		}
+	}
+	s := m.withOldConfig(*objects)
+	if len(s.IPAddressPools) == 0 {
+		return m, errors.New(strings.Join(append(m.Lost, "there is no IPAddressPool in the input: give the output of "+
+			"kubectl get ipaddresspools,l2advertisements,services -A -o yaml"), "\n"))
+	}
+	pools := m.pools(&s)
+	out := m.services(s.Services, pools)
+	for _, p := range pools {
+		out.Pools = append(out.Pools, written(p))
+	}
+	var text strings.Builder
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	if err := encoder.Encode(map[string]section{"loadBalancer": out}); err != nil {
+		return m, fmt.Errorf("write the configuration: %w", err)
+	}
+	m.Config = text.String()
+	return m, nil
+}
+
+// String gives YAML, with the findings as comments.
+func (m Migration) String() string {
+	var b strings.Builder
+	comment := func(label string, lines []string) {
+		for _, line := range lines {
+			fmt.Fprintf(&b, "# %s: %s\n", label, strings.Join(strings.Fields(line), " "))
+		}
+	}
+	comment("NOT SERVED", m.Lost)
+	comment("note", m.Notes)
+	return b.String() + m.Config
+}
+
+func (m *Migration) lose(format string, args ...any) {
+	m.Lost = append(m.Lost, fmt.Sprintf(format, args...))
+}
+
+func (m *Migration) note(format string, args ...any) {
+	m.Notes = append(m.Notes, fmt.Sprintf(format, args...))
+}
+
+// pools takes those of one namespace, as MetalLB does: the usual one, or else the first.
+func (m *Migration) pools(s *snapshot.Snapshot) []ipam.Pool {
+	usual := slices.IndexFunc(s.IPAddressPools, func(p *snapshot.IPAddressPool) bool { return p.Namespace == "metallb-system" })
+	namespace := s.IPAddressPools[max(usual, 0)].Namespace
+	for _, p := range s.IPAddressPools {
+		if p.Namespace != namespace {
+			m.lose("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
+		}
+	}
+	pools, problems := ipam.WithMetalLB(nil, s, namespace)
+	for _, p := range problems {
+		m.lose("%s: %s", p.Object, p.Message)
+	}
+	for _, a := range s.L2Advertisements {
+		if len(a.Interfaces) > 0 {
+			m.note("L2Advertisement %s names the interfaces %q of the nodes; an edge host uses the one whose network holds the address, "+
+				"unless the pool has the key interface", a.Key, a.Interfaces)
+		}
+	}
+	return pools
+}
+
+// services reports on the load balancers, and finds the classes that MetalLB serves.
+func (m *Migration) services(all []*snapshot.Service, pools []ipam.Pool) section {
+	var out section
+	classes := map[string]bool{}
+	for _, s := range all {
+		lb := s.LoadBalancer
+		if lb == nil || len(lb.Status.Addresses) == 0 {
+			continue
+		}
+		pooled := true
+		for _, a := range lb.Status.Addresses {
+			pooled = pooled && slices.ContainsFunc(pools, func(p ipam.Pool) bool { return p.Contains(a) })
+		}
+		if !pooled {
+			m.note("Service %s has %v, which is not in these pools; headgate leaves it to its controller", s.Key, lb.Status.Addresses)
+			continue
+		}
+		classes[lb.Class], out.Class = true, cmp.Or(out.Class, lb.Class)
+		if lb.Class != "" && lb.Class != out.Class {
+			m.lose("Service %s has the class %s, and headgate serves only one; recreate it with %s", s.Key, lb.Class, out.Class)
+		}
+		if s.LocalTraffic {
+			m.note("Service %s has externalTrafficPolicy: Local, but its pods will no longer see the addresses of clients; "+
+				"if they need them, use the annotation headgate.io/proxy-protocol", s.Key)
+		}
+		if slices.ContainsFunc(s.Ports, func(p snapshot.ServicePort) bool { return p.Protocol == "SCTP" }) {
+			m.lose("Service %s has SCTP ports; only TCP and UDP are served", s.Key)
+		}
+	}
+	out.WithoutClass = classes[""] || len(classes) == 0
+	return out
+}
+
+func written(p ipam.Pool) config.Pool {
+	out := config.Pool{
+		Name: p.Name, Addresses: texts(p.Ranges), AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
+		Namespaces: p.Namespaces, NamespaceSelectors: texts(p.NamespaceSelectors), ServiceSelectors: texts(p.Selectors),
+	}
+	if p.Manual {
+		out.AutoAssign = new(false)
+	}
+	return out
+}
+
+func texts[T any](list []T) []string {
+	var out []string
+	for _, v := range list {
+		out = append(out, fmt.Sprint(v))
+	}
+	return out
+}
+
+// withOldConfig adds the pools of the ConfigMap that MetalLB read before version 0.13.
+func (m *Migration) withOldConfig(s snapshot.Snapshot) snapshot.Snapshot {
+	for _, c := range s.ConfigMaps {
+		if !strings.Contains(c.Data["config"], "address-pools") {
+			continue
+		}
+		var old struct {
+			Pools []struct {
+				Name, Protocol string
+				Addresses      []string
+				AutoAssign     *bool `yaml:"auto-assign"`
+				AvoidBuggyIPs  bool  `yaml:"avoid-buggy-ips"`
+			} `yaml:"address-pools"`
+		}
+		if err := yaml.Unmarshal([]byte(c.Data["config"]), &old); err != nil {
+			m.lose("ConfigMap %s: data.config: %v", c.Key, err)
+			continue
+		}
+		for _, p := range old.Pools {
+			meta := c.Meta
+			meta.Name = p.Name
+			s.IPAddressPools = append(s.IPAddressPools, &snapshot.IPAddressPool{
+				Meta: meta, Addresses: p.Addresses, Manual: p.AutoAssign != nil && !*p.AutoAssign, AvoidBuggyIPs: p.AvoidBuggyIPs,
+			})
+			if p.Protocol == "layer2" {
+				s.L2Advertisements = append(s.L2Advertisements, &snapshot.L2Advertisement{Meta: meta, Pools: []string{p.Name}})
+			}
+		}
+	}
+	return s
+}
