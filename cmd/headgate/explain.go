@@ -34,6 +34,9 @@ private proxy for the folder, asks it, and stops it again. Nobody else can reach
 Path and query of the URL are sent as written. A Host header (-H) replaces the host of the URL,
 and a Content-Length counts even without a body. --client matters for trustedProxies and lists of client addresses.
 
+With tcp://ADDRESS:PORT or udp://ADDRESS:PORT, it shows the service that has the port, its way, source ranges and peers.
+Names are not resolved, and no packet is sent.
+
 Exit codes:
   0  a backend answers, or the client is redirected
   1  the gateway answers with an error, or --manifests could not be served
@@ -42,6 +45,7 @@ Exit codes:
 		Example: `  headgate explain https://shop.example.com/cart
   headgate explain http://192.0.2.10/ -H 'Host: shop.example.com' -X POST -H 'Content-Length: 5000000'
   headgate explain https://shop.example.com/ --manifests ./site
+  headgate explain tcp://192.0.2.20:5432 --client 198.51.100.7
   headgate explain http://shop.example.com/ -o json | jq -r .reason`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {

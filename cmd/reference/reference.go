@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/lua"
 	"headgate/sync/admin"
+	"headgate/sync/answers/services"
 	"headgate/sync/config"
 	"headgate/vip/process"
 )
@@ -240,7 +241,7 @@ process (process_…) are included.
 | metric | type | label | meaning |
 |---|---|---|---|
 `)
-	for _, m := range admin.MetricDocs() {
+	for _, m := range append(admin.MetricDocs(), services.MetricDocs()...) {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Kind, code(m.Label), cell(m.Help))
 	}
 	b.WriteString(`

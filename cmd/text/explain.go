@@ -54,7 +54,11 @@ func (p *explainPage) verdict(e explain.Explanation) {
 	case explain.Redirect:
 		p.line(fmt.Sprint(e.Status), "redirect to %s", e.Location)
 	case explain.Answer:
-		p.line(fmt.Sprint(e.Status), "the gateway answers")
+		label := "GATEWAY"
+		if e.Status != 0 {
+			label = fmt.Sprint(e.Status)
+		}
+		p.line(label, "the gateway answers")
 	case explain.Failure:
 		label := "ERROR"
 		if e.Status != 0 {
@@ -68,7 +72,7 @@ func (p *explainPage) verdict(e explain.Explanation) {
 }
 
 func (p *explainPage) way(e explain.Explanation) {
-	p.line("request", "%s %s", e.Request.Method, e.Request.URL)
+	p.line("request", "%s", strings.TrimSpace(e.Request.Method+" "+e.Request.URL))
 	if e.Listener != "" {
 		p.line("listener", "%s", e.Listener)
 	}

@@ -17,8 +17,10 @@ type Config struct {
 	// MetalLBNamespace is where IPAddressPools count; "" means nowhere.
 	MetalLBNamespace string
 	// ByStatus makes the status of the objects the record that all hosts agree on: an address is served once it stands there.
-	// Without it, an address is served at once, and is chosen by a hash of the name so that hosts need not see objects in the same order.
+	// Without it, an address is served at once.
 	ByStatus bool
+	// ByHash chooses by a hash of the name instead of the lowest free address, for hosts that have no common record.
+	ByHash bool
 	// PerNamespace bounds the objects of a namespace that get addresses; 0 sets no bound.
 	PerNamespace int
 }

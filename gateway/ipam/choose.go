@@ -83,7 +83,7 @@ func (a *allocator) chooseWanted(r *request, wanted netip.Addr) (model.ServiceAd
 
 func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var offset uint64
-	if !a.ByStatus {
+	if a.ByHash {
 		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(r.Addresses.SharingKey, r.Key().String()))))
 	}
 	var names []string

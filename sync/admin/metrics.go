@@ -35,6 +35,7 @@ type Metrics struct {
 	build    prometheus.Histogram
 	push     prometheus.Histogram
 	ask      func(context.Context) ([]byte, error) // see Follow; nil: nobody is asked
+	included []func(context.Context) Collector
 
 	exemplars Exemplars
 }

@@ -27,9 +27,20 @@ const (
 // format 0.0.4. It must be called before Serve.
 func (m *Metrics) Follow(ask func(context.Context) ([]byte, error)) { m.ask = ask }
 
+// Collector is a set of metrics.
+type Collector = prometheus.Collector
+
+// Include has each scrape include the metrics that ask returns for it. It must be called before Serve.
+func (m *Metrics) Include(ask func(context.Context) Collector) { m.included = append(m.included, ask) }
+
 // answer serves one scrape.
 func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) {
 	gatherers := prometheus.Gatherers{m.registry}
+	for _, ask := range m.included {
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(ask(r.Context()))
+		gatherers = append(gatherers, registry)
+	}
 	if m.ask != nil {
 		families := m.proxyFamilies(r.Context())
 		m.exemplars.attach(families)

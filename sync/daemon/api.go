@@ -21,6 +21,7 @@ func (d *daemon) operations() []api.Operation {
 		d.answerOperations(),
 		d.steeringOperations(),
 		d.site.Operations(),
+		d.serviceOperations(),
 		d.ownOperations(),
 		d.overviewOperations(),
 		d.inventoryOperations(),

@@ -34,7 +34,7 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
 	}
 	if r := d.loop.Status().Result; r != nil {
-		answer.Ways = r.Ways
+		answer.Ways, answer.Streams, answer.Leases = r.Ways, r.Model.Streams, r.Leases
 	}
 	for _, p := range m.Problems {
 		answer.Problems = append(answer.Problems, assemble.Problem(p))

@@ -163,6 +163,7 @@ func (d *daemon) prepareMachine(ctx context.Context) (assemble.Machine, string, 
 
 func (d *daemon) openMetrics(ctx context.Context) error {
 	d.metrics = admin.NewMetrics(d.status)
+	d.metrics.Include(d.serviceMetrics)
 	if d.config.Metrics.Listen == "" {
 		return nil
 	}

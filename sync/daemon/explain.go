@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/explain"
+	"headgate/sync/answers/services"
 	"headgate/sync/luapush"
 )
 
@@ -22,13 +23,14 @@ type explainService struct {
 	control *luapush.Client
 	inForce func() *inForce
 	result  func() *compose.Result
+	observe func(context.Context, *model.Model) services.Observer
 	built   atomic.Pointer[snapshot.Snapshot] // what the result was built from; nil before the first
 }
 
 func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
-		control:   d.control, inForce: d.inForce.Load,
+		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams,
 		result: func() *compose.Result { return d.loop.Status().Result },
 	}
 }
@@ -41,7 +43,7 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 func (s *explainService) answer(ctx context.Context, q explain.Question) (explain.Explanation, error) {
 	o := s.inForce().options
 	return explain.Explain(ctx, q, s, explain.Knowledge{
-		Listeners: o.Listeners, Settings: o.Settings, Result: s.result(), Snapshot: s.built.Load(), Now: time.Now(),
+		Listeners: o.Listeners, Settings: o.Settings, Result: s.result(), Snapshot: s.built.Load(), Now: time.Now(), Observe: s.observe,
 	})
 }
 

@@ -32,6 +32,7 @@ func rooms() []room {
 	return []room{
 		{path: "cmd", uses: []string{"*"}},
 		{path: "cmd/text", uses: []string{"gateway", "sync", "vip"}, closed: impure()},
+		{path: "cmd/metallb", uses: []string{"gateway", "sync/config", "go.yaml.in/yaml/v3"}, closed: impure()},
 		{path: "cmd/keepalived", uses: []string{"sync/config"}, closed: impure()},
 
 		{path: "gateway/snapshot", uses: []string{apis, quanta}, closed: impure()},
@@ -107,12 +108,13 @@ func rooms() []room {
 		}},
 
 		// Answers to questions, as data.
-		{path: "sync/answers/explain", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/luapush"}},
+		{path: "sync/answers/services", uses: []string{"gateway", "sync/admin", "github.com/prometheus/client_golang"}},
+		{path: "sync/answers/explain", uses: []string{"sync/answers/services", "gateway", "sync/admin", "sync/assemble", "sync/luapush"}},
 		{path: "sync/answers/peers", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/luapush"}},
 		{path: "sync/answers/routes", uses: []string{"gateway", "sync/admin", "sync/answers/difference", "sync/assemble", "sync/traffic"}},
 		{path: "sync/answers/certificates", uses: []string{"gateway", "sync/admin", "sync/assemble"}},
 		{path: "sync/answers/changes", uses: []string{"gateway", "sync/answers/difference", "sync/reconcile"}},
-		{path: "sync/answers/difference", uses: []string{"gateway", "sync/admin", "sync/assemble", "sync/config", "sync/lastgood", "sync/luapush", "sync/manifests"}},
+		{path: "sync/answers/difference", uses: []string{"sync/answers/services", "gateway", "sync/admin", "sync/assemble", "sync/config", "sync/lastgood", "sync/luapush", "sync/manifests"}},
 		{path: "sync/answers/overview", uses: []string{"gateway/shell", "sync/admin", "sync/traffic", "vip/election", "vip/process", "vip/speaker"}},
 		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/account", "sync/admin", "sync/assemble", "sync/config", "sync/defaultcert", "sync/manifests", "sync/nginxproc"}},
 		{path: "sync/answers/check", uses: []string{"gateway", "sync", "vip", "k8s.io", "github.com/miekg/dns", "github.com/vishvananda/netlink", "golang.org/x/net", "golang.org/x/sys"}},

@@ -10,7 +10,9 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"headgate/gateway/ipam"
 	"headgate/gateway/luastate"
+	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
@@ -34,6 +36,10 @@ type Answer struct {
 
 	// Identities are those that profiles of Config name.
 	Identities []Identity `json:"identities,omitempty"`
+
+	// Streams are the TCP and UDP ports, and Leases the addresses of load balancers.
+	Streams []*model.Stream `json:"streams,omitempty"`
+	Leases  []ipam.Lease    `json:"leases,omitempty"`
 
 	// With these the daemon builds and renders.
 	Options     Options                `json:"options"`

@@ -42,7 +42,7 @@ type Report struct {
 // Change is one object.
 type Change struct {
 	Action Action `json:"action"`
-	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of", "setting"
+	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of", "setting", "port"
 	Name   string `json:"name"`
 	// Details say what changes within it, a line each.
 	Details []string `json:"details"`
@@ -96,6 +96,7 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	p := plan.Diff(c.applied(), desired)
 	c.reloads(p, desired)
 	c.pushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
+	report.Pushes = append(report.Pushes, PortChanges(a.Streams, result.Model.Streams)...)
 	c.problems(result.Problems)
 	return report, nil
 }
@@ -130,17 +131,17 @@ func (c *comparison) note(format string, args ...any) {
 func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
 	options := c.answer.Options.Options
 	options.ProfileName = nginxconf.ProfileName
+	options.Addresses.ByStatus = false // as it will be once the status is written
 	builder := compose.New(options)
 	if c.answer.Ways != nil {
 		builder.UseWays(c.answer.Ways, nil)
 	}
-	switch kept, err := lastgood.Read(c.answer.LastGood); {
-	case err == nil:
-		builder.Remember(kept)
-	case errors.Is(err, fs.ErrPermission):
+	kept, err := lastgood.Read(c.answer.LastGood)
+	if errors.Is(err, fs.ErrPermission) { // the daemon reports on a damaged one
 		c.note("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
-	default: // the daemon reports on a damaged one
 	}
+	kept.Leases = c.answer.Leases
+	builder.Remember(kept)
 	result := builder.Build(s, now)
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
 		verdicts, err := c.daemon.CheckRegexes(ctx, unknown)

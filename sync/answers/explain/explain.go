@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/admin"
+	"headgate/sync/answers/services"
 	"headgate/sync/assemble"
 	"headgate/sync/luapush"
 )
@@ -76,6 +77,8 @@ type Explanation struct {
 	Sent        *Sent        `json:"sent,omitempty"`
 	Profile     *Profile     `json:"profile,omitempty"`
 	Certificate *Certificate `json:"certificate,omitempty"`
+	// Stream is the TCP or UDP service that has the port.
+	Stream *services.Service `json:"stream,omitempty"`
 	// Problems are those of the objects that the request meets, or that name its host.
 	Problems []admin.Problem `json:"problems"`
 	// Hints are further facts that may lead to the cause.
@@ -171,6 +174,8 @@ type Knowledge struct {
 	Result   *compose.Result
 	Snapshot *snapshot.Snapshot
 	Now      time.Time
+	// Observe asks how the streams of a model are served; it may be nil, and so may its result.
+	Observe func(context.Context, *model.Model) services.Observer
 }
 
 // Explain asks the proxy and puts the answer into words. The error wraps ErrQuestion or luapush.ErrProbe when
@@ -185,6 +190,10 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	e.Problems, e.Hints = []admin.Problem{}, []string{}
 	if k.Result == nil {
 		e.hint("the daemon has not read its source yet: the proxy serves the last known good state")
+	}
+	if p.transport != "" {
+		e.connection(ctx)
+		return e.Explanation, nil
 	}
 	l, ok := p.listener(k.Listeners)
 	if !ok {

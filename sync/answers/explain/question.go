@@ -15,6 +15,7 @@ import (
 // Question is a request that somebody would like explained.
 type Question struct {
 	// URL is http:// or https://, a host with an optional port, and the rest, which is sent as it stands.
+	// For a TCP or UDP service it is tcp:// or udp://, an address and a port.
 	URL string `json:"url"`
 	// Method is "GET" when it is "".
 	Method string `json:"method,omitempty"`
@@ -60,10 +61,15 @@ type parsed struct {
 	client  netip.Addr
 	address bool // name is an address
 	nobody  bool // no client was named
+
+	transport model.Transport // "" for HTTP
 }
 
 func (q Question) parse() (parsed, error) {
 	scheme, rest, found := strings.Cut(q.URL, "://")
+	if t := model.Transport(strings.ToLower(scheme)); t == model.TCP || t == model.UDP {
+		return q.parsePort(t, rest)
+	}
 	p := parsed{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
 	if !found || p.scheme != model.HTTP && p.scheme != model.HTTPS {
 		return p, wrong("%q: write a URL such as https://shop.example.com/cart", q.URL)

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/text"
+	"headgate/sync/admin"
+	"headgate/sync/answers/services"
+	"headgate/sync/config"
+)
+
+func newServices() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "services [NAMESPACE[/NAME]]",
+		Short: "List the TCP and UDP services and the address pools",
+		Long: `services asks the running daemon of this host for each TCP and UDP port: those of Services of type LoadBalancer, of
+tcp-services and udp-services, and of hosts whose TLS is passed through. It also lists load balancers that wait for an
+address, and why.
+
+PODS counts ready peers and all peers. OPEN and TOTAL count connections through this host, so ask the owner of the
+address ('headgate vip status'). Ways:
+
+  kernel   the kernel forwards the packets; connections outlive this host
+  process  the stream process proxies the connections
+
+Exit codes:
+  0  shown
+  1  there is no such service, or the daemon has not read its source yet
+  2  the daemon does not answer, or this user has no access to it
+  3  wrong usage or configuration`,
+		Example: `  headgate services
+  headgate services shop/postgres
+  headgate services -o json | jq '.services[] | select(.state != "serving")'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := loadConfig(cmd, config.NoSource)
+			if err != nil {
+				return err
+			}
+			var list services.List
+			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list); err != nil {
+				return asked(err)
+			}
+			if len(args) == 1 {
+				if list = list.Only(args[0]); len(list.Services) == 0 {
+					return &exitError{exitFailed, fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0])}
+				}
+			}
+			return printAnswer(cmd.OutOrStdout(), output, list, text.Services)
+		},
+	}
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &output)
+	return cmd
+}

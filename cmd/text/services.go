@@ -1,0 +1,47 @@
+package text
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"headgate/sync/answers/services"
+)
+
+// Services prints a table of the TCP and UDP ports, and one of the address pools.
+func Services(w io.Writer, l services.List) error {
+	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	if len(l.Services) == 0 {
+		fmt.Fprintln(t, "no TCP or UDP services: see loadBalancer and compat.ingressNginx in the configuration")
+	} else {
+		fmt.Fprintln(t, "SERVICE\tADDRESS\tPORT\tPODS\tWAY\tOPEN\tTOTAL\tSTATE")
+	}
+	for _, s := range l.Services {
+		name, port, connections := s.Namespace+"/"+s.Name, "-\t-\t-", "-\t-"
+		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.Kind != "Service" {
+			name += " (" + cmp.Or(s.ServerName, backend, s.Kind) + ")"
+		}
+		if s.State != services.Pending {
+			port = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, s.Ready, s.Peers, s.Way)
+		}
+		if s.Traffic != nil {
+			connections = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), port, connections, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
+	}
+	if len(l.Pools) > 0 {
+		fmt.Fprintln(t, "\nPOOL\tUSED\tADDRESSES")
+	}
+	for _, p := range l.Pools {
+		fmt.Fprintf(t, "%s\t%d/%d\t%s\n", p.Name, p.Used, p.Size, strings.Join(p.Addresses, ", "))
+	}
+	for _, note := range l.Notes {
+		fmt.Fprintln(t, "note:", note)
+	}
+	if err := t.Flush(); err != nil {
+		return fmt.Errorf("write the services: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+package difference
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"headgate/gateway/model"
+	"headgate/sync/answers/services"
+)
+
+const portKind = "port"
+
+// PortChanges lists the TCP and UDP ports that differ. Their peers are those of upstreams, which are compared by themselves.
+func PortChanges(before, after []*model.Stream) []Change {
+	old, next := describePorts(before), describePorts(after)
+	all := maps.Clone(old)
+	maps.Copy(all, next)
+	var list []Change
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		change := Change{Action: Edit, Kind: portKind, Name: name, Details: changes(old[name], next[name])}
+		switch {
+		case len(change.Details) == 0:
+			continue
+		case old[name] == nil:
+			change.Action = Add
+		case next[name] == nil:
+			change.Action = Remove
+		}
+		list = append(list, change)
+	}
+	return list
+}
+
+func describePorts(streams []*model.Stream) map[string][]string {
+	facts := make(map[string][]string, len(streams))
+	for _, s := range streams {
+		facts[services.URL(s)] = append([]string{
+			fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name),
+			fmt.Sprintf("to %s", cmp.Or(s.Upstream, "nobody: connections are refused")),
+			fmt.Sprintf("way: %s", services.WayOf(s)),
+		}, services.Features(s)...)
+	}
+	return facts
+}

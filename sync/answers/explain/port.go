@@ -1,0 +1,136 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/answers/services"
+	"headgate/sync/assemble"
+	"headgate/sync/luapush"
+)
+
+// NotForwarded is the Reason for a TCP or UDP port that this host should serve and cannot.
+const NotForwarded Reason = "NotForwarded"
+
+// parsePort reads what follows tcp:// or udp://.
+func (q Question) parsePort(transport model.Transport, rest string) (parsed, error) {
+	p := parsed{transport: transport}
+	if err := p.authority(strings.TrimSuffix(rest, "/")); err != nil || p.port == 0 {
+		return p, wrong("%q: write an address and a port, such as %s://192.0.2.20:53", q.URL, transport)
+	}
+	return p, p.from(q.Client)
+}
+
+// connection explains what happens to a new connection to a TCP or UDP port.
+func (e *explainer) connection(ctx context.Context) {
+	e.Outcome = Failure
+	if e.Result == nil {
+		e.Reason, e.Why = NotLoaded, "TCP and UDP services are served as they were, and cannot be explained yet"
+		return
+	}
+	s, listener := e.findPort()
+	switch {
+	case s != nil:
+		e.followStream(ctx, s)
+	case listener != nil:
+		e.Outcome, e.Listener = Answer, listenerName(*listener)
+		e.hint("the port is a listener of the proxy: explain a URL that begins with %s://", listener.Scheme)
+	default:
+		e.Reason, e.Why = NoListener, "no service has this address and port; headgate services lists them"
+		e.portProblems(func(p problem.Problem) bool {
+			return p.Field == fmt.Sprintf("data[%d]", e.asked.port) ||
+				slices.Contains([]problem.Reason{problem.AllocationFailed, problem.ForeignStatus, problem.PortConflict, problem.TooManyPorts}, p.Reason)
+		})
+	}
+}
+
+// findPort prefers a stream of the very address or server name, then a listener, then a stream of all addresses.
+func (e *explainer) findPort() (*model.Stream, *model.Listener) {
+	address, _ := netip.ParseAddr(e.asked.name) // invalid for a name
+	address = address.Unmap()
+	pooled := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == address })
+	covers := func(a netip.AddrPort) bool {
+		return a.Port() == e.asked.port && (!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !pooled)
+	}
+	var candidates []*model.Stream
+	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
+		switch {
+		case s.Transport != e.asked.transport || !covers(s.Address):
+		case s.ServerName == "" && s.Address.Addr() == address, strings.EqualFold(string(s.ServerName), e.asked.name):
+			return s, nil
+		case s.ServerName == "":
+			candidates = append(candidates, s)
+		}
+	}
+	if !address.IsValid() && len(candidates) > 0 {
+		var urls []string
+		for _, s := range candidates[:min(len(candidates), mostListed)] {
+			urls = append(urls, services.URL(s))
+		}
+		e.hint("the name is not resolved; services with this port: %s", strings.Join(urls, ", "))
+	}
+	for i, l := range e.Listeners {
+		if covers(l.Address) && (e.asked.transport == model.TCP || l.HTTP3) {
+			return nil, &e.Listeners[i]
+		}
+	}
+	return cmp.Or(candidates...), nil
+}
+
+const mostListed = 10
+
+func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
+	var observe services.Observer
+	if e.Observe != nil {
+		observe = e.Observe(ctx, e.Result.Model)
+	}
+	service, upstream := services.Describe(e.Result, s, observe), services.UpstreamOf(e.Result.Model, s)
+	e.Stream, e.Listener, e.Filters = &service, fmt.Sprintf("%s, way: %s", services.URL(s), service.Way), services.Features(s)
+	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
+	if upstream.ClientIP > 0 {
+		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to a peer for %s", upstream.ClientIP))
+	}
+	if s.Upstream != "" {
+		e.Upstream = &Upstream{ID: service.Upstream, Peers: []luapush.Peer{}}
+		for _, p := range upstream.Peers {
+			e.Upstream.Peers = append(e.Upstream.Peers, luapush.Peer{Address: p.Address.String(), Weight: int(p.Weight), Draining: p.Draining})
+			if p.Down && len(e.Hints) < mostListed {
+				e.hint("%s fails its health check", p.Address)
+			}
+		}
+	}
+	switch e.Why = service.Reason; {
+	case !model.NewClients(s.Sources, nil).Holds(e.asked.client):
+		e.Reason, e.Why = ClientRefused, fmt.Sprintf("the client %s is in none of the source ranges", e.asked.client)
+		if e.asked.nobody {
+			e.hint("name the address of a client with --client")
+		}
+	case s.Upstream == "":
+		e.Reason = RouteUnavailable
+	case service.State == services.Refusing:
+		e.Reason = NoEndpoints
+	case service.State == services.Failed:
+		e.Reason = NotForwarded
+	default:
+		e.Outcome = Backend
+	}
+	e.portProblems(func(p problem.Problem) bool {
+		o := p.Object
+		return o.Kind == s.Kind && o.Namespace == s.Namespace && o.Name == s.Name ||
+			o.Kind == "Service" && strings.HasPrefix(service.Upstream, o.Namespace+"/"+o.Name+"/")
+	})
+}
+
+func (e *explainer) portProblems(concerns func(problem.Problem) bool) {
+	for _, p := range e.Result.Problems {
+		if len(e.Problems) < mostListed && concerns(p) {
+			e.Problems = append(e.Problems, assemble.Problem(p))
+		}
+	}
+}

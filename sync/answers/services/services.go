@@ -1,0 +1,224 @@
+// Package services lists the TCP and UDP services of a build, with what the kernel and the stream process have counted for them.
+// `headgate services` prints the list, and explain, diff and the metrics use its words.
+package services
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// List is what `headgate services -o json` prints; fields are only ever added.
+type List struct {
+	Services []Service `json:"services"`
+	Pools    []Pool    `json:"pools"`
+	// Notes say what could not be read.
+	Notes []string `json:"notes"`
+}
+
+// Service is one port of one address, or a load balancer that has none yet.
+type Service struct {
+	Kind       string `json:"kind"`
+	Namespace  string `json:"namespace"`
+	Name       string `json:"name"`
+	Address    string `json:"address,omitempty"`
+	Port       uint16 `json:"port,omitempty"`
+	Protocol   string `json:"protocol,omitempty"`
+	ServerName string `json:"serverName,omitempty"`
+	Pool       string `json:"pool,omitempty"`
+	Upstream   string `json:"upstream,omitempty"`
+	Way        Way    `json:"way,omitempty"`
+	State      State  `json:"state"`
+	// Reason says why it is not serving.
+	Reason string `json:"reason,omitempty"`
+	// Ready are those of the Peers that neither drain nor fail their health check.
+	Ready int `json:"ready"`
+	Peers int `json:"peers"`
+	// Traffic is nil if this host has no figures.
+	Traffic *Traffic `json:"traffic,omitempty"`
+}
+
+// Way is what carries the connections.
+type Way string
+
+// The ways.
+const (
+	Kernel  Way = "kernel"
+	Process Way = "process"
+)
+
+// State is what a new connection meets.
+type State string
+
+// The states.
+const (
+	Serving  State = "serving"
+	Refusing State = "refusing" // there is no peer
+	Pending  State = "pending"  // there is no address or port
+	Failed   State = "failed"   // this host cannot serve it
+)
+
+// Traffic is what one host has counted. A UDP flow counts as a connection.
+type Traffic struct {
+	Active uint64 `json:"active"`
+	// Unprotected are those of Active that would end if the host died.
+	Unprotected   uint64 `json:"unprotected"`
+	Connections   uint64 `json:"connections"`
+	ReceivedBytes uint64 `json:"receivedBytes"`
+	SentBytes     uint64 `json:"sentBytes"`
+	// Drops are attempts that reached no peer, and Denied those of them from outside the source ranges.
+	Drops  uint64 `json:"drops"`
+	Denied uint64 `json:"denied"`
+}
+
+// Pool is an address pool.
+type Pool struct {
+	Name      string   `json:"name"`
+	Addresses []string `json:"addresses"`
+	Size      uint64   `json:"size"`
+	Used      int      `json:"used"`
+}
+
+// Observer returns the figures of a stream, or nil, and why this host does not serve it, or "".
+type Observer func(*model.Stream) (traffic *Traffic, failure string)
+
+// Of lists the services of a build by namespace and name. observe may be nil.
+func Of(r *compose.Result, observe Observer) List {
+	l := List{Services: []Service{}, Pools: poolsOf(r), Notes: []string{}}
+	listed := map[problem.Object]bool{}
+	for _, s := range slices.Concat(r.Model.Streams, r.ClosedStreams) {
+		l.Services = append(l.Services, Describe(r, s, observe))
+		listed[problem.Object{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}] = true
+	}
+	for _, lease := range r.Leases {
+		if o := lease.Owner; !listed[problem.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] {
+			l.Services = append(l.Services, pending(r, lease))
+		}
+	}
+	slices.SortStableFunc(l.Services, func(a, b Service) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Port, b.Port))
+	})
+	return l
+}
+
+// Describe makes the entry of one stream. observe may be nil.
+func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
+	out := Service{
+		Kind: s.Kind, Namespace: s.Namespace, Name: s.Name, Address: s.Address.Addr().String(), Port: s.Address.Port(), Protocol: string(s.Transport),
+		ServerName: string(s.ServerName), Upstream: string(s.Upstream), Way: WayOf(s), State: Serving,
+	}
+	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
+	if at, found := slices.BinarySearchFunc(r.Model.ServiceAddresses, s.Address.Addr(), byAddress); found {
+		out.Pool = r.Model.ServiceAddresses[at].Pool
+	}
+	for _, p := range UpstreamOf(r.Model, s).Peers {
+		if out.Peers++; !p.Draining && !p.Down {
+			out.Ready++
+		}
+	}
+	if observe != nil {
+		out.Traffic, out.Reason = observe(s)
+	}
+	switch {
+	case s.Upstream == "":
+		out.State, out.Reason = Refusing, "its backend cannot be used: see headgate status"
+	case out.Peers == 0:
+		out.State, out.Reason = Refusing, "its Service has no ready endpoint for this port and address family"
+	case out.Reason != "":
+		out.State = Failed
+	}
+	return out
+}
+
+// WayOf says what carries the connections of a stream.
+func WayOf(s *model.Stream) Way {
+	if s.InKernel() {
+		return Kernel
+	}
+	return Process
+}
+
+// UpstreamOf returns the upstream of a stream, or an empty one.
+func UpstreamOf(m *model.Model, s *model.Stream) *model.Upstream {
+	if at, found := slices.BinarySearchFunc(m.Upstreams, s.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) }); found {
+		return m.Upstreams[at]
+	}
+	return &model.Upstream{}
+}
+
+// Features names what is done to the connections of a stream.
+func Features(s *model.Stream) []string {
+	var list []string
+	for _, f := range []struct {
+		on   bool
+		text string
+	}{
+		{s.Sources != nil, fmt.Sprintf("only clients in %v", s.Sources)},
+		{s.ServerName != "", "passes TLS through"},
+		{s.AcceptProxy, "expects the PROXY protocol"},
+		{s.SendProxy != 0, fmt.Sprintf("sends the PROXY protocol v%d", s.SendProxy)},
+		{s.Retry, "tries another peer if connecting fails"},
+		{s.AccessLog, "logs connections"},
+	} {
+		if f.on {
+			list = append(list, f.text)
+		}
+	}
+	return list
+}
+
+// URL names a stream: "tcp://192.0.2.20:5432", and its server name if it has one.
+func URL(s *model.Stream) string {
+	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, s.ServerName))
+}
+
+func pending(r *compose.Result, lease ipam.Lease) Service {
+	s := Service{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports"}
+	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
+		s.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`", lease.Assigned[0].Address)
+		return s
+	}
+	for _, p := range r.Problems {
+		if o := p.Object; !p.Warning && o.Name == s.Name && o.Namespace == s.Namespace && o.Kind == s.Kind {
+			s.Reason = p.Message
+			if p.Reason == problem.AllocationFailed {
+				break
+			}
+		}
+	}
+	return s
+}
+
+func poolsOf(r *compose.Result) []Pool {
+	used, counted := map[string]int{}, map[netip.Addr]bool{}
+	for _, lease := range r.Leases {
+		for _, a := range lease.Assigned {
+			if !counted[a.Address] {
+				counted[a.Address] = true
+				used[a.Pool]++
+			}
+		}
+	}
+	pools := []Pool{}
+	for _, p := range r.Pools {
+		pool := Pool{Name: p.Name, Size: p.Size(), Used: used[p.Name]}
+		for _, addresses := range p.Ranges {
+			pool.Addresses = append(pool.Addresses, addresses.String())
+		}
+		pools = append(pools, pool)
+	}
+	return pools
+}
+
+// Only keeps the services of one "namespace" or "namespace/name".
+func (l List) Only(name string) List {
+	l.Services = slices.DeleteFunc(slices.Clone(l.Services), func(s Service) bool { return name != s.Namespace && name != s.Namespace+"/"+s.Name })
+	return l
+}
