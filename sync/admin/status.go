@@ -167,6 +167,8 @@ type Amount struct {
 	Endpoints int `json:"endpoints"`
 	Services  int `json:"services"`
 	Secrets   int `json:"secrets"`
+	// LoadBalancers are those of Services that have this type.
+	LoadBalancers int `json:"loadBalancers,omitempty"`
 }
 
 // String says it to people.

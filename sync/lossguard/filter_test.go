@@ -479,3 +479,16 @@ func TestAnyHistory(t *testing.T) {
 		}
 	})
 }
+
+func TestLoadBalancersCountByThemselves(t *testing.T) {
+	s := newScene(t, 100)
+	for i := range 12 {
+		s.services[key(i)] = &snapshot.Service{Meta: snapshot.Meta{Key: key(i)}, LoadBalancer: &snapshot.LoadBalancer{}}
+	}
+	s.pass()
+	s.trouble()
+	s.remove(0, 12)
+	if got := len(s.pass().Services); got != 100 {
+		t.Errorf("%d Services are served: the loss of all load balancers was believed", got)
+	}
+}

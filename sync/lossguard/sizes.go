@@ -17,6 +17,8 @@ type Sizes struct {
 	Endpoints int `json:"endpoints"`
 	Services  int `json:"services"`
 	Secrets   int `json:"secrets"`
+	// LoadBalancers are those of Services that have this type.
+	LoadBalancers int `json:"loadBalancers,omitempty"`
 }
 
 // String names what there is, for people.
@@ -25,7 +27,7 @@ func (s Sizes) String() string {
 	for _, p := range []struct {
 		n    int
 		name string
-	}{{s.Routes, "routes"}, {s.Endpoints, "endpoints"}, {s.Services, "services"}, {s.Secrets, "secrets"}} {
+	}{{s.Routes, "routes"}, {s.Endpoints, "endpoints"}, {s.Services, "services"}, {s.Secrets, "secrets"}, {s.LoadBalancers, "load balancers"}} {
 		if p.n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.name))
 		}
@@ -37,17 +39,18 @@ func (s Sizes) String() string {
 }
 
 func (s Sizes) each(o Sizes, visit func(a, b int) bool) bool {
-	return visit(s.Routes, o.Routes) || visit(s.Endpoints, o.Endpoints) || visit(s.Services, o.Services) || visit(s.Secrets, o.Secrets)
+	return visit(s.Routes, o.Routes) || visit(s.Endpoints, o.Endpoints) || visit(s.Services, o.Services) || visit(s.Secrets, o.Secrets) ||
+		visit(s.LoadBalancers, o.LoadBalancers)
 }
 
 // most gives the larger one of each.
 func (s Sizes) most(o Sizes) Sizes {
-	return Sizes{max(s.Routes, o.Routes), max(s.Endpoints, o.Endpoints), max(s.Services, o.Services), max(s.Secrets, o.Secrets)}
+	return Sizes{max(s.Routes, o.Routes), max(s.Endpoints, o.Endpoints), max(s.Services, o.Services), max(s.Secrets, o.Secrets), max(s.LoadBalancers, o.LoadBalancers)}
 }
 
 // minus gives how much more s has of each than o.
 func (s Sizes) minus(o Sizes) Sizes {
-	return Sizes{max(0, s.Routes-o.Routes), max(0, s.Endpoints-o.Endpoints), max(0, s.Services-o.Services), max(0, s.Secrets-o.Secrets)}
+	return Sizes{max(0, s.Routes-o.Routes), max(0, s.Endpoints-o.Endpoints), max(0, s.Services-o.Services), max(0, s.Secrets-o.Secrets), max(0, s.LoadBalancers-o.LoadBalancers)}
 }
 
 // emptied reports whether nothing is left of something that traffic needs.
@@ -69,6 +72,9 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	})
 	snapshot.EachChange(c.last.EndpointSlices, s.EndpointSlices, sliceKey, func(_ snapshot.Key, old, next *snapshot.EndpointSlice) {
 		c.sizes.Endpoints += endpoints(next) - endpoints(old)
+	})
+	snapshot.EachChange(c.last.Services, s.Services, serviceKey, func(_ snapshot.Key, old, next *snapshot.Service) {
+		c.sizes.LoadBalancers += loadBalancers(next) - loadBalancers(old)
 	})
 	c.sizes.Services, c.sizes.Secrets = len(s.Services), len(s.Secrets)
 	c.last = *s
@@ -120,5 +126,13 @@ func endpoints(slice *snapshot.EndpointSlice) int {
 	return n
 }
 
+func loadBalancers(s *snapshot.Service) int {
+	if s == nil || s.LoadBalancer == nil {
+		return 0
+	}
+	return 1
+}
+
+func serviceKey(o *snapshot.Service) snapshot.Key     { return o.Key }
 func ingressKey(o *snapshot.Ingress) snapshot.Key     { return o.Key }
 func sliceKey(o *snapshot.EndpointSlice) snapshot.Key { return o.Key }
