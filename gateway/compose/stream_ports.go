@@ -81,7 +81,13 @@ func overlapping(a, b netip.Addr) bool {
 
 // portIsFree reports a problem if an older stream or a listener of the proxy has the port.
 func (s *streamBuild) portIsFree(e *entry, c *claim.Stream, stream *model.Stream) bool {
-	if owner := s.byKey[keyOfStream(stream)]; owner != nil {
+	address := stream.Address.Addr()
+	pooled := c.On == claim.OnAllocated && !slices.Contains(s.options.VIPs, address)
+	key := keyOfStream(stream)
+	if s.byKey[key] == nil && c.On == claim.OnAllocated && !pooled { // a stream on all addresses has the configured VIPs, too
+		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), c.Port)
+	}
+	if owner := s.byKey[key]; owner != nil {
 		reason, what := problem.PortConflict, fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
 		if stream.ServerName != "" {
 			reason, what = problem.HostConflict, fmt.Sprintf("TLS for host %q", stream.ServerName)
@@ -89,8 +95,6 @@ func (s *streamBuild) portIsFree(e *entry, c *claim.Stream, stream *model.Stream
 		s.report(e, c, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two", what, owner.Kind, owner.Namespace, owner.Name)
 		return false
 	}
-	address := stream.Address.Addr()
-	pooled := c.On == claim.OnAllocated && !slices.Contains(s.options.VIPs, address)
 	if c.On == claim.OnHTTPS || pooled && stream.InKernel() { // the kernel takes the packets before any listener sees them
 		return true
 	}
@@ -117,7 +121,7 @@ const (
 
 type streamShare struct{ streams, sockets, sourceRanges int }
 
-func (s *streamBuild) withinShare(e *entry, c *claim.Stream, stream *model.Stream) bool {
+func (s *streamBuild) withinShare(e *entry, stream *model.Stream) bool {
 	used := s.used[stream.Namespace]
 	used.streams++
 	used.sourceRanges += len(stream.Sources)
@@ -128,8 +132,9 @@ func (s *streamBuild) withinShare(e *entry, c *claim.Stream, stream *model.Strea
 		s.used[stream.Namespace] = used
 		return true
 	}
+	s.overShare = e
 	s.problems = append(s.problems, e.served.Problem(e.served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
-		"not all %s ports are served: a namespace may have %d ports, %d of them with PROXY protocol, retries or access log, and %d source ranges "+
-			"over all ports; write fewer", c.Transport, maxStreams, maxSockets, maxSourceRanges)))
+		"not all ports are served: a namespace may have %d ports, %d of them with PROXY protocol, retries or access log, and %d source ranges "+
+			"over all ports; write fewer", maxStreams, maxSockets, maxSourceRanges)))
 	return false
 }

@@ -46,9 +46,10 @@ func keyOfStream(s *model.Stream) streamKey { return streamKey{s.Address, s.Tran
 type streamBuild struct {
 	*Builder
 	streamParts
-	leases   map[claim.Key][]model.ServiceAddress
-	used     map[string]streamShare // by namespace
-	problems []problem.Problem
+	leases    map[claim.Key][]model.ServiceAddress
+	used      map[string]streamShare // by namespace
+	overShare *entry                 // its further ports are not looked at
+	problems  []problem.Problem
 }
 
 func (v *version) hasStreams() bool { return v != nil && (len(v.Streams) > 0 || v.Addresses != nil) }
@@ -82,7 +83,7 @@ func (b *Builder) buildStreams() {
 			continue
 		}
 		sources := e.clients.Prefixes()
-		for i := range e.served.Streams {
+		for i := 0; i < len(e.served.Streams) && s.overShare != e; i++ {
 			s.compose(e, &e.served.Streams[i], sources)
 		}
 	}
@@ -139,7 +140,7 @@ func (s *streamBuild) compose(e *entry, c *claim.Stream, sources []netip.Prefix)
 			}
 			continue
 		}
-		if !s.portIsFree(e, c, &stream) || !s.withinShare(e, c, &stream) {
+		if !s.portIsFree(e, c, &stream) || !s.withinShare(e, &stream) {
 			continue
 		}
 		if port != 0 && e.closed == "" {

@@ -61,10 +61,17 @@ type request struct {
 	done     bool
 }
 
+type port struct {
+	address   netip.Addr
+	number    uint16
+	transport model.Transport
+}
+
 type allocator struct {
 	Input
 	holders    map[netip.Addr][]*request
 	shared     map[string][]netip.Addr // by sharing key, in the order in which they were taken
+	ports      map[port]*request       // of addresses that may be shared
 	others     map[netip.Addr]string   // in a status that is not ours
 	namespaces map[string]map[string]string
 	tenants    map[string]map[*request]struct{}
@@ -76,7 +83,7 @@ type allocator struct {
 func Allocate(in Input) ([]Lease, []problem.Problem) {
 	a := &allocator{
 		Input: in, holders: map[netip.Addr][]*request{}, shared: map[string][]netip.Addr{}, others: map[netip.Addr]string{},
-		namespaces: map[string]map[string]string{}, tenants: map[string]map[*request]struct{}{},
+		namespaces: map[string]map[string]string{}, tenants: map[string]map[*request]struct{}{}, ports: map[port]*request{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)
 	for _, n := range in.Namespaces {
@@ -199,8 +206,13 @@ func (a *allocator) take(r *request, address netip.Addr) {
 	if slices.Contains(a.holders[address], r) {
 		return
 	}
-	if key := r.Addresses.SharingKey; key != "" && len(a.holders[address]) == 0 {
-		a.shared[key] = append(a.shared[key], address)
+	if key := r.Addresses.SharingKey; key != "" {
+		if len(a.holders[address]) == 0 {
+			a.shared[key] = append(a.shared[key], address)
+		}
+		for _, s := range r.Streams {
+			a.ports[port{address, s.Port, s.Transport}] = r
+		}
 	}
 	a.holders[address] = append(a.holders[address], r)
 	if a.tenants[r.Meta.Namespace] == nil {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -156,11 +155,9 @@ func (a *allocator) available(r *request, address netip.Addr) error {
 	if err := a.sharable(r, address); err != nil {
 		return err
 	}
-	for _, other := range a.holders[address] {
-		for _, s := range r.Streams {
-			if other != r && slices.ContainsFunc(other.Streams, func(o claim.Stream) bool { return o.Port == s.Port && o.Transport == s.Transport }) {
-				return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address", s.Port, s.Transport, address, other.Key())
-			}
+	for _, s := range r.Streams {
+		if other := a.ports[port{address, s.Port, s.Transport}]; other != nil && other != r {
+			return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address", s.Port, s.Transport, address, other.Key())
 		}
 	}
 	return nil

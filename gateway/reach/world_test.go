@@ -135,6 +135,9 @@ func (w *world) step() {
 			outcome := reach.ProbeTimedOut
 			if w.arrives(key.Node, target) {
 				outcome, p.Up = reach.ProbeConnected, true
+				if w.web.UDP {
+					outcome = reach.ProbeRefused
+				}
 			}
 			p.Attempts = append(p.Attempts, reach.Attempt{Target: target, Outcome: outcome})
 		}

@@ -111,7 +111,7 @@ func TestEveryKindIsRead(t *testing.T) {
 	c.Delete(t, samples(t))
 	sees(t, source, func(s *snapshot.Snapshot) error {
 		for _, kind := range snapshot.Kinds() {
-			if sampleOf(kind, s) != nil {
+			if sampleOf(kind, s) != nil && kind.Name != "Namespace" { // no controller finalizes it
 				return fmt.Errorf("the deleted %s is still there", kind.Name)
 			}
 		}

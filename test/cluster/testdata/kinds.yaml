@@ -46,3 +46,17 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {namespace: default, name: sample}
 data: {a: b}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: sample, labels: {team: a}}
+---
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {namespace: default, name: sample}
+spec: {addresses: [192.0.2.16/28], serviceAllocation: {namespaceSelectors: [{matchLabels: {team: a}}]}}
+---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {namespace: default, name: sample}
+spec: {ipAddressPools: [sample]}

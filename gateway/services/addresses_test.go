@@ -1,0 +1,209 @@
+package services_test
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/ipam"
+	"headgate/gateway/services"
+	"headgate/gateway/snapshot"
+)
+
+func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {
+	c := newLAN(t)
+	c.balancer("x", "", "")
+	r := c.build()
+	c.equal([]any{r.Leases[0].Assigned, r.Model.Streams, r.Model.ServiceAddresses}, "[[{192.0.2.1 lan }] [] []]")
+	c.balancer("late", "", "loadBalancerIP: 192.0.2.1") // while the write is on its way
+	c.equal(c.expect("x .1:25", "late: 192.0.2.1 belongs to Service a/x").ServiceAddresses, "[{192.0.2.1 lan }]")
+}
+
+func TestAddressesStay(t *testing.T) {
+	c := newLAN(t)
+	for _, name := range []string{"p", "q", "r"} {
+		c.balancer(name, "", "loadBalancerClass: us")
+	}
+	c.balancer("s", "", "loadBalancerIP: 192.0.2.1")
+	c.expect("s .1:25, p .2:25, q .3:25", "r: no IPv4 address is free in pool lan")
+	c.apply("Service", "s", "", "spec: {type: ClusterIP}")
+	const all = "r .1:25, p .2:25, q .3:25"
+	c.expect(all)
+	for annotation, problem := range map[string]string{
+		"metallb.io/loadBalancerIPs: 192.0.2.3":     "belongs to Service a/q",
+		"headgate.io/loadBalancerIPs: 192.0.2.9":    "is in no pool",
+		"metallb.io/loadBalancerIPs: '2001:db8::1'": "has only IPv4",
+		"metallb.io/loadBalancerIPs: nonsense":      "is not an IP address",
+		"metallb.universe.tf/address-pool: gone":    "there is no pool gone",
+	} {
+		c.balancer("p", annotation, "ipFamilies: [IPv4]")
+		c.expect(all, problem)
+	}
+	c.balancer("p", "", "")
+	c.options.Addresses.Pools = []ipam.Pool{pool("new", "192.0.2.64/30")}
+	c.restart()
+	c.expect(all, "in no pool any more", "in no pool any more", "in no pool any more")
+	c.balancer("p", "headgate.io/address-pool: new", "")
+	c.settle()
+	c.builder = compose.New(c.options) // a host that joins
+	c.expect("r .1:25, q .3:25, p .64:25", "q: ", "r: ")
+}
+
+func TestOtherControllers(t *testing.T) {
+	c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9"))
+	c.apply("Node", "/n1", "", "status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}")
+	c.balancer("theirs", "", "loadBalancerClass: them")
+	c.writeStatus("theirs", snapshot.AddressStatus{Addresses: addresses("192.0.2.1")})
+	for name, status := range map[string]snapshot.AddressStatus{
+		"cloud": {Named: true}, "k3s": {Addresses: addresses("192.0.2.2")}, "adopted": {Addresses: addresses("192.0.2.7")},
+		"twin": {Addresses: addresses("198.51.100.1"), Ours: true},
+	} {
+		c.balancer(name, "", "")
+		c.writeStatus(name, status)
+	}
+	c.balancer("ours", "", "loadBalancerClass: us")
+	c.expect("ours .3:25, adopted .7:25", "cloud: another controller", "k3s: another controller", "twin: another controller")
+	c.options.Sources[0] = services.LoadBalancers{Class: "us"}
+	c.restart()
+	c.expect("ours .3:25")
+}
+
+func TestSharing(t *testing.T) {
+	c := newLAN(t)
+	const key = "metallb.universe.tf/allow-shared-ip: dns"
+	c.balancer("t", key, "ports: [{port: 53}]")
+	c.balancer("u", "headgate.io/allow-shared-ip: dns", "ports: [{port: 53, protocol: UDP}]")
+	c.expect("t .1:53, u .1:53/udp")
+	c.balancer("v", key, "loadBalancerIP: 192.0.2.1, ports: [{port: 53}]")
+	c.expect("t .1:53, u .1:53/udp", "v: port 53/tcp of 192.0.2.1 belongs to Service a/t")
+	c.balancer("v", key, "ports: [{port: 53}]")
+	c.balancer("u", "", "ports: [{port: 53}, {port: 54}]")
+	c.expect("t .1:53, u .1:54, v .2:53", "u: 192.0.2.1 belongs to Service a/t", "u: tcp://192.0.2.1:53 belongs to Service a/t")
+}
+
+func TestPoolsOfMetalLB(t *testing.T) {
+	c := newCluster(t)
+	for _, p := range [][2]string{
+		{"all", "addresses: [192.0.2.0/28], avoidBuggyIPs: true"},
+		{"manual", "addresses: [192.0.2.20/32], autoAssign: false"},
+		{"team", "addresses: [192.0.2.30 - 192.0.2.39], serviceAllocation: {namespaceSelectors: [{matchLabels: {team: x}}]}"},
+		{"first", "addresses: [192.0.2.40/30], serviceAllocation: {priority: 1, serviceSelectors: [{matchExpressions: [{key: tier, operator: Exists}]}]}"},
+		{"twice", "addresses: [192.0.2.8/29]"},
+	} {
+		c.apply("IPAddressPool", "metallb/"+p[0], "labels: {mode: l2}", "spec: {"+p[1]+"}")
+	}
+	c.apply("IPAddressPool", "metallb/bgp", "", "spec: {addresses: [192.0.2.50/32]}")
+	c.apply("IPAddressPool", "a/tenant", "labels: {mode: l2}", "spec: {addresses: [192.0.2.60/32], serviceAllocation: {priority: 1}}")
+	c.apply("L2Advertisement", "a/tenant", "", "")
+	c.apply("L2Advertisement", "metallb/l2", "", "spec: {ipAddressPoolSelectors: [{matchLabels: {mode: l2}}]}")
+	c.apply("Namespace", "/a", "", "")
+	c.apply("Namespace", "/b", "labels: {team: x}", "")
+	c.balancer("plain", "", "")
+	c.balancer("named", "metallb.io/address-pool: manual", "")
+	c.balancer("b/team", "", "")
+	c.balancer("stranger", "", "loadBalancerIP: 192.0.2.35")
+	c.apply("Service", "b/tier", "labels: {tier: x}", "spec: {type: LoadBalancer, ports: [{port: 25}]}")
+	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25", "no L2Advertisement", "overlaps pool all", "stranger: pool team is not for namespace a")
+}
+
+func TestDualStack(t *testing.T) {
+	c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9"), pool("six", "2001:db8::1"))
+	const both = "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: "
+	c.balancer("p", "", "")
+	c.expect("p .1:25")
+	c.balancer("p", "", both+"RequireDualStack")
+	c.balancer("q", "", both+"RequireDualStack")
+	c.balancer("r", "", both+"PreferDualStack")
+	c.expect("p .1:25, r .2:25, p [2001:db8::1]:25", "q: no IPv6 address is free")
+}
+
+func TestAddressesOfTheEdge(t *testing.T) {
+	c := newLAN(t)
+	c.options.VIPs, c.options.OwnAddresses = addresses("192.0.2.1"), addresses("192.0.2.2")
+	c.restart()
+	c.balancer("any", "", "ports: [{port: 80}]")
+	c.balancer("host", "", "loadBalancerIP: 192.0.2.2")
+	c.apply("ConfigMap", "n/tcp", "", "data: {'90': 'a/any:80'}")
+	c.balancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
+	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
+	c.equal(c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...).ServiceAddresses, "[{192.0.2.3 lan }]")
+
+	// A Service is recreated before this host has let go of its address.
+	c.builder.RefuseAddresses(addresses("192.0.2.1", "192.0.2.2", "192.0.2.3"), nil, nil)
+	c.set("Service", "any", nil)
+	c.settle()
+	c.balancer("any", "", "loadBalancerIP: 192.0.2.3, ports: [{port: 80}]")
+	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
+}
+
+func TestWithoutAStatus(t *testing.T) {
+	served := func(size string, names ...string) *cluster {
+		c := newCluster(t, pool("lan", "192.0.2.0/"+size))
+		c.options.Addresses.ByStatus, c.options.Addresses.ByHash = false, true
+		for _, name := range names {
+			c.restart()
+			c.balancer(name, "", "")
+			c.build()
+		}
+		return c
+	}
+	if x, y := served("24", "p", "q", "r").build(), served("24", "r", "q", "p").build(); len(x.Model.Streams) != 3 || !reflect.DeepEqual(x.Model, y.Model) {
+		t.Errorf("the order of arrival decides: %v and %v", x.Leases, y.Leases)
+	}
+	c := served("30", "p", "q", "r", "s")
+	before := c.build().Leases
+	c.options.Addresses.Pools = []ipam.Pool{pool("lan", "192.0.2.0/24")}
+	c.restart()
+	c.equal(c.build().Leases, fmt.Sprint(before))
+}
+
+// Whatever is edited, and whichever writes of the status get through: a host without memory serves the same, nobody loses an address
+// without asking for another, and none is given to a stranger while it is taken.
+func TestHostsAgree(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.3"))
+		pick := func(from ...string) string { return rapid.SampledFrom(from).Draw(t, "") }
+		wishes, keys := map[string]string{}, map[string]string{"p": "k", "q": "k", "r": "r", "s": "s", "t": "t"}
+		for range 25 {
+			switch name := pick("p", "q", "r", "s", "t"); pick("apply", "apply", "delete", "pods", "map") {
+			case "apply":
+				wishes[name] = pick("", "", "192.0.2.1", "192.0.2.2", "bad")
+				c.balancer(name, "metallb.io/allow-shared-ip: "+keys[name]+pick("", ", headgate.io/proxy-protocol: v2"),
+					fmt.Sprintf("loadBalancerIP: %q, ports: [{port: %s}]", wishes[name], pick("25", "80", "25, protocol: UDP")))
+			case "delete":
+				c.set("Service", name, nil)
+			case "pods":
+				c.endpoints(name, name, "{port: 2525}", pick("", "{addresses: [10.0.0.1]}", "{addresses: [192.0.2.1]}"))
+			case "map":
+				c.apply("ConfigMap", "n/tcp", "", "data: {'25': 'a/"+name+":25"+pick("", ":PROXY")+"'}")
+			}
+			r := c.build()
+			got, want := r.Model, compose.New(c.options).Build(new(c.objects), time.Time{}).Model
+			if !reflect.DeepEqual([]any{got.Streams, got.ServiceAddresses, slices.Concat(got.Upstreams)}, []any{want.Streams, want.ServiceAddresses, slices.Concat(want.Upstreams)}) {
+				t.Fatalf("one host serves %+v, another %+v", got, want)
+			}
+			holders := map[netip.Addr]string{}
+			for _, l := range r.Leases {
+				if len(l.Served) > 0 && !slices.Equal(l.Served, l.Assigned) && l.Assigned[0].Address.String() != wishes[l.Owner.Name] {
+					t.Fatalf("an address is taken away: %v", l)
+				}
+				for _, a := range slices.Concat(l.Assigned, l.Served) {
+					if key, taken := holders[a.Address]; taken && key != keys[l.Owner.Name] {
+						t.Fatalf("%s is given twice: %v", a.Address, r.Leases)
+					}
+					holders[a.Address] = keys[l.Owner.Name]
+				}
+				if rapid.Bool().Draw(t, "written") {
+					c.publish(l)
+				}
+			}
+		}
+		c.settle()
+	})
+}

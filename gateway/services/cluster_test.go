@@ -1,0 +1,187 @@
+package services_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/services"
+	"headgate/gateway/snapshot"
+)
+
+type failer interface {
+	Helper()
+	Fatalf(string, ...any)
+}
+
+// cluster plays the API server and the status writer for a Builder. Objects are named "name" in namespace "a", or "namespace/name".
+type cluster struct {
+	t       failer
+	options compose.Options
+	builder *compose.Builder
+	objects snapshot.Snapshot
+	clock   int64
+}
+
+func pool(name string, ranges ...string) ipam.Pool {
+	p := ipam.Pool{Name: name}
+	for _, text := range ranges {
+		r, err := ipam.ParseRange(text)
+		if err != nil {
+			panic(err)
+		}
+		p.Ranges = append(p.Ranges, r)
+	}
+	return p
+}
+
+func addresses(texts ...string) (list []netip.Addr) {
+	for _, text := range texts {
+		list = append(list, netip.MustParseAddr(text))
+	}
+	return list
+}
+
+func keyOf(name string) snapshot.Key {
+	if namespace, name, found := strings.Cut(name, "/"); found {
+		return snapshot.Key{Namespace: namespace, Name: name}
+	}
+	return snapshot.Key{Namespace: "a", Name: name}
+}
+
+func newCluster(t failer, pools ...ipam.Pool) *cluster {
+	c := &cluster{t: t, options: compose.Options{
+		Sources:   []claim.Source{services.LoadBalancers{Class: "us", WithoutClass: true}, services.PortMaps{TCP: keyOf("n/tcp"), UDP: keyOf("n/udp")}},
+		Addresses: ipam.Config{Pools: pools, ByStatus: true, MetalLBNamespace: "metallb"},
+		HostPorts: []compose.HostPort{{Port: 22, Setting: "reservedPorts"}},
+		Listeners: []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}, {Address: netip.MustParseAddrPort("[::]:80"), Scheme: model.HTTP}},
+	}}
+	c.builder = compose.New(c.options)
+	c.apply("ConfigMap", "n/tcp", "", "")
+	c.apply("ConfigMap", "n/udp", "", "")
+	return c
+}
+
+func newLAN(t *testing.T) *cluster { return newCluster(t, pool("lan", "192.0.2.1-192.0.2.3")) }
+
+// restart goes on with the present options, and with what last-good.json would hold.
+func (c *cluster) restart() {
+	var kept compose.Kept
+	text, _ := json.Marshal(c.builder.LastGood())
+	if err := json.Unmarshal(text, &kept); err != nil {
+		c.t.Fatalf("%v", err)
+	}
+	c.builder = compose.New(c.options)
+	c.builder.Remember(kept)
+}
+
+// apply keeps the age and the status of an object that exists.
+func (c *cluster) apply(kindName, name, metadata, body string) {
+	c.t.Helper()
+	kind, _ := snapshot.KindNamed(kindName)
+	key, api := keyOf(name), kind.New()
+	if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{metadata: {namespace: %q, name: %q, %s}, %s}", key.Namespace, key.Name, metadata, body), api); err != nil {
+		c.t.Fatalf("%v", err)
+	}
+	o, err := kind.Trim(api)
+	if err != nil {
+		c.t.Fatalf("%v", err)
+	}
+	c.clock++
+	o.Metadata().Created = time.Unix(c.clock, 0)
+	if old := kind.Find(&c.objects, key); old != nil {
+		o.Metadata().Created = old.Metadata().Created
+		if s, ok := old.(*snapshot.Service); ok && s.LoadBalancer != nil && o.(*snapshot.Service).LoadBalancer != nil {
+			o.(*snapshot.Service).LoadBalancer.Status = s.LoadBalancer.Status
+		}
+	}
+	c.set(kindName, name, o)
+}
+
+func (c *cluster) set(kindName, name string, o snapshot.Object) {
+	kind, _ := snapshot.KindNamed(kindName)
+	kind.Patch(&c.objects, map[snapshot.Key]snapshot.Object{keyOf(name): o})
+}
+
+func (c *cluster) balancer(name, annotations, spec string) {
+	c.t.Helper()
+	if !strings.Contains(spec, "ports:") {
+		spec = "ports: [{port: 25}], " + spec
+	}
+	c.apply("Service", name, "annotations: {"+annotations+"}", "spec: {type: LoadBalancer, "+spec+"}")
+}
+
+func (c *cluster) endpoints(slice, service, ports, endpoints string) {
+	c.apply("EndpointSlice", slice, "labels: {kubernetes.io/service-name: "+service+"}", fmt.Sprintf("ports: [%s], endpoints: [%s]", ports, endpoints))
+}
+
+func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
+	kind, _ := snapshot.KindNamed("Service")
+	s := *kind.Find(&c.objects, keyOf(name)).(*snapshot.Service)
+	s.LoadBalancer = new(*s.LoadBalancer)
+	s.LoadBalancer.Status = status
+	c.set("Service", name, &s)
+}
+
+func (c *cluster) publish(l ipam.Lease) bool {
+	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
+		return false
+	}
+	c.writeStatus(l.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.Addresses(l.Assigned), Ours: true})
+	return true
+}
+
+func (c *cluster) build() *compose.Result { return c.builder.Build(new(c.objects), time.Time{}) }
+
+func (c *cluster) settle() *compose.Result {
+	for range 10 {
+		r, written := c.build(), false
+		for _, l := range r.Leases {
+			written = c.publish(l) || written
+		}
+		if !written {
+			return r
+		}
+	}
+	c.t.Fatalf("the status is written again and again")
+	return nil
+}
+
+// expect compares the streams, as "name .1:25", and looks for a text in each problem.
+func (c *cluster) expect(streams string, problems ...string) *model.Model {
+	c.t.Helper()
+	r := c.settle()
+	var list []string
+	for _, s := range r.Model.Streams {
+		text := strings.TrimSuffix(fmt.Sprintf("%s %s/%s", s.Name, strings.TrimPrefix(s.Address.String(), "192.0.2"), s.Transport), "/tcp")
+		if s.Upstream == "" {
+			text += " refused"
+		}
+		list = append(list, text)
+	}
+	if got := strings.Join(list, ", "); got != streams || len(r.Problems) != len(problems) {
+		c.t.Fatalf("got %q with %q,\nwant %q with %q", got, r.Problems, streams, problems)
+	}
+	for i, want := range problems {
+		if p := r.Problems[i]; !strings.Contains(p.Object.Name+": "+p.Message, want) {
+			c.t.Fatalf("got %s, want %q", p, want)
+		}
+	}
+	return r.Model
+}
+
+func (c *cluster) equal(got any, want string) {
+	c.t.Helper()
+	if fmt.Sprint(got) != want {
+		c.t.Fatalf("got %v, want %s", got, want)
+	}
+}
