@@ -21,7 +21,8 @@ with what that daemon has applied. It shows which hosts, paths, upstreams, peers
 disappear. Each detail names the annotation, field or configuration key that sets it. Nothing is pushed, written or
 reloaded. Private keys stay in the daemon: they are compared by their hashes.
 
-The folders replace everything that the daemon reads. The proxy compiles regular expressions. Names
+The folders replace the cluster or the folders of the daemon; what 'headgate apply' has stored stays.
+The proxy compiles regular expressions. Names
 of ExternalName services have the addresses that the daemon knows.
 
 Exit codes:

@@ -22,6 +22,7 @@ func keyFlags() []keyFlag {
 	return []keyFlag{
 		{"kubeconfig", "kubeconfig", "`file` with the credentials of the cluster to read"},
 		{"manifests", "manifests", "`folder` of manifests to read instead of a cluster; may be given several times"},
+		{"standalone", "standalone", "read neither a cluster nor a folder: serve what 'headgate apply' stores"},
 		{"namespaces", "namespaces", "`namespaces` to read, separated by commas; no others are read"},
 		{"ingress-class", "ingressClass", "`name` of the class that is served"},
 		{"proxy-mode", "proxy.mode", "`who` runs nginx: external (systemd) or managed (this daemon)"},
@@ -52,7 +53,7 @@ func configFlags(cmd *cobra.Command, names ...string) {
 		case !within(names, f.name):
 		case f.name == "manifests":
 			flags.StringArray(f.name, nil, f.usage)
-		case f.name == "stop-proxy-with-daemon":
+		case f.name == "stop-proxy-with-daemon", f.name == "standalone":
 			flags.Bool(f.name, false, f.usage)
 		default:
 			flags.String(f.name, "", f.usage)

@@ -23,6 +23,7 @@ type setupFlags struct {
 	kubeconfig string
 	access     setup.Access
 	manifests  []string
+	standalone bool
 	iface      string
 	address    string
 	force      bool
@@ -36,6 +37,7 @@ func (f *setupFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.access.TokenFile, "token-file", "", "`file` with the token of the ServiceAccount; it is read again when it changes")
 	flags.StringVar(&f.access.CA, "ca", "", "`file` with the CA of the API server, in PEM")
 	flags.StringArrayVar(&f.manifests, "manifests", nil, "`folder` of manifests to serve instead of a cluster; may be given several times")
+	flags.BoolVar(&f.standalone, "standalone", false, "read neither a cluster nor a folder: serve what 'headgate apply' stores")
 	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default the one in whose network they are)")
 	flags.StringVar(&f.address, "address", "", "`address` by which the other hosts reach this one (default that of the interface)")
 	flags.BoolVar(&f.force, "force", false, "replace a configuration that is there; a copy is kept")
@@ -62,13 +64,13 @@ func (f *setupFlags) beside(name string) (string, error) {
 func (f *setupFlags) source() (path string, text []byte, err error) {
 	access := f.access != setup.Access{}
 	given := 0
-	for _, is := range []bool{f.kubeconfig != "", access, len(f.manifests) > 0} {
+	for _, is := range []bool{f.kubeconfig != "", access, len(f.manifests) > 0, f.standalone} {
 		if is {
 			given++
 		}
 	}
 	if given > 1 {
-		return "", nil, errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests")
+		return "", nil, errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
 	}
 	if path, err = f.beside("kubeconfig"); err != nil {
 		return "", nil, err
@@ -191,6 +193,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	answers := setup.Answers{
 		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.peers, Cluster: f.cluster,
 	}
+	answers.Standalone = f.standalone
 	if answers.Manifests, err = f.folders(); err != nil {
 		return usageError(err)
 	}
@@ -238,7 +241,7 @@ func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 
 // askSource asks for a kubeconfig where no flag names a source.
 func (f *setupFlags) askSource(ctx context.Context, t *setup.Terminal) error {
-	if f.kubeconfig != "" || f.access != (setup.Access{}) || len(f.manifests) > 0 {
+	if f.kubeconfig != "" || f.access != (setup.Access{}) || len(f.manifests) > 0 || f.standalone {
 		return nil
 	}
 	otherwise, err := f.beside("kubeconfig")

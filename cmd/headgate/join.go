@@ -33,7 +33,7 @@ the VIPs, and their SECRET. Whoever has the string can take the VIPs: treat it a
 input, so that it does not appear in the list of processes or in the shell's history.
 
 join writes the same files as init, under the same rules. The string does not contain what differs between hosts: --interface and
---kubeconfig (or --api-server with --token-file and --ca, or --manifests). On a terminal, join asks for them.
+--kubeconfig (or --api-server with --token-file and --ca, --manifests, or --standalone). On a terminal, join asks for them.
 
 --show prints the string on a host that is already set up.
 
@@ -126,6 +126,7 @@ func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubec
 	if a.Kubeconfig, kubeconfig, err = f.source(); err != nil {
 		return c, nil, err
 	}
+	a.Standalone = f.standalone
 	if a.Manifests, err = f.folders(); err != nil {
 		return c, nil, err
 	}

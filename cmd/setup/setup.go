@@ -16,10 +16,11 @@ import (
 	"headgate/sync/config"
 )
 
-// Answers are what only the administrator knows. The zero value serves nothing: one of Kubeconfig and Manifests is needed.
+// Answers are what only the administrator knows. The zero value serves nothing: one of Kubeconfig, Manifests and Standalone is needed.
 type Answers struct {
 	Kubeconfig string
 	Manifests  []string
+	Standalone bool
 	// Interface carries the VIPs; needed with VIPs.
 	Interface string
 	// VIPs are addresses, with or without the length of a prefix; none: this host shares nothing.
@@ -36,7 +37,7 @@ type Answers struct {
 // Compose makes the configuration of the answers, which is checked.
 func (a Answers) Compose() (config.Config, error) {
 	c := config.Default()
-	c.Kubeconfig, c.Manifests = a.Kubeconfig, a.Manifests
+	c.Kubeconfig, c.Manifests, c.Standalone = a.Kubeconfig, a.Manifests, a.Standalone
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
 	}
@@ -62,7 +63,7 @@ func CheckHosts(vips, peers []string) error {
 // ComposeJoin makes the configuration of a further host: what all hosts share from j, the rest from the answers.
 func (a Answers) ComposeJoin(j Join) (config.Config, error) {
 	c := config.Default()
-	c.Kubeconfig, c.Manifests = a.Kubeconfig, a.Manifests
+	c.Kubeconfig, c.Manifests, c.Standalone = a.Kubeconfig, a.Manifests, a.Standalone
 	c.VIP.Interface, c.Gossip.KeyFile = a.Interface, a.KeyFile
 	j.into(&c)
 	if a.Own != "" {
@@ -72,8 +73,8 @@ func (a Answers) ComposeJoin(j Join) (config.Config, error) {
 }
 
 func (a Answers) finish(c config.Config) (config.Config, error) {
-	if c.Kubeconfig == "" && len(c.Manifests) == 0 {
-		return c, errors.New("no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR")
+	if c.Kubeconfig == "" && len(c.Manifests) == 0 && !c.Standalone {
+		return c, errors.New("no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
 	if len(c.VIP.All()) == 0 && len(a.Peers) > 0 {
 		return c, errors.New("there are peers and no VIP to share with them: give --vip ADDRESS")
@@ -133,6 +134,8 @@ func Text(c config.Config) []byte {
 `)
 	if c.Kubeconfig != "" {
 		fmt.Fprintf(&b, "# The cluster to read. A renewed file is used without a restart.\nkubeconfig: %s\n", quote(c.Kubeconfig))
+	} else if c.Standalone {
+		b.WriteString("# No cluster and no folder: 'headgate apply -f FILE' says what is served.\nstandalone: true\n")
 	} else {
 		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", list(c.Manifests))
 	}

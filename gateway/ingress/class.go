@@ -48,6 +48,9 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	if name := src.Spec.IngressClassName; name != nil && *name != "" {
 		ours, exists := r.classes.ours[*name]
 		if !exists && r.isOurAnnotation(*name) {
+			if c.Meta.Applied() { // a host without a cluster needs no IngressClass
+				return true, nil
+			}
 			return false, []problem.Problem{c.Problem("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
 				"there is no IngressClass %q, so the Ingress is not served; create it with spec.controller %q, or write the annotation %s instead",
 				*name, r.anyController(), annotations.IngressClass))}
@@ -57,7 +60,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	if value := src.Annotations[annotations.IngressClass]; value != "" {
 		return r.isOurAnnotation(value), nil
 	}
-	if r.WatchWithoutClass {
+	if r.WatchWithoutClass || c.Meta.Applied() {
 		return true, nil
 	}
 	return r.ownsByDefault(c, lastGood)

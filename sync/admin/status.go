@@ -76,7 +76,7 @@ func (l *LastKnownGoodState) String() string {
 
 // Source is where the objects come from.
 type Source struct {
-	Kind   string `json:"kind"`   // "cluster" or "manifests"
+	Kind   string `json:"kind"`   // "cluster", "manifests" or "standalone"
 	Detail string `json:"detail"` // API server or folders
 	Synced bool   `json:"synced"` // everything was read at least once
 	// Healthy is false while the source cannot be read; what is served stays.

@@ -20,6 +20,7 @@ func (d *daemon) operations() []api.Operation {
 	return slices.Concat(
 		d.answerOperations(),
 		d.steeringOperations(),
+		d.apply.Operations(),
 		d.site.Operations(),
 		d.serviceOperations(),
 		d.ownOperations(),

@@ -15,6 +15,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/sync/admin"
+	"headgate/sync/answers/apply"
 	"headgate/sync/api"
 	"headgate/sync/assemble"
 	"headgate/sync/audit"
@@ -27,6 +28,7 @@ import (
 	"headgate/sync/lastgood"
 	"headgate/sync/lossguard"
 	"headgate/sync/luapush"
+	"headgate/sync/manifeststore"
 	"headgate/sync/nginxproc"
 	"headgate/sync/podreach"
 	"headgate/sync/reconcile"
@@ -69,11 +71,13 @@ type daemon struct {
 	events *api.Events
 	trail  *audit.Trail
 	site   dashboard.Site
+	apply  apply.Service
 
 	inventory *inventory
 
 	source   source
 	guard    *lossguard.Guard
+	overlay  *manifeststore.Overlay
 	resolver *externalname.Resolver
 	checker  *health.Checker
 	ways     *podreach.Keeper
@@ -130,6 +134,9 @@ func (d *daemon) build(ctx context.Context) error {
 	d.openTracing()
 	d.openStateLog()
 	d.guard = d.source.guarded(d.config, d.guardFile(), d.log)
+	if err := d.openManifests(); err != nil {
+		return err
+	}
 	d.lastGood = lastgood.New(d.paths.LastGood, room(d.log, "lastgood"))
 	d.openDashboard(ctx)
 	d.buildLoop(binary)
@@ -204,7 +211,7 @@ func (d *daemon) buildLoop(binary string) {
 	builder.Remember(kept)
 	d.explain = newExplainService(d, f.layout)
 	c := reconcile.Config{
-		Source: d.guard, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
+		Source: d.overlay, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
 		Proxy: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: room(d.log, "reconcile"),
 	}

@@ -53,6 +53,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.lastGood.Keep(kept)
 		d.explain.built.Store(builder.built)
 		d.inventory.outline.Store(nil)
+		d.overlay.Applied()
 		d.source.tell(kubestatus.Desired{
 			Snapshot: builder.built, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
 			Leases: p.Result.Leases,

@@ -22,7 +22,7 @@ import (
 
 // source is where the objects come from, and what goes back there.
 type source struct {
-	kind    string // "cluster" or "manifests"
+	kind    string // "cluster", "manifests" or "standalone"
 	objects reconcile.Source
 	run     func(context.Context) error
 	// writer writes status and Events; it needs the source until it has ended.
@@ -51,6 +51,9 @@ func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossgu
 }
 
 func newSource(c config.Config, version string, log *slog.Logger) (source, error) {
+	if c.Standalone {
+		return newStandalone(), nil
+	}
 	if c.Kubeconfig != "" {
 		return newCluster(c, version, log)
 	}

@@ -19,6 +19,7 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/lastgood"
 	"headgate/sync/manifests"
+	"headgate/sync/manifeststore"
 )
 
 // Daemon is what can be asked while comparing.
@@ -78,12 +79,26 @@ func (r Report) Empty() bool {
 // Compare builds the folders as the daemon would, and plans the way there from what it has applied. The error is one
 // that keeps everything from being compared, such as a folder that cannot be read.
 func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now time.Time) (Report, error) {
-	report := Report{Revision: a.Revision, Pushes: []Change{}, Reloads: []Reload{}, Notes: []string{},
-		Problems: Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects, err := read(a, folders, now)
 	if err != nil {
-		return report, err
+		return Report{}, err
 	}
+	applied, unread := manifeststore.Open(a.StateDir)
+	if unread == nil {
+		objects = applied.Over(objects)
+	}
+	report, _, err := compare(ctx, a, objects, daemon, now)
+	if unread != nil {
+		report.Notes = append(report.Notes, "the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
+	}
+	return report, err
+}
+
+func compare(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (Report, *compose.Result, error) {
+	report := Report{Revision: a.Revision, Pushes: []Change{}, Reloads: []Reload{}, Notes: []string{},
+		Problems: Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
+	objects := new(*s)
+	objects.Resolutions, objects.Verdicts = a.Resolutions, a.Verdicts
 	c := comparison{answer: a, daemon: daemon, report: &report}
 	if !a.Known {
 		c.note("the daemon has not applied anything yet: all of it would be pushed")
@@ -91,14 +106,14 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	result := c.build(ctx, objects, now)
 	desired, err := c.desired(result)
 	if err != nil {
-		return report, err
+		return report, nil, err
 	}
 	p := plan.Diff(c.applied(), desired)
 	c.reloads(p, desired)
 	c.pushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
 	report.Pushes = append(report.Pushes, PortChanges(a.Streams, result.Model.Streams)...)
 	c.problems(result.Problems)
-	return report, nil
+	return report, result, nil
 }
 
 // read takes the objects as the daemon would: with the times at which it first saw those that it knows.
@@ -110,9 +125,7 @@ func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error)
 			return nil, err
 		}
 	}
-	resolved := *s
-	resolved.Resolutions, resolved.Verdicts = a.Resolutions, a.Verdicts
-	return &resolved, nil
+	return s, nil
 }
 
 // comparison is one Compare.

@@ -1,0 +1,221 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/text"
+	"headgate/sync/admin"
+	"headgate/sync/answers/apply"
+	"headgate/sync/api"
+	"headgate/sync/manifeststore"
+)
+
+const exitCodesOfChanges = `
+
+Exit codes:
+  0  the proxy serves the change, or there was nothing to change
+  1  refused; or stored, but not yet confirmed by the proxy; the reason is printed
+  2  the daemon does not answer, or this user has no access to it
+  3  wrong usage or configuration`
+
+// changeFlags are those of apply, delete and rollback.
+type changeFlags struct {
+	output        output
+	dryRun, force bool
+	ifVersion     int
+}
+
+func (f *changeFlags) add(cmd *cobra.Command) *cobra.Command {
+	f.output = textOutput
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check and show the change, without making it")
+	cmd.Flags().BoolVar(&f.force, "force", false, "accept that objects get problems, such as a Service that does not exist yet")
+	cmd.Flags().IntVar(&f.ifVersion, "if-version", 0, "only if the manifest is at this `version`; 0: only if it does not exist")
+	return withCallFlags(cmd, &f.output)
+}
+
+// send completes the request with the flags, and prints the result.
+func (f *changeFlags) send(cmd *cobra.Command, r admin.Request, query url.Values) error {
+	query.Set("dryRun", strconv.FormatBool(f.dryRun))
+	query.Set("force", strconv.FormatBool(f.force))
+	r.Path += "?" + query.Encode()
+	if f.ifVersion != 0 {
+		r.Header = http.Header{"If-Match": {manifeststore.Version{Version: f.ifVersion}.ETag()}}
+	} else if cmd.Flags().Changed("if-version") {
+		r.Header = http.Header{"If-None-Match": {"*"}}
+	}
+	result, err := callAPI[apply.Result](cmd, r)
+	if err != nil {
+		return err
+	}
+	if err := printAnswer(cmd.OutOrStdout(), f.output, result, text.Applied); err != nil {
+		return err
+	}
+	if !result.Served && !result.DryRun {
+		return &exitError{exitFailed, errors.New("the change is stored, but the proxy has not confirmed it yet: see 'headgate status'")}
+	}
+	return nil
+}
+
+// manifestPath gives the path in the API of the manifest that an argument or else a file names.
+func manifestPath(args []string, file string) (string, error) {
+	name := strings.ToLower(strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)))
+	if len(args) > 0 {
+		name = args[0]
+	} else if file == "" || file == "-" || strings.HasPrefix(file, "/dev/") {
+		return "", usageError(errors.New("the manifest has no name: give one as an argument, such as shop"))
+	}
+	if err := manifeststore.CheckName(name); err != nil {
+		return "", usageError(err)
+	}
+	return "/manifests/" + name, nil
+}
+
+// oneFile is the value of -f. A second -f is refused instead of replacing the first.
+type oneFile string
+
+func (f *oneFile) String() string { return string(*f) }
+func (*oneFile) Type() string     { return "file" }
+
+func (f *oneFile) Set(path string) error {
+	if *f != "" {
+		return errors.New("a manifest is one file: run the command for each")
+	}
+	*f = oneFile(path)
+	return nil
+}
+
+func (f *oneFile) read(stdin io.Reader) ([]byte, error) {
+	switch *f {
+	case "":
+		return nil, errors.New("nothing to apply: give -f FILE")
+	case "-":
+		return io.ReadAll(stdin)
+	}
+	return os.ReadFile(f.String())
+}
+
+func newApply() *cobra.Command {
+	var flags changeFlags
+	var file oneFile
+	cmd := &cobra.Command{
+		Use:   "apply [NAME] -f FILE",
+		Short: "Store a manifest on this host and serve it",
+		Long: `apply hands a file of Kubernetes objects to the daemon of this host, which keeps it on disk under NAME, by default the
+name of the file without its ending. It replaces the manifest of that name: objects that the file no longer has are removed.
+
+The file is checked as a whole, together with everything else that is served. If it has a mistake, nothing changes.
+Otherwise apply prints what changed, and returns when the proxy serves it. 'headgate rollback' undoes it.
+
+This works beside a cluster or a folder, and without either (standalone in the configuration). Nothing is sent to the
+cluster or to other hosts: run the command on each host.` + exitCodesOfChanges,
+		Example: `  headgate apply -f shop.yaml
+  headgate apply -f shop.yaml --dry-run
+  kustomize build . | headgate apply shop -f -`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			content, err := file.read(cmd.InOrStdin())
+			if err != nil {
+				return usageError(err)
+			}
+			path, err := manifestPath(args, file.String())
+			if err != nil {
+				return err
+			}
+			return flags.send(cmd, admin.Request{Method: http.MethodPut, Path: path, Body: api.YAML(content)}, url.Values{})
+		},
+	}
+	cmd.Flags().VarP(&file, "filename", "f", "`file` in YAML or JSON; - is standard input")
+	return flags.add(cmd)
+}
+
+func newDelete() *cobra.Command {
+	var flags changeFlags
+	var file oneFile
+	var purge bool
+	cmd := &cobra.Command{
+		Use:   "delete NAME",
+		Short: "Stop serving an applied manifest",
+		Long: `delete removes all objects of a manifest at once; the loss guard does not hold them. It is refused if another applied
+manifest needs one of them. 'headgate rollback' brings the manifest back.` + exitCodesOfChanges,
+		Example: `  headgate delete shop
+  headgate delete -f shop.yaml --purge`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path, err := manifestPath(args, file.String())
+			if err != nil {
+				return err
+			}
+			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path}, url.Values{"purge": {strconv.FormatBool(purge)}})
+		},
+	}
+	cmd.Flags().VarP(&file, "filename", "f", "take NAME from the name of this `file`")
+	cmd.Flags().BoolVar(&purge, "purge", false, "also remove the earlier versions, with their Secrets, from the disk")
+	return flags.add(cmd)
+}
+
+func newRollback() *cobra.Command {
+	var flags changeFlags
+	var to uint
+	cmd := &cobra.Command{
+		Use:   "rollback NAME",
+		Short: "Serve an earlier version of an applied manifest",
+		Long: `rollback applies an earlier version of a manifest again, with its Secrets, also after 'headgate delete'. That makes
+a new version, so a second rollback undoes the first. The last 10 versions are kept.` + exitCodesOfChanges,
+		Example: `  headgate rollback shop
+  headgate get shop --history
+  headgate rollback shop --to 3`,
+		Args: named("NAME"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path, err := manifestPath(args, "")
+			if err != nil {
+				return err
+			}
+			return flags.send(cmd, admin.Request{Method: http.MethodPost, Path: path + "/rollback"}, url.Values{"to": {fmt.Sprint(to)}})
+		},
+	}
+	cmd.Flags().UintVar(&to, "to", 0, "`version` to return to (default: the one before the current)")
+	return flags.add(cmd)
+}
+
+func newGet() *cobra.Command {
+	output := textOutput
+	var history bool
+	var version uint
+	cmd := &cobra.Command{
+		Use:   "get [NAME]",
+		Short: "List the applied manifests, or print one",
+		Long: `get lists the manifests that 'headgate apply' has stored on this host. With a name it prints the objects of that one,
+without comments and without the values of Secrets.` + exitCodesOfCalls,
+		Example: `  headgate get
+  headgate get shop --history
+  headgate get shop --version 3`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && !history && version == 0 {
+				return printList(cmd, output, "/manifests", text.Versions)
+			}
+			path, err := manifestPath(args, "")
+			if err != nil {
+				return err
+			}
+			if history {
+				return printList(cmd, output, path+"/versions", text.Versions)
+			}
+			return printCall(cmd, output, admin.Request{Path: fmt.Sprintf("%s?version=%d", path, version)}, text.Manifest)
+		},
+	}
+	cmd.Flags().BoolVar(&history, "history", false, "list the versions of the manifest")
+	cmd.Flags().UintVar(&version, "version", 0, "print this earlier `version`")
+	cmd.MarkFlagsMutuallyExclusive("history", "version")
+	return withCallFlags(cmd, &output)
+}

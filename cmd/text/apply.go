@@ -1,0 +1,58 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"text/tabwriter"
+	"time"
+
+	"headgate/sync/admin"
+	"headgate/sync/answers/apply"
+	"headgate/sync/manifeststore"
+)
+
+// Applied prints what a change to a manifest did.
+func Applied(w io.Writer, r apply.Result) error {
+	if r.Diff != nil && (!r.Diff.Empty() || len(r.Diff.Notes) > 0) {
+		if err := Difference(w, *r.Diff); err != nil {
+			return err
+		}
+	}
+	what := changeOf(r.Version)
+	switch {
+	case !r.Changed:
+		what = "unchanged"
+	case r.DryRun:
+		what = "would be " + what
+	}
+	_, err := fmt.Fprintf(w, "%s: %s (version %d)\n", r.Name, what, r.Version.Version)
+	return err
+}
+
+func changeOf(v manifeststore.Version) string {
+	switch {
+	case v.Damaged:
+		return "DAMAGED"
+	case v.Deleted:
+		return "deleted"
+	case v.RollbackTo > 0:
+		return fmt.Sprintf("rolled back to %d", v.RollbackTo)
+	}
+	return "applied"
+}
+
+// Versions prints manifests, or the history of one.
+func Versions(w io.Writer, list []manifeststore.Version) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "NAME\tVERSION\tOBJECTS\tCHANGE\tTIME\tBY")
+	for _, v := range list {
+		fmt.Fprintf(t, "%s\t%d\t%d\t%s\t%s\t%s\n", v.Name, v.Version, v.Objects, changeOf(v), v.Time.Format(time.RFC3339), admin.OneLine(v.By))
+	}
+	return t.Flush()
+}
+
+// Manifest prints the objects of a manifest.
+func Manifest(w io.Writer, m manifeststore.Manifest) error {
+	_, err := io.WriteString(w, m.YAML)
+	return err
+}

@@ -1,0 +1,147 @@
+// Package apply is configuration by API: it builds a change to the stored manifests as the daemon would, refuses it as a whole if
+// something in it would not be served, and otherwise commits it and waits for the proxy. It also answers "what if".
+// sync/daemon serves its operations.
+package apply
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/admin"
+	"headgate/sync/answers/difference"
+	"headgate/sync/api"
+	"headgate/sync/manifeststore"
+)
+
+// servedPatience is how long an answer waits for the proxy.
+const servedPatience = 20 * time.Second
+
+// Result is what a change did, or would do.
+type Result struct {
+	manifeststore.Version
+	// Changed is false if the manifest had that content already.
+	Changed bool `json:"changed"`
+	DryRun  bool `json:"dryRun,omitempty"`
+	// Served is false if the proxy has not confirmed the version in time. It is stored, and the daemon keeps trying.
+	Served bool `json:"served"`
+	// Diff is left out if nothing changed.
+	Diff *difference.Report `json:"diff,omitempty"`
+}
+
+// Outcome is for the audit trail.
+func (r Result) Outcome() string {
+	return fmt.Sprintf("version=%d changed=%t", r.Version.Version, r.Changed && !r.DryRun)
+}
+
+// Config is what a Service works with.
+type Config struct {
+	Manifests *manifeststore.Overlay
+	// Compare builds a snapshot and compares it with what is served.
+	Compare func(context.Context, *snapshot.Snapshot) (difference.Report, *compose.Result, error)
+	// Allowed reports whether manifests may be changed.
+	Allowed func() bool
+}
+
+// Service answers the operations.
+type Service struct {
+	Config
+	// Each lets one call at a time go on. They are separate, so that a viewer's questions cannot keep a change waiting.
+	changing, asking turn
+}
+
+// New makes a Service.
+func New(c Config) Service { return Service{c, make(turn, 1), make(turn, 1)} }
+
+type turn chan struct{}
+
+func (t turn) take(ctx context.Context) error {
+	select {
+	case t <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return api.Errorf(http.StatusServiceUnavailable, "nothing is changed: other requests are still being checked; try again")
+	}
+}
+
+func (t turn) release() { <-t }
+
+type drafter func(manifeststore.Request) (*manifeststore.Draft, error)
+
+func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Result, error) {
+	if !s.Allowed() {
+		return Result{}, api.Errorf(http.StatusForbidden, "this host does not accept manifests: allowApply is false in its configuration")
+	}
+	if err := s.changing.take(ctx); err != nil {
+		return Result{}, err
+	}
+	defer s.changing.release()
+	exchange := api.ExchangeOf(ctx)
+	d, err := draft(manifeststore.Request{Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch})
+	if err != nil {
+		return Result{}, err
+	}
+	result := Result{Version: d.Version, Changed: d.Changed, DryRun: in.DryRun}
+	if d.Changed {
+		if result.Diff, err = s.commit(ctx, in, d); err != nil {
+			return Result{}, err
+		}
+	}
+	if !in.DryRun {
+		exchange.Header.Set("Etag", d.Version.ETag())
+		ctx, cancel := context.WithTimeout(ctx, servedPatience)
+		defer cancel()
+		result.Served = s.Manifests.AwaitServed(ctx)
+	}
+	return result, nil
+}
+
+func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.Draft) (*difference.Report, error) {
+	report, built, err := s.Compare(ctx, d.Snapshot)
+	if err != nil {
+		return nil, err
+	}
+	if found := objections(d, report, built); len(found) > 0 && !in.Force {
+		return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "applied objects would not be served as written; correct them, or use force", found)
+	}
+	if in.DryRun {
+		return &report, nil
+	}
+	return &report, s.Manifests.Commit(d)
+}
+
+// objections are the errors that the change gives to applied objects. Those of the cluster's objects are only reported: a tenant
+// must not be able to block the administrator.
+func objections(d *manifeststore.Draft, report difference.Report, built *compose.Result) []string {
+	var found []string
+	for _, p := range report.Problems.New {
+		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) {
+			found = append(found, p.Line())
+		}
+	}
+	for _, o := range d.Objects {
+		_, ours := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
+		if o.Kind == ingress.Kind && !ours && len(found) == 0 {
+			found = append(found, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))
+		}
+	}
+	return found
+}
+
+func isMistake(p admin.Problem) bool {
+	switch problem.Reason(p.Reason) {
+	case problem.PodsUnreachable, problem.UnresolvedExternalName, problem.AllPeersDown: // the state of the network
+		return false
+	case problem.InvalidAnnotation, problem.UnknownAnnotation: // a misspelled one may be meant to keep clients out
+		return true
+	default:
+		return !p.Warning
+	}
+}

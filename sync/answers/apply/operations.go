@@ -1,0 +1,113 @@
+package apply
+
+import (
+	"context"
+
+	"headgate/sync/answers/difference"
+	"headgate/sync/api"
+	"headgate/sync/manifeststore"
+)
+
+type nameInput struct {
+	Name string `path:"name" doc:"Name of the manifest."`
+}
+
+type getInput struct {
+	nameInput
+	Version int `query:"version" doc:"An earlier version instead of the current one."`
+}
+
+type historyInput struct {
+	nameInput
+	api.Paging
+}
+
+type changeInput struct {
+	nameInput
+	DryRun      bool   `query:"dryRun" doc:"Check and compare, but change nothing."`
+	Force       bool   `query:"force" doc:"Accept that objects get problems, such as a Service that does not exist yet."`
+	IfMatch     string `header:"If-Match" doc:"Only if the manifest has this ETag, which is its version in quotes."`
+	IfNoneMatch string `header:"If-None-Match" doc:"With *: only if the manifest does not exist."`
+}
+
+type putInput struct {
+	changeInput
+	Body api.YAML
+}
+
+type deleteInput struct {
+	changeInput
+	Purge bool `query:"purge" doc:"Also remove the earlier versions, with their Secrets, from the disk."`
+}
+
+type rollbackInput struct {
+	changeInput
+	To int `query:"to" doc:"Version to return to; by default the one before the current."`
+}
+
+type diffInput struct {
+	Body struct {
+		Manifests string `json:"manifests"`
+	}
+}
+
+type versions = api.Page[manifeststore.Version]
+
+// Operations returns the rows for the table of the API. Only their handlers use the fields of s.
+func (s *Service) Operations() []api.Operation {
+	return []api.Operation{
+		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf),
+		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
+		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.", s.get).For(api.Admin),
+		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The versions that are kept of a manifest, newest first.", s.history),
+		api.Steer("applyManifest", "PUT /manifests/{name}", "Create or replace a manifest: Kubernetes objects in YAML or JSON.", s.put),
+		api.Steer("deleteManifest", "DELETE /manifests/{name}", "Stop serving a manifest.", s.remove),
+		api.Steer("rollbackManifest", "POST /manifests/{name}/rollback", "Serve an earlier version of a manifest again.", s.rollback),
+	}
+}
+
+func (s *Service) whatIf(ctx context.Context, in diffInput) (difference.Report, error) {
+	if err := s.asking.take(ctx); err != nil {
+		return difference.Report{}, err
+	}
+	defer s.asking.release()
+	objects, err := s.Manifests.WhatIf([]byte(in.Body.Manifests))
+	if err != nil {
+		return difference.Report{}, err
+	}
+	report, _, err := s.Compare(ctx, objects)
+	return report, err
+}
+
+func (s *Service) list(_ context.Context, in api.Paging) (versions, error) {
+	return api.Paginate(in, s.Manifests.List(), func(v manifeststore.Version) string { return v.Name }), nil
+}
+
+func (s *Service) get(ctx context.Context, in getInput) (manifeststore.Manifest, error) {
+	m, err := s.Manifests.Get(in.Name, in.Version)
+	if err == nil {
+		api.ExchangeOf(ctx).Header.Set("Etag", m.ETag())
+	}
+	return m, err
+}
+
+func (s *Service) history(_ context.Context, in historyInput) (versions, error) {
+	list, err := s.Manifests.History(in.Name)
+	return api.Paginate(in.Paging, list, func(v manifeststore.Version) string { return v.By }), err
+}
+
+func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
+	return s.change(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) { return s.Manifests.Put(r, in.Body) })
+}
+
+func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
+	result, err := s.change(ctx, in.changeInput, s.Manifests.Delete)
+	if err == nil && in.Purge && !in.DryRun {
+		err = s.Manifests.Purge(result.Version)
+	}
+	return result, err
+}
+
+func (s *Service) rollback(ctx context.Context, in rollbackInput) (Result, error) {
+	return s.change(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) { return s.Manifests.Rollback(r, in.To) })
+}

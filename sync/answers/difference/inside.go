@@ -1,0 +1,27 @@
+package difference
+
+import (
+	"context"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/luastate"
+	"headgate/gateway/snapshot"
+	"headgate/sync/luapush"
+)
+
+// Compare is the function Compare for the daemon itself, which has the objects at hand. It also returns what it built.
+func (m Moment) Compare(ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client) (Report, *compose.Result, error) {
+	return compare(ctx, m.Answer, objects, inside{proxy, m.State}, time.Now())
+}
+
+// inside is the Daemon as it sees itself.
+type inside struct {
+	*luapush.Client
+	state luastate.State
+}
+
+// Object implements Daemon.
+func (i inside) Object(_ context.Context, pointer string) ([]byte, error) {
+	return luastate.Redacted(only(i.state, pointer)), nil
+}
