@@ -1,0 +1,121 @@
+package api
+
+import (
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+)
+
+func TestApplyWithoutACluster(t *testing.T) {
+	h := newHost(t, standalone).start(t)
+	file := func(text string) string { return write(t, filepath.Join(h.dir, "shop.yaml"), text) }
+	h.call(t, 200, "PUT /manifests/web", backend(t, "web"))
+	one, two := ingress("shop", "one.test", "web"), ingress("shop", "two.test", "web")
+
+	has(t, h.run(t, 0, "apply", "-f", file(one), "--dry-run"), "+ host one.test", "shop: would be applied (version 1)")
+	h.serves(t, "one.test", 404)
+	has(t, h.run(t, 0, "apply", "-f", file(one), "--if-version", "0"), "shop: applied (version 1)")
+	h.serves(t, "one.test", 200)
+	has(t, h.run(t, 0, "apply", "-f", file(one)), "shop: unchanged (version 1)")
+
+	t.Run("one mistake refuses the whole", func(t *testing.T) {
+		annotated := func(a string) string { return ingress("x, annotations: {"+a+"}", "x.test", "web") }
+		for want, text := range map[string]string{
+			"this is not YAML":        two + "---\na: [",
+			"there is no such field":  two + ingress("x, nmae: z", "x.test", "web"),
+			"defines it already":      two + two,
+			"applied/web:2 defines":   two + backend(t, "web"),
+			"BackendNotFound":         two + ingress("x", "x.test", "missing"),
+			"PathConflict":            two + ingress("x", "two.test", "web"),
+			"UnknownAnnotation":       two + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
+			"InvalidAnnotation":       two + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
+			"InvalidRegex":            two + strings.Replace(annotated(`nginx.ingress.kubernetes.io/use-regex: "true"`), "/, pathType: Prefix", `"/(", pathType: ImplementationSpecific`, 1),
+			"not one of this gateway": two + annotated("kubernetes.io/ingress.class: other"),
+			"holds no object":         "",
+		} {
+			has(t, h.run(t, 1, "apply", "-f", file(text)), "nothing is changed", want)
+		}
+		has(t, h.run(t, 1, "delete", "web"), "BackendNotFound")
+		h.call(t, 400, "PUT /manifests/..%2Fx", two)
+		h.call(t, 400, "PUT /manifests/shop?dryrun=true", two)
+		h.serves(t, "one.test", 200)
+		h.serves(t, "two.test", 404)
+	})
+
+	t.Run("one of several writers wins", func(t *testing.T) {
+		var writers sync.WaitGroup
+		var won atomic.Int32
+		path := file(two)
+		for range 4 {
+			writers.Go(func() {
+				if h.command("apply", "-f", path, "--if-version", "1").Run() == nil {
+					won.Add(1)
+				}
+			})
+		}
+		writers.Wait()
+		if tag := h.call(t, 200, "GET /manifests/shop", "").Header.Get("Etag"); won.Load() != 1 || tag != `"2"` {
+			t.Errorf("%d writers won, and the ETag is %s", won.Load(), tag)
+		}
+		h.call(t, 412, "DELETE /manifests/shop", "", `If-Match: "1"`)
+		h.call(t, 412, "PUT /manifests/shop", one, "If-None-Match: *")
+		h.serves(t, "one.test", 404)
+	})
+
+	t.Run("Secrets are never given back", func(t *testing.T) {
+		const value = "bob:{PLAIN}open-sesame"
+		encoded := base64.StdEncoding.EncodeToString([]byte(value))
+		shown := h.call(t, 200, "PUT /manifests/users", fmt.Sprintf(`# %s
+{apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %[1]q}}, stringData: {auth: %[1]q}, data: {other: %q}}]}
+`, value, encoded)+ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")).body
+		h.serves(t, "closed.test", 401)
+		got := h.run(t, 0, "get", "users")
+		has(t, got, "auth: '[redacted]'", "closed.test")
+		has(t, h.call(t, 422, "PUT /manifests/users?force", got).body, "write the real values")
+		shown += got + h.call(t, 200, "DELETE /manifests/users?purge", "").body
+		lacks(t, shown+h.log.String(), "sesame", encoded)
+		h.call(t, 409, "POST /manifests/users/rollback", "")
+	})
+
+	h.stop()
+	h.start(t).serves(t, "two.test", 200)
+	has(t, h.run(t, 0, "rollback", "shop"), "shop: rolled back to 1 (version 3)")
+	h.serves(t, "one.test", 200)
+	h.run(t, 0, "delete", "-f", "shop.yaml")
+	h.serves(t, "one.test", 404)
+	h.call(t, 404, "GET /manifests/shop", "")
+	h.call(t, 200, "POST /manifests/shop/rollback?to=2", "")
+	h.serves(t, "two.test", 200)
+	has(t, h.run(t, 0, "get", "shop", "--history"), "deleted", "for alice", "token ci")
+	h.logs(t, `who="token ci" action=rollbackManifest detail="name=shop to=2 version=5 changed=true"`)
+
+	h.configure(t, standalone+"allowApply: false")
+	h.run(t, 0, "reload")
+	has(t, h.run(t, 1, "delete", "shop"), "allowApply")
+	h.serves(t, "two.test", 200)
+}
+
+func TestApplyBesideAFolder(t *testing.T) {
+	folder := t.TempDir()
+	write(t, filepath.Join(folder, "web.yaml"), backend(t, "web"))
+	h := newHost(t, "upstreams: {allowLoopback: true}\nmanifests: ["+folder+"]").start(t)
+	has(t, h.call(t, 409, "PUT /manifests/many", backend(t, "web")).body, "web.yaml:2 defines it already")
+	var many strings.Builder
+	for i := range 30 {
+		many.WriteString(ingress(fmt.Sprint("h", i), fmt.Sprintf("h%d.test", i), "web"))
+	}
+	h.call(t, 200, "PUT /manifests/many", many.String())
+	h.serves(t, "h7.test", 200)
+	has(t, h.run(t, 0, "diff", "--manifests", folder), "nothing would change")
+
+	// The loss guard would hold a loss of this size while the source is in trouble.
+	must(t, os.Rename(folder, folder+".away"))
+	eventually(t, "the folder is missed", func() bool { return strings.Contains(h.call(t, 200, "GET /status", "").body, `"healthy":false`) })
+	h.run(t, 0, "delete", "many")
+	h.serves(t, "h7.test", 404)
+}

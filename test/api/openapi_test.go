@@ -1,0 +1,146 @@
+package api
+
+import (
+	"bufio"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/getkin/kin-openapi/openapi3"
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/sync/api"
+	"headgate/sync/api/spec"
+	"headgate/sync/daemon"
+)
+
+// document is the OpenAPI document as an independent library reads it.
+type document struct {
+	*openapi3.T
+	routes *http.ServeMux
+}
+
+func newDocument(t *testing.T) *document {
+	t.Helper()
+	text, err := spec.OpenAPI(daemon.Operations())
+	must(t, err)
+	loaded, err := openapi3.NewLoader().LoadFromData(text)
+	must(t, err)
+	must(t, loaded.Validate(t.Context()))
+	for _, s := range loaded.Components.Schemas { // clients must accept further fields, but this version may send none
+		s.Value.AdditionalProperties.Has = new(false)
+	}
+	d := &document{loaded, http.NewServeMux()}
+	for path, item := range loaded.Paths.Map() {
+		for method := range item.Operations() {
+			d.routes.Handle(method+" "+api.Prefix+path, http.NotFoundHandler())
+		}
+	}
+	return d
+}
+
+func (d *document) check(t *testing.T, a answer) {
+	t.Helper()
+	response := d.Components.Responses["Error"]
+	if a.StatusCode == http.StatusOK {
+		_, pattern := d.routes.Handler(a.Request)
+		method, path, found := strings.Cut(pattern, " "+api.Prefix)
+		if !found {
+			t.Fatalf("%s is not in the document", a.Request.URL)
+		}
+		response = d.Paths.Value(path).GetOperation(method).Responses.Status(http.StatusOK)
+	}
+	if err := response.Value.Content["application/json"].Schema.Value.VisitJSON(decode[any](t, a.body)); err != nil {
+		t.Errorf("%s %s does not answer as documented: %v", a.Request.Method, a.Request.URL, err)
+	}
+}
+
+// readAll asks for everything that needs no parameter.
+func (h *host) readAll(t *testing.T) {
+	t.Helper()
+	for _, o := range daemon.Operations() {
+		if o.Method != http.MethodGet || strings.Contains(o.Path, "{") {
+			continue
+		}
+		if a := h.call(t, anyStatus, "GET "+o.Path, ""); a.StatusCode == http.StatusInternalServerError {
+			t.Errorf("%s: %s", o.ID, a.body)
+		}
+	}
+}
+
+func TestAnswers(t *testing.T) {
+	h := newHost(t, standalone).start(t)
+	h.readAll(t)
+	h.call(t, 200, "PUT /manifests/shop?force", backend(t, "web")+backend(t, "cart")+
+		ingress("a", "a.test", "web")+ingress("b", "b.test", "cart")+ingress("c", "c.test", "missing"))
+	h.readAll(t)
+
+	t.Run("are those of the commands", func(t *testing.T) {
+		for _, c := range []struct{ command, route, body, fields string }{
+			{"status", "GET /status", "", "pid source counts problems certificates"},
+			{"peers", "GET /peers", "", "upstreams"},
+			{"peers default/web", "GET /peers/default%2Fweb", "", "upstream"},
+			{"reach", "GET /reach", "", "services"},
+			{"explain http://a.test/x", "POST /explain", `{"url": "http://a.test/x"}`, "request"},
+			{"reload --dry-run", "GET /reload", "", "file reload done"},
+			{"accept", "POST /accept", "", "held"},
+			{"log-level", "GET /log-level", "", "level"},
+			{"get", "GET /manifests", "", "items total"},
+			{"get shop", "GET /manifests/shop", "", "version yaml"},
+			{"get shop --history", "GET /manifests/shop/versions", "", "items"},
+		} {
+			printed := decode[map[string]any](t, h.run(t, 0, strings.Fields(c.command+" -o json")...))
+			answered := decode[map[string]any](t, h.call(t, 200, c.route, c.body).body)
+			for field := range strings.FieldsSeq(c.fields) { // the others move with the time
+				if want, there := printed[field]; !there || !cmp.Equal(want, answered[field]) {
+					t.Errorf("%s: %s is %v, but the command prints %v", c.route, field, answered[field], printed)
+				}
+			}
+		}
+	})
+
+	t.Run("are paged and filtered", func(t *testing.T) {
+		has(t, h.call(t, 200, "GET /peers?limit=1", "").body, "default/cart", `"total":2,"next":1`)
+		has(t, h.call(t, 200, "GET /peers?q=WEB", "").body, "default/web", `"total":1}`)
+		has(t, h.call(t, 200, "GET /problems?namespace=default", "").body, "BackendNotFound")
+		has(t, h.call(t, 200, "GET /problems?namespace=other", "").body, `"items":[]`)
+	})
+
+	t.Run("say what is wrong", func(t *testing.T) {
+		has(t, h.call(t, 404, "GET /peers/nothing", "").body, "no such upstream")
+		has(t, h.call(t, 400, "POST /explain", `{"url": "ftp://x"}`).body, "cannot be explained")
+		has(t, h.call(t, 503, "POST /drain", "").body, "no VIP process")
+		has(t, h.call(t, 400, "PUT /log-level", `{"level": "loud"}`).body, "write debug")
+	})
+
+	t.Run("to what if change nothing", func(t *testing.T) {
+		body := h.call(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).body
+		has(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
+		lacks(t, body, "b.test")
+		has(t, h.call(t, 200, "POST /diff", `{"manifests": "a: ["}`).body, "this is not YAML")
+		h.serves(t, "a.test", 200)
+	})
+
+	t.Run("to steering are recorded at any log level", func(t *testing.T) {
+		events := open(t, "GET", "http://"+h.dashboard+"/api/v1/events?types=audit", "", bearer(h.token))
+		h.call(t, 200, "PUT /log-level", `{"level": "error"}`)
+		h.call(t, 200, "POST /reload", "")
+		h.run(t, 0, "log-level", "warn")
+		h.logs(t, `msg=audit .*who="token ci" action=setLogLevel detail=.*error`)
+		h.logs(t, `msg=audit .*who=".* \(pid \d+\) for alice" action=setLogLevel detail=.*warn`)
+		awaitLine(t, events, `"who":"token ci","action":"reload"`)
+	})
+}
+
+// awaitLine reads a stream up to a line that contains part.
+func awaitLine(t *testing.T, stream *http.Response, part string) {
+	t.Helper()
+	lines := bufio.NewScanner(stream.Body)
+	for lines.Scan() {
+		if strings.Contains(lines.Text(), part) {
+			return
+		}
+	}
+	t.Fatalf("the stream ended without %s: status %d, %v", part, stream.StatusCode, lines.Err())
+}
