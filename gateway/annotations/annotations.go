@@ -252,9 +252,11 @@ func (v *Values) balancing() *claim.Balancing {
 }
 
 func (v *Values) sourceRanges() *SourceRanges {
-	if v.SourceRanges == nil {
-		v.SourceRanges = &SourceRanges{}
+	var own SourceRanges
+	if v.SourceRanges != nil {
+		own = *v.SourceRanges // those of the defaults are shared
 	}
+	v.SourceRanges = &own
 	return v.SourceRanges
 }
 
@@ -273,6 +275,7 @@ type Reader struct {
 	without string // what happens to an annotation that nobody knows
 	// elsewhere are annotations of ours that belong on another object, with their prefix.
 	elsewhere map[string]struct{}
+	preset    preset
 }
 
 // NewReader makes a Reader of All; "" means DefaultPrefix. It is safe for concurrent use.
@@ -312,7 +315,7 @@ func (r *Reader) Prefix() string { return r.prefix }
 // Read reads the annotations under the prefix, and no others; of those that belong on another object it reports. Faults are
 // sorted by name. Values that come with a fault of kind Invalid are those that could be read; they need not go together.
 func (r *Reader) Read(in map[string]string) (Values, []Fault) {
-	var values Values
+	values := r.defaults()
 	var faults []Fault
 	readable := true
 	for full, value := range in {
@@ -347,7 +350,7 @@ func (r *Reader) unread(a Annotation, in map[string]string) string {
 	if a.needs == "" {
 		return ""
 	}
-	if _, set := in[r.prefix+a.needs]; !set {
+	if _, set := in[r.prefix+a.needs]; !set && r.preset.values[a.needs] == "" {
 		return a.needs + " is not set; add it, or remove this one"
 	}
 	if in[r.prefix+a.Name] == "" {

@@ -143,7 +143,7 @@ func (h *hostBuild) buildAlias(a *aliasClaim) hostOutput {
 func (h *hostBuild) buildRedirectHost(by *version) hostOutput {
 	route := &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
-		Steps:    []model.Step{model.Redirect{Status: redirectToHTTPS, Host: h.name}},
+		Steps:    []model.Step{model.Redirect{Status: h.options.redirectStatus(), Host: h.name}},
 		Timeouts: h.options.Defaults.Timeouts, Retry: h.options.Defaults.Retry, MaxBodyBytes: h.options.DefaultMaxBodyBytes,
 		Profile: h.profile,
 		Source:  model.Source{Kind: by.Kind, Namespace: by.Meta.Namespace, Name: by.Meta.Name},

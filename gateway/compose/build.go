@@ -43,6 +43,8 @@ type Options struct {
 	Settings model.Settings
 	// AllowedResponseHeaders are the headers that objects may set from ConfigMaps.
 	AllowedResponseHeaders []string
+	// RedirectStatus is that of redirects to https, and from or to "www."; 0 means 308.
+	RedirectStatus int
 	// SharedConfigMaps may be named from any namespace.
 	SharedConfigMaps []snapshot.Key
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.

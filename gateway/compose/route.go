@@ -18,6 +18,8 @@ const (
 	onlyBackendShare = 1
 )
 
+func (o *Options) redirectStatus() int { return cmp.Or(o.RedirectStatus, redirectToHTTPS) }
+
 func (h *hostBuild) route(c *candidate) *model.Route {
 	r := &model.Route{
 		Match:        model.Match{Path: h.match(c)},
@@ -107,7 +109,7 @@ func (h *hostBuild) filters(c *candidate) []model.Filter {
 		return []model.Filter{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
 	}
 	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.entry)) {
-		filters = append(filters, model.RedirectHTTPS{Status: redirectToHTTPS, KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort})
+		filters = append(filters, model.RedirectHTTPS{Status: h.options.redirectStatus(), KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort})
 	}
 	if rewrites {
 		filters = append(filters, model.RewritePath{Parts: target.Parts})

@@ -34,7 +34,7 @@ func (h *hostBuild) tune(r *model.Route, v *claim.Settings) {
 		r.MaxBodyBytes = *p.MaxBody
 		r.Profile.BodyClass = bodyClass(*p.MaxBody)
 	}
-	tuneProfile(&r.Profile, p)
+	TuneProfile(&r.Profile, p)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	if r.Profile.Streams() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
@@ -55,8 +55,8 @@ func bodyMinutes(timeout time.Duration) uint16 {
 	return most
 }
 
-// tuneProfile writes what is the default as zero, so that one profile has one name.
-func tuneProfile(to *model.Profile, p *claim.Proxying) {
+// TuneProfile lays p over a profile. It writes what is the default as zero, so that one profile has one name.
+func TuneProfile(to *model.Profile, p *claim.Proxying) {
 	switch p.Protocol {
 	case "":
 	case model.ProtocolHTTP:

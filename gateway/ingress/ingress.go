@@ -33,6 +33,8 @@ type Source struct {
 	SSLRedirect bool
 	// GlobalAuth holds the defaults of auth-url and its companions, by their names; empty means none.
 	GlobalAuth map[string]string
+	// AnnotationDefaults apply where an Ingress says nothing.
+	AnnotationDefaults annotations.Defaults `json:",omitzero"`
 	// NoAuthLocations are the beginnings of paths, as rules write them, that need no authentication.
 	NoAuthLocations []string
 	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
@@ -51,7 +53,7 @@ func (s Source) NewReader() claim.Reader {
 	return &reader{
 		globalAuth:  globalAuth,
 		Source:      s,
-		annotations: annotations.NewReader(s.AnnotationPrefix),
+		annotations: annotations.NewReader(s.AnnotationPrefix).WithDefaults(s.AnnotationDefaults),
 		last:        &snapshot.Snapshot{},
 		classless:   classless{keys: map[snapshot.Key]struct{}{}},
 	}

@@ -56,6 +56,9 @@ func (r *reader) filters(v *annotations.Values) *claim.Filters {
 func (in *parser) note(p problem.Problem) { in.Problems = append(in.Problems, p) }
 
 func (in *parser) readAnnotations(reader *annotations.Reader) {
+	if in.src != ingressOf(in.Claim) { // a canary, which gets the defaults from its main Ingress
+		reader = reader.WithDefaults(annotations.Defaults{})
+	}
 	var faults []annotations.Fault
 	in.values, faults = reader.Read(in.src.Annotations)
 	for _, f := range faults {
@@ -75,7 +78,7 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		}
 	}
 	in.checkPeerSecret()
-	in.Clients = in.values.SourceRanges.Clients()
+	in.Clients = reader.Clients(&in.values)
 	in.Guards = reader.Guards(in.src.Annotations)
 }
 

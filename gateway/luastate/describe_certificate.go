@@ -35,6 +35,7 @@ func describeCertificate(f fields) []Setting {
 // describeSettings name keys of the configuration.
 func describeSettings(f fields) []Setting {
 	w := settingList{}.add("publish.httpsPort", number(read[int64](f, fieldRedirectPort), "443"), "443")
+	w = describeGlobalRules(w, f)
 	w = w.add("noTLSRedirectLocations", strings.Join(read[[]string](f, fieldNoTLSRedirect), " "), "")
 	return w.add("defaultCertificate", read[string](f, fieldDefaultCertificate), "")
 }

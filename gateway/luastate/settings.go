@@ -16,6 +16,7 @@ func encodeSettings(s model.Settings) []byte {
 				j.text(s.NoTLSRedirectPrefixes[i])
 			})
 		}
+		encodeGlobalRules(&j, s.Rules)
 		if s.DefaultCertificate != "" {
 			j.field(fieldDefaultCertificate).text(string(s.DefaultCertificate))
 		}

@@ -68,6 +68,9 @@ type Settings struct {
 	DefaultCertificate CertificateID
 	// DefaultProfile is the profile of routes that ask for nothing else; it is inlined.
 	DefaultProfile Profile
+	// HTTP is nil for DefaultHTTP; Rules is nil if there are none.
+	HTTP  *HTTPSettings `json:",omitempty"`
+	Rules *GlobalRules  `json:",omitempty"`
 	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
 	RequestMetrics bool
 	Tracing        Tracing

@@ -7,9 +7,12 @@ func (c conf) accessLogs(w *writer) {
 		w.lines("access_log off;", "")
 		return
 	}
-	if c.accessLogFormat == AccessLogJSON {
+	switch {
+	case c.http.LogFormat != "":
+		c.customFormat(w)
+	case c.accessLogFormat == AccessLogJSON:
 		jsonFormat(w)
-	} else {
+	default:
 		combinedFormat(w)
 	}
 	w.directive("access_log", c.accessLog, literal("headgate buffer=64k flush=1s if=$headgate_log"))

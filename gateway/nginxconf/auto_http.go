@@ -8,7 +8,7 @@ func (c conf) autoHTTP(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.AutoHTTP }) {
 		return
 	}
-	keptPool(w, literal("headgate_auto"), c.unavailable)
+	c.keptPool(w, literal("headgate_auto"), c.unavailable)
 	w.lines(
 		`map $hg_pool $headgate_auto_target { default ""; "~^[^/]*(?<headgate_behind_pool>/.*)" $headgate_behind_pool; }`,
 		`map $https $headgate_auto { default http://headgate_auto$headgate_auto_target; on https://$hg_pool; }`,

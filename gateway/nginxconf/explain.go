@@ -40,7 +40,9 @@ func (c conf) explainServers(w *writer) {
 			"keepalive_timeout 0;",
 			"client_max_body_size 0;",
 			"# A rewrite may lengthen what the client sent.",
-			"large_client_header_buffers 4 64k;",
+		)
+		w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), inBytes(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
+		w.lines(
 			"# What nginx would refuse as a peer, another peer might take.",
 			"error_page 400 = /;",
 			"location / {",
@@ -55,12 +57,12 @@ func (c conf) explainServers(w *writer) {
 // nginx goes on from there as it does for a listener.
 func (c conf) explainedClient(w *writer) {
 	for _, p := range c.settings.TrustedProxies {
-		if c.trusts() {
+		if c.addressFromForwardedFor() {
 			w.directive("set_real_ip_from", prefix(p))
 		}
 	}
 	w.lines("set_real_ip_from unix:;")
-	if !c.trusts() {
+	if !c.addressFromForwardedFor() {
 		w.lines("real_ip_header proxy_protocol;")
 	}
 }

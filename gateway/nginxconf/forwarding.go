@@ -87,7 +87,7 @@ func (c conf) forwardedPorts(w *writer) {
 				w.directive("", key, client)
 			}
 		}
-	}, "map $scheme$server_port $headgate_own_port")
+	}, "map $scheme$server_port "+c.listenerPort())
 	https, http := number(c.settings.RedirectPort), number(c.settings.HTTPPort)
 	if https == 0 {
 		https = 443

@@ -29,6 +29,8 @@ type Layout struct {
 	Modules []string
 	// ModSecurity and CoreRules are those of nginxproc.Features. They are loaded while a profile needs them.
 	ModSecurity, CoreRules string
+	// Brotli is the file of that module. Without it, nothing is compressed with Brotli.
+	Brotli string `json:",omitempty"`
 	// User and Group become nginx's "user" directive; empty leaves it out (nginx does not run as root).
 	User, Group string
 	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.
@@ -121,6 +123,7 @@ type conf struct {
 	profiles  []profile
 	standard  profile // the default one
 	hostTLS   hostTLS
+	http      *model.HTTPSettings
 
 	modules                           []path
 	user, group                       name
@@ -141,6 +144,7 @@ type conf struct {
 	stderr, hasAccessLog, hasStateLog bool
 	hasErrorQueue                     bool
 	hasPIDFile                        bool
+	brotli, proxyProtocol             bool
 	private, logPhase                 bool
 	http2Directive, noThreads         bool
 	listener                          *model.Listener // whose server is being written; nil for any other text
@@ -195,7 +199,8 @@ func (l Layout) check(m *model.Model) (conf, error) {
 		errs = append(errs, fmt.Errorf("%w: ControlSocket: %q is too long for a unix socket; choose a runtime directory with a shorter name",
 			ErrLayout, longest))
 	}
-	errs = append(errs, c.checkLua(l), c.checkNames(l), checkSettings(m))
+	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
+	errs = append(errs, c.checkHTTP(m.Settings.HTTP, l.Brotli), c.checkLua(l), c.checkNames(l), checkSettings(m))
 	return c, errors.Join(errs...)
 }
 

@@ -61,6 +61,7 @@ func (c conf) lua(w *writer, generation name) {
 			if c.hasHTTP3() {
 				w.lines("http3 = true,")
 			}
+			c.ruleSwitches(w)
 			assignNames(w, "forwarding", forwardingHeaders())
 			if c.logPhase {
 				w.lines("log_phase = true,")

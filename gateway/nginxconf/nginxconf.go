@@ -137,6 +137,9 @@ func listenerName(l model.Listener) string {
 	if l.HTTP3 {
 		name += " http3"
 	}
+	if l.ProxyProtocol {
+		name += " proxy_protocol"
+	}
 	return name
 }
 

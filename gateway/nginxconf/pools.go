@@ -19,7 +19,7 @@ const poolLengths = 8
 // balancer has no peer.
 func (c conf) pools(w *writer) {
 	for i := range Pools {
-		keptPool(w, poolName(i), c.unavailable)
+		c.keptPool(w, poolName(i), c.unavailable)
 	}
 	for _, p := range []struct {
 		protocol model.Protocol
@@ -45,7 +45,7 @@ func poolName(i int) value {
 
 func (c conf) shardedPools(w *writer, suffix literal, instead path) {
 	for i := range Pools {
-		keptPool(w, join{number(i / 10), number(i % 10), suffix}, instead)
+		c.keptPool(w, join{number(i / 10), number(i % 10), suffix}, instead)
 	}
 }
 
@@ -61,7 +61,7 @@ func (c conf) ownPools(w *writer) {
 		switch {
 		case p.identity != nil && !seen[key]:
 			seen[key] = true
-			keptPool(w, p.pool(), c.unavailableTLS)
+			c.keptPool(w, p.pool(), c.unavailableTLS)
 		case p.Protocol == model.ProtocolFastCGI && !seen[own{p.Protocol, ""}]:
 			seen[own{p.Protocol, ""}] = true
 			w.block(func() { picked(w, c.unavailable) }, "upstream", fastCGIPool)
@@ -74,9 +74,9 @@ func picked(w *writer, instead path) {
 	w.lines(`balancer_by_lua_block { headgate.balance() }`)
 }
 
-func keptPool(w *writer, name value, instead path) {
+func (c conf) keptPool(w *writer, name value, instead path) {
 	w.block(func() {
 		picked(w, instead)
-		w.lines("keepalive 320;", "keepalive_time 1h;", "keepalive_timeout 60s;", "keepalive_requests 10000;")
+		c.keepConnections(w)
 	}, "upstream", name)
 }

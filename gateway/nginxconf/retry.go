@@ -12,6 +12,9 @@ func (c conf) retryServer(w *writer) {
 	}, "upstream headgate_retry")
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.retry.text})
+		if c.http.KeepAliveTimeout == 0 || c.http.KeepAliveRequests == 1 { // the experiment needs a kept connection
+			w.lines("keepalive_timeout 75s;", "keepalive_requests 1000;")
+		}
 		w.lines(
 			"access_log off;",
 			"# It fails on purpose: nobody needs to read of it.",

@@ -29,8 +29,9 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	if c.logPhase {
 		w.lines(`log_by_lua_block { headgate.log() }`)
 	}
-	if c.settings.StrictAnswers {
-		w.lines(`header_filter_by_lua_block { headgate.check_answer() }`)
+	c.headerFilter(w, "")
+	if c.settings.Rules.SeesResponses() {
+		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
 	w.lines(refusedPage)
 	if !c.trusts() {
@@ -96,6 +97,9 @@ func (c conf) listen(w *writer, l model.Listener) {
 		if l.HTTP2 && !c.http2Directive {
 			values = append(values, literal("http2"))
 		}
+	}
+	if l.ProxyProtocol {
+		values = append(values, literal("proxy_protocol"))
 	}
 	w.directive("listen", append(values, literal("backlog=4096"))...)
 	if l.HTTP2 && c.http2Directive {

@@ -17,11 +17,7 @@ func (c conf) stepPhases(w *writer, p profile) {
 
 // responsePhases belong in every location in which a request with steps can end. They replace those of the server.
 func (c conf) responsePhases(w *writer) {
-	if c.settings.StrictAnswers {
-		w.lines("header_filter_by_lua_block { headgate.check_answer() headgate.filter_steps() }")
-	} else {
-		w.lines("header_filter_by_lua_block { headgate.filter_steps() }")
-	}
+	c.headerFilter(w, "headgate.filter_steps() ")
 	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
 }
 

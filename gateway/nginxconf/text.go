@@ -98,19 +98,16 @@ func (c conf) base(w *writer) {
 	}
 	w.directive("client_body_timeout", join{seconds(c.bodyTimeout()), literal("s")})
 	w.lines(
-		"server_tokens off;",
+		onOff("server_tokens", c.http.ServerTokens),
 		"sendfile on;",
 		"limit_rate_after $headgate_rate_after;", // read only for a response with a rate
 		"tcp_nopush on;",
 		"tcp_nodelay on;",
 		"reset_timedout_connection on;",
-		"keepalive_timeout 75s;",
-		"keepalive_requests 1000;",
-		"client_header_buffer_size 1k;",
-		"client_header_timeout 60s;",
-		"large_client_header_buffers 4 8k;",
-		"client_body_buffer_size 8k;",
-		"http2_max_concurrent_streams 128;",
+	)
+	c.clientSettings(w)
+	c.globalCompression(w)
+	w.lines(
 		"variables_hash_bucket_size 256;",
 		"variables_hash_max_size 2048;",
 		"map_hash_bucket_size 64;",
@@ -134,26 +131,6 @@ func (c conf) base(w *writer) {
 		"",
 	)
 	c.accessLogs(w)
-}
-
-func (c conf) tls(w *writer) {
-	w.lines(
-		"ssl_protocols TLSv1.2 TLSv1.3;",
-		"ssl_prefer_server_ciphers on;",
-		"ssl_ciphers ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256:"+
-			"ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384:"+
-			"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:"+
-			"DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384;",
-		"ssl_ecdh_curve auto;",
-	)
-	// A new name empties the cache. A resumed session would keep the verdict of previous authorities and revocation lists.
-	w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":10m")})
-	w.lines(
-		"ssl_session_timeout 10m;",
-		"ssl_session_tickets off;",
-		"ssl_buffer_size 4k;",
-		"",
-	)
 }
 
 // bodyTimeout is how long a client may send nothing of its body.

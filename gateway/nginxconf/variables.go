@@ -1,10 +1,5 @@
 package nginxconf
 
-// trusts reports whether anybody's X-Forwarded-* headers are believed.
-func (c conf) trusts() bool {
-	return c.settings.UseForwardedHeaders && len(c.settings.TrustedProxies) > 0
-}
-
 // maps declares the variables. nginx computes a map only when its variable is read. Those that Lua
 // sets are declared here and not by "set", which would run again, and reset them, in subrequests.
 func (c conf) maps(w *writer) {
@@ -49,29 +44,20 @@ func (c conf) maps(w *writer) {
 	)
 	c.hstsMap(w)
 	c.traceMap(w)
+	c.formatVariables(w)
+	c.realIP(w)
 	if !c.trusts() {
 		w.lines("")
 		return
 	}
-	for _, p := range c.settings.TrustedProxies {
-		w.directive("set_real_ip_from", prefix(p))
-	}
-	w.lines("real_ip_header X-Forwarded-For;", "real_ip_recursive on;")
-	for _, geo := range []literal{"geo $realip_remote_addr $headgate_trusted", "geo $proxy_protocol_addr $headgate_explain_trusted"} {
-		w.block(func() {
-			w.lines("default 0;")
-			for _, p := range c.settings.TrustedProxies {
-				w.directive(literal(""), prefix(p), literal("1"))
-			}
-		}, geo)
-	}
+	c.trustedSenders(w)
 	w.lines(
-		`map $http_x_forwarded_proto $headgate_forwarded_scheme { default $http_x_forwarded_proto; "" $scheme; }`,
+		`map $http_x_forwarded_proto $headgate_forwarded_scheme { default $http_x_forwarded_proto; "" `+c.ownScheme()+`; }`,
 		`map $http_x_forwarded_host $headgate_forwarded_host {`,
 		`    default $headgate_host;`,
 		`    "~^\s*(?<headgate_first_host>[^,\s]+)" $headgate_first_host;`,
 		`}`,
-		`map $headgate_trusted $headgate_scheme { default $scheme; 1 $headgate_forwarded_scheme; }`,
+		`map $headgate_trusted $headgate_scheme { default `+c.ownScheme()+`; 1 $headgate_forwarded_scheme; }`,
 		`map $headgate_scheme $headgate_https { default ""; https on; }`,
 		`map $headgate_trusted $headgate_best_host { default $headgate_host; 1 $headgate_forwarded_host; }`,
 	)

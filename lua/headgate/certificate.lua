@@ -106,8 +106,17 @@ function _M.new(o)
         return id and parsed(id, stamp)
     end
 
+    local function is_known(name)
+        name = gsub(lower(name or ""), "%.$", "")
+        return name ~= "" and (o.has_host(name) or o.has_host((gsub(name, "^[^.]+", "*"))))
+    end
+
     return function()
         local stamp = o.state:stamp()
+        local settings = o.settings:get("global", stamp)
+        if settings and settings.rejectUnknown and not is_known(ssl.server_name()) then
+            return o.reject()
+        end
         local found = choose(ssl.server_name(), stamp)
         if not found then
             return

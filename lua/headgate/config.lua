@@ -13,6 +13,7 @@ local _M = {
     access_log = false, -- there is one
     hsts = false, -- hosts with TLS get Strict-Transport-Security
     http3 = false, -- there are listeners of QUIC
+    request_rules = false, odd_headers = false, route_variables = false, -- see global_rules.lua
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
     error_queue = nil, -- see errors.lua

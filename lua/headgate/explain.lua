@@ -24,6 +24,7 @@ local function rule(host, route)
         end
     end
 end
+_M.rule = rule
 
 local function describe(host, route)
     local kind, path = rule(host, route)
@@ -40,7 +41,7 @@ end
 -- @tparam table o router, upstreams, clients: the real ones; tell: function(table), called with all
 --   that is known of the present request whenever there is more; revision: function() the committed
 --   one; address: function() that of the client
--- @treturn table router, upstreams, clients, note: to be given to the request phase
+-- @treturn table router, upstreams, clients, note, refused: to be given to the request phase
 function _M.watch(o)
     local seen = {}
     local router, upstreams, clients = {}, {}, {}
@@ -84,7 +85,14 @@ function _M.watch(o)
         o.tell(seen)
     end
 
-    return { router = router, upstreams = upstreams, clients = clients, note = note }
+    -- A global rule has answered before the router was asked.
+    local function refused(why)
+        o.tell({ revision = o.revision(), notes = { why } })
+    end
+
+    return {
+        router = router, upstreams = upstreams, clients = clients, note = note, refused = refused,
+    }
 end
 
 --- Make the function of the phase on the sockets of explain. The PROXY protocol brings the

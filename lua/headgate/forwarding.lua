@@ -34,6 +34,32 @@ local function has_prefix(name)
     return false
 end
 
+--- @tparam table names the listed headers in lower case
+-- @treturn function function(name) reports whether backends believe a header
+function _M.reserved(names)
+    local set = {
+        ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
+        ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
+        ["content-length"] = true, ["transfer-encoding"] = true,
+    }
+    for _, name in ipairs(names) do
+        set[name] = true
+    end
+    return function(name) return set[name] or REPLACED[name] or has_prefix(name) end
+end
+
+--- Remove other spellings of reserved headers: CGI and its heirs read X_Real_IP as X-Real-IP.
+-- @tparam table req ngx.req
+-- @tparam function reserved see reserved()
+function _M.clear_lookalikes(req, reserved)
+    for name in pairs((req.get_headers(0))) do
+        local dashed, replaced = name:gsub("[^%w-]", "-")
+        if replaced > 0 and reserved(dashed) then
+            req.clear_header(name)
+        end
+    end
+end
+
 --- @tparam table o names: the listed headers in lower case; get: reads variables of
 --   nginx; clear: ngx.req.clear_header; get_request: of resty.core.base; nginx: its functions, as
 --   resty.core.request declares them

@@ -23,6 +23,8 @@ return function(o)
     config.metrics, config.listeners = o.metrics == true, o.listeners
     config.access_log, config.hsts = o.access_log == true, o.hsts == true
     config.http3 = o.http3 == true
+    config.request_rules, config.odd_headers = o.request_rules == true, o.odd_headers == true
+    config.route_variables = o.route_variables == true
     config.forwarding, config.log_phase = o.forwarding or {}, o.log_phase == true
     config.body_space, config.body_folder = o.body_space, o.body_folder
     config.body_most = o.body_most

@@ -22,6 +22,7 @@ local explain = require "headgate.explain"
 local forwarding = require "headgate.forwarding"
 local framing = require "headgate.framing"
 local growing_bodies = require "headgate.growing_bodies"
+local global_rules = require "headgate.global_rules"
 local handover = require "headgate.handover"
 local heap = require "headgate.heap"
 local load_number = require "headgate.load_number"
@@ -201,9 +202,17 @@ local own_steps = steps.new({
     }),
 })
 
+local whole_router = new_router(view:kind("host", router.build_whole_host))
+local for_rules = {
+    ngx = ngx, get = get, config = config, state = view, report = own_report,
+    rules = view:kind("setting", global_rules.build), router = whole_router,
+}
+--- header_filter_by_lua, where headers are set for all hosts.
+_M.set_headers = global_rules.header_filter(for_rules)
+
 --- Make a request phase: that of clients, or that of explain, which brings some parts of its own.
 local function new_route(o)
-    return request.new({
+    local route = request.new({
         ngx = ngx, state = view, settings = settings, report = own_report,
         profiles = config.profiles, random = math.random, re_find = ngx.re.find,
         router = o.router, upstreams = o.upstreams, clients = o.clients, peers = o.peers,
@@ -213,6 +222,7 @@ local function new_route(o)
         own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
         trace = o.trace,
     })
+    return global_rules.around(route, for_rules, o.refused)
 end
 
 --- server_rewrite_by_lua: function(scheme).
@@ -223,7 +233,7 @@ _M.route = new_route({
 })
 
 local watched = explain.watch({
-    router = new_router(view:kind("host", router.build_whole_host)), upstreams = upstreams,
+    router = whole_router, upstreams = upstreams,
     clients = client_lists, address = function() return ngx.var.remote_addr end,
     tell = function(seen) ngx.var.headgate_explain = cjson.encode(seen) end,
     revision = function() return view:committed() end,
@@ -236,6 +246,7 @@ _M.explain = explain.phase({
         -- What is explained has no log phase, which would forget what was handed over.
         handover = handover.new({ get_request = base.get_request }),
         sent = function(target) ngx.var.headgate_target = target end, note = watched.note,
+        refused = watched.refused,
     }),
 })
 --- content_by_lua of the peer that explained requests are sent to.
@@ -305,7 +316,7 @@ local certificates = view:kind("cert", certificate.build_certificate)
 _M.choose_certificate = certificate.new({
     ssl = ssl, state = view, settings = settings, report = own_report,
     sni = view:kind("sni", certificate.build_sni),
-    certificates = certificates,
+    certificates = certificates, reject = function() return ngx.exit(ngx.ERROR) end,
     has_host = function(name) return dict:get("host/" .. name) ~= nil end,
     cache = lru_cache.new(CERTIFICATES, function(parsed, id)
         free_certificate(parsed)

@@ -87,7 +87,9 @@ func Settings(c config.Config) model.Settings {
 		Tracing:               c.Tracing.Sampling(),
 		StrictAnswers:         c.Upstreams.StrictAnswers,
 		DefaultCertificate:    model.CertificateID(c.DefaultCertificate),
-		DefaultProfile:        profile(c.Upstreams),
+		DefaultProfile:        defaultProfile(c),
+		HTTP:                  httpSettings(c),
+		Rules:                 globalRules(c),
 	}
 }
 
@@ -135,10 +137,10 @@ func defaults(u config.Upstreams) compose.Defaults {
 func Listeners(c config.Config) []model.Listener {
 	var all []model.Listener
 	for _, a := range c.Listeners.HTTP {
-		all = append(all, model.Listener{Address: a, Scheme: model.HTTP, HTTP2: c.Listeners.H2C})
+		all = append(all, model.Listener{Address: a, Scheme: model.HTTP, HTTP2: c.Listeners.H2C, ProxyProtocol: c.Listeners.ProxyProtocol})
 	}
 	for _, a := range c.Listeners.HTTPS {
-		all = append(all, model.Listener{Address: a, Scheme: model.HTTPS, HTTP2: c.Listeners.HTTP2, HTTP3: c.Listeners.HTTP3})
+		all = append(all, model.Listener{Address: a, Scheme: model.HTTPS, HTTP2: c.Listeners.HTTP2, HTTP3: c.Listeners.HTTP3, ProxyProtocol: c.Listeners.ProxyProtocol})
 	}
 	return all
 }
@@ -160,6 +162,9 @@ func Lacking(c config.Config, can nginxproc.Features) (lacks []Lack) {
 	}
 	if c.Listeners.H2C && !can.HTTP2Directive {
 		lacks = append(lacks, Lack{"listeners.h2c", "HTTP/2 beside HTTP/1.1 without TLS", "HTTP/1.1", nginxproc.NeededForH2C})
+	}
+	if c.Brotli.Enabled && can.Brotli == "" {
+		lacks = append(lacks, Lack{"brotli.enabled", "Brotli", "responses without it", nginxproc.NeededForBrotli})
 	}
 	return lacks
 }
@@ -218,6 +223,7 @@ func Build(c config.Config) compose.Options {
 
 			GlobalAuth:          c.GlobalAuth.Annotations(),
 			NoAuthLocations:     c.NoAuthLocations,
+			AnnotationDefaults:  c.IngressDefaults.Annotations(),
 			LimitRateStatus:     c.LimitReqStatusCode,
 			LimitInFlightStatus: c.LimitConnStatusCode,
 		}},
@@ -237,6 +243,7 @@ func Build(c config.Config) compose.Options {
 		ProfileName:         nginxconf.ProfileName,
 
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
+		RedirectStatus:         c.HTTP.RedirectCode,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
 	})

@@ -34,12 +34,12 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	return nginxconf.Layout{
 		Daemon:         c.Proxy.Mode == config.External, // nginx heeds USR2 and WINCH then
 		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, NoThreads: m.Features.NoThreads, Modules: m.Modules, NginxVersion: m.Version,
-		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules,
+		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules, Brotli: m.Features.Brotli,
 		User: m.Worker.User, Group: m.Worker.Group,
 		OpenFiles: m.OpenFiles,
 		PIDFile:   pid, TempDir: p.Temp, ControlSocket: p.ControlSocket,
 		ErrorLog: p.ErrorLog, ErrorQueue: p.ErrorQueue, StateLog: p.StateLog, TLSDir: p.TLS,
-		AccessLog: c.AccessLog.Path, AccessLogFormat: format,
+		AccessLog: accessLog(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
 	}

@@ -17,6 +17,9 @@ type GlobalAuth struct {
 	CacheKey            string   `mapstructure:"cacheKey"`
 	CacheDuration       string   `mapstructure:"cacheDuration"`
 	AlwaysSetCookie     bool     `mapstructure:"alwaysSetCookie"`
+	Snippet             string   `mapstructure:"snippet"`
+	// Closed is set if a ConfigMap asks for an authentication that cannot be read. The paths that need it answer 503.
+	Closed bool `mapstructure:"-"`
 }
 
 // authSetting is a key below globalAuth and the annotation that it stands for.
@@ -37,11 +40,15 @@ func (g *GlobalAuth) settings() []authSetting {
 		{"cacheKey", "auth-cache-key", g.CacheKey},
 		{"cacheDuration", "auth-cache-duration", g.CacheDuration},
 		{"alwaysSetCookie", "auth-always-set-cookie", always},
+		{"snippet", "auth-snippet", strings.TrimSpace(g.Snippet)},
 	}
 }
 
 // Annotations returns the values by the name of their annotation, or nil without a URL.
 func (g *GlobalAuth) Annotations() map[string]string {
+	if g.Closed {
+		return map[string]string{"auth-url": ""}
+	}
 	if g.URL == "" {
 		return nil
 	}

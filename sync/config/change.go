@@ -28,6 +28,9 @@ func (c Config) Reloaded(next Config) Config {
 			field(&c, k.Name).Set(field(&next, k.Name))
 		}
 	}
+	if next.Written != nil {
+		c.Written = next.Written
+	}
 	return c
 }
 

@@ -102,6 +102,7 @@ func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*
 	for i := range to.NumField() {
 		fields[to.Field(i).Tag.Get("mapstructure")] = to.Field(i).Type
 	}
+	delete(fields, notAKey)
 	var errs []*FieldError
 	seen := map[string]int{}
 	for i := 0; i+1 < len(node.Content); i += 2 {
@@ -127,7 +128,9 @@ func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*
 func sectionNames(section reflect.Type, key string) []string {
 	var names []string
 	for i := range section.NumField() {
-		names = append(names, strings.TrimPrefix(key+"."+section.Field(i).Tag.Get("mapstructure"), "."))
+		if tag := section.Field(i).Tag.Get("mapstructure"); tag != notAKey {
+			names = append(names, strings.TrimPrefix(key+"."+tag, "."))
+		}
 	}
 	return append(names, keyNames()...)
 }

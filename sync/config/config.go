@@ -51,6 +51,15 @@ type Config struct {
 	MaxBodySize            Size           `mapstructure:"maxBodySize"`
 	ClientBodyTimeout      Duration       `mapstructure:"clientBodyTimeout"`
 
+	HTTP              HTTP            `mapstructure:"http"`
+	Headers           Headers         `mapstructure:"headers"`
+	TLS               TLS             `mapstructure:"tls"`
+	Gzip              Compression     `mapstructure:"gzip"`
+	Brotli            Compression     `mapstructure:"brotli"`
+	Block             Block           `mapstructure:"block"`
+	UpstreamKeepAlive KeepAlive       `mapstructure:"upstreamKeepAlive"`
+	IngressDefaults   IngressDefaults `mapstructure:"ingressDefaults"`
+
 	GlobalAuth          GlobalAuth `mapstructure:"globalAuth"`
 	NoAuthLocations     []string   `mapstructure:"noAuthLocations"`
 	LimitReqStatusCode  int        `mapstructure:"limitReqStatusCode"`
@@ -82,6 +91,9 @@ type Config struct {
 	RuntimeDir string    `mapstructure:"runtimeDir"`
 	Log        Log       `mapstructure:"log"`
 	Reconcile  Reconcile `mapstructure:"reconcile"`
+
+	// Written lists the keys that were set, even to their defaults. Load fills it only where a ConfigMap could set them, too.
+	Written []string `mapstructure:"-"`
 }
 
 // Listeners are the addresses that the proxy accepts on; no address stands in both lists.
@@ -91,6 +103,8 @@ type Listeners struct {
 	HTTP2 bool             `mapstructure:"http2"`
 	HTTP3 bool             `mapstructure:"http3"`
 	H2C   bool             `mapstructure:"h2c"`
+
+	ProxyProtocol bool `mapstructure:"proxyProtocol"`
 }
 
 // ProxyMode says who runs nginx.
@@ -158,6 +172,7 @@ type Upstreams struct {
 	NextUpstreamTries   int      `mapstructure:"nextUpstreamTries"`
 	NextUpstreamTimeout Duration `mapstructure:"nextUpstreamTimeout"`
 	RetryBudget         string   `mapstructure:"retryBudget"`
+	RetryNonIdempotent  bool     `mapstructure:"retryNonIdempotent"`
 
 	Eject         bool     `mapstructure:"eject"`
 	EjectFailures int      `mapstructure:"ejectFailures"`
@@ -211,6 +226,11 @@ const (
 type AccessLog struct {
 	Path   string          `mapstructure:"path"`
 	Format AccessLogFormat `mapstructure:"format"`
+
+	Template string   `mapstructure:"template"`
+	Escape   string   `mapstructure:"escape"`
+	Skip     []string `mapstructure:"skip"`
+	Disabled bool     `mapstructure:"disabled"`
 }
 
 // LogLevel is the least severe level that is written.
@@ -265,7 +285,9 @@ func (h Host) defaults() Config {
 }
 
 // Default gives the configuration of an empty file. It has no source: Load asks for one.
-func Default() Config {
+func Default() Config { return withHTTPDefaults(generalDefaults()) }
+
+func generalDefaults() Config {
 	return Config{
 		AllowApply:        true,
 		IngressClass:      "headgate",
@@ -297,7 +319,7 @@ func Default() Config {
 		Status:       Status{Enabled: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status"},
 		Metrics:      Metrics{Listen: "127.0.0.1:9790", Requests: true},
 		Dashboard:    Dashboard{Listen: "127.0.0.1:9792"},
-		AccessLog:    AccessLog{Format: Combined},
+		AccessLog:    AccessLog{Format: Combined, Escape: "default"},
 		Tracing:      defaultTracing(),
 		HealthChecks: HealthChecks{Concurrency: 512},
 		LossGuard: LossGuard{

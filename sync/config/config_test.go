@@ -236,7 +236,7 @@ func TestBadValues(t *testing.T) {
 		{"reconcile: {window: 2s, maxDelay: 5s}", "F:1: reconcile.window: 2s is out of range: write a value from 1ms to 1s"},
 		{"reconcile: {window: 0s}", "F:1: reconcile.window: 0s is out of range: write a value from 1ms to 1s"},
 		{"reconcile: {maxDelay: 1ms}", "F:1: reconcile.maxDelay: 1ms is out of range: write a value from 20ms to 10s"},
-		{"sslRedirect: 1\nhttp: x", "F:1: sslRedirect: \"1\" where true or false is expected\nF:2: http: unknown key: write listeners.http"},
+		{"sslRedirect: 1\nhttps: x", "F:1: sslRedirect: \"1\" where true or false is expected\nF:2: https: unknown key: write listeners.https"},
 	} {
 		t.Run(c.yaml, func(t *testing.T) {
 			file := write(t, c.yaml)
@@ -353,7 +353,9 @@ func TestKeys(t *testing.T) {
 				walk(f.Type, name+".")
 				continue
 			}
-			fields = append(fields, name)
+			if name != prefix+notAKey {
+				fields = append(fields, name)
+			}
 		}
 	}
 	walk(reflect.TypeFor[Config](), "")

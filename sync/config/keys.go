@@ -1,5 +1,7 @@
 package config
 
+import "slices"
+
 // Key describes one key of the configuration for people: the reference page, hints, --set and the flags.
 type Key struct {
 	Name    string // "proxy.mode"
@@ -23,6 +25,11 @@ const (
 
 // Keys lists every key in the order of the reference page. A test holds it equal to the fields of Config.
 func Keys() []Key {
+	keys := generalKeys()
+	return slices.Insert(keys, slices.IndexFunc(keys, func(k Key) bool { return k.Name == "globalAuth.url" }), httpKeys()...)
+}
+
+func generalKeys() []Key {
 	return []Key{
 		{"kubeconfig", "path of a file", "Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone is needed.", "/etc/headgate/kubeconfig", ByRestart},
 		{"manifests", "list of folders", "Folders of Kubernetes objects in YAML or JSON, watched. A relative path starts at the working directory.", "[/etc/headgate/manifests]", ByRestart},
@@ -42,6 +49,7 @@ func Keys() []Key {
 		{"listeners.http2", "true or false", "Offer HTTP/2 on the https listeners.", "", ByReload},
 		{"listeners.http3", "true or false", "Offer HTTP/3 on the https listeners, over UDP on the same ports: firewalls must allow it. Needs OpenResty 1.27.1 or newer, or an nginx built with HTTP/3; any other proxy serves HTTP/1.1 and HTTP/2 only, and headgate check warns.", "", ByReload},
 		{"listeners.h2c", "true or false", "Also accept HTTP/2 without TLS on the http listeners, from clients that begin with it, such as gRPC clients. Needs nginx 1.25.1 or OpenResty 1.25.3; an older proxy serves HTTP/1.1 only, and headgate check warns.", "", ByReload},
+		{"listeners.proxyProtocol", "true or false", "Expect a header of the PROXY protocol (version 1 or 2) on every TCP connection to these listeners. It names the client only if the connection comes from trustedProxies. Destination port 443 counts as https.", "", ByReload},
 		{"proxy.mode", "external, managed", "external: systemd runs the proxy (headgate-proxy.service). managed: the daemon starts and supervises it, for development and tests.", "", ByRestart},
 		{"proxy.stopWithDaemon", "true or false", "managed only: stop the proxy when the daemon stops. Otherwise the proxy keeps serving, and the next daemon takes it over.", "", ByRestart},
 		{"proxy.binary", "absolute path", "The nginx or OpenResty to run. Empty: OpenResty if it is installed, else nginx. If the other one is installed later, the running one is kept until the next boot. A change also needs a restart of headgate-proxy.", "/usr/sbin/nginx", ByRestart},
@@ -53,7 +61,7 @@ func Keys() []Key {
 		{"proxy.workerConnections", "64–1048576", "Maximum connections of one worker, to clients and upstreams together.", "", ByReload},
 		{"proxy.stateMemory", "1MiB–16GiB", "Shared memory for the pushed state (routes, endpoints, certificates). 10,000 hosts with 50,000 routes take about 10MiB. It grows automatically when the state needs more, and returns to this size when the proxy is restarted.", "", ByReload},
 		{"proxy.bodySpace", "1MiB–1024GiB", "Disk space in stateDir for request bodies that are incomplete or wait for a backend. A body that does not fit gets 507; other requests are served. A host that uses half of the space leaves the rest to others. Bodies up to 64 KiB are never refused. A body of unknown length counts as 1 MiB at first, and then as it grows. No further large body is accepted while less than a twentieth of the disk is free; with metrics.requests off, that may be the only bound on the sum.", "", ByReload},
-		{"trustedProxies", "list of CIDRs", "Networks whose X-Forwarded-* headers are trusted if useForwardedHeaders is on. An empty list trusts nobody.", "[10.0.0.0/8]", ByReload},
+		{"trustedProxies", "list of CIDRs", "Networks whose X-Forwarded-* headers are trusted if useForwardedHeaders is on, and whose PROXY headers are trusted with listeners.proxyProtocol. An empty list trusts nobody.", "[10.0.0.0/8]", ByReload},
 		{"useForwardedHeaders", "true or false", "Trust the X-Forwarded-* headers of trustedProxies.", "", ByReload},
 		{"allowedResponseHeaders", "list of header names", "Headers that the annotation custom-headers may set. Paths that ask for another one answer 503.", "[X-Frame-Options, Content-Security-Policy]", ByReload},
 		{"sharedConfigMaps", "list of namespace/name", "ConfigMaps that annotations of every namespace may name. Others can be named only from their own namespace.", "[edge/security-headers]", ByReload},
@@ -78,6 +86,7 @@ func Keys() []Key {
 		{"globalAuth.cacheKey", "text with variables", "As the annotation auth-cache-key, for globalAuth.url.", "$http_authorization", ByReload},
 		{"globalAuth.cacheDuration", "statuses and times", "As the annotation auth-cache-duration, for globalAuth.url.", "200 202 401 5m", ByReload},
 		{"globalAuth.alwaysSetCookie", "true or false", "As the annotation auth-always-set-cookie, for globalAuth.url.", "", ByReload},
+		{"globalAuth.snippet", "proxy_set_header directives", "As the annotation auth-snippet, for globalAuth.url.", "", ByReload},
 		{"noAuthLocations", "list of path prefixes", "Rules whose path begins with one of these need no authentication (auth-url, auth-type, globalAuth). The path of the rule counts, not that of the request.", "", ByReload},
 		{"limitReqStatusCode", "400–599", "Status for requests over limit-rps or limit-rpm.", "", ByReload},
 		{"limitConnStatusCode", "400–599", "Status for requests over limit-connections.", "", ByReload},
@@ -102,6 +111,7 @@ func Keys() []Key {
 		{"upstreams.nextUpstreamTries", "0–100", "Maximum number of peers that a request is sent to; 0 means all (proxy-next-upstream-tries).", "", ByReload},
 		{"upstreams.nextUpstreamTimeout", "0s–1h", "How long after its start a request may still be sent to another peer; 0s means no limit (proxy-next-upstream-timeout).", "", ByReload},
 		{"upstreams.retryBudget", "1%–100%, or off", "Maximum number of retries per hundred requests to an upstream; a few per second are always allowed. A Service can override it (headgate.io/retry-budget).", "", ByReload},
+		{"upstreams.retryNonIdempotent", "true or false", "Add non_idempotent to upstreams.nextUpstream: POST, LOCK and PATCH may reach two peers.", "", ByReload},
 		{"upstreams.eject", "true or false", "Passive health checks: a peer that fails several times in a row gets no requests for a while. A Service can override this (headgate.io/eject) and the next three keys.", "", ByReload},
 		{"upstreams.ejectFailures", "1–1000", "Number of failures in a row after which a peer is ejected.", "", ByReload},
 		{"upstreams.ejectTime", "100ms–1h", "Length of the first ejection of a peer; each further one is twice as long.", "", ByReload},
@@ -127,8 +137,12 @@ func Keys() []Key {
 		{"lossGuard.maxAge", "0s, or 1m–8760h", "Maximum age of the last successful reading of the source. An older state is still served, but headgate status reports that it is too old. 0s: any age.", "", ByReload},
 		{"metrics.listen", "loopback address:port", "Prometheus metrics, read-only, under /metrics; \"\" turns them off.", "", ByRestart},
 		{"metrics.requests", "true or false", "Count requests by host, Ingress, service, method and status, with their times (headgate_proxy_…). This costs the proxy about 4 % of CPU per request. Nothing is counted if metrics.listen is empty.", "", ByReload},
-		{"accessLog.path", "absolute path", "File of the access log, in an existing folder; empty: no access log. It never contains queries, cookies or credentials. The proxy reopens it on SIGUSR1.", "/var/log/headgate/access.log", ByReload},
+		{"accessLog.path", "absolute path", "File of the access log, in an existing folder; empty: no access log. In the built-in formats it never contains queries, cookies or credentials. The proxy reopens it on SIGUSR1.", "/var/log/headgate/access.log", ByReload},
 		{"accessLog.format", "combined, json", "combined: the default format of ingress-nginx, without queries. json: one object per line.", "", ByReload},
+		{"accessLog.template", "text with variables", "A format of your own, in place of accessLog.format, with these [variables](ingress-nginx-compatibility.md#variables). $request and $request_uri contain the query.", "$remote_addr $host $status $request_time", ByReload},
+		{"accessLog.escape", "default, json, none", "How the values in accessLog.template are escaped.", "", ByReload},
+		{"accessLog.skip", "list of patterns", "Request targets that are not logged, written like block.userAgents.", "[/healthz]", ByReload},
+		{"accessLog.disabled", "true or false", "Write no access log although accessLog.path is set.", "", ByReload},
 		{"tracing.endpoint", "http or https URL", "OTLP/HTTP receiver of the spans; a URL without a path gets /v1/traces. Empty: nothing is traced.", "http://127.0.0.1:4318", ByReload},
 		{"tracing.headersFile", "absolute path", "File with headers for the receiver, such as credentials: one 'Name: value' per line. It is read for each export.", "/etc/headgate/otlp-headers", ByReload},
 		{"tracing.caFile", "absolute path", "PEM file with the authorities that verify an https receiver; empty: those of the system.", "/etc/headgate/otlp-ca.pem", ByReload},

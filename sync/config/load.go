@@ -63,6 +63,9 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	if err := join(append(errs, unrelated(later, errs)...)); err != nil {
 		return Config{}, err
 	}
+	if c.Compat.IngressNginx.ConfigMap != "" {
+		c.Written = l.written()
+	}
 	return c, nil
 }
 

@@ -80,6 +80,7 @@ func validate(c *Config) []*FieldError {
 	v.listeners(&c.Listeners)
 	v.proxy(&c.Proxy)
 	v.http(c)
+	v.listenerSettings(c)
 	v.access(c)
 	v.publish(&c.Publish)
 	v.upstreams(&c.Upstreams)

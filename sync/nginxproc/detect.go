@@ -115,7 +115,8 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 		return Installation{}, err
 	}
 	inst.Version, inst.OpenResty, inst.Features = b.version, b.openResty, b.features()
-	inst.Features.ModSecurity, inst.Features.CoreRules = s.modSecurity(b), s.coreRules()
+	inst.Features.ModSecurity, inst.Features.CoreRules = s.optionalModule(b, "ngx_http_modsecurity_module.so"), s.coreRules()
+	inst.Features.Brotli = s.optionalModule(b, "ngx_http_brotli_filter_module.so")
 	var errs []error
 	if !atLeast(b.version, oldest) {
 		errs = append(errs, fmt.Errorf("version %s is too old: install nginx %s or newer, as Debian 12 and Ubuntu 24.04 have it, or OpenResty 1.21.4 or newer", b.version, oldest))

@@ -16,6 +16,8 @@ type Features struct {
 	HTTP3 bool
 	// NoThreads: it was built without thread pools, which is the default of a build from source.
 	NoThreads bool
+	// Brotli is the file of that module, or "".
+	Brotli string
 	// ModSecurity is the file of that module. CoreRules are patterns for the files of the OWASP Core Rule Set, in their order and
 	// separated by ":". Each is "" if it is not installed.
 	ModSecurity, CoreRules string
@@ -23,6 +25,9 @@ type Features struct {
 
 // NeededForHTTP3 completes "HTTP/3 needs …".
 const NeededForHTTP3 = "OpenResty 1.27.1 or newer, or nginx 1.25.3 or newer that was built with http_v3_module (nginx -V shows it)"
+
+// NeededForBrotli completes "Brotli needs …".
+const NeededForBrotli = "the package libnginx-mod-http-brotli-filter, and then a restart of headgate"
 
 // NeededForH2C is what can speak HTTP/1.1 and HTTP/2 on one port without TLS.
 const NeededForH2C = "nginx 1.25.1 or newer, or OpenResty 1.25.3 or newer"

@@ -6,10 +6,9 @@ import (
 	"strings"
 )
 
-// modSecurity finds the module among those of the configuration, or in the binary's own folder: one that was built for another
+// optionalModule finds a module among those of the configuration, or in the binary's own folder: one that was built for another
 // nginx would not load.
-func (s Search) modSecurity(b build) string {
-	const name = "ngx_http_modsecurity_module.so"
+func (s Search) optionalModule(b build, name string) string {
 	if at := slices.IndexFunc(s.Modules, func(file string) bool { return filepath.Base(file) == name }); at >= 0 {
 		return s.Modules[at]
 	}

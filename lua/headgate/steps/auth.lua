@@ -5,6 +5,7 @@ local semaphore = require "ngx.semaphore"
 local basic = require "headgate.auth.basic"
 local digest = require "headgate.auth.digest"
 local external = require "headgate.auth.external"
+local forwarding = require "headgate.forwarding"
 local hasher = require "headgate.auth.hasher"
 local random = require "headgate.random"
 
@@ -112,6 +113,10 @@ function _M.new(env)
         local rule, values = conf.external, r.auth and r.auth.copied or NONE
         for _, name in ipairs(rule and rule.dashed or NONE) do
             ngx.req.clear_header(name)
+        end
+        if rule and env.config.odd_headers then
+            rule.reserved = rule.reserved or forwarding.reserved(rule.dashed)
+            forwarding.clear_lookalikes(ngx.req, rule.reserved)
         end
         for i, value in ipairs(values) do
             if value ~= "" then

@@ -1,0 +1,59 @@
+package annotations
+
+import (
+	"net/netip"
+
+	"headgate/gateway/model"
+)
+
+// Defaults are the administrator's values for annotations that an Ingress does not have, or whose wrong value means the default.
+type Defaults struct {
+	// Values are written as in annotations, by name. Each passed Check.
+	Values map[string]string `json:",omitempty"`
+	// Allow and Deny stand for allowlist-source-range and denylist-source-range.
+	Allow, Deny []netip.Prefix `json:",omitempty"`
+}
+
+// Check says what is wrong with a value for the annotation of that name, which must be one of All.
+func Check(name, value string) error {
+	return NewReader("").known[name].Parse(value, &Values{})
+}
+
+// preset is what a Reader begins each object with. The lists are shared, because they may be long.
+type preset struct {
+	values  map[string]string
+	ranges  *SourceRanges
+	clients *model.Clients
+}
+
+// WithDefaults returns a Reader that lays the annotations of each object over d.
+func (r *Reader) WithDefaults(d Defaults) *Reader {
+	next := *r
+	next.preset = preset{values: d.Values}
+	if len(d.Allow)+len(d.Deny) > 0 {
+		ranges := &SourceRanges{Deny: d.Deny}
+		if len(d.Allow) > 0 {
+			ranges.Whitelist = d.Allow // the weaker of the two names, so that either replaces it
+		}
+		next.preset.ranges, next.preset.clients = ranges, ranges.Clients()
+	}
+	return &next
+}
+
+func (r *Reader) defaults() Values {
+	values := Values{SourceRanges: r.preset.ranges}
+	for name, value := range r.preset.values {
+		if a, known := r.known[name]; known {
+			_ = a.Parse(value, &values) // it passed Check
+		}
+	}
+	return values
+}
+
+// Clients is v.SourceRanges.Clients, computed only once for the default lists.
+func (r *Reader) Clients(v *Values) *model.Clients {
+	if v.SourceRanges == r.preset.ranges {
+		return r.preset.clients
+	}
+	return v.SourceRanges.Clients()
+}

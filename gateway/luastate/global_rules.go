@@ -1,0 +1,65 @@
+package luastate
+
+import (
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// The fields of the settings that global_rules.lua and certificate.lua read.
+const (
+	fieldAdmitted      = "admitted"
+	fieldUserAgents    = "userAgents"
+	fieldReferers      = "referers"
+	fieldUnlogged      = "unlogged"
+	fieldSetHeaders    = "setHeaders"
+	fieldHiddenHeaders = "hiddenHeaders"
+	fieldRejectUnknown = "rejectUnknown"
+)
+
+func encodeGlobalRules(j *jsonWriter, r *model.GlobalRules) {
+	if r == nil {
+		return
+	}
+	if r.Clients != nil {
+		j.field(fieldAdmitted)
+		j.buf = append(j.buf, clientsObject(r.Clients).Body...)
+	}
+	textsUnlessEmpty(j, fieldUserAgents, r.UserAgents)
+	textsUnlessEmpty(j, fieldReferers, r.Referers)
+	textsUnlessEmpty(j, fieldUnlogged, r.Unlogged)
+	textsUnlessEmpty(j, fieldHiddenHeaders, r.HiddenHeaders)
+	var lines []string
+	for _, h := range r.ResponseHeaders {
+		lines = append(lines, h.Name+": "+string(h.Value))
+	}
+	textsUnlessEmpty(j, fieldSetHeaders, lines)
+	if r.RejectUnknownNames {
+		j.yes(fieldRejectUnknown)
+	}
+}
+
+func textsUnlessEmpty[T ~string](j *jsonWriter, name string, list []T) {
+	if len(list) > 0 {
+		j.field(name).array(len(list), func(i int) { j.text(string(list[i])) })
+	}
+}
+
+func describeGlobalRules(w settingList, f fields) settingList {
+	blocked := ""
+	if admitted := read[fields](f, fieldAdmitted); admitted != nil {
+		list := describeClients(Hash(f[fieldAdmitted]), admitted)[0]
+		if blocked = list.Value; list.Name != "denylist-source-range" {
+			blocked = "all but " + blocked
+		}
+	}
+	w = w.add("block.cidrs", blocked, "")
+	for _, list := range [][2]string{
+		{"block.userAgents", fieldUserAgents}, {"block.referers", fieldReferers}, {"accessLog.skip", fieldUnlogged},
+		{"headers.response", fieldSetHeaders}, {"headers.hide", fieldHiddenHeaders},
+	} {
+		w = w.add(list[0], strings.Join(read[[]string](f, list[1]), ", "), "")
+	}
+	return w.add("tls.rejectUnknownNames", strconv.FormatBool(read[bool](f, fieldRejectUnknown)), "false")
+}

@@ -1,0 +1,97 @@
+package model
+
+import (
+	"errors"
+	"regexp"
+	"time"
+)
+
+// HTTPSettings are the native settings of all HTTP listeners. A change costs a reload.
+type HTTPSettings struct {
+	HeaderBufferBytes, LargeHeaderBufferBytes int64
+	LargeHeaderBuffers                        int
+	HeaderTimeout                             time.Duration
+	KeepAliveTimeout                          time.Duration
+	KeepAliveRequests, MaxConcurrentStreams   int
+	// Underscores and InvalidHeaders pass on request headers with such names, which nginx drops by default.
+	Underscores, InvalidHeaders bool
+	// ServerTokens shows the version of nginx; PeerServerHeader passes on the Server header of peers.
+	ServerTokens, PeerServerHeader bool
+	// RealIP takes the client's address from ClientHeader of Settings.TrustedProxies, and believes nothing else of them.
+	RealIP       bool
+	ClientHeader string
+	// FullForwardedFor appends to the X-Forwarded-For of trusted proxies instead of replacing it.
+	FullForwardedFor bool
+	// NoRequestID sends peers only the X-Request-ID of the client.
+	NoRequestID    bool
+	RequestHeaders []FormatHeader
+	// LogFormat replaces the built-in formats of the access log; LogEscape is "default", "json" or "none".
+	LogFormat    Format
+	LogEscape    string
+	TLS          TLSSettings
+	Gzip, Brotli Compression
+	Pool         PoolSettings
+}
+
+// TLSSettings apply to the handshakes of all clients.
+type TLSSettings struct {
+	Protocols       []string
+	Ciphers, Curves string
+	// SessionCacheBytes is 0 if sessions are not cached.
+	SessionCacheBytes, BufferBytes int64
+	SessionTimeout                 time.Duration
+	SessionTickets                 bool
+}
+
+// Compression compresses responses of the given media types, and text/html. Level 0 means off.
+type Compression struct {
+	Level    int
+	MinBytes int64
+	Types    []string
+}
+
+// PoolSettings bound the idle connections to peers. With no Connections, none is kept.
+type PoolSettings struct {
+	Connections, Requests int
+	Time, Timeout         time.Duration
+}
+
+// DefaultHTTP returns the defaults of ingress-nginx.
+func DefaultHTTP() *HTTPSettings {
+	return &HTTPSettings{
+		HeaderBufferBytes: 1 << 10, LargeHeaderBufferBytes: 8 << 10, LargeHeaderBuffers: 4, HeaderTimeout: time.Minute,
+		KeepAliveTimeout: 75 * time.Second, KeepAliveRequests: 1000, MaxConcurrentStreams: 128,
+		ClientHeader: "X-Forwarded-For", LogEscape: "default",
+		TLS: TLSSettings{
+			Protocols: []string{"TLSv1.2", "TLSv1.3"},
+			Ciphers: "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384:" +
+				"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384",
+			Curves: "auto", SessionCacheBytes: 10 << 20, BufferBytes: 4 << 10, SessionTimeout: 10 * time.Minute,
+		},
+		Pool: PoolSettings{Connections: 320, Requests: 10000, Time: time.Hour, Timeout: time.Minute},
+	}
+}
+
+// nginx cannot hash longer media types with its default bucket size.
+const maxMediaTypeBytes = 46
+
+var (
+	mediaType = regexp.MustCompile(`^(\*|[\w.+-]+/[\w.+*-]+)$`)
+	curveList = regexp.MustCompile(`^[\w-]{1,40}(:[\w-]{1,40}){0,20}$`)
+)
+
+// CheckMediaType accepts an entry of Compression.Types.
+func CheckMediaType(text string) error {
+	if len(text) > maxMediaTypeBytes || !mediaType.MatchString(text) {
+		return errors.New("not a media type of at most 46 characters; write one such as application/json, or * for all")
+	}
+	return nil
+}
+
+// CheckCurves accepts TLSSettings.Curves. Only nginx can tell whether OpenSSL knows the names.
+func CheckCurves(text string) error {
+	if !curveList.MatchString(text) {
+		return errors.New("not a list of curves; write auto, or names with \":\" between them, such as X25519:prime256v1")
+	}
+	return nil
+}

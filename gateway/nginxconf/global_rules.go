@@ -1,0 +1,103 @@
+package nginxconf
+
+import (
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// ruleSwitches tells Lua what to run before the router (global_rules.lua).
+func (c conf) ruleSwitches(w *writer) {
+	if c.settings.Rules.SeesRequests() {
+		w.lines("request_rules = true,")
+	}
+	if c.http.Underscores || c.http.InvalidHeaders {
+		w.lines("odd_headers = true,")
+	}
+	if c.formatsUse(model.RouteVariable) {
+		w.lines("route_variables = true,")
+	}
+}
+
+// headerFilter writes the phase that sees the headers of responses, if anything needs it. last are the calls of the location itself.
+func (c conf) headerFilter(w *writer, last literal) {
+	var calls literal
+	if c.settings.StrictAnswers {
+		calls += "headgate.check_answer() "
+	}
+	if c.settings.Rules.SeesResponses() {
+		calls += "headgate.set_headers() "
+	}
+	if calls += last; calls != "" {
+		w.lines("header_filter_by_lua_block { " + calls + "}")
+	}
+}
+
+// formatsUse reports whether a format has a variable whose name begins with prefix.
+func (c conf) formatsUse(prefix string) bool {
+	uses := func(h model.FormatHeader) bool { return h.Value.Uses(prefix) }
+	return c.hasAccessLog && c.http.LogFormat.Uses(prefix) || slices.ContainsFunc(c.http.RequestHeaders, uses) ||
+		c.settings.Rules != nil && slices.ContainsFunc(c.settings.Rules.ResponseHeaders, uses)
+}
+
+// formatVariables declares the variables that only formats need.
+func (c conf) formatVariables(w *writer) {
+	if c.formatsUse(model.RouteVariable) {
+		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
+			w.lines(`map "" $` + model.RouteVariable + part + ` { default ""; }`)
+		}
+	}
+	declare := func(head, variable, body literal) {
+		if c.formatsUse(string(variable) + "}") {
+			w.lines(head + " $" + variable + " { " + body + " }")
+		}
+	}
+	declare(`map ""`, "headgate_empty", `default "";`)
+	declare("geo", "headgate_dollar", `default "$";`)
+	declare("map $http_traceparent", "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
+	declare("map $http_traceparent", "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
+	if !c.trusts() {
+		declare(`map ""`, "headgate_best_host", "default $headgate_host;")
+		declare(`map ""`, "headgate_scheme", "default $scheme;")
+		declare(`map ""`, "headgate_port", "default $server_port;")
+	}
+	if !c.appendsForwardedFor() {
+		declare(`map ""`, "headgate_forwarded_for", "default $remote_addr;")
+	}
+}
+
+// customFormat writes the administrator's format in pieces, because nginx reads no word of more than 4 KiB.
+func (c conf) customFormat(w *writer) {
+	const most = 1000
+	values := []value{join{literal("escape="), name(c.http.LogEscape)}}
+	for rest := string(c.http.LogFormat); rest != ""; {
+		end := min(len(rest), most)
+		if variable := strings.LastIndexByte(rest[:end], '$'); end < len(rest) && variable > 0 {
+			end = variable
+		}
+		values, rest = append(values, quoted(rest[:end])), rest[end:]
+	}
+	w.directive("log_format headgate", values...)
+}
+
+// withGlobalHeaders lays the administrator's request headers over headgate's own.
+func (c conf) withGlobalHeaders(headers []header) []header {
+	set := func(n name, v value) {
+		if at := slices.IndexFunc(headers, func(h header) bool { return strings.EqualFold(string(h.name), string(n)) }); at >= 0 {
+			headers[at].value = v
+		} else {
+			headers = append(headers, header{n, v})
+		}
+	}
+	if c.appendsForwardedFor() {
+		set("X-Forwarded-For", literal("$headgate_forwarded_for"))
+	}
+	if c.http.NoRequestID {
+		set("X-Request-ID", literal("$http_x_request_id"))
+	}
+	for _, h := range c.http.RequestHeaders {
+		set(name(h.Name), quoted(h.Value))
+	}
+	return headers
+}

@@ -1,0 +1,142 @@
+package nginxconf
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// checkHTTP checks again every text of the settings that is written without quotes.
+func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
+	c.http = cmp.Or(s, model.DefaultHTTP())
+	h := c.http
+	_, err := model.ParseCiphers(h.TLS.Ciphers)
+	errs := []error{err, model.CheckCurves(h.TLS.Curves)}
+	names := append([]string{h.ClientHeader, h.LogEscape}, h.TLS.Protocols...)
+	for _, header := range h.RequestHeaders {
+		names = append(names, header.Name)
+	}
+	for _, n := range names {
+		_, err := parseName(n)
+		errs = append(errs, err)
+	}
+	for _, t := range slices.Concat(h.Gzip.Types, h.Brotli.Types) {
+		errs = append(errs, model.CheckMediaType(t))
+	}
+	if h.Brotli.Level > 0 && brotli != "" {
+		module, err := parsePath(brotli)
+		errs, c.brotli = append(errs, err), true
+		if !slices.Contains(c.modules, module) {
+			c.modules = append(c.modules, module)
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("HTTP settings: %w", err)
+	}
+	return nil
+}
+
+// inBytes writes a size in the largest unit that divides it.
+func inBytes(n int64) value {
+	switch {
+	case n > 0 && n%(1<<20) == 0:
+		return join{number(n >> 20), literal("m")}
+	case n > 0 && n%(1<<10) == 0:
+		return join{number(n >> 10), literal("k")}
+	}
+	return number(n)
+}
+
+// inTime writes a duration, rounded up to seconds.
+func inTime(d time.Duration) value {
+	switch {
+	case d >= time.Hour && d%time.Hour == 0:
+		return join{number(d / time.Hour), literal("h")}
+	case d > time.Minute && d%time.Minute == 0:
+		return join{number(d / time.Minute), literal("m")}
+	}
+	return join{seconds(d + time.Second - 1), literal("s")}
+}
+
+func asNames(checked []string) []value {
+	values := make([]value, len(checked))
+	for i, text := range checked {
+		values[i] = name(text)
+	}
+	return values
+}
+
+// clientSettings writes the limits of clients' connections and requests.
+func (c conf) clientSettings(w *writer) {
+	h := c.http
+	w.directive("keepalive_timeout", inTime(h.KeepAliveTimeout))
+	w.directive("keepalive_requests", number(h.KeepAliveRequests))
+	w.directive("client_header_buffer_size", inBytes(h.HeaderBufferBytes))
+	w.directive("client_header_timeout", inTime(h.HeaderTimeout))
+	w.directive("large_client_header_buffers", number(h.LargeHeaderBuffers), inBytes(h.LargeHeaderBufferBytes))
+	w.lines("client_body_buffer_size 8k;")
+	w.directive("http2_max_concurrent_streams", number(h.MaxConcurrentStreams))
+	if h.Underscores {
+		w.lines("underscores_in_headers on;")
+	}
+	if h.InvalidHeaders {
+		w.lines("ignore_invalid_headers off;")
+	}
+	if h.PeerServerHeader {
+		w.lines("proxy_pass_header Server;", "grpc_pass_header Server;")
+	}
+}
+
+func (c conf) globalCompression(w *writer) {
+	write := func(module literal, s model.Compression) {
+		w.lines(module + " on;")
+		w.directive(module+"_comp_level", number(s.Level))
+		w.directive(module+"_min_length", number(s.MinBytes))
+		// nginx always compresses text/html, and warns of duplicates.
+		types := slices.Compact(slices.Sorted(slices.Values(s.Types)))
+		if types = slices.DeleteFunc(types, func(t string) bool { return strings.EqualFold(t, "text/html") }); len(types) > 0 {
+			w.directive(module+"_types", asNames(types)...)
+		}
+	}
+	if c.brotli {
+		write("brotli", c.http.Brotli)
+	}
+	if c.http.Gzip.Level > 0 {
+		write("gzip", c.http.Gzip)
+		w.lines("gzip_proxied any;")
+	}
+	if c.brotli || c.http.Gzip.Level > 0 {
+		w.lines("gzip_vary on;")
+	}
+}
+
+func (c conf) tls(w *writer) {
+	t := c.http.TLS
+	w.directive("ssl_protocols", asNames(t.Protocols)...)
+	w.lines("ssl_prefer_server_ciphers on;")
+	w.directive("ssl_ciphers", name(t.Ciphers))
+	w.directive("ssl_ecdh_curve", name(t.Curves))
+	if t.SessionCacheBytes > 0 {
+		// A new name empties the cache. A resumed session would keep the verdict of previous authorities and revocation lists.
+		w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":"), inBytes(t.SessionCacheBytes)})
+	}
+	w.directive("ssl_session_timeout", inTime(t.SessionTimeout))
+	// Hosts that verify clients rely on a default server without tickets (tlsServer.handshake).
+	w.lines(onOff("ssl_session_tickets", t.SessionTickets && c.hostTLS.sessions == ""))
+	w.directive("ssl_buffer_size", inBytes(t.BufferBytes))
+	w.lines("")
+}
+
+func (c conf) keepConnections(w *writer) {
+	if p := c.http.Pool; p.Connections > 0 {
+		w.directive("keepalive", number(p.Connections))
+		w.directive("keepalive_time", inTime(p.Time))
+		w.directive("keepalive_timeout", inTime(p.Timeout))
+		w.directive("keepalive_requests", number(p.Requests))
+	}
+}

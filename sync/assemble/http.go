@@ -1,0 +1,91 @@
+package assemble
+
+import (
+	"time"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+	"headgate/sync/config"
+)
+
+func httpSettings(c config.Config) *model.HTTPSettings {
+	h, t, pool := c.Headers, c.TLS, c.UpstreamKeepAlive
+	if h.OriginalURI {
+		h.Request = append([]string{"X-Original-URI: $request_uri"}, h.Request...)
+	}
+	if !t.SessionCache {
+		t.SessionCacheSize = 0
+	}
+	format, _ := model.ParseLogFormat(c.AccessLog.Template) // config has parsed it
+	return &model.HTTPSettings{
+		HeaderBufferBytes: int64(c.HTTP.HeaderBufferSize), HeaderTimeout: time.Duration(c.HTTP.HeaderTimeout),
+		LargeHeaderBuffers: c.HTTP.LargeHeaderBuffers, LargeHeaderBufferBytes: int64(c.HTTP.LargeHeaderBufferSize),
+		KeepAliveTimeout: time.Duration(c.HTTP.KeepAliveTimeout), KeepAliveRequests: c.HTTP.KeepAliveRequests,
+		MaxConcurrentStreams: c.HTTP.MaxConcurrentStreams,
+
+		Underscores: h.Underscores, InvalidHeaders: !h.IgnoreInvalid, ServerTokens: h.ServerTokens, PeerServerHeader: h.BackendServer,
+		RealIP: h.RealIP, ClientHeader: h.ForwardedFor, FullForwardedFor: h.FullForwardedFor, NoRequestID: !h.GenerateRequestID,
+		RequestHeaders: parseAll(h.Request, model.ParseFormatHeader),
+
+		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(c.Brotli),
+		TLS: model.TLSSettings{
+			Protocols: t.Protocols, Ciphers: t.Ciphers, Curves: t.Curves, BufferBytes: int64(t.BufferSize),
+			SessionCacheBytes: int64(t.SessionCacheSize), SessionTimeout: time.Duration(t.SessionTimeout), SessionTickets: t.SessionTickets,
+		},
+		Pool: model.PoolSettings{Connections: pool.Connections, Requests: pool.Requests, Time: time.Duration(pool.Time), Timeout: time.Duration(pool.Timeout)},
+	}
+}
+
+func compression(c config.Compression) model.Compression {
+	if !c.Enabled {
+		return model.Compression{}
+	}
+	return model.Compression{Level: c.Level, MinBytes: int64(c.MinLength), Types: c.Types}
+}
+
+// globalRules returns nil if there are none.
+func globalRules(c config.Config) *model.GlobalRules {
+	r := &model.GlobalRules{
+		Clients:    model.NewClients(nil, c.Block.CIDRs),
+		UserAgents: parseAll(c.Block.UserAgents, model.ParseTextPattern), Referers: parseAll(c.Block.Referers, model.ParseTextPattern),
+		ResponseHeaders: parseAll(c.Headers.Response, model.ParseFormatHeader), HiddenHeaders: c.Headers.Hide,
+		RejectUnknownNames: c.TLS.RejectUnknownNames,
+	}
+	if accessLog(c) != "" {
+		r.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern)
+	}
+	if !r.SeesRequests() && !r.SeesResponses() && !r.RejectUnknownNames {
+		return nil
+	}
+	return r
+}
+
+func accessLog(c config.Config) string {
+	if c.AccessLog.Disabled {
+		return ""
+	}
+	return c.AccessLog.Path
+}
+
+// parseAll reads a list that config has checked.
+func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
+	var all []T
+	for _, text := range texts {
+		if value, err := parse(text); err == nil {
+			all = append(all, value)
+		}
+	}
+	return all
+}
+
+// defaultProfile has the default buffers, so that an Ingress without annotations needs no profile of its own.
+func defaultProfile(c config.Config) model.Profile {
+	p := profile(c.Upstreams)
+	if values, _ := annotations.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
+		compose.TuneProfile(&p, values.Proxying)
+	}
+	p.RequestUnbuffered = false // the proxy knows streaming profiles by name, and this one has none
+	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
+	return p
+}
