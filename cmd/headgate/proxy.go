@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/assemble"
+	"headgate/sync/compat"
 	"headgate/sync/config"
 	"headgate/sync/luapush"
 	"headgate/sync/nginxproc"
@@ -129,12 +130,15 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	if err := u.proxy.Check(ctx); err == nil {
 		return nil // it lies there already
 	}
+	kept, lost := compat.Load(u.config)
+	u.config = compat.Restore(u.config, kept).Config
+	machine.OpenFiles = assemble.OpenFiles(u.config)
 	cfg := reconcile.Config{
 		Layout: assemble.Layout(u.config, u.paths, machine), Settings: assemble.Settings(u.config),
 		Listeners: assemble.Listeners(u.config), MemoryFile: u.paths.Applied,
 	}
 	conf, known, err := reconcile.LastApplied(cfg)
-	if err == nil {
+	if err = errors.Join(err, lost); err == nil { // without the ConfigMap, its restrictions would be missing
 		err = u.proxy.Install(ctx, conf)
 	}
 	switch {

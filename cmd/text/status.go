@@ -68,6 +68,9 @@ func (p *statusPage) verdict(s admin.Status) {
 func (p *statusPage) source(s admin.Status) {
 	p.line("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
 		word(s.Source.Synced, "synced", "NOT SYNCED"), word(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
+	if c := s.ConfigMap; c != nil {
+		p.line("configmap", "%s changes %s", c.Name, word(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
+	}
 }
 
 // word picks one of two words.

@@ -44,9 +44,12 @@ func (c conf) formatsUse(prefix string) bool {
 // formatVariables declares the variables that only formats need.
 func (c conf) formatVariables(w *writer) {
 	if c.formatsUse(model.RouteVariable) {
+		var all literal
 		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
 			w.lines(`map "" $` + model.RouteVariable + part + ` { default ""; }`)
+			all += "$" + model.RouteVariable + part
 		}
+		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can only set what nginx.conf reads somewhere
 	}
 	declare := func(head, variable, body literal) {
 		if c.formatsUse(string(variable) + "}") {
@@ -55,8 +58,12 @@ func (c conf) formatVariables(w *writer) {
 	}
 	declare(`map ""`, "headgate_empty", `default "";`)
 	declare("geo", "headgate_dollar", `default "$";`)
-	declare("map $http_traceparent", "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
-	declare("map $http_traceparent", "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
+	traceparent := literal("map $http_traceparent")
+	if c.settings.Tracing.Enabled {
+		traceparent = "map $hg_tp"
+	}
+	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
+	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
 	if !c.trusts() {
 		declare(`map ""`, "headgate_best_host", "default $headgate_host;")
 		declare(`map ""`, "headgate_scheme", "default $scheme;")

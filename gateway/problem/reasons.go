@@ -31,6 +31,10 @@ const (
 	InvalidBackend Reason = "InvalidBackend"
 	// InvalidConfigMap: a ConfigMap that an object names is missing, cannot be read, or has a wrong entry.
 	InvalidConfigMap Reason = "InvalidConfigMap"
+	// UnusedSetting: a key of the ConfigMap of ingress-nginx has no effect.
+	UnusedSetting Reason = "UnusedSetting"
+	// OverriddenSetting: headgate.yaml has another value for a key of that ConfigMap, and wins.
+	OverriddenSetting Reason = "OverriddenSetting"
 	// NoRules: an Ingress has neither rules nor a default backend.
 	NoRules Reason = "NoRules"
 	// HostConflict: an older object holds what this one wants to say about a host.

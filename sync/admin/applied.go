@@ -1,8 +1,12 @@
 package admin
 
 import (
+	"bytes"
 	"context"
+	"net/http"
 	"net/url"
+
+	"headgate/sync/socket"
 )
 
 // AskApplied gets the body of the daemon's Answers.Applied: its whole account, or with a pointer that one object. The
@@ -13,6 +17,11 @@ func AskApplied(ctx context.Context, runtimeDir, pointer string) ([]byte, error)
 		what += "?pointer=" + url.QueryEscape(pointer)
 	}
 	return ask(ctx, runtimeDir, get(what), "compares nothing")
+}
+
+// AskEffective sends ConfigMaps to the daemon's Answers.Effective. Errors as those of AskApplied.
+func AskEffective(ctx context.Context, runtimeDir string, configMaps []byte) ([]byte, error) {
+	return ask(ctx, runtimeDir, socket.Question{Method: http.MethodPost, Path: "/v1/applied", Body: bytes.NewReader(configMaps)}, "reads no ConfigMap")
 }
 
 // AskState gets the objects that the daemon wanted last, as luastate.Redacted writes them. Errors as those of AskApplied.

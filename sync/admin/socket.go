@@ -61,6 +61,8 @@ type Answers struct {
 	Status func() Status
 	// Explain answers POST /v1/explain; nil: nothing is explained.
 	Explain http.Handler
+	// Effective answers POST /v1/applied: how the daemon would build with other ConfigMaps; may be nil.
+	Effective http.Handler
 	// Applied answers GET /v1/applied: what `headgate diff` compares with; nil: nothing is compared.
 	Applied http.Handler
 	// Peers answers GET /v1/peers: what `headgate peers` shows; nil: nothing is shown.
@@ -90,6 +92,9 @@ func (a Answers) handler() http.Handler {
 	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normal().Problems) })
 	if a.Explain != nil {
 		mux.Handle("POST /v1/explain", a.Explain)
+	}
+	if a.Effective != nil {
+		mux.Handle("POST /v1/applied", a.Effective)
 	}
 	if a.Applied != nil {
 		mux.Handle("GET /v1/applied", a.Applied)

@@ -30,6 +30,7 @@ type Status struct {
 	Health    Health        `json:"health"`
 	LossGuard LossGuard     `json:"lossGuard"`
 	Reach     reach.Summary `json:"reach,omitzero"`
+	ConfigMap *ConfigMap    `json:"configMap,omitempty"`
 	Tracing   Tracing       `json:"tracing,omitzero"`
 
 	// LastKnownGood reports that what is served comes from the state log alone: no source has been
@@ -55,6 +56,14 @@ type Status struct {
 
 	Problems     []Problem     `json:"problems"`
 	Certificates []Certificate `json:"certificates"`
+}
+
+// ConfigMap is what the ConfigMap of ingress-nginx contributes to the configuration.
+type ConfigMap struct {
+	Name string `json:"name"`
+	// Keys are those of its keys that are in force; Settings are the keys of headgate.yaml that they change.
+	Keys     []string `json:"keys,omitempty"`
+	Settings []string `json:"settings,omitempty"`
 }
 
 // LastKnownGoodState is the state that the proxy loaded from the state log.

@@ -1,12 +1,16 @@
 package assemble
 
 import (
+	"slices"
 	"time"
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/compat"
 	"headgate/sync/config"
+	"headgate/sync/nginxproc"
 )
 
 func httpSettings(c config.Config) *model.HTTPSettings {
@@ -88,4 +92,22 @@ func defaultProfile(c config.Config) model.Profile {
 	p.RequestUnbuffered = false // the proxy knows streaming profiles by name, and this one has none
 	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
 	return p
+}
+
+// WarnOfLacks reports what a ConfigMap asks of a proxy that cannot do it.
+func WarnOfLacks(r *compat.Result, can nginxproc.Features) {
+	if r.Config.Brotli.Enabled && can.Brotli == "" {
+		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
+	}
+}
+
+// WithProblems returns a result that also has the given problems.
+func WithProblems(r *compose.Result, more []problem.Problem) *compose.Result {
+	if len(more) == 0 {
+		return r
+	}
+	out := *r
+	out.Problems = slices.Concat(r.Problems, more)
+	slices.SortFunc(out.Problems, problem.Compare)
+	return &out
 }

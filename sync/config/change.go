@@ -13,7 +13,9 @@ func (c Config) Check() error { return join(validate(&c)) }
 func (c Config) Changes(next Config) []Key {
 	var changed []Key
 	for _, k := range Keys() {
-		if !reflect.DeepEqual(field(&c, k.Name).Interface(), field(&next, k.Name).Interface()) {
+		// Beside a ConfigMap it matters whether a default is written.
+		rewritten := c.Written != nil && next.Written != nil && k.Change == ByReload && contains(c.Written, k.Name) != contains(next.Written, k.Name)
+		if rewritten || !reflect.DeepEqual(field(&c, k.Name).Interface(), field(&next, k.Name).Interface()) {
 			changed = append(changed, k)
 		}
 	}

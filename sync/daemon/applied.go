@@ -30,7 +30,7 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		Config: m.Applied.Config, LuaBuild: m.Applied.LuaBuild, Schema: m.Applied.Schema,
 		StateBytes: m.Applied.StateBytes, MemoryRefused: m.Applied.MemoryRefused,
 		Pointers: m.Applied.Pointers, Bodies: m.Applied.Bodies, Identities: difference.Identities(m.Identities),
-		Options: difference.Options{Options: options}, Layout: f.layout,
+		Options: difference.Options{Options: options}, Layout: f.layout, IngressNginx: d.config.Compat.IngressNginx, Foresee: d.effective,
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
 	}
 	if r := d.loop.Status().Result; r != nil {

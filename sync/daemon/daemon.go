@@ -197,7 +197,7 @@ func (d *daemon) openStateLog() {
 }
 
 func (d *daemon) buildLoop(binary string) {
-	f := d.compose(d.config)
+	f := d.firstInForce()
 	d.inForce.Store(f)
 	d.proxy = nginxproc.New(d.processConfig(binary, f.layout.Sockets()))
 	builder := &loopBuilder{
@@ -273,6 +273,7 @@ func (d *daemon) status() admin.Status {
 	base.Time = time.Now()
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
 	base.Source = d.source.health()
+	base.ConfigMap = d.configMapStatus()
 	base.Reach = d.ways.Summary()
 	base.Tracing = admin.Tracing(d.traces.Stats())
 	reports := assemble.Reports{Loop: d.loop.Status(), Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}

@@ -17,6 +17,7 @@ type inForce struct {
 	config  config.Config
 	options compose.Options
 	layout  nginxconf.Layout
+	compat  fromConfigMap
 }
 
 // compose translates a configuration, and says what is odd about it.
@@ -34,6 +35,9 @@ func (d *daemon) compose(c config.Config) *inForce {
 	if c.UseForwardedHeaders && len(c.TrustedProxies) == 0 {
 		d.log.Warn("useForwardedHeaders is on and trustedProxies is empty: X-Forwarded-* headers are not trusted from any client")
 	}
+	if c.Listeners.ProxyProtocol && len(c.TrustedProxies) == 0 {
+		d.log.Warn("listeners.proxyProtocol is on and trustedProxies is empty: no PROXY header names the client")
+	}
 	return f
 }
 
@@ -42,6 +46,10 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 	c.Builder, c.Layout, c.Settings, c.Listeners = builder, f.layout, f.options.Settings, f.options.Listeners
 	c.Window, c.MaxDelay = time.Duration(f.config.Reconcile.Window), time.Duration(f.config.Reconcile.MaxDelay)
 	builder.reach = assemble.Reach(f.config)
+	builder.compat, c.Adapt = f.compat, d.followConfigMap(f, builder)
+	if f.compat.lost {
+		c.Listeners = nil // a proxy that is started from the state log would lack restrictions
+	}
 	c.Applied = func(p reconcile.Pass) {
 		d.ways.Applied()
 		select {

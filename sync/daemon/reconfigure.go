@@ -26,7 +26,7 @@ func (d *daemon) Compare() (admin.Reconfiguration, error) {
 // reconfiguration sorts the keys that differ from those in force.
 func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
 	r := admin.Reconfiguration{File: d.file}
-	for _, k := range d.inForce.Load().config.Changes(next) {
+	for _, k := range d.inForce.Load().compat.file.Changes(next) {
 		switch k.Change {
 		case config.ByReload:
 			r.Reload = append(r.Reload, k.Name)
@@ -49,12 +49,14 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		return admin.Reconfiguration{}, err
 	}
 	r := d.reconfiguration(next)
-	f := d.compose(d.inForce.Load().config.Reloaded(next))
+	var before, f *inForce
 	err = d.loop.Reconfigure(ctx, func(c *reconcile.Config) {
 		old, ours := c.Builder.(*loopBuilder)
 		if !ours {
 			panic("the loop has a builder that nobody here gave it")
 		}
+		before = d.inForce.Load()
+		f = d.restore(before.compat.file.Reloaded(next), before.compat.Kept)
 		d.configure(c, f, old.renew(f.options))
 	})
 	switch {
@@ -64,6 +66,7 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		d.log.Warn("the configuration is not reloaded", "err", err)
 		return admin.Reconfiguration{}, fmt.Errorf("%s: %w", strings.Join(r.Reload, ", "), err)
 	}
+	d.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
 	d.takeEffect(f)
 	d.keepAccepted()
 	r.Done = true
@@ -73,7 +76,6 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 
 // takeEffect brings f to all others than the loop, which has taken it.
 func (d *daemon) takeEffect(f *inForce) {
-	d.inForce.Store(f)
 	d.configureTokens(f.config.Dashboard.Tokens)
 	d.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))
 	if err := d.source.publish(f.config.Publish); err != nil { // config has parsed the addresses

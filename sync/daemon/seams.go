@@ -23,6 +23,7 @@ type loopBuilder struct {
 	edge       *edgeHosts
 	ways       *podreach.Keeper // nil: nothing is routed or probed
 	reach      reach.Options
+	compat     fromConfigMap
 	observe    func(time.Duration)
 	log        *slog.Logger
 	built      *snapshot.Snapshot
@@ -45,7 +46,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	b.built = s
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()
-	return b.planWays(b.Builder.Build(s, now), s, now)
+	return b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now))
 }
 
 // timedControl tells the metrics how long each acknowledged push took.

@@ -36,11 +36,22 @@ type Account struct{ Namespace, Name string }
 // From takes the options from a configuration. The account is the shipped one.
 func From(c config.Config) Options {
 	return Options{
-		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: c.ConfigMaps(),
+		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
 		Status: c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
 		LoadBalancers: c.LoadBalancer.Enabled(),
 		Account:       Account{Namespace: "headgate-system", Name: "headgate"},
 	}
+}
+
+// namedConfigMaps includes the shared ones where the ConfigMap of ingress-nginx may name them for its headers.
+func namedConfigMaps(c config.Config) []snapshot.Key {
+	keys := c.ConfigMaps()
+	for _, name := range c.SharedConfigMaps {
+		if key, ok := config.ParseKey(name); ok && c.Compat.IngressNginx.ConfigMap != "" && !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
 }
 
 // Rule is one thing that headgate does: the verbs on one resource in one place.
@@ -97,7 +108,7 @@ func Rules(o Options) []Rule {
 	}
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
-			Why:       "A ConfigMap that compat.ingressNginx names.",
+			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
 			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, role: compatRole,
 		})
 	}

@@ -123,9 +123,15 @@ type Config struct {
 	Applied func(Pass)
 	// Forward gets each model before the proxy does; nil: nobody.
 	Forward func(context.Context, *model.Model)
+	// Adapt may be nil.
+	Adapt Adapt
 	// Log may be nil.
 	Log *slog.Logger
 }
+
+// Adapt is called at the start of each pass, for settings that come from the source. It may change what Reconfigure may, and returns
+// the snapshot to build. After an error nothing is applied.
+type Adapt func(context.Context, *Config, *snapshot.Snapshot) (*snapshot.Snapshot, error)
 
 // Pass is a pass that went all the way.
 type Pass struct {

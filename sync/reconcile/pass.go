@@ -60,6 +60,12 @@ func (l *Loop) pass(ctx context.Context) error {
 	if !complete {
 		return nil
 	}
+	if l.cfg.Adapt != nil {
+		var err error
+		if snap, err = l.cfg.Adapt(ctx, &l.cfg, snap); err != nil {
+			return err
+		}
+	}
 	l.now.Synced = true
 	l.now.Passes++
 	changed := false

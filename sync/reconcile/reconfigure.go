@@ -22,7 +22,7 @@ type request struct {
 var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon as that is possible")
 
 // Reconfigure has Run's goroutine change its Config between two passes, and runs a pass with it at once. change gets a
-// copy; it may replace Builder, Layout, Settings, Listeners, Window, MaxDelay and Applied, and nothing else. It is called on
+// copy; it may replace Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and Applied, and nothing else. It is called on
 // Run's goroutine, so that it may use the Builder. Where nginx does not accept what came of it, or does not come up with it,
 // the former Config is in force again, and the error says why. ErrPending and ErrBusy as of Moment.
 func (l *Loop) Reconfigure(ctx context.Context, change func(*Config)) error {

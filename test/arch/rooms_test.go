@@ -93,6 +93,7 @@ func rooms() []room {
 
 		// The configuration, and what the processes are made of.
 		{path: "sync/config", uses: []string{"gateway", "github.com/spf13/viper", "github.com/go-viper/mapstructure/v2", "go.yaml.in/yaml/v3"}},
+		{path: "sync/compat", uses: []string{"gateway", "sync/config", "github.com/google/renameio/v2"}},
 		{path: "sync/account", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/defaultcert", uses: []string{"github.com/google/renameio/v2"}},
 		{path: "sync/lastgood", uses: []string{"gateway", "github.com/google/renameio/v2"}},
@@ -115,9 +116,9 @@ func rooms() []room {
 		{path: "sync/answers/routes", uses: []string{"gateway", "sync/admin", "sync/answers/difference", "sync/assemble", "sync/traffic"}},
 		{path: "sync/answers/certificates", uses: []string{"gateway", "sync/admin", "sync/assemble"}},
 		{path: "sync/answers/changes", uses: []string{"gateway", "sync/answers/difference", "sync/reconcile"}},
-		{path: "sync/answers/difference", uses: []string{"sync/answers/services", "gateway", "sync/admin", "sync/assemble", "sync/config", "sync/lastgood", "sync/luapush", "sync/manifests"}},
+		{path: "sync/answers/difference", uses: []string{"sync/answers/services", "gateway", "sync/admin", "sync/assemble", "sync/compat", "sync/config", "sync/lastgood", "sync/luapush", "sync/manifests"}},
 		{path: "sync/answers/overview", uses: []string{"gateway/shell", "sync/admin", "sync/traffic", "vip/election", "vip/process", "vip/speaker"}},
-		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/account", "sync/admin", "sync/assemble", "sync/config", "sync/defaultcert", "sync/manifests", "sync/nginxproc"}},
+		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/account", "sync/admin", "sync/assemble", "sync/compat", "sync/config", "sync/defaultcert", "sync/manifests", "sync/nginxproc"}},
 		{path: "sync/answers/check", uses: []string{"gateway", "sync", "vip", "k8s.io", "github.com/miekg/dns", "github.com/vishvananda/netlink", "golang.org/x/net", "golang.org/x/sys"}},
 		{path: "sync/answers/bundle", uses: []string{"sync", "vip/process", "k8s.io/client-go/tools/clientcmd", "github.com/vishvananda/netlink", "golang.org/x/sys"}},
 

@@ -19,6 +19,7 @@ import (
 	"unicode"
 
 	"headgate/sync/config"
+	"headgate/sync/nginxproc"
 )
 
 // Verdict is what happened to one look.
@@ -88,9 +89,10 @@ type Subject struct {
 // run collects the lines of one check.
 type run struct {
 	Subject
-	deep  bool // for Doctor
-	area  string
-	lines []Line
+	installed *nginxproc.Installation // once it has accepted the configuration
+	deep      bool                    // for Doctor
+	area      string
+	lines     []Line
 }
 
 // Run checks everything, one area after the other.

@@ -58,6 +58,7 @@ func (r *run) cluster(ctx context.Context, config *rest.Config) {
 		return
 	}
 	r.rights(ctx, clientset)
+	r.configMap(ctx, r.readConfigMaps(ctx, clientset))
 	if r.deep {
 		r.pods(ctx, clientset)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // manifests reads each folder once. What is wrong with an object in itself is reported by `headgate render`.
-func (r *run) manifests(context.Context) {
+func (r *run) manifests(ctx context.Context) {
 	if len(r.Config.Manifests) == 0 {
 		return
 	}
@@ -41,6 +41,7 @@ func (r *run) manifests(context.Context) {
 		r.ok("%s: %d Ingresses, %d Services, %d Secrets", strings.Join(r.Config.Manifests, ", "),
 			len(snapshot.Ingresses), len(snapshot.Services), len(snapshot.Secrets))
 	}
+	r.configMap(ctx, snapshot)
 }
 
 func words(list []string) string {

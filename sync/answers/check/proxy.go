@@ -56,6 +56,7 @@ func (r *run) proxy(ctx context.Context) {
 	var refused *nginxproc.ConfError
 	switch {
 	case err == nil:
+		r.installed = &found
 		r.ok("nginx accepts the configuration that it would start with")
 	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") && strings.Contains(refused.Message, "bind()"):
 		// Whether that is bad depends on who starts nginx: see listeners.

@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/admin"
+	"headgate/sync/config"
 )
 
 // Answer is the daemon's account, as GET /v1/applied sends it.
@@ -49,6 +50,10 @@ type Answer struct {
 	Ways        *reach.Table           `json:"ways,omitempty"`
 	StateDir    string                 `json:"stateDir"`
 	LastGood    string                 `json:"lastGood"` // file
+
+	// IngressNginx names the ConfigMaps that Options depend on, and Foresee gives the Options of other versions of them.
+	IngressNginx config.IngressNginx `json:"ingressNginx,omitzero"`
+	Foresee      Foresee             `json:"-"`
 
 	Problems []admin.Problem `json:"problems"`
 }

@@ -14,7 +14,7 @@ import (
 
 // Ask gets what the daemon that owns runtimeDir has applied.
 func Ask(ctx context.Context, runtimeDir string) (Answer, error) {
-	var answer Answer
+	answer := Answer{Foresee: foreseeBy(runtimeDir)}
 	body, err := admin.AskApplied(ctx, runtimeDir, "")
 	if err != nil {
 		return answer, err

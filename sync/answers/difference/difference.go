@@ -142,6 +142,7 @@ func (c *comparison) note(format string, args ...any) {
 }
 
 func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
+	ofConfigMap := c.useConfigMap(ctx, s)
 	options := c.answer.Options.Options
 	options.ProfileName = nginxconf.ProfileName
 	options.Addresses.ByStatus = false // as it will be once the status is written
@@ -176,7 +177,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 			c.note("the external name %s is not resolved: its peers are not compared", name)
 		}
 	}
-	return result
+	return assemble.WithProblems(result, ofConfigMap)
 }
 
 func (c *comparison) desired(result *compose.Result) (plan.Desired, error) {

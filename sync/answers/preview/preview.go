@@ -17,6 +17,7 @@ import (
 	"headgate/sync/account"
 	"headgate/sync/admin"
 	"headgate/sync/assemble"
+	"headgate/sync/compat"
 	"headgate/sync/config"
 	"headgate/sync/defaultcert"
 	"headgate/sync/manifests"
@@ -81,6 +82,8 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
+	effective := compat.Apply(c, snapshot, compat.Kept{}, nil)
+	c = effective.Config
 	options, here := assemble.Build(c), layout(ctx, c)
 	options.Firewall = assemble.Firewall(c, here)
 	builder := compose.New(options)
@@ -106,7 +109,7 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	for _, host := range result.Model.Hosts {
 		page.routes += len(host.Routes)
 	}
-	for _, problem := range result.Problems {
+	for _, problem := range assemble.WithProblems(result, effective.Problems).Problems {
 		page.Problems = append(page.Problems, assemble.Problem(problem))
 	}
 	return page, nil

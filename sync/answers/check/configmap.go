@@ -1,0 +1,65 @@
+package check
+
+import (
+	"context"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
+	"headgate/sync/compat"
+	"headgate/sync/config"
+)
+
+// configMap reports on the ConfigMap of ingress-nginx, and has nginx try the settings that result from it.
+func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
+	name := r.Config.Compat.IngressNginx.ConfigMap
+	if name == "" {
+		return
+	}
+	defer func(area string) { r.area = area }(r.area)
+	r.area = "configmap"
+	kept, _ := compat.Load(r.Config) // not every user may read it; wrong values are reported either way
+	result := compat.Apply(r.Config, s, kept, compat.VerifyTLS(r.Config.TLS, func(c config.Config) error {
+		if r.installed == nil {
+			return nil
+		}
+		trial := *r
+		trial.Config = c
+		return trial.try(ctx, *r.installed)
+	}))
+	if r.installed != nil {
+		assemble.WarnOfLacks(&result, r.installed.Features)
+	}
+	for _, p := range result.Problems {
+		report := r.fail
+		if p.Warning {
+			report = r.warn
+		}
+		report("edit "+p.Object.String(), "ConfigMap %s: %s", name, p.Message)
+	}
+	r.ok("keys of ConfigMap %s in force: %d", name, len(result.Applied))
+}
+
+// readConfigMaps lists each by name, as the daemon does.
+func (r *run) readConfigMaps(ctx context.Context, client kubernetes.Interface) *snapshot.Snapshot {
+	s := &snapshot.Snapshot{}
+	for range 2 { // the first ones may name others
+		_, wanted := compat.Inputs(r.Config.Compat.IngressNginx, s)
+		for _, key := range slices.DeleteFunc(wanted, func(key snapshot.Key) bool { return s.ConfigMap(key) != nil }) {
+			list, err := client.CoreV1().ConfigMaps(key.Namespace).List(ctx, metav1.ListOptions{
+				FieldSelector: fields.OneTermEqualSelector("metadata.name", key.Name).String(),
+			})
+			if err != nil {
+				s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: err.Error()})
+			} else if len(list.Items) > 0 {
+				s.ConfigMaps = append(s.ConfigMaps, snapshot.FromConfigMap(&list.Items[0]))
+			}
+		}
+		slices.SortFunc(s.ConfigMaps, func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
+	}
+	return s
+}

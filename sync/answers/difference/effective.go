@@ -1,0 +1,87 @@
+package difference
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/admin"
+	"headgate/sync/compat"
+)
+
+// Effective is how the daemon would build and render with another version of the ConfigMap of ingress-nginx.
+type Effective struct {
+	Options  Options           `json:"options"`
+	Layout   nginxconf.Layout  `json:"layout"`
+	Problems []problem.Problem `json:"problems"`
+	// Changed are the keys of the configuration whose values would change.
+	Changed []string `json:"changed"`
+}
+
+// Foresee gives the Effective of compat.Inputs. Only the daemon can, because it knows its file, its proxy and the last good values.
+type Foresee func(context.Context, *snapshot.Snapshot) (Effective, error)
+
+// ServeHTTP answers POST /v1/applied.
+func (f Foresee) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	const mostBytes = 16 << 20
+	var sent struct {
+		ConfigMaps []snapshot.ConfigMap
+		Faults     []snapshot.Fault
+	}
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, mostBytes)).Decode(&sent); err != nil {
+		http.Error(w, "decode the ConfigMaps: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	inputs := &snapshot.Snapshot{Faults: sent.Faults}
+	for i := range sent.ConfigMaps {
+		inputs.ConfigMaps = append(inputs.ConfigMaps, &sent.ConfigMaps[i])
+	}
+	e, err := f(r.Context(), inputs)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(e) // a client that left needs no answer
+}
+
+func foreseeBy(runtimeDir string) Foresee {
+	return func(ctx context.Context, inputs *snapshot.Snapshot) (e Effective, err error) {
+		body, err := json.Marshal(inputs)
+		if err == nil {
+			body, err = admin.AskEffective(ctx, runtimeDir, body)
+		}
+		if err == nil {
+			err = json.Unmarshal(body, &e)
+		}
+		if err != nil {
+			return e, fmt.Errorf("ask the daemon: %w", err)
+		}
+		return e, nil
+	}
+}
+
+// useConfigMap has the comparison build with the ConfigMap in s, and returns the problems of that one.
+func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []problem.Problem {
+	a := &c.answer
+	if a.IngressNginx.ConfigMap == "" || a.Foresee == nil {
+		return nil
+	}
+	inputs, _ := compat.Inputs(a.IngressNginx, s)
+	e, err := a.Foresee(ctx, inputs)
+	if err != nil {
+		c.note("ConfigMap %s is not compared: %v", a.IngressNginx.ConfigMap, err)
+		return nil
+	}
+	e.Options.OwnAddresses, e.Options.APIServers = a.Options.OwnAddresses, a.Options.APIServers
+	a.Options, a.Layout = e.Options, e.Layout
+	if len(e.Changed) > 0 {
+		c.note("ConfigMap %s changes %s", a.IngressNginx.ConfigMap, strings.Join(e.Changed, ", "))
+	}
+	return e.Problems
+}

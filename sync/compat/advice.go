@@ -1,0 +1,99 @@
+package compat
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/nginxsyntax"
+	"headgate/gateway/problem"
+	"headgate/gateway/spelling"
+)
+
+// compare lists the keys that are in force, and reports those that the file overrides with another value.
+func (r *reading) compare() {
+	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
+		key, asked, overridden := r.keys[name], r.file, false
+		_ = key.set(&asked, r.Kept.Values, nobodyChose) // it was checked
+		for _, setting := range key.Settings {
+			if !r.file.Chosen(setting) || asked.Text(setting) == r.file.Text(setting) {
+				continue
+			}
+			overridden = true
+			if mayBeSecret(setting) {
+				r.warn(name, problem.OverriddenSetting, "%s differs from %s in headgate.yaml, which wins; remove one of them", name, setting)
+				continue
+			}
+			r.warn(name, problem.OverriddenSetting, "%s is %s, but %s in headgate.yaml is %s and wins; remove one of them",
+				name, problem.Quote(r.Kept.Values[name]), setting, problem.Quote(r.file.Text(setting)))
+		}
+		if !overridden {
+			r.Applied = append(r.Applied, name)
+		}
+	}
+}
+
+// mayBeSecret reports whether a value may hold a token, and so must not appear in an Event.
+func mayBeSecret(setting string) bool {
+	return setting == "headers.request" || strings.HasPrefix(setting, "globalAuth.") || strings.HasPrefix(setting, "globalSnippets.")
+}
+
+// Warn reports on a key, if it is in force. text follows its name.
+func (r *Result) Warn(key string, reason problem.Reason, text string) {
+	if slices.Contains(r.Applied, key) {
+		r.warn(key, reason, "%s %s", key, text)
+	}
+}
+
+// advise reports keys that are in force, but do something else than their author may expect.
+func (r *reading) advise() {
+	c, values := r.Config, r.Kept.Values
+	say := func(name string, due bool, reason problem.Reason, text string) {
+		if due {
+			r.Warn(name, reason, text)
+		}
+	}
+	_, limited := values[proxyRealIPCIDR]
+	for _, name := range trustingKeys() {
+		say(name, isOn(values[name]) && !limited && !r.file.Chosen("trustedProxies"), problem.DoubtfulInput,
+			"lets every IPv4 client choose its own address, as in ingress-nginx; write the networks of your load balancers into proxy-real-ip-cidr")
+	}
+	say("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
+		"does not change the client's address while the PROXY protocol is on: the address is that of the PROXY header")
+	say(logFormatUpstream, c.AccessLog.Path == "", problem.UnusedSetting, "has no effect because there is no access log; set accessLog.path in headgate.yaml")
+	_, blanked := blankVariables(values[logFormatUpstream])
+	say(logFormatUpstream, len(blanked) > 0, problem.DoubtfulInput,
+		`logs "-" for `+strings.Join(blanked, ", ")+": credentials and bodies are never logged, and there is no GeoIP or OpenTracing module")
+	say("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
+		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into errorBackend in headgate.yaml")
+	say("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting, "has no effect because otlp-collector-host is not set")
+}
+
+func (r *reading) nearest(name string) string {
+	const slip = 2
+	names := slices.Sorted(maps.Keys(r.keys))
+	near := slices.MinFunc(names, func(a, b string) int { return spelling.Distance(name, a) - spelling.Distance(name, b) })
+	if spelling.Distance(name, near) <= slip {
+		return "; did you mean " + near + "?"
+	}
+	return ""
+}
+
+// directivesOf names what is lost with a snippet that has no effect.
+func directivesOf(key, value string) string {
+	if key != "main-snippet" && key != "stream-snippet" {
+		return ""
+	}
+	directives, err := nginxsyntax.Parse(value)
+	if err != nil || len(directives) == 0 {
+		return ""
+	}
+	const most = 10
+	var names []string
+	for _, d := range directives {
+		if name := problem.Quote(d.Name); len(names) < most && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return "; left out: " + strings.Join(names, ", ")
+}

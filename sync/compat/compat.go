@@ -1,0 +1,242 @@
+// Package compat lays the ConfigMap of ingress-nginx under headgate's own configuration. Keys is the only list of its keys: each one
+// sets keys of headgate.yaml, or says why it has no effect. The daemon and every command that needs the effective settings call
+// Apply. The package is pure but for the file of last good values.
+package compat
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+// Result is the effective configuration, and how it came about.
+type Result struct {
+	Config config.Config
+	Kept   Kept
+	// Applied are the keys of the ConfigMap that are in force, sorted.
+	Applied  []string
+	Problems []problem.Problem
+	// Unknown says why the ConfigMap cannot be read, if it never was: restrictions may be missing from Config.
+	Unknown string
+
+	object problem.Object
+}
+
+// Verify says why the proxy would refuse a configuration.
+type Verify func(config.Config) error
+
+// VerifyTLS calls try only for new TLS settings: their names are all that nginx knows better than the configuration's own check.
+func VerifyTLS(accepted config.TLS, try Verify) Verify {
+	return func(c config.Config) error {
+		if c.TLS.Ciphers == accepted.Ciphers && c.TLS.Curves == accepted.Curves {
+			return nil
+		}
+		err := try(c)
+		if err == nil {
+			accepted = c.TLS
+		}
+		return err
+	}
+}
+
+// Apply lays the ConfigMap in s under file. A wrong value is replaced by the one in last, and so is a ConfigMap that is missing or
+// cannot be read. verify may be nil.
+func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
+	name, named := config.ParseKey(file.Compat.IngressNginx.ConfigMap)
+	ports := last.Ports
+	if last.ConfigMap != name.String() {
+		last = Kept{}
+	}
+	r := &reading{file: file, snapshot: s, last: last, keys: keysByName()}
+	r.Config, r.object = file, problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
+	if named {
+		r.read(name, verify)
+	}
+	r.keepPorts(ports)
+	slices.SortFunc(r.Problems, problem.Compare)
+	return r.Result
+}
+
+// Restore gives the configuration that Apply gave, before any source has been read.
+func Restore(file config.Config, kept Kept) Result {
+	r := Apply(file, &snapshot.Snapshot{}, kept, nil)
+	r.Problems, r.Kept.Ports = nil, kept.Ports
+	return r
+}
+
+// Inputs returns a snapshot with only what Apply reads of s, and the names of the ConfigMaps that it looks for, sorted.
+func Inputs(names config.IngressNginx, s *snapshot.Snapshot) (*snapshot.Snapshot, []snapshot.Key) {
+	wanted := config.Config{Compat: config.Compat{IngressNginx: names}}.ConfigMaps()
+	main, _ := config.ParseKey(names.ConfigMap)
+	if found := s.ConfigMap(main); found != nil {
+		for _, key := range []string{addHeaders, proxySetHeaders} {
+			if named, ok := config.ParseKey(strings.TrimSpace(found.Data[key])); ok {
+				wanted = append(wanted, named)
+			}
+		}
+	}
+	slices.SortFunc(wanted, snapshot.Key.Compare)
+	wanted = slices.Compact(wanted)
+	inputs := &snapshot.Snapshot{}
+	for _, key := range wanted {
+		if found := s.ConfigMap(key); found != nil {
+			inputs.ConfigMaps = append(inputs.ConfigMaps, found)
+		}
+	}
+	for _, f := range s.Faults {
+		if f.Kind == "ConfigMap" && f.Key == main && !f.Warning {
+			inputs.Faults = append(inputs.Faults, f)
+		}
+	}
+	return inputs, wanted
+}
+
+// reading is one Apply.
+type reading struct {
+	Result
+	file     config.Config
+	snapshot *snapshot.Snapshot
+	last     Kept
+	keys     map[string]Key
+}
+
+func (r *reading) read(name snapshot.Key, verify Verify) {
+	found := r.snapshot.ConfigMap(name)
+	if found == nil || found.Unreadable != "" {
+		r.without(found)
+	} else {
+		r.object = problem.ObjectOf("ConfigMap", &found.Meta)
+		r.Kept = Kept{ConfigMap: name.String(), Values: map[string]string{}}
+		for _, key := range slices.Sorted(maps.Keys(found.Data)) {
+			r.take(key, strings.TrimSpace(found.Data[key]))
+		}
+		if verify != nil {
+			r.verify(verify)
+		}
+	}
+	r.Config = r.overlay(r.Kept)
+	r.compare()
+	r.advise()
+}
+
+// without goes on with the last good values. placeholder is nil if the source has no such ConfigMap.
+func (r *reading) without(placeholder *snapshot.ConfigMap) {
+	r.Kept = r.last
+	unreadable := ""
+	if inputs, _ := Inputs(r.file.Compat.IngressNginx, r.snapshot); len(inputs.Faults) > 0 {
+		unreadable = inputs.Faults[0].Origin + ": " + inputs.Faults[0].Message
+	} else if placeholder != nil {
+		unreadable = placeholder.Unreadable
+	}
+	known := r.last.ConfigMap != ""
+	switch {
+	case unreadable != "" && known:
+		r.fail("", "it cannot be read: %s; until then its last values apply", unreadable)
+	case unreadable != "":
+		r.Unknown = unreadable
+		r.fail("", "it cannot be read: %s; until then none of its keys applies", unreadable)
+	case known:
+		r.fail("", "it no longer exists, and its last values apply; to drop them, create it without data or remove compat.ingressNginx.configMap")
+	default:
+		r.fail("", "it does not exist, so none of its keys applies; create it, or correct compat.ingressNginx.configMap")
+	}
+}
+
+// take checks one entry, and keeps it or its substitute.
+func (r *reading) take(name, value string) {
+	key, known := r.keys[name]
+	switch {
+	case !known:
+		r.warn(name, problem.UnusedSetting, "%s has no effect because ingress-nginx has no such key%s", problem.Quote(name), r.nearest(name))
+		return
+	case value == "" && !key.mayBeEmpty:
+		return
+	case len(key.Settings) == 0:
+		r.warn(name, problem.UnusedSetting, "%s has no effect because %s%s", name, key.Note, directivesOf(name, value))
+		return
+	}
+	var err error
+	if name == addHeaders || name == proxySetHeaders {
+		value, err = headersOf(r.snapshot, value)
+	}
+	if err == nil {
+		err = key.check(value)
+	}
+	if err != nil {
+		r.substitute(key, value, err, key.check)
+		return
+	}
+	r.Kept.Values[name] = value
+}
+
+// substitute replaces a wrong value by the last good one. A restriction that has none restricts as much as can be read of it.
+func (r *reading) substitute(key Key, value string, err error, check func(string) error) {
+	delete(r.Kept.Values, key.Name)
+	meanwhile := "the default applies"
+	switch last, found := r.last.Values[key.Name]; {
+	case r.file.Chosen(key.Settings[0]):
+		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
+	case found && !slices.Contains(r.last.Broken, key.Name) && check(last) == nil:
+		r.Kept.Values[key.Name], meanwhile = last, "its last good value applies"
+	case key.guard == authentication:
+		r.Kept.Broken, meanwhile = append(r.Kept.Broken, key.Name), "the paths that need global authentication answer 503"
+	case key.guard != open:
+		r.Kept.Broken, meanwhile = append(r.Kept.Broken, key.Name), "only its valid entries apply"
+		r.Kept.Values[key.Name] = key.salvage(value, check)
+	}
+	r.fail(key.Name, "%s: %v; until then %s", key.Name, err, meanwhile)
+}
+
+// verify replaces the values that only the proxy can find fault with, such as an unknown cipher.
+func (r *reading) verify(verify Verify) {
+	if verify(r.overlay(r.Kept)) == nil || verify(r.file) != nil {
+		return
+	}
+	asked := r.Kept.Values
+	r.Kept.Values = map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(asked)) {
+		check := func(value string) error {
+			values := maps.Clone(r.Kept.Values)
+			values[name] = value
+			return verify(r.overlay(Kept{Values: values}))
+		}
+		if err := check(asked[name]); err != nil {
+			r.substitute(r.keys[name], asked[name], fmt.Errorf("the proxy does not accept it: %w", err), check)
+		} else {
+			r.Kept.Values[name] = asked[name]
+		}
+	}
+}
+
+// overlay sets what the file leaves open.
+func (r *reading) overlay(k Kept) config.Config {
+	c, values := r.file, withImplied(k.Values, r.file)
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		_ = r.keys[name].set(&c, values, r.file.Chosen) // they were checked
+	}
+	for _, name := range k.Broken {
+		if key := r.keys[name]; key.guard == authentication && !r.file.Chosen(key.Settings[0]) {
+			c.GlobalAuth.Closed = c.GlobalAuth.Closed || c.GlobalAuth.URL != "" || name == globalAuthURL
+		}
+	}
+	return c
+}
+
+func (r *Result) fail(key, format string, args ...any) {
+	p := problem.Problem{Object: r.object, Reason: problem.InvalidConfigMap, Message: fmt.Sprintf(format, args...)}
+	if key != "" {
+		p.Field = "data[" + key + "]"
+	}
+	r.Problems = append(r.Problems, p)
+}
+
+func (r *Result) warn(key string, reason problem.Reason, format string, args ...any) {
+	r.Problems = append(r.Problems, problem.Problem{
+		Object: r.object, Field: "data[" + key + "]", Reason: reason, Message: fmt.Sprintf(format, args...), Warning: true,
+	})
+}

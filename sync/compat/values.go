@@ -1,0 +1,270 @@
+package compat
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+func verbatim(value string, _ map[string]string) ([]string, error) { return []string{value}, nil }
+
+func words(value string) []string {
+	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
+func commaSeparated(value string) []string {
+	entries := []string{}
+	for entry := range strings.SplitSeq(value, ",") {
+		if entry = strings.TrimSpace(entry); entry != "" {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
+// unquoted removes the quotes that nginx would.
+func unquoted(word string) string {
+	if n := len(word); n >= 2 && word[0] == word[n-1] && (word[0] == '"' || word[0] == '\'') {
+		return word[1 : n-1]
+	}
+	return word
+}
+
+func list(value string, _ map[string]string) ([]string, error) {
+	entries, seen := []string{}, map[string]bool{}
+	for _, word := range words(value) {
+		if !seen[word] {
+			entries, seen[word] = append(entries, word), true
+		}
+	}
+	return entries, nil
+}
+
+func patterns(value string, _ map[string]string) ([]string, error) {
+	entries := commaSeparated(value)
+	for i, entry := range entries {
+		entries[i] = unescaped(unquoted(entry))
+	}
+	return entries, nil
+}
+
+func unescaped(text string) string {
+	return strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t").Replace(text)
+}
+
+func lines(value string, _ map[string]string) ([]string, error) {
+	return strings.FieldsFunc(value, func(r rune) bool { return r == '\n' }), nil
+}
+
+func networks(value string, _ map[string]string) ([]string, error) {
+	entries := words(value)
+	if len(entries) == 0 {
+		return nil, errors.New("the list has no entry; write networks such as 10.0.0.0/8, or remove the key")
+	}
+	for i, entry := range entries {
+		p, err := netip.ParsePrefix(entry)
+		if a, plain := netip.ParseAddr(entry); plain == nil {
+			p, err = a.Prefix(a.BitLen())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s is neither a network nor an address; write one such as 10.0.0.0/8 or 192.0.2.7", problem.Quote(entry))
+		}
+		entries[i] = p.Masked().String()
+	}
+	return entries, nil
+}
+
+func parseBool(value string) (bool, error) {
+	if value == "on" || value == "off" {
+		return value == "on", nil
+	}
+	on, err := strconv.ParseBool(value)
+	if err != nil {
+		return false, fmt.Errorf(`%s is not a boolean; write "true" or "false"`, problem.Quote(value))
+	}
+	return on, nil
+}
+
+func isOn(value string) bool {
+	on, _ := parseBool(value)
+	return on
+}
+
+// either converts a boolean into one of two words; "" sets nothing.
+func either(ifOn, ifOff string) converter {
+	return func(value string, _ map[string]string) ([]string, error) {
+		on, err := parseBool(value)
+		if word := map[bool]string{true: ifOn, false: ifOff}[on]; err == nil && word != "" {
+			return []string{word}, nil
+		}
+		return nil, err
+	}
+}
+
+func boolean(value string, all map[string]string) ([]string, error) {
+	return either("true", "false")(value, all)
+}
+
+// unless takes a text as it is, but for a word that means the default.
+func unless(word string) converter {
+	return func(value string, _ map[string]string) ([]string, error) {
+		if value == word {
+			return nil, nil
+		}
+		return []string{value}, nil
+	}
+}
+
+func atMost(most int) converter {
+	return func(value string, _ map[string]string) ([]string, error) {
+		if n, err := strconv.Atoi(value); err == nil {
+			value = strconv.Itoa(min(n, most))
+		}
+		return []string{value}, nil
+	}
+}
+
+var (
+	nginxSize = regexp.MustCompile(`^(\d+)([kmg]?)$`)
+	nginxTime = regexp.MustCompile(`^(\d{1,9})([dw]?)$`)
+)
+
+func size(value string, _ map[string]string) ([]string, error) {
+	parts := nginxSize.FindStringSubmatch(strings.ToLower(value))
+	if parts == nil {
+		return nil, fmt.Errorf(`%s is not a size; write a number of bytes, or one with k, m or g such as "8m"`, problem.Quote(value))
+	}
+	return []string{parts[1] + map[string]string{"": "B", "k": "KiB", "m": "MiB", "g": "GiB"}[parts[2]]}, nil
+}
+
+// duration reads seconds, or a time with nginx's units.
+func duration(value string, _ map[string]string) ([]string, error) {
+	if parts := nginxTime.FindStringSubmatch(value); parts != nil {
+		n, _ := strconv.ParseInt(parts[1], 10, 64) // nine digits
+		value = fmt.Sprint(n*map[string]int64{"": 1, "d": 86400, "w": 7 * 86400}[parts[2]], "s")
+	}
+	return []string{value}, nil
+}
+
+func milliseconds(value string, _ map[string]string) ([]string, error) {
+	return []string{value + "ms"}, nil
+}
+
+func numberAndSize(value string, all map[string]string) ([]string, error) {
+	parts := strings.Fields(value)
+	if len(parts) != 2 {
+		return nil, fmt.Errorf(`%s is not a number and a size; write for example "4 16k"`, problem.Quote(value))
+	}
+	each, err := size(parts[1], all)
+	return append(parts[:1], each...), err
+}
+
+// ciphers accepts the separators that OpenSSL does.
+func ciphers(value string, _ map[string]string) ([]string, error) {
+	return []string{strings.Join(words(strings.ReplaceAll(value, ":", " ")), ":")}, nil
+}
+
+// protocols leaves out the versions that OpenSSL no longer has.
+func protocols(value string, all map[string]string) ([]string, error) {
+	entries, err := list(value, all)
+	return slices.DeleteFunc(entries, func(p string) bool { return p == "SSLv2" || p == "SSLv3" }), err
+}
+
+var (
+	// ingress-nginx puts a format between single quotes, so people continue it with further ones.
+	formatSeam  = regexp.MustCompile(`'\s+'`)
+	lineBreak   = regexp.MustCompile(`\s*\n\s*`)
+	variable    = regexp.MustCompile(`\$(\{\w+\}|\w+)`)
+	unavailable = regexp.MustCompile(`^((geoip2?|opentracing|datadog)_|request_body$)`)
+)
+
+func logFormat(value string, _ map[string]string) ([]string, error) {
+	value = variable.ReplaceAllStringFunc(value, func(v string) string { return "${" + strings.Trim(v, "${}") + "}" }) // a seam ends a name
+	value, _ = blankVariables(unescaped(lineBreak.ReplaceAllString(formatSeam.ReplaceAllString(value, ""), " ")))
+	return []string{value}, nil
+}
+
+// blankVariables replaces what headgate never logs, so that the other fields keep their places.
+func blankVariables(format string) (out string, blanked []string) {
+	out = variable.ReplaceAllStringFunc(format, func(written string) string {
+		name := strings.ToLower(strings.Trim(written, "${}"))
+		if !unavailable.MatchString(name) && !slices.Contains(model.CredentialVariables(), name) {
+			return written
+		}
+		blanked = append(blanked, "$"+name)
+		return "-"
+	})
+	return out, blanked
+}
+
+// headersOf returns the entries of a ConfigMap as lines of "Name: value".
+func headersOf(s *snapshot.Snapshot, name string) (string, error) {
+	key, ok := config.ParseKey(name)
+	found := s.ConfigMap(key)
+	switch {
+	case !ok:
+		return "", fmt.Errorf("%s does not name a ConfigMap; write namespace/name", problem.Quote(name))
+	case found == nil:
+		return "", fmt.Errorf("ConfigMap %s does not exist; create it", key)
+	case found.Forbidden:
+		return "", fmt.Errorf("ConfigMap %s may not be read; add it to sharedConfigMaps and apply the output of 'headgate rbac'", key)
+	case found.Unreadable != "" || found.TooLarge:
+		return "", fmt.Errorf("ConfigMap %s cannot be used: %s", key, cmp.Or(found.Unreadable, "it is too large"))
+	}
+	var text strings.Builder
+	for _, header := range slices.Sorted(maps.Keys(found.Data)) {
+		h, err := model.ParseHeader(header, found.Data[header])
+		if err != nil {
+			return "", fmt.Errorf("ConfigMap %s: %w", key, err)
+		}
+		text.WriteString(h.Name + ": " + h.Value + "\n")
+	}
+	return text.String(), nil
+}
+
+// collector joins otlp-collector-host and otlp-collector-port.
+func collector(_ string, all map[string]string) ([]string, error) {
+	const overGRPC, overHTTP = "4317", "4318"
+	port := cmp.Or(all[collectorPort], overGRPC)
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return nil, fmt.Errorf("%s is not a port; write 1 to 65535", problem.Quote(port))
+	}
+	if port == overGRPC {
+		port = overHTTP
+	}
+	if all[collectorHost] == "" {
+		return nil, nil
+	}
+	return []string{"http://" + net.JoinHostPort(strings.Trim(all[collectorHost], "[]"), port)}, nil
+}
+
+// sampler joins otel-sampler and otel-sampler-ratio.
+func sampler(_ string, all map[string]string) ([]string, error) {
+	ratio, err := strconv.ParseFloat(cmp.Or(all[otelRatio], "0.01"), 64)
+	if err != nil || ratio < 0 || ratio > 1 {
+		return nil, fmt.Errorf("%s is not a ratio; write 0 to 1", problem.Quote(all[otelRatio]))
+	}
+	switch all[otelSampler] {
+	case "AlwaysOn":
+		ratio = 1
+	case "AlwaysOff":
+		ratio = 0
+	case "TraceIdRatioBased", "":
+	default:
+		return nil, fmt.Errorf("%s is not a sampler; write AlwaysOn, AlwaysOff or TraceIdRatioBased", problem.Quote(all[otelSampler]))
+	}
+	return []string{strings.TrimSuffix(strings.TrimRight(fmt.Sprintf("%.4f", 100*ratio), "0"), ".") + "%"}, nil
+}

@@ -1,0 +1,370 @@
+package acceptance
+
+import (
+	"bufio"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/test/product"
+)
+
+const readsConfigMap = "compat: {ingressNginx: {configMap: default/nginx}}\n"
+
+type entries map[string]string
+
+func (e entries) named(name string) string {
+	data, _ := json.Marshal(e)
+	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: %s\n", name, data)
+}
+
+func (g *gateway) writeWhole(path, text string) {
+	g.t.Helper()
+	temp := filepath.Join(g.dir, "next")
+	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
+		g.t.Fatal(err)
+	}
+	if err := os.Rename(temp, path); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+// setConfigMap returns once the entries are in force. They may keep every request out, so the marker is a key that gets reported.
+func (g *gateway) setConfigMap(data entries, more ...string) {
+	g.t.Helper()
+	marker := fmt.Sprintf("marker-%d", g.applied.Add(1))
+	data = maps.Clone(data)
+	data[marker] = "x"
+	g.writeWhole(filepath.Join(g.manifests, "nginx.yaml"), join(append(more, data.named("nginx"))...))
+	g.await(marker, func() bool { return g.keyProblem(marker) != "" && g.status()["ready"] == true })
+	g.settled()
+}
+
+func (g *gateway) keyProblem(key string) (messages string) {
+	for _, p := range g.problemsOf("nginx") {
+		if p.field == "data["+key+"]" || p.field == key {
+			messages += p.message
+		}
+	}
+	return messages
+}
+
+func (g *gateway) mentions(text string, parts ...string) {
+	g.t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			g.t.Errorf("%q is missing in %.2000q", part, text)
+		}
+	}
+}
+
+// hasExactly compares all values of the headers; "" stands for none.
+func (g *gateway) hasExactly(h http.Header, want entries) {
+	g.t.Helper()
+	for name, value := range want {
+		if got := strings.Join(h.Values(name), "|"); got != value {
+			g.t.Errorf("%s: %q, want %q", name, got, value)
+		}
+	}
+}
+
+func TestConfigMapRestrictions(t *testing.T) {
+	g := start(t, readsConfigMap+"useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
+	auth := g.startAuthServer("auth", httptest.NewServer)
+	g.applyAuth(protected("plain"), protected("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
+		ingress("free", "plain.test", "/noauth", "Prefix", "echo"))
+	const plain, own, from = "http://plain.test/", "http://own.test/", "X-Forwarded-For: "
+
+	g.scene("E08 global-block", func(t *testing.T) {
+		g.setConfigMap(entries{"block-cidrs": "192.0.2.7, 2001:db8::/32", "block-user-agents": `~*badbot,"Exact One"`, "block-referers": `~spam\.example`})
+		for _, header := range []string{from + "192.0.2.7", from + "2001:db8::1", "User-Agent: a BadBot/2", "User-Agent: exact one", "Referer: http://spam.example/"} {
+			g.wants(plain, "403", header)
+			g.wants("https://unknown.test/", "403", header)
+		}
+		g.wants(own, "403", from+"192.0.2.7")
+		g.wants(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
+		g.mentions(g.output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
+
+		reloads := fmt.Sprint(g.status()["reloads"])
+		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"}) // only PCRE refuses this
+		g.wants(plain, "200 echo", from+"192.0.2.7")
+		g.wants(plain, "403", from+"192.0.2.8")
+		g.wants(plain, "403", "User-Agent: badbot")
+		if now := fmt.Sprint(g.status()["reloads"]); now != reloads {
+			t.Errorf("reloads went from %s to %s", reloads, now)
+		}
+	})
+	g.scene("lists outlast a wrong value and a deletion", func(*testing.T) {
+		holds := func() {
+			g.wants(plain, "200 echo", from+"10.0.0.1")
+			g.wants(plain, "403", from+"10.0.0.2")
+			g.wants(plain, "403", from+"192.0.2.1")
+			g.wants(own, "200 echo", from+"192.0.2.1")
+		}
+		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/8", "denylist-source-range": "10.0.0.2"})
+		holds()
+		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/33", "denylist-source-range": "x"})
+		holds()
+		g.writeWhole(filepath.Join(g.manifests, "nginx.yaml"), entries{}.named("other"))
+		g.await("the deletion", func() bool { return strings.Contains(g.keyProblem(""), "no longer exists") })
+		holds()
+	})
+	g.scene("A10 global-auth", func(t *testing.T) {
+		g.setConfigMap(entries{"global-auth-url": "no url"})
+		g.wants(plain, "503")
+		g.wants(own, "200 echo", from+"192.0.2.1")
+		g.setConfigMap(entries{
+			"global-auth-url": "http://auth.default.svc/check", "global-auth-method": "POST", "global-auth-response-headers": "X-User",
+			"global-auth-snippet": "proxy_set_header X-Site $host;", "no-auth-locations": "/noauth", "enable-underscores-in-headers": "true",
+		})
+		g.wants(plain, "401")
+		g.wants(plain+"noauth", "200 echo")
+		g.hasExactly(g.wants(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").echoed.Header, entries{"X-User": "ann", "X_User": ""})
+		if asked := auth.last.Load(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
+			t.Errorf("the server was asked %+v", asked)
+		}
+	})
+}
+
+// viaBalancer returns the headers that the backend gets for a request behind a PROXY header.
+func (g *gateway) viaBalancer(address, preface string, header ...string) http.Header {
+	g.t.Helper()
+	conn, err := net.Dial("tcp", address)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	_, _ = io.WriteString(conn, preface)
+	if address == g.https {
+		conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
+	}
+	_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n"+strings.Join(append(header, "Host: plain.test"), "\r\n")+"\r\n\r\n")
+	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	var e echoed
+	if err := json.NewDecoder(res.Body).Decode(&e); err != nil {
+		g.t.Fatalf("status %d: %v", res.StatusCode, err)
+	}
+	return e.Header
+}
+
+func TestConfigMapClientAddress(t *testing.T) {
+	g := start(t, readsConfigMap)
+	g.applyAuth(protected("plain"))
+	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
+	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
+	claims := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
+	sees := func(client, port, scheme string) entries {
+		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": port, "X-Forwarded-Proto": scheme}
+	}
+	_, port, _ := net.SplitHostPort(g.http)
+
+	g.scene("H04 proxy-protocol", func(*testing.T) {
+		g.setConfigMap(entries{"use-proxy-protocol": "true"})
+		g.hasExactly(g.viaBalancer(g.http, v1+"1234\r\n", claims...), sees("192.168.0.1", "1234", "http"))
+		g.hasExactly(g.viaBalancer(g.http, v1+"443\r\n"), sees("192.168.0.1", "443", "https"))
+		g.hasExactly(g.viaBalancer(g.https, v2), sees("192.168.0.2", "8443", "https"))
+		g.hasExactly(g.viaBalancer(g.http, "PROXY UNKNOWN\r\n"), sees("127.0.0.1", port, "http")) // a balancer's health check
+		g.mentions(g.output("explain", "http://plain.test/"), "default/echo")
+	})
+	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
+	g.hasExactly(g.viaBalancer(g.http, v1+"443\r\n", claims...), sees("127.0.0.1", port, "http"))
+	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
+	g.hasExactly(g.viaBalancer(g.http, "", claims...), sees("203.0.113.1, 127.0.0.1", "443", "https"))
+	g.setConfigMap(entries{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"})
+	g.hasExactly(g.viaBalancer(g.http, "", claims...), sees("203.0.113.2", port, "http"))
+}
+
+func TestConfigMapHeaders(t *testing.T) {
+	g := start(t, readsConfigMap)
+	g.startAuthServer("auth", httptest.NewServer)
+	g.applyAuth(protected("plain"), protected("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.named("own"),
+		ingress("replies", "replies.test", "/", "Prefix", "auth"))
+	token := "Authorization: " + strings.Repeat("t", 12<<10)
+	g.wants("http://plain.test/", "400", token)
+	const odd = `a"; } \ {`
+	g.setConfigMap(entries{
+		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out", "proxy-set-headers": "default/in",
+		"hide-headers": "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
+		"proxy-add-original-uri-header": "true", "generate-request-id": "false",
+	}, entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"}.named("out"),
+		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.named("in"))
+	for name, frames := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
+		a := g.wants("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1", "Remote_User: bob", "X-Drop: 1")
+		g.hasExactly(a.echoed.Header, entries{
+			"Api_Key": "1", "X_Forwarded_For": "", "Remote_User": "", "X-Drop": "", "X-Route": "default/" + name, "X-Odd": odd,
+			"X-Forwarded-Proto": "https", "X-Original-URI": "/a?b", "X-Request-ID": "",
+		})
+		g.hasExactly(a.header, entries{"X-Frame-Options": frames, "X_Host": name + ".test$", "Server": ""})
+	}
+	g.hasExactly(g.wants("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").header,
+		entries{"X-Powered-By": "", "X-Frame-Options": "DENY"})
+	g.hasExactly(g.wants("http://unknown.test/", "404").header, entries{"X-Frame-Options": "DENY", "Server": ""})
+	g.wants("http://plain.test/", "400", token+token)
+}
+
+func TestConfigMapCompression(t *testing.T) {
+	g := start(t, readsConfigMap)
+	g.applyAuth(protected("plain"))
+	g.setConfigMap(entries{
+		"use-gzip": "true", "gzip-level": "5", "gzip-min-length": "1k", "gzip-types": "text/html application/json",
+		"enable-brotli": "true", "brotli-level": "6", "brotli-min-length": "10", "brotli-types": "text/plain",
+	})
+	g.hasExactly(g.wants("http://unknown.test/", "404", "Accept-Encoding: gzip, br").header, entries{"Content-Encoding": "br", "Vary": "Accept-Encoding"})
+	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").header, entries{"Content-Encoding": ""})
+	// The client asks for gzip by itself, and unpacks it.
+	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").header, entries{"Vary": "Accept-Encoding", "Content-Length": ""})
+	g.mentions(g.runningConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
+}
+
+func (g *gateway) runningConf() string {
+	text, _ := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+	return string(text)
+}
+
+func TestConfigMapTLS(t *testing.T) {
+	g := start(t, readsConfigMap)
+	g.applyAuth(ingress("a", "*.a.test", "/", "Prefix", "echo", tlsSection("a", "*.a.test")), tlsSecret(t, "a", "a", "*.a.test"))
+	suite := func(name string) string {
+		conn, err := tls.Dial("tcp", g.https, &tls.Config{InsecureSkipVerify: true, ServerName: name})
+		if err != nil {
+			return err.Error()
+		}
+		defer func() { _ = conn.Close() }()
+		return tls.CipherSuiteName(conn.ConnectionState().CipherSuite)
+	}
+	g.setConfigMap(entries{"ssl-protocols": "TLSv1.2", "ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384"})
+	g.setConfigMap(entries{
+		"ssl-protocols": "TLSv1.2", "ssl-ciphers": "NO-SUCH-CIPHER", "ssl-reject-handshake": "true",
+		"hsts-max-age": "60", "hsts-include-subdomains": "false", "hsts-preload": "true", "http-redirect-code": "301",
+	})
+	g.mentions(g.keyProblem("ssl-ciphers"), "does not accept", "last good value")
+	g.mentions(g.output("check"), "ssl-ciphers: the proxy does not accept it")
+	g.mentions(suite("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
+	g.mentions(suite("unknown.test"), "remote error")
+	g.mentions(suite(""), "remote error")
+	g.wants("http://www.a.test/", "301")
+	g.hasExactly(g.wants("https://www.a.test/", "200 echo").header, entries{"Strict-Transport-Security": "max-age=60; preload"})
+}
+
+func TestConfigMapDefaults(t *testing.T) {
+	g := start(t, readsConfigMap+"errorBackend: default/echo\n")
+	g.startAuthServer("auth", httptest.NewServer)
+	g.applyAuth(ingress("a", "a.test", "/", "Prefix", "auth"),
+		ingress("own", "own.test", "/", "Prefix", "auth", annotations("proxy-buffer-size", "4k", "custom-http-errors", "418", "proxy-body-size", "1m")))
+	data := entries{"proxy-body-size": "1k", "proxy-buffer-size": "16k", "proxy-cookie-path": "/in /out", "app-root": "/app", "custom-http-errors": "404, 503"}
+	g.setConfigMap(data)
+	large := "Reply: X-Large: " + strings.Repeat("a", 6000)
+	post := func(host string) string {
+		return fmt.Sprint(g.ask(request{url: "http://" + host + "/x", method: http.MethodPost, body: strings.Repeat("a", 2000)}).status)
+	}
+	g.wants("http://a.test/", "302")
+	g.hasExactly(g.wants("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").header, entries{"Set-Cookie": "a=b; Path=/out"})
+	g.wants("http://own.test/x", "502", large)
+	g.wants("http://a.test/x", "200 echo", "Verdict: 404")
+	g.wants("http://own.test/x", "404", "Verdict: 404")
+	g.mentions(post("a.test")+" "+post("own.test"), "413 401")
+
+	g.scene("commands see the same settings", func(t *testing.T) {
+		g.mentions(g.output("status"), "default/nginx changes maxBodySize")
+		g.mentions(g.output("render"), "proxy_buffer_size 16k;")
+		g.mentions(g.output("explain", "http://a.test/", "--manifests", g.manifests), "/app")
+		g.mentions(g.output("diff", "-o", "json", "--manifests", g.manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
+		other := t.TempDir()
+		g.writeWhole(filepath.Join(other, "nginx.yaml"), entries{"block-cidrs": "192.0.2.0/24", "keep-alive": "soon"}.named("nginx"))
+		g.mentions(g.output("diff", "--manifests", other), "block.cidrs", "192.0.2.0/24", "global-setting", `"soon"`)
+	})
+	g.scene("the file wins, even with a default", func(t *testing.T) {
+		file := filepath.Join(g.dir, "headgate.yaml")
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.writeWhole(file, string(text)+"maxBodySize: 1MiB\n")
+		g.mentions(g.output("reload"), "maxBodySize")
+		g.setConfigMap(data)
+		g.mentions(g.keyProblem("proxy-body-size"), `"1k"`, `maxBodySize in headgate.yaml is "1MiB"`)
+		g.mentions(post("a.test"), "401")
+		g.wants("http://a.test/", "302")
+	})
+}
+
+func TestConfigMapAccessLog(t *testing.T) {
+	file := filepath.Join(product.PublicDir(t), "access.log")
+	g := start(t, readsConfigMap+"accessLog: {path: "+file+"}")
+	g.applyAuth(ingress("a", "a.test", "/shop", "Prefix", "echo"))
+	g.setConfigMap(entries{
+		"log-format-escape-json": "true", "skip-access-log-urls": "/shop/health",
+		"log-format-upstream": `{"uri": "$request_uri", "agent": "$http_user_agent", "token": "$http_authorization", "odd": "'; }",
+			"route": "$namespace $ingress_name $service_name $service_port $location_path", "all": "$` + strings.Join(model.FormatVariables(), " $") + `"}`,
+	})
+	g.wants("http://a.test/shop/health", "200 echo")
+	g.wants("http://a.test/shop/a?b", "200 echo", `User-Agent: "x"`, "Authorization: secret")
+	var lines []string
+	g.await("the line", func() bool {
+		text, _ := os.ReadFile(file)
+		lines = slices.DeleteFunc(strings.Split(string(text), "\n"), func(l string) bool { return !strings.HasSuffix(l, "}") })
+		return len(lines) > 0
+	})
+	if len(lines) != 1 || !json.Valid([]byte(lines[0])) {
+		t.Errorf("logged: %q", lines)
+	}
+	g.mentions(lines[0], `{"uri": "/shop/a?b", "agent": "\"x\"", "token": "-", "odd": "'; }", "route": "default a echo 80 /shop"`)
+}
+
+// These keys only tune nginx: it must serve with them, and have them in its file.
+func TestConfigMapDirectives(t *testing.T) {
+	g := start(t, readsConfigMap)
+	g.applyAuth(protected("plain"))
+	data, directives := entries{}, []string{}
+	for _, row := range [][3]string{
+		{"client-header-buffer-size", "2k", "client_header_buffer_size 2k"},
+		{"client-header-timeout", "31", "client_header_timeout 31s"},
+		{"client-body-buffer-size", "64k", "client_body_buffer_size 64k"},
+		{"client-body-timeout", "32", "client_body_timeout 32s"},
+		{"keep-alive", "0", "keepalive_timeout 0s"},
+		{"keep-alive-requests", "33", "keepalive_requests 33"},
+		{"http2-max-concurrent-streams", "34", "http2_max_concurrent_streams 34"},
+		{"max-worker-connections", "1000", "worker_connections 1000"},
+		{"ignore-invalid-headers", "false", "ignore_invalid_headers off"},
+		{"server-tokens", "True", "server_tokens on"},
+		{"allow-backend-server-header", "true", "proxy_pass_header Server"},
+		{"ssl-ecdh-curve", "X25519:prime256v1", "ssl_ecdh_curve X25519:prime256v1"},
+		{"ssl-session-cache-size", "2m", "shared:headgate_tls:2m"},
+		{"ssl-session-timeout", "1d", "ssl_session_timeout 24h"},
+		{"ssl-session-tickets", "true", "ssl_session_tickets on"},
+		{"ssl-buffer-size", "16k", "ssl_buffer_size 16k"},
+		{"proxy-buffering", "on", "proxy_buffering on"},
+		{"proxy-request-buffering", "off", "proxy_buffering on;\n            proxy_request_buffering off"},
+		{"proxy-buffers-number", "8", "proxy_buffers 8 4k"},
+		{"proxy-busy-buffers-size", "16k", "proxy_busy_buffers_size 16k"},
+		{"proxy-max-temp-file-size", "0", "proxy_max_temp_file_size 0"},
+		{"proxy-http-version", "1.0", "proxy_http_version 1.0"},
+		{"proxy-next-upstream", "error http_502", "proxy_next_upstream error http_502 non_idempotent"},
+		{"retry-non-idempotent", "true", "non_idempotent"},
+		{"upstream-keepalive-connections", "35", "keepalive 35"},
+		{"upstream-keepalive-requests", "36", "keepalive_requests 36"},
+		{"upstream-keepalive-time", "37m", "keepalive_time 37m"},
+		{"upstream-keepalive-timeout", "38", "keepalive_timeout 38s"},
+	} {
+		data[row[0]], directives = row[1], append(directives, row[2]+";")
+	}
+	g.setConfigMap(data)
+	g.mentions(g.runningConf(), directives...)
+	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").echoed.Header, entries{"A.B": "1", "X.Real.IP": ""})
+}
