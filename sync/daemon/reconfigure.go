@@ -36,6 +36,7 @@ func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
 			r.RestartVIP = append(r.RestartVIP, k.Name)
 		}
 	}
+	d.restartsForPools(next, &r)
 	return r
 }
 

@@ -176,7 +176,7 @@ func Features(s *model.Stream) []string {
 
 // URL names a stream: "tcp://192.0.2.20:5432", and its server name if it has one.
 func URL(s *model.Stream) string {
-	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, s.ServerName))
+	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, string(s.ServerName)))
 }
 
 func pending(r *compose.Result, lease ipam.Lease) Service {
