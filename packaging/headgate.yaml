@@ -10,5 +10,8 @@
 #vip: {interface: eth0, addresses: [192.0.2.10]}
 #gossip: {peers: [192.0.2.11, 192.0.2.12]}
 
+# Addresses for Services of type LoadBalancer with the class headgate.io/load-balancer.
+#loadBalancer: {pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
+
 # What to write into the status of each Ingress: the address that clients use.
 #publish: {addresses: [192.0.2.10]}

@@ -16,6 +16,7 @@ edge_api_token: ""
 
 edge_interface: ""
 edge_vips: []
+edge_pools: []
 edge_priority: 100
 edge_gossip_key: ""
 edge_peers: []

@@ -60,6 +60,11 @@ argument_specs:
         type: list
         elements: str
         default: []
+      edge_pools:
+        description: Address pools for Services of type LoadBalancer (C(loadBalancer.pools)), each with C(name) and C(addresses).
+        type: list
+        elements: dict
+        default: []
       edge_priority:
         description: From 1 to 254; the ready host with the highest owns an address (C(vip.priority)).
         type: int
