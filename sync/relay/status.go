@@ -3,11 +3,13 @@ package relay
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"headgate/gateway/model"
@@ -27,6 +29,14 @@ type Key struct {
 // KeyOf returns the key under which the relay reports a stream.
 func KeyOf(s *model.Stream) Key {
 	return Key{s.Kind, s.Namespace, s.Name, s.Address, s.Transport, s.ServerName}
+}
+
+// Place says where clients find the stream.
+func (k Key) Place() string {
+	if k.ServerName != "" {
+		return fmt.Sprintf("TLS for %s on %s", k.ServerName, k.Address)
+	}
+	return fmt.Sprintf("%s %s", k.Transport, k.Address)
 }
 
 // Status is what the relay serves.
@@ -57,6 +67,7 @@ type StreamStatus struct {
 
 const (
 	controlSocket = "stream.sock"
+	lockFile      = "stream.lock"
 	callTimeout   = 5 * time.Second
 )
 
@@ -64,6 +75,14 @@ const (
 func Ask(ctx context.Context, dir string) (Status, error) {
 	return call(ctx, dir, http.MethodGet, "/v1/status", nil)
 }
+
+// Absent reports whether a call has failed because nobody listens.
+func Absent(err error) bool {
+	return errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// Runs reports whether a relay holds dir, even if it does not answer.
+func Runs(dir string) bool { return socket.Holder(filepath.Join(dir, lockFile)) != "" }
 
 func call(ctx context.Context, dir, method, path string, body io.Reader) (Status, error) {
 	request, err := http.NewRequestWithContext(ctx, method, "http://relay"+path, body)

@@ -1,0 +1,99 @@
+package relay
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxEntries bounds what waits for the disk, for each namespace.
+const maxEntries = 32 << 10
+
+// entry is a line of the access log.
+type entry struct {
+	Time time.Time `json:"time"`
+	Key
+	Client   netip.AddrPort   `json:"client"`
+	Peers    []netip.AddrPort `json:"peers,omitempty"`
+	Result   outcome          `json:"result"`
+	BytesIn  uint64           `json:"bytesIn"`
+	BytesOut uint64           `json:"bytesOut"`
+	Seconds  float64          `json:"seconds"`
+}
+
+// accessLog collects entries, so that no loop waits for a disk.
+type accessLog struct {
+	mu      sync.Mutex // guards all
+	path    string
+	entries []entry
+	counts  map[string]int // by namespace, dropped ones included
+}
+
+func (a *accessLog) setPath(path string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.path = path
+}
+
+func (a *accessLog) add(v *visit, how outcome, in, out uint64) {
+	if !v.service.AccessLog {
+		return
+	}
+	now := time.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.counts == nil {
+		a.counts = map[string]int{}
+	}
+	if a.counts[v.service.Namespace]++; a.counts[v.service.Namespace] <= maxEntries {
+		a.entries = append(a.entries, entry{now, v.service.Key, v.Client, v.Tried, how, in, out, now.Sub(v.Started).Round(time.Millisecond).Seconds()})
+	}
+}
+
+// flush writes the entries to the file, or else to log.
+func (a *accessLog) flush(log *slog.Logger) {
+	a.mu.Lock()
+	path, entries, counts := a.path, a.entries, a.counts
+	a.entries, a.counts = nil, nil
+	a.mu.Unlock()
+	for namespace, n := range counts {
+		if n > maxEntries {
+			log.Warn("lines of the access log were dropped", "namespace", namespace, "lines", n-maxEntries)
+		}
+	}
+	if path != "" && len(entries) > 0 {
+		err := appendEntries(path, entries)
+		if err == nil {
+			return
+		}
+		log.Warn("cannot write the access log: its lines follow here", "err", err)
+	}
+	for _, e := range entries {
+		log.Info("connection ended", "kind", e.Kind, "object", e.Namespace+"/"+e.Name, "address", e.Address, "transport", e.Transport, "serverName", e.ServerName,
+			"client", e.Client, "peers", e.Peers, "result", e.Result, "bytesIn", e.BytesIn, "bytesOut", e.BytesOut, "seconds", e.Seconds)
+	}
+}
+
+// appendEntries opens the file each time, so that rotating it needs no signal.
+func appendEntries(path string, entries []entry) error {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	for _, e := range entries {
+		if err := encoder.Encode(e); err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE|unix.O_NONBLOCK, 0o640)
+	if err != nil {
+		return err
+	}
+	_, err = text.WriteTo(f)
+	return errors.Join(err, f.Close())
+}

@@ -1,0 +1,150 @@
+package relay
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"maps"
+	"math"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// avoidFor is how long a peer gets no connections after one has failed, as long as there are other peers.
+const avoidFor = 5 * time.Second
+
+// balancer picks the peers of one stream: by smooth weighted round robin, or by the client's address.
+type balancer struct {
+	mu        sync.Mutex // guards all; loops pick at the same time
+	peers     []*peer
+	byAddress map[netip.AddrPort]*peer
+	affinity  time.Duration
+	// bound keeps clients with their peer when others are added. Beyond maxBound clients, the hash alone decides.
+	bound    map[netip.Addr]binding
+	maxBound int
+}
+
+type peer struct {
+	Peer
+	hash       uint64
+	credit     int
+	avoidUntil time.Time
+}
+
+type binding struct {
+	Peer  netip.AddrPort
+	Until time.Time
+}
+
+func (b *balancer) update(s Stream, maxBound int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.affinity, b.maxBound = s.Affinity, maxBound
+	if b.bound == nil {
+		b.bound = map[netip.Addr]binding{}
+	}
+	if slices.EqualFunc(b.peers, s.Peers, func(have *peer, want Peer) bool { return have.Peer == want }) {
+		return
+	}
+	before := b.byAddress
+	b.peers, b.byAddress = nil, make(map[netip.AddrPort]*peer, len(s.Peers))
+	for _, want := range s.Peers {
+		p := before[want.Address]
+		if p == nil {
+			p = &peer{hash: hashOf(want.Address.AppendTo(nil))}
+		}
+		p.Peer = want
+		b.peers, b.byAddress[want.Address] = append(b.peers, p), p
+	}
+}
+
+// pick returns a peer that is not among the tried ones.
+func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time) (netip.AddrPort, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	untried := func(p *peer) bool { return !slices.Contains(tried, p.Address) }
+	p := b.choose(client, now, func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) })
+	if p == nil {
+		p = b.choose(client, now, untried)
+	}
+	if p == nil {
+		return netip.AddrPort{}, false
+	}
+	return p.Address, true
+}
+
+func (b *balancer) choose(client netip.Addr, now time.Time, eligible func(*peer) bool) *peer {
+	if b.affinity == 0 {
+		return b.next(eligible)
+	}
+	last, known := b.bound[client]
+	p := b.byAddress[last.Peer]
+	if p == nil || now.After(last.Until) || !eligible(p) {
+		p = b.rendezvous(client, eligible)
+	}
+	if p != nil && (known || len(b.bound) < b.maxBound) {
+		b.bound[client] = binding{p.Address, now.Add(b.affinity)}
+	}
+	return p
+}
+
+func (b *balancer) next(eligible func(*peer) bool) *peer {
+	var best *peer
+	total := 0
+	for _, p := range b.peers {
+		if !eligible(p) {
+			continue
+		}
+		p.credit += int(p.Weight)
+		total += int(p.Weight)
+		if best == nil || p.credit > best.credit {
+			best = p
+		}
+	}
+	if best != nil {
+		best.credit -= total
+	}
+	return best
+}
+
+// rendezvous is weighted rendezvous hashing. It gives the same peer on every edge host.
+func (b *balancer) rendezvous(client netip.Addr, eligible func(*peer) bool) *peer {
+	const golden = 0x9e3779b97f4a7c15
+	var best *peer
+	highest, key := -1.0, hashOf(client.AsSlice())
+	for _, p := range b.peers {
+		h := (key ^ p.hash) * golden
+		h = (h ^ h>>32) * golden
+		score := float64(p.Weight) / -math.Log(float64(h>>11)/(1<<53))
+		if score > highest && eligible(p) {
+			best, highest = p, score
+		}
+	}
+	return best
+}
+
+func hashOf(b []byte) uint64 {
+	sum := sha256.Sum256(b)
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+func (b *balancer) avoid(address netip.AddrPort, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if p := b.byAddress[address]; p != nil {
+		p.avoidUntil = now.Add(avoidFor)
+	}
+}
+
+func (b *balancer) has(address netip.AddrPort) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.byAddress[address] != nil
+}
+
+func (b *balancer) expire(now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.bound, func(_ netip.Addr, to binding) bool { return now.After(to.Until) })
+}

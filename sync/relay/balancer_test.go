@@ -1,0 +1,72 @@
+package relay
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+func numbered(n int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}), uint16(n))
+}
+
+// picks returns the number of the peer for each of 600 clients.
+func picks(b *balancer, now time.Time) (all []uint16, counts [4]int) {
+	for i := range 600 {
+		p, _ := b.pick(numbered(i).Addr(), nil, now)
+		all = append(all, p.Port())
+		counts[p.Port()]++
+	}
+	return all, counts
+}
+
+func TestWeightsAndFailures(t *testing.T) {
+	var b balancer
+	now := time.Now()
+	b.update(Stream{Peers: []Peer{{numbered(1), 1}, {numbered(2), 2}}}, 0)
+	b.avoid(numbered(2), now)
+	if _, counts := picks(&b, now); counts[1] != 600 {
+		t.Errorf("beside a failed peer: %v", counts)
+	}
+	b.avoid(numbered(1), now)
+	for _, when := range []time.Time{now, now.Add(2 * avoidFor)} {
+		if _, counts := picks(&b, when); counts != [4]int{0, 200, 400} {
+			t.Errorf("with equal health: %v", counts)
+		}
+	}
+}
+
+func TestAffinity(t *testing.T) {
+	var here, elsewhere balancer
+	now := time.Now()
+	s := Stream{Affinity: time.Hour, Peers: peersAt(numbered(1), numbered(2))}
+	here.update(s, 1000)
+	elsewhere.update(s, 10)
+	first, _ := picks(&here, now)
+	if got, _ := picks(&elsewhere, now); !slices.Equal(got, first) || len(elsewhere.bound) != 10 {
+		t.Errorf("another host picks other peers, or remembers %d clients", len(elsewhere.bound))
+	}
+	s.Peers = peersAt(numbered(1), numbered(2), numbered(3))
+	here.update(s, 1000)
+	if got, _ := picks(&here, now); !slices.Equal(got, first) {
+		t.Error("a new peer has moved clients")
+	}
+	if _, counts := picks(&here, now.Add(2*time.Hour)); slices.Min(counts[1:]) < 160 {
+		t.Errorf("after the timeout: %v", counts)
+	}
+}
+
+func TestTableHasTheBestPeers(t *testing.T) {
+	peers := []model.Peer{{Address: numbered(0), Weight: 1}, {Address: numbered(1), Weight: 1, Draining: true}, {Address: numbered(2), Weight: 1, Down: true}}
+	for i := range peers {
+		table := TableOf(&model.Model{
+			Upstreams: []*model.Upstream{{ID: "u", Peers: peers[i:]}}, Streams: []*model.Stream{{Upstream: "u"}, {Upstream: "u", Retry: true}},
+		})
+		if len(table.Streams) != 1 || !slices.Equal(table.Streams[0].Peers, peersAt(numbered(i))) {
+			t.Errorf("of %v: %+v", peers[i:], table)
+		}
+	}
+}

@@ -1,0 +1,224 @@
+package relay
+
+import (
+	"errors"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// prefaceTimeout bounds the wait for a PROXY header or a ClientHello, and maxPreface their size.
+	prefaceTimeout = 10 * time.Second
+	maxPreface     = 32 << 10
+	connectTimeout = 5 * time.Second
+	// retryTimeout holds where another peer can be tried. It allows for one lost SYN.
+	retryTimeout = 2 * time.Second
+
+	socketEvents = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLPRI | unix.EPOLLET
+)
+
+// flow is who has connected to which address.
+type flow struct{ Client, Local netip.AddrPort }
+
+// visit is what TCP connections and UDP sessions have in common. Here and in both of them, exported fields outlive an upgrade.
+type visit struct {
+	service *service
+	// flow is what a PROXY header says, if there is one.
+	flow
+	Started, Deadline time.Time
+	// Tried are the peers so far; the last one is in use.
+	Tried []netip.AddrPort
+}
+
+// admit counts the visit for a service, and says whether it may go on.
+func (v *visit) admit(s *service, sender netip.Addr) outcome {
+	v.service = s
+	s.hold()
+	s.connections.Add(1)
+	switch {
+	case !s.admits(sender):
+		return denied
+	case s.share.exceeded():
+		return overLimit
+	}
+	return served
+}
+
+func (v *visit) peer() netip.AddrPort { return v.Tried[len(v.Tried)-1] }
+
+// dialNext starts to connect to the first peer, or to another one after a failure.
+func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
+	s := v.service
+	for {
+		if len(v.Tried) > 0 {
+			s.balancer.avoid(v.peer(), now)
+			if !s.mayRetry(len(v.Tried)) {
+				return noFD, unreachable
+			}
+			s.retries.Add(1)
+		}
+		to, found := s.balancer.pick(v.Client.Addr(), v.Tried, now)
+		if !found {
+			return noFD, noPeer
+		}
+		v.Tried = append(v.Tried, to)
+		if fd, err := dial(to, kind); err == nil {
+			return fd, served
+		}
+	}
+}
+
+// connection is a TCP connection of a client (Front), and the one to its peer (Back).
+type connection struct {
+	visit
+	// Sender is the address that source ranges apply to.
+	Sender                            netip.Addr
+	NeedsHeader, NeedsName, Connected bool
+	Front, Back                       side
+}
+
+func newConnection(fd int, f flow, now time.Time) *connection {
+	return &connection{visit: visit{flow: f, Started: now, Deadline: now.Add(prefaceTimeout)}, Sender: f.Client.Addr(), Front: side{FD: fd}, Back: side{FD: noFD}}
+}
+
+func (c *connection) start(l *loop, s *service) {
+	how := c.admit(s, c.Sender)
+	switch err := c.join(l); {
+	case how != served:
+		c.end(l, how)
+	case err != nil:
+		c.end(l, overLimit)
+	case !c.NeedsHeader && !c.NeedsName:
+		c.begin(l)
+	}
+}
+
+// join makes the connection one of the loop's.
+func (c *connection) join(l *loop) error {
+	c.Front.of, c.Back.of = c, c
+	l.load.Add(1)
+	if !c.Connected {
+		l.timed[c] = struct{}{}
+	}
+	err := l.watch(c.Front.FD, socketEvents, &c.Front)
+	if err == nil && c.Back.FD != noFD {
+		err = l.watch(c.Back.FD, socketEvents, &c.Back)
+	}
+	return err
+}
+
+// readPreface reads what must be known before a peer is picked.
+func (c *connection) readPreface(l *loop) {
+	ended := false
+	for !ended {
+		n, errno := receive(c.Front.FD, l.buffer[:readSize])
+		if errno == unix.EAGAIN {
+			break
+		}
+		c.Front.Pending = append(c.Front.Pending, l.buffer[:n]...)
+		ended = n == 0 || len(c.Front.Pending) >= maxPreface
+	}
+	switch how, err := c.parsePreface(l); {
+	case errors.Is(err, errIncomplete) && !ended:
+	case how != served:
+		c.end(l, how)
+	default:
+		c.begin(l)
+	}
+}
+
+func (c *connection) parsePreface(l *loop) (outcome, error) {
+	if c.NeedsHeader {
+		named, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
+		if err != nil {
+			return badHeader, err
+		}
+		c.flow, c.Front.Pending, c.NeedsHeader = named, rest, false
+	}
+	if !c.NeedsName {
+		return served, nil
+	}
+	name, err := serverName(c.Front.Pending)
+	li := l.relay.listeners[c.service.port()]
+	if err != nil || li == nil || li.services.find(name) == nil {
+		return badName, err
+	}
+	c.NeedsName = false
+	c.service.release(served)
+	return c.admit(li.services.find(name), c.Sender), nil
+}
+
+// begin puts the PROXY header before what was read so far, and connects.
+func (c *connection) begin(l *loop) {
+	c.Front.count(len(c.Front.Pending), &c.service.bytesIn)
+	if version := c.service.SendProxy; version != 0 {
+		c.Front.Pending = append(proxyHeader(version, unix.SOCK_STREAM, c.flow), c.Front.Pending...)
+	}
+	c.connect(l)
+}
+
+func (c *connection) connect(l *loop) {
+	l.close(c.Back.FD)
+	fd, how := c.dialNext(unix.SOCK_STREAM, l.now)
+	c.Back = side{FD: fd, of: c}
+	switch {
+	case how != served:
+		c.end(l, how)
+	case l.watch(fd, socketEvents, &c.Back) != nil:
+		c.end(l, overLimit)
+	case c.service.mayRetry(len(c.Tried)):
+		c.Deadline = l.now.Add(retryTimeout)
+	default:
+		c.Deadline = l.now.Add(connectTimeout)
+	}
+}
+
+// advance does what the events of one side allow.
+func (c *connection) advance(l *loop, s *side, events uint32) {
+	switch {
+	case c.Connected:
+	case c.NeedsHeader || c.NeedsName:
+		c.readPreface(l)
+		return
+	case s == &c.Front:
+		return
+	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // a peer may say why it refuses, and reset
+		c.connect(l)
+		return
+	default:
+		c.Connected = true
+		delete(l.timed, c)
+	}
+	c.copy(l)
+}
+
+func hasData(fd int) bool {
+	n, err := unix.IoctlGetInt(fd, unix.SIOCINQ)
+	return err == nil && n > 0
+}
+
+func (c *connection) sweep(l *loop) {
+	switch {
+	case l.now.Before(c.Deadline):
+	case c.NeedsHeader:
+		c.end(l, badHeader)
+	case c.NeedsName:
+		c.end(l, badName)
+	default:
+		c.connect(l)
+	}
+}
+
+func (c *connection) end(l *loop, how outcome) {
+	if how != served { // a reset, so that the client does not take it for an empty answer
+		_ = unix.SetsockoptLinger(c.Front.FD, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+	}
+	l.close(c.Front.FD)
+	l.close(c.Back.FD)
+	delete(l.timed, c)
+	l.load.Add(-1)
+	l.relay.access.add(&c.visit, how, c.Front.Bytes, c.Back.Bytes)
+	c.service.release(how)
+}

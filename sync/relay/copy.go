@@ -1,0 +1,131 @@
+package relay
+
+import (
+	"bytes"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// readSize is what is copied through memory. If there is more, it is spliced, in pieces of spliceSize. That is also the most that
+	// a connection holds for a slow receiver.
+	readSize   = 16 << 10
+	spliceSize = 128 << 10
+	// maxRounds bounds the reads for one event, so that a fast connection does not starve the others.
+	maxRounds = 16
+)
+
+// side is one socket of a connection, and the state of what is read from it.
+type side struct {
+	FD int
+	// Pending was read from this side, and is not yet written to the other.
+	Pending []byte `json:",omitempty"`
+	Bytes   uint64
+	// Done is set once nothing more goes from this side to the other, and Told once the other was sent a FIN for it.
+	Done, Told bool
+
+	of                 *connection
+	readable, writable bool
+	// drain is set if a short read does not prove that nothing is left: a FIN or urgent data follows, without another event.
+	drain bool
+	// broken is set if nothing can be written any more.
+	broken bool
+}
+
+func (s *side) ready(l *loop, events uint32) {
+	s.drain = s.drain || events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0
+	s.readable = s.readable || s.drain || events&unix.EPOLLIN != 0
+	s.writable = s.writable || events&unix.EPOLLOUT != 0
+	s.broken = s.broken || events&(unix.EPOLLERR|unix.EPOLLHUP) != 0
+	s.of.advance(l, s, events)
+}
+
+func (s *side) count(n int, total *atomic.Uint64) {
+	s.Bytes += uint64(n)
+	total.Add(uint64(n))
+}
+
+// copy moves what can be moved in both directions. Each direction ends by itself (half-close).
+func (c *connection) copy(l *loop) {
+	l.pump(&c.Front, &c.Back, &c.service.bytesIn)
+	l.pump(&c.Back, &c.Front, &c.service.bytesOut)
+	if c.Front.Done && c.Back.Done {
+		c.end(l, served)
+		return
+	}
+	c.Front.passEnd(&c.Back)
+	c.Back.passEnd(&c.Front)
+}
+
+func (s *side) passEnd(to *side) {
+	if s.Done && !s.Told {
+		s.Told = true
+		_ = unix.Shutdown(to.FD, unix.SHUT_WR) // a broken socket has an event of its own
+	}
+}
+
+func (l *loop) pump(from, to *side, total *atomic.Uint64) {
+	bulk := false
+	for range maxRounds {
+		if len(from.Pending) > 0 && to.writable {
+			from.Pending = to.write(from.Pending)
+		}
+		if to.broken {
+			from.Done, from.Pending = true, nil
+		}
+		if from.Done || !from.readable || len(from.Pending) > 0 {
+			return
+		}
+		if bulk {
+			n := l.spliceOnce(from, to)
+			from.count(n, total)
+			bulk = n > 0
+			continue
+		}
+		n, errno := receive(from.FD, l.buffer[:readSize])
+		switch {
+		case errno == unix.EAGAIN:
+			from.readable = false
+		case n == 0:
+			from.Done = true
+		default:
+			from.count(n, total)
+			from.Pending = bytes.Clone(to.write(l.buffer[:n]))
+			bulk = n == readSize
+			from.readable = bulk || from.drain
+		}
+	}
+	// This repeats the events of both sockets, after those of the other connections. It fails only for a closed socket.
+	_ = l.control(unix.EPOLL_CTL_MOD, from.FD, socketEvents)
+	_ = l.control(unix.EPOLL_CTL_MOD, to.FD, socketEvents)
+}
+
+// write returns what did not fit, or nil.
+func (s *side) write(b []byte) []byte {
+	n, errno := send(s.FD, b)
+	switch {
+	case n == len(b):
+		return nil
+	case errno == unix.EAGAIN:
+		s.writable = false
+	case errno != 0:
+		s.broken = true
+	}
+	return b[n:]
+}
+
+// spliceOnce moves bytes without copying them. What the receiver does not take leaves the pipe too, since all connections share it.
+func (l *loop) spliceOnce(from, to *side) int {
+	n := splice(from.FD, l.pipe[1], spliceSize)
+	if n == 0 {
+		return 0
+	}
+	if rest := n - splice(l.pipe[0], to.FD, n); rest > 0 {
+		from.Pending = make([]byte, rest)
+		if read, _ := unix.Read(l.pipe[0], from.Pending); read != rest {
+			panic("relay: bytes of one connection are left in the shared pipe")
+		}
+	}
+	return n
+}

@@ -1,0 +1,151 @@
+package relay
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+const patience = time.Minute
+
+// lab is a relay in the test's process.
+type lab struct {
+	*testing.T
+	dir string
+}
+
+func startRelay(t *testing.T, maxConnections int) lab {
+	l, ready, ended := lab{t, t.TempDir()}, make(chan struct{}), make(chan error, 1)
+	go func() {
+		ended <- Run(t.Context(), Config{Dir: l.dir, Loops: 2, MaxConnections: maxConnections, Ready: func() { close(ready) }, Log: slog.New(slog.DiscardHandler)})
+	}()
+	select {
+	case <-ready:
+	case err := <-ended:
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.check(<-ended) })
+	return l
+}
+
+func (l lab) check(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+func (l lab) load(streams ...Stream) Status {
+	l.Helper()
+	table, err := json.Marshal(Table{Streams: streams, AccessLog: l.dir + "/stream.log"})
+	l.check(err)
+	status, err := Load(l.Context(), l.dir, table)
+	l.check(err)
+	return status
+}
+
+func (l lab) await(what string, ok func([]StreamStatus) bool) {
+	l.Helper()
+	for deadline := time.Now().Add(patience); ; <-time.After(5 * time.Millisecond) {
+		status, err := Ask(l.Context(), l.dir)
+		l.check(err)
+		if ok(status.Streams) {
+			return
+		}
+		if time.Now().After(deadline) {
+			l.Fatalf("%s: %+v", what, status)
+		}
+	}
+}
+
+// free returns an address that nobody listens on, and that no other test gets: its port stays taken on 127.0.0.1.
+func (l lab) free(transport model.Transport) netip.AddrPort {
+	reserve := l.pod
+	if transport == model.UDP {
+		reserve = l.udpPod
+	}
+	return netip.AddrPortFrom(netip.MustParseAddr("127.18.0.1"), reserve("").Port())
+}
+
+func (l lab) stream(transport model.Transport, peers ...netip.AddrPort) Stream {
+	return Stream{Key: Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.free(transport), Transport: transport}, Peers: peersAt(peers...)}
+}
+
+func peersAt(addresses ...netip.AddrPort) (peers []Peer) {
+	for _, a := range addresses {
+		peers = append(peers, Peer{a, 1})
+	}
+	return peers
+}
+
+func (l lab) serve(handle func(*net.TCPConn)) netip.AddrPort {
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	l.check(err)
+	l.Cleanup(func() { _ = listener.Close() })
+	go func() {
+		for c, err := listener.AcceptTCP(); err == nil; c, err = listener.AcceptTCP() {
+			go func() {
+				handle(c)
+				_ = c.Close()
+			}()
+		}
+	}()
+	return netip.MustParseAddrPort(listener.Addr().String())
+}
+
+// pod says its name, and then echoes.
+func (l lab) pod(name string) netip.AddrPort {
+	return l.serve(func(c *net.TCPConn) {
+		_, _ = io.WriteString(c, name+"\n")
+		_, _ = io.Copy(c, c)
+	})
+}
+
+// udpPod echoes after its name.
+func (l lab) udpPod(name string) netip.AddrPort {
+	c, err := net.ListenPacket("udp", "127.0.0.1:0")
+	l.check(err)
+	l.Cleanup(func() { _ = c.Close() })
+	go func() {
+		b := make([]byte, 1500)
+		for n, from, err := c.ReadFrom(b); err == nil; n, from, err = c.ReadFrom(b) {
+			_, _ = c.WriteTo(append([]byte(name), b[:n]...), from)
+		}
+	}()
+	return netip.MustParseAddrPort(c.LocalAddr().String())
+}
+
+type client struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+// dial returns a closed client if the connection is reset at once.
+func (l lab) dial(s Stream) client {
+	c, err := net.Dial(string(s.Transport), s.Address.String())
+	if err != nil {
+		c, _ = net.Pipe()
+		_ = c.Close()
+	}
+	_ = c.SetDeadline(time.Now().Add(patience))
+	l.Cleanup(func() { _ = c.Close() })
+	return client{c, bufio.NewReader(c)}
+}
+
+// expect sends text, and compares what comes back; "" stands for the end of the connection.
+func (l lab) expect(c client, text, want string) {
+	l.Helper()
+	_, _ = io.WriteString(c, text)
+	got := make([]byte, max(len(want), 1))
+	n, err := io.ReadFull(c.in, got)
+	if timeout, ok := err.(net.Error); string(got[:n]) != want || ok && timeout.Timeout() { //nolint:errorlint // not wrapped
+		l.Fatalf("after %q: got %q (%v), want %q", text, got[:n], err, want)
+	}
+}

@@ -1,0 +1,147 @@
+package relay
+
+import (
+	"errors"
+	"net/netip"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/model"
+)
+
+// port is where clients connect.
+type port struct {
+	Address   netip.AddrPort
+	Transport model.Transport
+}
+
+func (k Key) port() port { return port{k.Address, k.Transport} }
+
+// names are the services of one port. The name "" has the port to itself.
+type names map[model.HostName]*service
+
+// find returns the service of a server name, or of its one-label wildcard.
+func (n names) find(name string) *service {
+	name = strings.TrimSuffix(strings.ToLower(name), ".")
+	if s := n[model.HostName(name)]; s != nil {
+		return s
+	}
+	_, parent, _ := strings.Cut(name, ".")
+	return n[model.HostName("*."+parent)]
+}
+
+// listener is a port that the relay has opened, or tries to.
+type listener struct {
+	port
+	fd       int   // noFD while it is not open
+	err      error // why not
+	services names
+	// unnamed holds the connections whose server name has not been read yet.
+	unnamed  *service
+	sessions map[flow]*session // of UDP
+}
+
+// bind opens the socket. siblings are our own sockets that overlap with it: the wildcard of the port, or single addresses.
+func (li *listener) bind(siblings []int) error {
+	kind := unix.SOCK_STREAM
+	if li.Transport == model.UDP {
+		kind = unix.SOCK_DGRAM
+	}
+	fd, err := newSocket(li.Address, kind)
+	if err != nil {
+		return err
+	}
+	errs := []error{enable(fd, unix.IPPROTO_IP, unix.IP_FREEBIND)} // another host may have the VIP
+	if li.Address.Addr().Is6() {
+		errs = append(errs, enable(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
+	}
+	switch {
+	case kind == unix.SOCK_STREAM:
+		tune(fd)
+		errs = append(errs, enable(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR))
+	case li.Address.Addr().Is4():
+		errs = append(errs, enable(fd, unix.IPPROTO_IP, unix.IP_PKTINFO))
+	default:
+		errs = append(errs, enable(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO))
+	}
+	for _, other := range siblings {
+		errs = append(errs, enable(other, unix.SOL_SOCKET, unix.SO_REUSEPORT), enable(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT))
+	}
+	err = errors.Join(append(errs, unix.Bind(fd, sockaddr(li.Address)))...)
+	if err == nil && kind == unix.SOCK_STREAM {
+		err = unix.Listen(fd, backlog)
+	}
+	if err != nil {
+		closeFD(fd)
+		return err
+	}
+	li.fd = fd
+	return nil
+}
+
+// loopsOf returns the loops that watch a port. The sessions of a UDP port all belong to one.
+func (r *relay) loopsOf(p port) []*loop {
+	if p.Transport == model.UDP {
+		return r.loops[hashOf(p.Address.AppendTo(nil))%uint64(len(r.loops)):][:1]
+	}
+	return r.loops
+}
+
+// open starts to listen, on the inherited socket if there is one.
+func (r *relay) open(li *listener) error {
+	if li.fd == noFD {
+		var siblings []int
+		for _, o := range r.listeners {
+			if o.fd != noFD && o.Transport == li.Transport && (o.Address == wildcard(li.Address) || li.Address == wildcard(o.Address)) {
+				siblings = append(siblings, o.fd)
+			}
+		}
+		if err := li.bind(siblings); err != nil {
+			return err
+		}
+	}
+	for _, l := range r.loopsOf(li.port) {
+		if err := l.watch(li.fd, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, li); err != nil {
+			r.shut(li)
+			return err
+		}
+	}
+	return nil
+}
+
+// shut stops listening. TCP connections go on.
+func (r *relay) shut(li *listener) {
+	if li.fd == noFD {
+		return
+	}
+	for _, l := range r.loopsOf(li.port) {
+		for _, s := range li.sessions {
+			s.end(l, served)
+		}
+		l.unwatch(li.fd)
+	}
+	closeFD(li.fd)
+	li.fd = noFD
+}
+
+func (li *listener) ready(l *loop, _ uint32) {
+	if li.Transport == model.UDP {
+		li.receive(l)
+		return
+	}
+	fd, from, err := unix.Accept4(li.fd, socketFlags)
+	if err != nil {
+		return // another loop was faster; shares keep descriptors from running out
+	}
+	c := newConnection(fd, flow{addrPort(from), li.Address}, l.now)
+	if li.Address.Addr().IsUnspecified() {
+		c.Local = localAddress(fd)
+	}
+	s := li.services[""]
+	if s == nil {
+		s, c.NeedsName = li.unnamed, true
+	}
+	c.NeedsHeader = s.AcceptProxy
+	l.place(func(l *loop) { c.start(l, s) })
+}

@@ -1,0 +1,115 @@
+package relay
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// The PROXY protocol, as in sections 2.1 and 2.2 of HAProxy's proxy-protocol.txt. Libraries for it read from a blocking connection.
+const (
+	signatureV1 = "PROXY "
+	maxLineV1   = 107
+
+	signatureV2            = "\r\n\r\n\x00\r\nQUIT\n"
+	fixedV2                = 16
+	commandLocal           = 0x20
+	commandProxy           = 0x21
+	familyIPv4, familyIPv6 = 0x10, 0x20
+)
+
+var (
+	errIncomplete = errors.New("more bytes are needed")
+	errMalformed  = errors.New("malformed")
+)
+
+// parseProxyHeader returns the flow that a header names, and what follows the header. One without addresses, as health checks
+// send it, names own.
+func parseProxyHeader(b []byte, own flow) (flow, []byte, error) {
+	begins := func(signature string) bool {
+		return strings.HasPrefix(signature, string(b[:min(len(b), len(signature))]))
+	}
+	switch {
+	case begins(signatureV1):
+		return parseV1(b, own)
+	case begins(signatureV2):
+		return parseV2(b, own)
+	}
+	return own, nil, errMalformed
+}
+
+func parseV1(b []byte, own flow) (flow, []byte, error) {
+	line, _, found := bytes.Cut(b[:min(len(b), maxLineV1)], []byte("\r\n"))
+	switch words := strings.Split(string(line), " "); {
+	case !found && len(b) < maxLineV1:
+		return own, nil, errIncomplete
+	case !found:
+	case words[1] == "UNKNOWN":
+		return own, b[len(line)+2:], nil
+	case words[1] == "TCP4" || words[1] == "TCP6":
+		f, err := parseFlow(words[2:])
+		return f, b[len(line)+2:], err
+	}
+	return own, nil, errMalformed
+}
+
+// parseFlow reads source address, destination address, source port and destination port.
+func parseFlow(words []string) (flow, error) {
+	if len(words) != 4 {
+		return flow{}, errMalformed
+	}
+	var ends [2]netip.AddrPort
+	for i := range ends {
+		a, err := netip.ParseAddrPort(net.JoinHostPort(words[i], words[i+2]))
+		if err != nil || a.Addr().Zone() != "" {
+			return flow{}, errMalformed
+		}
+		ends[i] = netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
+	}
+	return flow{ends[0], ends[1]}, nil
+}
+
+func parseV2(b []byte, own flow) (flow, []byte, error) {
+	if len(b) < fixedV2 {
+		return own, nil, errIncomplete
+	}
+	command, family, end := b[12], b[13]&0xf0, fixedV2+int(binary.BigEndian.Uint16(b[14:]))
+	size := net.IPv4len
+	if family == familyIPv6 {
+		size = net.IPv6len
+	}
+	switch {
+	case command != commandLocal && command != commandProxy:
+		return own, nil, errMalformed
+	case len(b) < end:
+		return own, nil, errIncomplete
+	case command == commandLocal || family != familyIPv4 && family != familyIPv6:
+		return own, b[end:], nil
+	case end < fixedV2+2*size+4:
+		return own, nil, errMalformed
+	}
+	address := func(i int) netip.AddrPort {
+		ip, _ := netip.AddrFromSlice(b[fixedV2+i*size:][:size])
+		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedV2+2*size+2*i:]))
+	}
+	return flow{address(0), address(1)}, b[end:], nil
+}
+
+// proxyHeader writes a header. The protocol numbers kinds of sockets as Linux does.
+func proxyHeader(version uint8, kind byte, f flow) []byte {
+	from, to := f.Client.Addr(), f.Local.Addr()
+	word, family := "TCP4", byte(familyIPv4)
+	if !from.Is4() || !to.Is4() {
+		from, to, word, family = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16()), "TCP6", familyIPv6
+	}
+	if version == 1 {
+		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, word, from, to, f.Client.Port(), f.Local.Port())
+	}
+	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | kind, 0, byte(from.BitLen()/4 + 4)}, from.AsSlice(), to.AsSlice())
+	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, f.Client.Port()), f.Local.Port())
+}

@@ -1,0 +1,62 @@
+package relay
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// Both name the same flow.
+const (
+	headerV1 = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
+	headerV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
+)
+
+func TestParseProxyHeader(t *testing.T) {
+	const named = "{192.0.2.1:4660 198.51.100.2:443}"
+	own := fmt.Sprint(flow{})
+	for _, c := range [][2]string{
+		{headerV1, named}, {headerV2, named},
+		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", named}, // with a TLV
+		{"PROXY TCP6 2001:db8::1 ::1 1 2\r\n", "{[2001:db8::1]:1 [::1]:2}"},
+		{"PROXY UNKNOWN anything\r\n", own}, {signatureV2 + "\x20\x00\x00\x00", own},
+	} {
+		header, want := c[0], c[1]
+		if got, rest, err := parseProxyHeader([]byte(header+"data"), flow{}); fmt.Sprint(got) != want || string(rest) != "data" || err != nil {
+			t.Errorf("%q: %v, %q, %v", header, got, rest, err)
+		}
+		for n := range len(header) {
+			if _, _, err := parseProxyHeader([]byte(header[:n]), flow{}); !errors.Is(err, errIncomplete) {
+				t.Errorf("%q: %v", header[:n], err)
+			}
+		}
+	}
+	for _, header := range []string{
+		"x", "PROXY \r\n", "PROXY TCP4 192.0.2.1\r\n", "PROXY TCP4 192.0.2.1 192.0.2.2 1 65536\r\n", "PROXY TCP6 fe80::1%\n ::1 1 2\r\n",
+		"PROXY " + strings.Repeat("x", 101), signatureV2 + "\x21\x21\x00\x01x", signatureV2 + "\x31\x11\x00\x00",
+	} {
+		if _, _, err := parseProxyHeader([]byte(header), flow{}); !errors.Is(err, errMalformed) {
+			t.Errorf("%q: %v", header, err)
+		}
+	}
+}
+
+func FuzzProxyHeader(f *testing.F) {
+	for _, seed := range []string{headerV1, headerV2, "PROXY TCP6 2001:db8::1 ::ffff:192.0.2.1 1 2\r\n"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		named, _, err := parseProxyHeader(b, flow{})
+		if err != nil || named == (flow{}) {
+			return
+		}
+		for _, version := range []uint8{1, 2} {
+			if again, rest, err := parseProxyHeader(proxyHeader(version, unix.SOCK_STREAM, named), flow{}); again != named || len(rest) > 0 || err != nil {
+				t.Errorf("version %d turns %v into %v, %q, %v", version, named, again, rest, err)
+			}
+		}
+	})
+}

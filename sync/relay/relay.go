@@ -1,0 +1,260 @@
+package relay
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/model"
+)
+
+const (
+	// linger is how long a stream still takes connections from nginx after it has left the table: nginx learns of it later.
+	linger = time.Minute
+	// maxBindings bounds the clients that affinity remembers. Namespaces get equal parts.
+	maxBindings = 256 << 10
+)
+
+// relay is the state of the process.
+type relay struct {
+	log      *slog.Logger
+	loops    []*loop
+	stop     int // an eventfd that wakes all loops
+	stopped  atomic.Bool
+	folder   folder
+	free     atomic.Int64 // connections
+	access   accessLog
+	upgrades int
+
+	// The rest changes only under pause. It may be read under mu, or under that of any loop.
+	mu         sync.Mutex
+	encoded    []byte
+	hash       string
+	trusted    []netip.Prefix
+	listed     []*service // in the order of the table
+	services   map[Key]*service
+	shares     map[string]*share
+	listeners  map[port]*listener
+	handedOver map[netip.AddrPort]names
+}
+
+func newRelay(c Config) (*relay, error) {
+	r := &relay{log: c.Log, services: map[Key]*service{}, shares: map[string]*share{}, listeners: map[port]*listener{}}
+	r.free.Store(int64(c.MaxConnections))
+	var err error
+	if r.stop, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
+		return nil, fmt.Errorf("create an event loop: %w", err)
+	}
+	for range c.Loops {
+		l, err := newLoop(r)
+		if err != nil {
+			return nil, err
+		}
+		r.loops = append(r.loops, l)
+	}
+	return r, nil
+}
+
+// pause holds all loops between two events.
+func (r *relay) pause() (resume func()) {
+	r.mu.Lock()
+	for _, l := range r.loops {
+		l.mu.Lock()
+	}
+	return func() {
+		for _, l := range r.loops {
+			l.mu.Unlock()
+		}
+		r.mu.Unlock()
+	}
+}
+
+// load serves an encoded Table from now on. Established TCP connections are left alone.
+func (r *relay) load(encoded []byte) error {
+	var t Table
+	if err := json.Unmarshal(encoded, &t); err != nil {
+		return fmt.Errorf("read the table of streams: %w", err)
+	}
+	hash := Hash(encoded)
+	r.access.setPath(t.AccessLog)
+	defer r.pause()()
+	r.encoded, r.hash, r.trusted = encoded, hash, t.TrustedProxies
+	r.updateServices(t.Streams, time.Now())
+	r.updateListeners()
+	r.openListeners()
+	return nil
+}
+
+func (r *relay) service(k Key) *service {
+	if r.shares[k.Namespace] == nil {
+		r.shares[k.Namespace] = &share{free: &r.free}
+	}
+	if r.services[k] == nil {
+		r.services[k] = &service{Stream: Stream{Key: k}, share: r.shares[k.Namespace], removed: time.Now()}
+	}
+	return r.services[k]
+}
+
+func (r *relay) updateServices(streams []Stream, now time.Time) {
+	for _, s := range r.listed {
+		s.removed = now
+	}
+	sticky := map[string]int{}
+	for _, s := range streams {
+		if s.Affinity > 0 {
+			sticky[s.Namespace]++
+		}
+	}
+	r.listed = nil
+	for _, want := range streams {
+		s := r.service(want.Key)
+		s.Stream, s.removed = want, time.Time{}
+		s.balancer.update(want, maxBindings/max(1, len(sticky)*sticky[want.Namespace]))
+		r.listed = append(r.listed, s)
+	}
+	r.forget(now)
+}
+
+// forget drops the services that have lingered long enough, and indexes those that take connections from nginx.
+func (r *relay) forget(now time.Time) {
+	r.handedOver = map[netip.AddrPort]names{}
+	clear(r.shares)
+	for k, s := range r.services {
+		over := !s.removed.IsZero() && now.Sub(s.removed) > linger
+		if over && s.active.Load() == 0 {
+			delete(r.services, k)
+			continue
+		}
+		r.shares[k.Namespace] = s.share
+		if over || !s.HandedOver {
+			continue
+		}
+		if r.handedOver[k.Address] == nil {
+			r.handedOver[k.Address] = names{}
+		}
+		if other := r.handedOver[k.Address][k.ServerName]; other == nil || s.removed.IsZero() || !other.removed.IsZero() && s.removed.After(other.removed) {
+			r.handedOver[k.Address][k.ServerName] = s
+		}
+	}
+}
+
+func (r *relay) listener(p port) *listener {
+	if r.listeners[p] == nil {
+		r.listeners[p] = &listener{port: p, fd: noFD, services: names{}, sessions: map[flow]*session{}}
+	}
+	return r.listeners[p]
+}
+
+func (r *relay) updateListeners() {
+	for _, li := range r.listeners {
+		clear(li.services)
+	}
+	for _, s := range r.listed {
+		if s.HandedOver {
+			continue
+		}
+		li := r.listener(s.port())
+		if s.ServerName != "" && len(li.services) == 0 {
+			li.unnamed = r.service(Key{Address: s.Address, Transport: model.TCP})
+			li.unnamed.AcceptProxy = s.AcceptProxy
+		}
+		li.services[s.ServerName] = s
+	}
+	for p, li := range r.listeners {
+		if len(li.services) == 0 {
+			r.shut(li)
+			delete(r.listeners, p)
+		}
+	}
+}
+
+func (r *relay) openListeners() {
+	for _, li := range r.listeners {
+		if li.fd != noFD {
+			continue
+		}
+		before := li.err
+		switch li.err = r.open(li); {
+		case li.err != nil && before == nil:
+			r.log.Error("cannot listen", "address", li.Address, "transport", li.Transport, "err", li.err)
+		case li.err == nil && before != nil:
+			r.log.Info("listening now", "address", li.Address, "transport", li.Transport)
+		}
+	}
+}
+
+// retryListeners tries the ports again that could not be opened.
+func (r *relay) retryListeners() {
+	defer r.pause()()
+	r.openListeners()
+}
+
+// tidy drops what has expired.
+func (r *relay) tidy(now time.Time) {
+	resume := r.pause()
+	r.forget(now)
+	listed := r.listed
+	resume()
+	for _, s := range listed {
+		s.balancer.expire(now)
+	}
+}
+
+func (r *relay) status() Status {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := Status{PID: os.Getpid(), Upgrades: r.upgrades, Table: r.hash, Streams: make([]StreamStatus, len(r.listed))}
+	for i, s := range r.listed {
+		out.Streams[i] = s.status()
+		switch li := r.listeners[s.port()]; {
+		case s.HandedOver || li.err == nil:
+		case errors.Is(li.err, unix.EADDRINUSE):
+			out.Streams[i].Error = fmt.Sprintf("another process uses the port ('ss -lnp --%s sport = :%d' shows it); stop that process, or write another port", s.Transport, s.Address.Port())
+		default:
+			out.Streams[i].Error = "cannot listen: " + li.err.Error()
+		}
+	}
+	return out
+}
+
+// descriptors returns those that outlive an upgrade, each once.
+func (r *relay) descriptors() map[int]watcher {
+	all := map[int]watcher{r.folder.Lock: nil, r.folder.Control: nil, r.folder.Intake: nil}
+	for _, l := range r.loops {
+		for fd, w := range l.watched {
+			all[fd] = w.watcher
+		}
+	}
+	delete(all, r.stop)
+	return all
+}
+
+func (r *relay) halt() {
+	r.stopped.Store(true)
+	_, _ = unix.Write(r.stop, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // cannot fail
+}
+
+// close ends all connections. The loops have ended.
+func (r *relay) close() {
+	defer r.pause()()
+	defer closeFD(r.folder.Lock) // last: the next process needs the ports
+	for fd := range r.descriptors() {
+		if fd != r.folder.Lock {
+			closeFD(fd)
+		}
+	}
+	for _, l := range r.loops {
+		closeFD(l.epoll)
+		closeFD(l.pipe[0])
+		closeFD(l.pipe[1])
+	}
+	closeFD(r.stop)
+}

@@ -1,0 +1,172 @@
+package relay
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// StateFormat numbers what one binary leaves to the next. A binary prints the formats that it reads when it is run with FormatFlag.
+const (
+	StateFormat = "1"
+	FormatFlag  = "state-formats"
+)
+
+// stateVariable names the descriptor of the state.
+const stateVariable = "RELAY_STATE_FD"
+
+// state is all that the next binary needs to go on with the open sockets.
+type state struct {
+	Upgrades   int
+	Table      []byte
+	Folder     folder
+	Deliveries []delivery
+	Listeners  map[int]port
+	Services   []*serviceState
+}
+
+type serviceState struct {
+	Stream      Stream
+	Removed     time.Time
+	Counters    StreamStatus
+	Bound       map[netip.Addr]binding
+	Connections []*connection
+	Sessions    []*session
+}
+
+// upgrade executes the binary in place of this one. The process keeps its PID and all its sockets. It returns only if that fails.
+func (r *relay) upgrade(ctx context.Context, binary string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	formats, err := exec.CommandContext(ctx, binary, slices.Concat(os.Args[1:], []string{"--" + FormatFlag})...).Output()
+	if err != nil {
+		return fmt.Errorf("try the new binary: %w", err)
+	}
+	if !slices.Contains(strings.Fields(string(formats)), StateFormat) {
+		return errors.New("the new binary cannot take over connections; restart the stream process")
+	}
+	fd, err := unix.MemfdCreate("relay-state", 0)
+	if err != nil {
+		return fmt.Errorf("save the state: %w", err)
+	}
+	file := os.NewFile(uintptr(fd), "state")
+	defer func() { _ = file.Close() }() // in memory
+
+	defer r.pause()()
+	r.access.flush(r.log)
+	if err := json.NewEncoder(file).Encode(r.save()); err != nil {
+		return fmt.Errorf("save the state: %w", err)
+	}
+	r.setDescriptorFlags(0)
+	defer r.setDescriptorFlags(unix.FD_CLOEXEC)
+	return unix.Exec(binary, os.Args, append(os.Environ(), stateVariable+"="+strconv.Itoa(fd)))
+}
+
+func (r *relay) setDescriptorFlags(flags int) {
+	for fd := range r.descriptors() {
+		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFD, flags) // cannot fail for an open descriptor
+	}
+}
+
+func (r *relay) save() state {
+	out := state{Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}}
+	saved := map[*service]*serviceState{}
+	of := func(s *service) *serviceState {
+		if saved[s] == nil {
+			saved[s] = &serviceState{Stream: s.Stream, Removed: s.removed, Counters: s.status(), Bound: s.balancer.bound}
+			out.Services = append(out.Services, saved[s])
+		}
+		return saved[s]
+	}
+	for _, s := range r.services {
+		of(s)
+	}
+	for fd, w := range r.descriptors() {
+		switch w := w.(type) {
+		case delivery:
+			out.Deliveries = append(out.Deliveries, w)
+		case *listener:
+			out.Listeners[fd] = w.port
+		case *session:
+			s := of(w.service)
+			s.Sessions = append(s.Sessions, w)
+		case *side:
+			if s := of(w.of.service); w == &w.of.Front {
+				s.Connections = append(s.Connections, w.of)
+			}
+		}
+	}
+	return out
+}
+
+// inherit takes over from the previous binary, if there was one.
+func (r *relay) inherit() (bool, error) {
+	number, found := os.LookupEnv(stateVariable)
+	if !found {
+		return false, nil
+	}
+	fd, err := strconv.Atoi(number)
+	if err != nil {
+		return false, fmt.Errorf("%s: %w", stateVariable, err)
+	}
+	file := os.NewFile(uintptr(fd), "state")
+	var from state
+	err = errors.Join(json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(&from), file.Close(), os.Unsetenv(stateVariable))
+	if err == nil {
+		err = r.restore(from)
+	}
+	if err != nil {
+		return false, fmt.Errorf("take over from the previous binary: %w", err)
+	}
+	r.log.Info("upgraded; all connections go on")
+	return true, nil
+}
+
+// restore watches all sockets again. epoll then reports what has happened to them meanwhile.
+func (r *relay) restore(from state) error {
+	r.upgrades, r.folder = from.Upgrades, from.Folder
+	var errs []error
+	for fd, p := range from.Listeners {
+		li := r.listener(p)
+		li.fd = fd
+		errs = append(errs, r.open(li))
+	}
+	for _, d := range from.Deliveries {
+		d.join(r.loops[0])
+	}
+	for _, saved := range from.Services {
+		s := r.service(saved.Stream.Key)
+		s.Stream, s.removed, s.balancer.bound = saved.Stream, saved.Removed, saved.Bound
+		s.balancer.update(s.Stream, 0)
+		s.restore(saved.Counters)
+		for i, c := range saved.Connections {
+			c.service = s
+			s.hold()
+			errs = append(errs, c.join(r.loops[i%len(r.loops)]))
+		}
+		for _, u := range saved.Sessions {
+			l := r.loopsOf(s.port())[0]
+			u.service = s
+			s.hold()
+			u.join(l, r.listener(s.port()))
+			errs = append(errs, l.watch(u.FD, unix.EPOLLIN, u))
+		}
+	}
+	r.setDescriptorFlags(unix.FD_CLOEXEC)
+	if from.Table != nil {
+		errs = append(errs, r.load(from.Table))
+	}
+	return errors.Join(errs...)
+}
