@@ -3,7 +3,7 @@
 #   /usr/bin/headgate                             the one binary
 #   /etc/headgate/headgate.yaml                   conffile; short, so that an upgrade has nothing to ask about
 #   /etc/{logrotate.d,needrestart/conf.d}         conffiles
-#   /usr/lib/systemd/system                       three units, and drop-ins that keep nginx.service and openresty.service from our ports;
+#   /usr/lib/systemd/system                       four units, and drop-ins that keep nginx.service and openresty.service from our ports;
 #                                                 with the rpm, two more in place of the deb's triggers, which nfpm cannot write for it
 #   /usr/lib/{sysusers,tmpfiles,sysctl}.d         users; folders and their modes; ip_nonlocal_bind
 #   /usr/lib/systemd/networkd.conf.d              networkd leaves our routes alone
@@ -40,6 +40,7 @@ contents:
   - {src: systemd/headgate.logrotate, dst: /etc/logrotate.d/headgate, type: config|noreplace, file_info: *file}
   - {src: systemd/headgate.service, dst: /usr/lib/systemd/system/headgate.service, file_info: *file}
   - {src: systemd/headgate-proxy.service, dst: /usr/lib/systemd/system/headgate-proxy.service, file_info: *file}
+  - {src: systemd/headgate-stream.service, dst: /usr/lib/systemd/system/headgate-stream.service, file_info: *file}
   - {src: systemd/headgate-vip.service, dst: /usr/lib/systemd/system/headgate-vip.service, file_info: *file}
   - {src: systemd/rival.conf, dst: /usr/lib/systemd/system/nginx.service.d/50-headgate.conf, file_info: *file}
   - {src: systemd/rival.conf, dst: /usr/lib/systemd/system/openresty.service.d/50-headgate.conf, file_info: *file}

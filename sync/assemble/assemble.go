@@ -28,6 +28,7 @@ import (
 type Paths struct {
 	StateLog string // pushed state; holds keys
 	Applied  string // which nginx.conf was applied last
+	Streams  string // the table of the stream process
 	Guard    string // how much was served
 	LastGood string // versions that are served in place of a newer, broken one
 
@@ -52,6 +53,7 @@ func PathsOf(c config.Config) Paths {
 		StateLog: filepath.Join(c.StateDir, "state.log"),
 		Applied:  filepath.Join(c.StateDir, "applied.json"),
 		LastGood: filepath.Join(c.StateDir, "last-good.json"),
+		Streams:  filepath.Join(c.StateDir, "streams.json"),
 		Guard:    filepath.Join(c.StateDir, "lossguard.json"),
 		Bodies:   filepath.Join(c.StateDir, "bodies"),
 		Conf:     run("nginx.conf"), PID: run("nginx.pid"), Temp: run("temp"),

@@ -32,6 +32,7 @@ import (
 	"headgate/sync/nginxproc"
 	"headgate/sync/podreach"
 	"headgate/sync/reconcile"
+	"headgate/sync/relayproc"
 	"headgate/sync/statelog"
 	"headgate/sync/tracing"
 	"headgate/sync/traffic"
@@ -88,6 +89,7 @@ type daemon struct {
 	// logged is what the state log held at the start. It is read when first asked for, which takes a while for thousands of hosts.
 	logged  func() lastgood.State
 	proxy   *nginxproc.Proxy
+	relay   *relayproc.Keeper
 	loop    *reconcile.Loop
 	explain *explainService
 	loaded  chan struct{} // capacity 1: full once a complete state is served
@@ -222,6 +224,8 @@ func (d *daemon) buildLoop(binary string) {
 	if !d.private { // a daemon that only explains leaves the network alone
 		c.Forward = d.forward
 		c.Ways, builder.ways = d.ways, d.ways
+		d.relay = d.newRelay()
+		c.Streams = d.relay
 	}
 	d.inventory = newInventory(d)
 	c.Witness = d.inventory.history

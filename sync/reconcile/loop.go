@@ -99,6 +99,7 @@ type Config struct {
 	ConfigMaps Named    // likewise
 	Ways       Ways     // nil: nothing is probed
 	Witness    Witness  // nil: no history is kept
+	Streams    Streams  // nil: there is no stream process
 	Builder    Builder
 	Proxy      Proxy
 	Control    Control
@@ -251,6 +252,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-l.judged():
 			l.debounce.change(time.Now())
 		case <-l.waysChanged():
+			l.debounce.change(time.Now())
+		case <-l.streamsChanged():
 			l.debounce.change(time.Now())
 		case f := <-l.searched():
 			l.conclude(f)

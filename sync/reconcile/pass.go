@@ -78,6 +78,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if l.cfg.Forward != nil {
 			l.cfg.Forward(ctx, result.Model)
 		}
+		result = l.applyStreams(ctx, result, snap)
 		c, err := l.apply(ctx, result)
 		changed = changed || c
 		if errors.Is(err, errRebuild) {

@@ -59,6 +59,7 @@ func rooms() []room {
 		{path: "gateway/plan", uses: []string{"gateway/model", "gateway/nginxconf", "gateway/luastate"}, closed: impure()},
 
 		{path: "sync/script"},
+		{path: "sync/relayproc", uses: []string{"gateway", "sync/relay", "github.com/google/renameio/v2", "golang.org/x/sys"}},
 		{path: "sync/relay", uses: []string{"gateway/model", "sync/socket", "golang.org/x/sync", "golang.org/x/sys"}},
 		{path: "sync/socket", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/folderwatch", uses: []string{"github.com/fsnotify/fsnotify"}},
@@ -105,7 +106,7 @@ func rooms() []room {
 		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "web", "github.com/google/renameio/v2", "golang.org/x/sync"}},
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
-			"sync/account", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/socket", "sync/stages",
+			"sync/account", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/relay", "sync/socket", "sync/stages",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
 		}},
 

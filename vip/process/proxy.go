@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"headgate/sync/assemble"
@@ -26,6 +27,8 @@ type proxyCheck struct {
 	timeout time.Duration // until a proxy that says nothing counts as hung
 	look    func(pids []int) condition
 	veto    func() string // why this host must not serve although its proxy can; "" when it may
+
+	relay relayCheck
 
 	pids []int // of the workers that were seen last
 }
@@ -67,6 +70,9 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 		now := p.ask(ctx)
 		if ctx.Err() != nil {
 			return nil
+		}
+		if now.Ready && p.relay.lost() {
+			now = speaker.Health{Why: speaker.Silent, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
 		}
 		if why := p.veto(); why != "" {
 			now = speaker.Health{Reason: why}
@@ -209,6 +215,9 @@ func wanting() int {
 
 // proxyHealth brings the proxy's health to the speaker.
 func (p *Process) proxyHealth(ctx context.Context) error {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	checks.Go(func() { p.proxy.relay.run(ctx, assemble.PathsOf(p.config)) })
 	return p.proxy.run(ctx, func(h speaker.Health) {
 		select {
 		case p.health <- h:

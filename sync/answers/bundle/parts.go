@@ -186,7 +186,7 @@ func journal(ctx context.Context, _ *gathering) ([]byte, error) {
 		return nil, errNone
 	}
 	cmd := exec.CommandContext(ctx, path, "--no-pager", "--quiet", "--utc", "--output=short-iso-precise", "--lines="+lines,
-		"--unit=headgate.service", "--unit=headgate-proxy.service", "--unit=headgate-vip.service")
+		"--unit=headgate.service", "--unit=headgate-proxy.service", "--unit=headgate-vip.service", "--unit=headgate-stream.service")
 	var out, complaint bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &complaint
 	if err := cmd.Run(); err != nil {

@@ -18,6 +18,7 @@ func Doctor(ctx context.Context, s Subject) Report {
 		{"gossip", (*run).gossip},
 		{"mtu", (*run).pathMTU},
 		{"vip", (*run).vips},
+		{"streams", (*run).streamProcess},
 		{"services", (*run).services},
 	}...) {
 		r.area = p.area

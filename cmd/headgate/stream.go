@@ -1,0 +1,76 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
+
+	"headgate/sync/assemble"
+	"headgate/sync/relay"
+)
+
+const waitForDaemon = "wait-for-daemon"
+
+func newStream() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "stream",
+		Short: "Run the process for TLS passthrough and the PROXY protocol",
+		Long: `The stream process serves the TCP and UDP services that the kernel cannot forward alone: those with TLS passthrough, the PROXY
+protocol, retries or an access log. 'headgate services' shows its connections.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
+		},
+	}
+	run := &cobra.Command{
+		Use:   "run",
+		Short: "Run the stream process (for headgate-stream.service)",
+		Long: `run serves the streams that the daemon has stored last, and those that it sends later. With proxy.mode managed, the daemon
+starts it when it is needed.
+
+After an upgrade of headgate, the process switches to the new binary as soon as the daemon contacts it, and keeps all
+connections. Stopping or restarting the process closes its connections.`,
+		Example: `  ExecStart=/usr/bin/headgate stream run`,
+		Args:    cobra.NoArgs,
+		RunE:    lastingWithRightsOf(proxyPart(), runStream),
+	}
+	configFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
+	run.Flags().Bool(waitForDaemon, false, "serve nothing until the daemon sends the streams")
+	run.Flags().Bool(relay.FormatFlag, false, "print the formats in which this binary can take over connections, and exit")
+	cmd.AddCommand(run)
+	return cmd
+}
+
+func runStream(cmd *cobra.Command, _ []string) error {
+	c, refused, err := unitConfig(cmd)
+	if err != nil {
+		return err
+	}
+	if asked, _ := cmd.Flags().GetBool(relay.FormatFlag); asked { // only now: a binary that cannot start must not take over
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
+		return err
+	}
+	log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
+	if err != nil {
+		return usageError(err)
+	}
+	tellRefused(log, refused)
+	const maxLoops = 16
+	paths := assemble.PathsOf(c)
+	config := relay.Config{
+		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxLoops), MaxConnections: relay.Capacity(), Log: log.With("room", "relay"),
+		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports if it hears nothing
+	}
+	if waits, _ := cmd.Flags().GetBool(waitForDaemon); !waits {
+		config.TableFile = paths.Streams
+	}
+	config.Binary, _ = os.Executable() // without it, there are no upgrades
+	runtime.GOMAXPROCS(config.Loops + 1)
+	if err := relay.Run(cmd.Context(), config); err != nil {
+		return &exitError{exitFailed, err}
+	}
+	return nil
+}

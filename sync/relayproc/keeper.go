@@ -1,0 +1,258 @@
+// Package relayproc keeps the stream process (sync/relay) equal to the model: it sends and stores the table, reports the streams
+// that are not served, and in managed mode starts the process. The daemon runs it.
+package relayproc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/renameio/v2"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/relay"
+)
+
+const (
+	// applyPatience is how long a pass waits for the process; one that hangs must not hold up the proxy's changes.
+	applyPatience = 5 * time.Second
+	// toleratedFailures are looks in a row that may fail before that is reported: the process may be restarting.
+	toleratedFailures = 2
+	// maxEntries bounds what a namespace has in the table, where a peer and a source range count 1 and a stream streamEntries.
+	maxEntries, streamEntries = 100_000, 20
+)
+
+// Config says where the process and its files are.
+type Config struct {
+	// Dir holds its sockets. File keeps the table for a start without the daemon.
+	Dir, File string
+	// AccessLog returns relay.Table.AccessLog.
+	AccessLog func() string
+	// Managed is nil if systemd runs the process.
+	Managed *Managed
+	Log     *slog.Logger
+}
+
+// Keeper is safe for concurrent use.
+type Keeper struct {
+	cfg           Config
+	wake, changed chan struct{} // capacity 1: one pending signal is enough
+
+	mu       sync.Mutex // guards the three below
+	want     *desired
+	troubles map[relay.Key]string
+	failures int
+
+	// These belong to Run.
+	sent, stored *desired
+	storeFailed  bool
+}
+
+// desired is one version of the table.
+type desired struct {
+	relay.Table
+	encoded []byte
+	hash    string
+	dropped []relay.Key   // for lack of room
+	tried   chan struct{} // closed once the process was asked to serve it
+}
+
+func desire(t relay.Table) *desired {
+	d := &desired{tried: make(chan struct{})}
+	used := map[string]int{}
+	t.Streams = slices.DeleteFunc(t.Streams, func(s relay.Stream) bool {
+		if n := used[s.Namespace] + streamEntries + len(s.Peers) + len(s.Sources); n <= maxEntries {
+			used[s.Namespace] = n
+			return false
+		}
+		d.dropped = append(d.dropped, s.Key)
+		return true
+	})
+	d.Table = t
+	d.encoded, _ = json.Marshal(t) // none of its types can fail
+	d.hash = relay.Hash(d.encoded)
+	return d
+}
+
+// New returns a Keeper that wants the stored table until Apply is called.
+func New(c Config) *Keeper {
+	k := &Keeper{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	var t relay.Table
+	if stored, err := os.ReadFile(c.File); err == nil && json.Unmarshal(stored, &t) == nil {
+		k.want = desire(t)
+		k.stored = k.want
+	}
+	return k
+}
+
+// Changed signals that Problems has changed.
+func (k *Keeper) Changed() <-chan struct{} { return k.changed }
+
+// Apply returns once the process serves the streams of m, unless it does not answer; then it gets them later.
+func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
+	t := relay.TableOf(m)
+	if slices.ContainsFunc(t.Streams, func(s relay.Stream) bool { return s.AccessLog }) {
+		t.AccessLog = k.cfg.AccessLog()
+	}
+	next := desire(t)
+	k.mu.Lock()
+	same := k.want != nil && k.want.hash == next.hash && slices.Equal(k.want.dropped, next.dropped)
+	if !same {
+		k.want = next
+		signal(k.wake)
+	}
+	tried, answers := k.want.tried, k.failures == 0
+	k.mu.Unlock()
+	if answers {
+		select {
+		case <-tried:
+		case <-ctx.Done():
+		case <-time.After(applyPatience):
+		}
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Run looks after the process until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		k.look(ctx)
+		select {
+		case <-ctx.Done():
+			k.cfg.Managed.leave(context.WithoutCancel(ctx), k.cfg.Dir)
+			return nil
+		case <-k.wake:
+		case <-tick.C:
+		}
+	}
+}
+
+func (k *Keeper) look(ctx context.Context) {
+	k.mu.Lock()
+	want := k.want
+	k.mu.Unlock()
+	if want == nil {
+		return
+	}
+	k.store(want) // first, so that a process that restarts does not serve an older one
+	status, err := k.send(ctx, want)
+	if ctx.Err() == nil {
+		k.note(want, status, err)
+	}
+	if k.sent != want {
+		k.sent = want
+		close(want.tried)
+	}
+}
+
+func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) {
+	if k.sent == want {
+		if status, err := relay.Ask(ctx, k.cfg.Dir); err == nil && status.Table == want.hash {
+			return status, nil
+		}
+	}
+	k.cfg.Managed.prepareLog(want.AccessLog)
+	status, err := relay.Load(ctx, k.cfg.Dir, want.encoded)
+	switch {
+	case err == nil || len(want.Streams) == 0:
+		return status, nil
+	case k.cfg.Managed == nil || !relay.Absent(err):
+		return status, err
+	}
+	if err := k.cfg.Managed.start(ctx, k.cfg.Dir); err != nil {
+		return status, err
+	}
+	return relay.Load(ctx, k.cfg.Dir, want.encoded)
+}
+
+// store writes the table. Without streams there is no file.
+func (k *Keeper) store(want *desired) {
+	if k.stored == want {
+		return
+	}
+	var err error
+	if len(want.Streams) > 0 {
+		err = renameio.WriteFile(k.cfg.File, want.encoded, 0o640, renameio.WithTempDir(filepath.Dir(k.cfg.File)))
+	} else if _, missing := os.Lstat(k.cfg.File); !errors.Is(missing, os.ErrNotExist) {
+		err = os.Remove(k.cfg.File)
+	}
+	if err == nil {
+		k.stored = want
+	} else if !k.storeFailed {
+		k.cfg.Log.Error("streams not stored: a start without the daemon would serve older ones", "err", err)
+	}
+	k.storeFailed = err != nil
+}
+
+func (k *Keeper) note(want *desired, status relay.Status, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	troubles := map[relay.Key]string{}
+	if k.failures++; err == nil {
+		k.failures = 0
+	} else if k.failures <= toleratedFailures {
+		return
+	}
+	if k.failures == toleratedFailures+1 {
+		k.cfg.Log.Error("the stream process does not answer", "err", err)
+	}
+	if err != nil {
+		for _, s := range want.Streams {
+			troubles[s.Key] = "the stream process does not answer; run 'headgate doctor' there"
+		}
+	}
+	for _, s := range status.Streams {
+		if s.Error != "" {
+			troubles[s.Key] = s.Error
+		}
+	}
+	for _, key := range want.dropped {
+		troubles[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints and source ranges (together at most %d, and each stream counts as %d); remove some",
+			key.Namespace, maxEntries, streamEntries)
+	}
+	if !maps.Equal(troubles, k.troubles) {
+		k.troubles = troubles
+		signal(k.changed)
+	}
+}
+
+// Problems are the streams that this host does not serve.
+func (k *Keeper) Problems(s *snapshot.Snapshot) []problem.Problem {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	var problems []problem.Problem
+	for key, why := range k.troubles {
+		problems = append(problems, problem.Problem{
+			Object: objectOf(key, s), Reason: problem.StreamNotServed, Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), why),
+		})
+	}
+	return problems
+}
+
+// objectOf finds the UID that Events need.
+func objectOf(key relay.Key, s *snapshot.Snapshot) problem.Object {
+	for _, kind := range snapshot.Kinds() {
+		if o := kind.List.Find(s, snapshot.Key{Namespace: key.Namespace, Name: key.Name}); kind.Name == key.Kind && o != nil {
+			return problem.ObjectOf(key.Kind, o.Metadata())
+		}
+	}
+	return problem.Object{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
+}
