@@ -162,6 +162,7 @@ func All() []Annotation {
 		sessionCookiePath(),
 		sessionCookieSameSite(),
 		sessionCookieSecure(),
+		sslPassthrough(),
 		sslRedirect(),
 		upstreamHashBy(),
 		upstreamHashBySubset(),
@@ -224,6 +225,7 @@ type Values struct {
 	Canary             Canary
 	ClientCertificates claim.ClientCertificates
 	Ciphers            model.Ciphers
+	Passthrough        bool
 	// Authentication and limits; each pointer is nil when nothing of it is set.
 	Password                 *claim.PasswordAuth
 	ExternalAuth             *ExternalAuth
@@ -415,8 +417,5 @@ func (l later) unsupported(full string) Fault {
 		served = "its paths answer 503, for without it they would be open to everybody; remove it if that is what you want"
 	}
 	f.Message = fmt.Sprintf("annotation %s is known from ingress-nginx but not served yet; %s", full, served)
-	if l.lacking == passthrough {
-		f.Message += ": TLS ends at the gateway; if the port of the Service speaks TLS, write the annotation backend-protocol with HTTPS, or GRPCS for gRPC"
-	}
 	return f
 }

@@ -57,7 +57,7 @@ func grammars() map[string]string {
 		"canary-by-header-value": aMatch, "canary-by-header-pattern": aMatch, "auth-tls-match-cn": aMatch,
 		"auth-tls-secret": `[\s\pZ]*([a-z0-9-]+/)?[a-z0-9.-]+[\s\pZ]*`, "auth-tls-verify-client": `on|off|optional|optional_no_ca`,
 		"auth-tls-verify-depth": aNumber, "auth-tls-pass-certificate-to-upstream": aBoolean, "auth-tls-error-page": `[ \n]*(https?:/)?/[!#%-~]*[ \n]*`,
-		"ssl-ciphers": `[A-Za-z0-9!+:@=_., \n-]+`, "ssl-prefer-server-ciphers": aBoolean,
+		"ssl-ciphers": `[A-Za-z0-9!+:@=_., \n-]+`, "ssl-prefer-server-ciphers": aBoolean, "ssl-passthrough": aBoolean,
 		"mirror-target": spaced(`https?://[a-z0-9.-]+[/$][!-"$-~]*`), "mirror-host": `[\w.-]+(:[0-9]+)?`, "mirror-request-body": aFlag,
 		"auth-always-set-cookie": aBoolean, "auth-cache-duration": spaced(`[0-9a-zM ,]+`), "auth-cache-key": spaced(withVariables), "auth-keepalive": aNumber,
 		"auth-keepalive-requests": aNumber, "auth-keepalive-share-vars": aBoolean, "auth-keepalive-timeout": aTime, "auth-method": `[A-Z]{3,7}`,

@@ -14,8 +14,7 @@ type later struct {
 type lacking string
 
 const (
-	passthrough lacking = "TLS that is passed through"
-	snippets    lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
+	snippets lacking = "snippets: text for nginx.conf is never taken from an Ingress; ask for a typed annotation instead"
 )
 
 // notYet lists what of ingress-nginx v1.15's 138 annotation names (136 and two older spellings) is not in All,
@@ -25,7 +24,6 @@ func notYet() []later {
 		{"configuration-snippet", Critical, ServeWithout, snippets},
 		{"modsecurity-snippet", Critical, ServeWithout, snippets},
 		{"server-snippet", Critical, ServeWithout, snippets},
-		{"ssl-passthrough", Low, ServeWithout, passthrough},
 		{"stream-snippet", Critical, ServeWithout, snippets},
 	}
 }

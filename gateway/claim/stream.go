@@ -33,7 +33,7 @@ type Place uint8
 const (
 	OnAllocated Place = iota // those that Claim.Addresses gets
 	OnListeners              // those of the proxy's listeners
-	OnHTTPS                  // the https listeners themselves, by SNI
+	OnHTTPS                  // the https listeners themselves, by SNI; gateway/compose makes these from Listener.Passthrough
 )
 
 // StreamOptions are the features that need to see the bytes of a TCP connection. See model.Stream.

@@ -27,6 +27,8 @@ type hostOutput struct {
 	profiles []model.Profile
 	// server is nil for the default TLS handshake.
 	server *serverWish
+	// passthrough is nil if TLS ends at the gateway.
+	passthrough *passthrough
 	// wanted are those that its routes ask for, whether they get them or not: each once for each namespace.
 	wanted []wanted
 	// peerSecrets are those of secrets that are for TLS to peers.
@@ -106,6 +108,7 @@ func (b *Builder) buildHosts() {
 // replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.
 func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
 	b.servers.set(name, next)
+	b.notePassthrough(name, next)
 	last := b.hosts[name]
 	if next != nil {
 		if last != nil && reflect.DeepEqual(last.host, next.host) {
@@ -131,7 +134,9 @@ func (h *hostBuild) build() hostOutput {
 	candidates := h.assignPaths()
 	candidates = h.withRoot(h.arrange(candidates))
 	host := &model.Host{Name: h.name, Regex: h.regex}
+	beforeCertificate := len(h.problems)
 	host.Certificate, host.TLS = h.chooseCertificate()
+	afterCertificate := len(h.problems)
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.reaches(c.entry) })
 	h.chooseHandshake()
 	h.matchCanaries(candidates)
@@ -139,12 +144,17 @@ func (h *hostBuild) build() hostOutput {
 	for i := range candidates {
 		host.Routes = append(host.Routes, h.route(&candidates[i]))
 	}
+	passed := h.choosePassthrough(candidates, host.Routes)
+	if passed != nil { // clients see the backend's certificate
+		host.Passthrough, h.problems = true, slices.Delete(h.problems, beforeCertificate, afterCertificate)
+	}
 	h.shareHost(host, candidates)
 	profiles := profilesOf(host, h.profile)
 	h.dropUnused(profiles)
 	return hostOutput{
 		host:        host,
 		server:      h.handshake.wish,
+		passthrough: passed,
 		services:    sortedUnique(h.seenServices, snapshot.Key.Compare),
 		configMaps:  sortedUnique(h.seenConfigMaps, snapshot.Key.Compare),
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),

@@ -45,6 +45,7 @@ type outputs struct {
 	profiles        profileCounts
 	wishes          profileWishes
 	servers         tlsServers
+	passthroughs    map[model.HostName]*passthrough
 	peerShares      peerShares
 
 	secrets             map[snapshot.Key]*secretState
@@ -83,6 +84,7 @@ func newOutputs() outputs {
 		userFiles:           userFiles{},
 		profiles:            newProfileCounts(),
 		wishes:              newProfileWishes(),
+		passthroughs:        map[model.HostName]*passthrough{},
 		servers:             newTLSServers(),
 		secrets:             map[snapshot.Key]*secretState{},
 		certificateUsers:    map[snapshot.Key]int{},

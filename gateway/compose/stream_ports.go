@@ -23,7 +23,7 @@ func (s *streamBuild) addressesOf(e *entry, c *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
 	switch c.On {
 	case claim.OnHTTPS:
-		return s.httpsListeners(e, c)
+		return s.httpsListeners()
 	case claim.OnAllocated:
 		addresses = ipam.Addresses(s.leases[e.served.Key()])
 	case claim.OnListeners:
@@ -36,16 +36,7 @@ func (s *streamBuild) addressesOf(e *entry, c *claim.Stream) []netip.AddrPort {
 	return all
 }
 
-// httpsListeners returns none where passing a host through would take it from another namespace.
-func (s *streamBuild) httpsListeners(e *entry, c *claim.Stream) []netip.AddrPort {
-	s.serverNames[c.ServerName] = struct{}{}
-	for _, other := range s.inputs.byHost[c.ServerName] {
-		if compareAge(other, e) < 0 && other.served.Meta.Namespace != e.served.Meta.Namespace {
-			s.report(e, c, problem.HostConflict, "TLS for host %q is not passed through, because the older %s serves it; write another host, or remove one of the two",
-				c.ServerName, other.served.Key())
-			return nil
-		}
-	}
+func (s *streamBuild) httpsListeners() []netip.AddrPort {
 	var all []netip.AddrPort
 	for _, l := range s.options.Listeners {
 		if l.Scheme == model.HTTPS {

@@ -30,7 +30,6 @@ type streamParts struct {
 	onlyWithPeers map[streamKey]bool
 	refs          map[upstreamRef]struct{}
 	services      map[snapshot.Key]struct{} // looked at, existing or not
-	serverNames   map[model.HostName]struct{}
 }
 
 // streamKey is what may exist once.
@@ -66,14 +65,14 @@ func intersect[K comparable](few, many map[K]struct{}) bool {
 // buildStreams allocates addresses and composes the streams, if anything has changed that they depend on.
 func (b *Builder) buildStreams() {
 	in, out := &b.inputs, &b.streams
-	if !in.dirtyStreams && !intersect(in.dirtyServices, out.services) && !intersect(in.dirtyHosts, out.serverNames) {
+	if !in.dirtyStreams && !intersect(in.dirtyServices, out.services) {
 		return
 	}
 	entries := slices.SortedFunc(maps.Keys(in.withStreams), compareAge)
 	b.allocate(entries)
 	s := &streamBuild{Builder: b, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamShare{}, streamParts: streamParts{
 		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstreamRef]struct{}{},
-		services: map[snapshot.Key]struct{}{}, serverNames: map[model.HostName]struct{}{},
+		services: map[snapshot.Key]struct{}{},
 	}}
 	for _, l := range b.memory.leases {
 		s.leases[l.Owner] = l.Served
@@ -87,6 +86,7 @@ func (b *Builder) buildStreams() {
 			s.compose(e, &e.served.Streams[i], sources)
 		}
 	}
+	s.composePassthrough()
 	for ref := range s.refs {
 		b.useUpstream(ref, nil)
 	}

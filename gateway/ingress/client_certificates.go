@@ -10,6 +10,7 @@ import (
 
 // readHandshake reads what the Ingress asks of the TLS handshake of its hosts.
 func (in *parser) readHandshake() {
+	in.Listener.Passthrough = in.values.Passthrough
 	in.Listener.Ciphers = in.values.Ciphers
 	has := func(name string) bool {
 		_, set := in.src.Annotations[in.Object.(object).prefix+name]

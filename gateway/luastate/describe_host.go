@@ -12,6 +12,7 @@ import (
 func describeHost(f fields, o References) []Part {
 	h := hostReader{routes: read[[]fields](f, fieldRoutes), known: map[int][]Setting{}, seen: map[string]bool{}, references: o}
 	h.parts = []Part{{Settings: settingList{}.add("Strict-Transport-Security", onOff(read[bool](f, fieldHSTS)), "off")}}
+	h.parts[0].Settings = settingList(h.parts[0].Settings).add("ssl-passthrough", strconv.FormatBool(read[bool](f, fieldPassed)), "false")
 	elder := read[fields](f, fieldElder)
 	for _, paths := range []fields{f, elder} {
 		h.plain("exact", read[map[string]int](paths, fieldExact))

@@ -4,6 +4,7 @@ package luastate
 const (
 	// Of a host.
 	fieldName    = "name"
+	fieldPassed  = "passthrough"
 	fieldHSTS    = "hsts"
 	fieldExact   = "exact"
 	fieldPrefix  = "prefix"

@@ -76,6 +76,8 @@ type Layout struct {
 	// KeepLogPhase writes the phase at the end of requests though the model has no need of it: the configuration
 	// that is running has it (Config.LogPhase).
 	KeepLogPhase bool
+	// KeepPassthrough does the same for Config.Passthrough.
+	KeepPassthrough bool
 	// Private leaves the model's listeners out of the text: nobody reaches this nginx but through its
 	// sockets. For `headgate explain --manifests`.
 	Private bool
@@ -145,7 +147,7 @@ type conf struct {
 	hasErrorQueue                     bool
 	hasPIDFile                        bool
 	brotli, proxyProtocol             bool
-	private, logPhase                 bool
+	private, logPhase, passthrough    bool
 	http2Directive, noThreads         bool
 	listener                          *model.Listener // whose server is being written; nil for any other text
 }

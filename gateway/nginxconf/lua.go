@@ -74,6 +74,9 @@ func (c conf) lua(w *writer, generation name) {
 			if c.hasErrorQueue {
 				c.assignValue(w, "error_queue", c.errorQueue)
 			}
+			if c.passthrough {
+				c.assignValue(w, "passthrough", c.passthroughSocket())
+			}
 			if c.hasStateLog {
 				c.assignValue(w, "state_log", c.stateLog)
 			}

@@ -43,6 +43,8 @@ type Config struct {
 	Listeners []string
 	// LogPhase reports that the proxy sees the end of each request (see model.LogPhase).
 	LogPhase bool
+	// Passthrough reports that the proxy can hand TLS connections to the stream process.
+	Passthrough bool
 	// Globals is a hash of everything that is neither a listener, a profile, the log phase, the Lua folder
 	// nor the size of the state: a change means a reload for a global setting.
 	Globals string
@@ -79,13 +81,14 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	c.logPhase = m.LogPhase() || l.KeepLogPhase
+	c.passthrough = passesThrough(m) || l.KeepPassthrough
 
 	text := c.text(generationMark)
 	generation := shortHash(text)
 	// A path of the layout may hold as many zeros, but no quote.
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
-	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Globals: c.globals()}
+	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough, Globals: c.globals()}
 	for _, p := range c.profiles {
 		w := &writer{}
 		c.profile(w, p)
@@ -122,6 +125,7 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 // globals hashes the text without the parts that have a reason for a reload of their own.
 func (c conf) globals() string {
 	c.profiles, c.logPhase, c.hostTLS = nil, false, hostTLS{}
+	c.passthrough = false
 	// One of each scheme: what is the same in all servers counts.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
 	c.luaDir, c.luaBuild = path{"/lua"}, "0"

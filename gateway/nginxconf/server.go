@@ -21,6 +21,7 @@ func (c conf) server(w *writer, l model.Listener) {
 func (c conf) serverBody(w *writer, l model.Listener) {
 	c.listener = &l
 	if l.Scheme == model.HTTPS {
+		c.passthroughPhase(w)
 		c.certificates(w)
 		c.hsts(w)
 		c.offerHTTP3(w, l)

@@ -20,7 +20,7 @@ const (
 	FirstStart Reason = "first-start"
 	// LuaVersion: the proxy runs other Lua files, or another schema, than this binary brought.
 	LuaVersion Reason = "lua-version"
-	// Listener: an address to listen on came, went or changed.
+	// Listener: an address to listen on came, went or changed, or the first host has its TLS passed through.
 	Listener Reason = "listener"
 	// NewProfile: a route needs a combination of native directives that is not in nginx.conf.
 	NewProfile Reason = "new-profile"
@@ -116,7 +116,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 	add(FirstStart, unknown)
 	add(LuaVersion, a.LuaBuild != "" && (a.LuaBuild != d.LuaBuild || a.Schema != luastate.Schema))
 	if !unknown {
-		add(Listener, !slices.Equal(a.Config.Listeners, d.Config.Listeners))
+		add(Listener, !slices.Equal(a.Config.Listeners, d.Config.Listeners) || d.Config.Passthrough && !a.Config.Passthrough)
 		profile, identity := newProfiles(a.Config, d.Config)
 		add(NewProfile, profile)
 		add(NewIdentity, identity)

@@ -17,6 +17,7 @@ local _M = {
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
     error_queue = nil, -- see errors.lua
+    passthrough = nil, -- the socket of the stream process: see passthrough.lua
     retry_socket = nil, -- see spare_try.lua
 }
 

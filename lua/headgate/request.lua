@@ -106,6 +106,7 @@ function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
     local get, handover, identify = o.get, o.handover, o.identify
     local state, router, upstreams, hsts = o.state, o.router, o.upstreams, o.hsts
+    local misdirected = o.misdirected
     local distrust, body_length, bodies = o.distrust, o.body, o.bodies
     local trace = o.trace
 
@@ -379,6 +380,9 @@ function _M.new(o)
             end
             -- Before the first push, nobody knows which hosts there are.
             return answer((broken or state:committed() == 0) and 503 or 404)
+        end
+        if misdirected and host.paths.passthrough and misdirected(get, name) then
+            return answer(421)
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
             var.headgate_secure = "1"

@@ -124,7 +124,7 @@ local function paths_of(decoded)
     return {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
         regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
-        index = regexes.index(decoded.regex),
+        index = regexes.index(decoded.regex), passthrough = decoded.passthrough,
     }
 end
 
@@ -138,7 +138,7 @@ local MOST_SHARED = 32
 -- have the same.
 -- @treturn string|nil nil: they are not to be shared
 local function name_of(decoded)
-    if decoded.regex then
+    if decoded.regex or decoded.passthrough then
         return nil
     end
     local parts = {}

@@ -28,6 +28,7 @@ local heap = require "headgate.heap"
 local load_number = require "headgate.load_number"
 local lru_cache = require "headgate.lru_cache"
 local metrics = require "headgate.metrics"
+local passthrough = require "headgate.passthrough"
 local peers = require "headgate.peers"
 local previous_load = require "headgate.previous_load"
 local quic = require "headgate.quic"
@@ -217,6 +218,7 @@ local function new_route(o)
         profiles = config.profiles, random = math.random, re_find = ngx.re.find,
         router = o.router, upstreams = o.upstreams, clients = o.clients, peers = o.peers,
         metrics = o.metrics, get = get, handover = o.handover, identify = own_ids.set,
+        misdirected = config.passthrough and passthrough.misdirected,
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
         own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
@@ -311,6 +313,11 @@ _M.check_answer = framing.new({
 })
 
 local certificates = view:kind("cert", certificate.build_certificate)
+
+--- ssl_client_hello_by_lua, while some host has its TLS passed through.
+_M.pass_through = config.passthrough and passthrough.new({
+    ngx = ngx, router = own_router, state = view, socket = config.passthrough,
+})
 
 --- ssl_certificate_by_lua.
 _M.choose_certificate = certificate.new({

@@ -70,6 +70,7 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout.KeepIdentities, layout.KeepFastCGI = kept.identities, kept.fastcgi
 	// Before the first push the proxy serves what it had, or what the log holds.
 	layout.KeepLogPhase = l.served == nil && l.memory.LogPhase
+	layout.KeepPassthrough = l.result == nil && l.memory.Passthrough
 	return layout
 }
 

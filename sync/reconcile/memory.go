@@ -31,12 +31,14 @@ type memory struct {
 	LogPhase   bool          `json:"logPhase"`
 	Globals    string        `json:"globals"`
 	StateBytes int64         `json:"stateBytes"`
+
+	Passthrough bool `json:"passthrough,omitempty"`
 }
 
 func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) memory {
 	m := memory{
 		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: standard,
-		Listeners: c.Listeners, LogPhase: c.LogPhase, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
+		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
 	for _, i := range c.Identities {
 		m.Identities = append(m.Identities, identity{*i, i.Certificate, i.Key, i.CA})
@@ -62,7 +64,7 @@ func (m memory) parts() parts {
 func (m memory) config() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS,
-		FastCGI: m.FastCGI, Identities: m.parts().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Globals: m.Globals,
+		FastCGI: m.FastCGI, Identities: m.parts().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Passthrough: m.Passthrough, Globals: m.Globals,
 	}
 }
 

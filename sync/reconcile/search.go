@@ -221,6 +221,7 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 	layout.KeepIdentities = slices.Concat(runs.Identities, full.Identities)
 	layout.KeepFastCGI = slices.Concat(runs.FastCGI, full.FastCGI)
 	layout.KeepLogPhase = runs.LogPhase || m.LogPhase()
+	layout.KeepPassthrough = runs.Passthrough || full.Passthrough
 	for _, profile := range full.ProfileList {
 		if l.cleared[nginxconf.ProfileName(profile)] && l.lacks(m, profile) {
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)

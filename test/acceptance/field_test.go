@@ -21,7 +21,7 @@ func field() map[string]func(*testing.T, *gateway) {
 		"F07 a rewrite keeps what is encoded":            encodedRewrite,
 		"F08 a rewrite to another host redirects":        rewriteElsewhere,
 		"F09 upstream-vhost with the host of a request":  requestHostForPeers,
-		"F10 ssl-passthrough names backend-protocol":     passthroughToTLS,
+		"F10 ssl-passthrough as Argo CD has it":          passthroughToTLS,
 		"F14 a Secret for a rule without a host is told": secretWithoutHost,
 	}
 }
@@ -181,7 +181,7 @@ func requestHostForPeers(t *testing.T, g *gateway) {
 	}
 }
 
-// The chart of Argo CD proposes ssl-passthrough. Until that is served, its author learns how to reach a port that speaks TLS.
+// The chart of Argo CD proposes ssl-passthrough, and names a Secret that does not exist.
 func passthroughToTLS(t *testing.T, g *gateway) {
 	address, _ := g.startTLS("argocd", "argocd.test")
 	host, port, _ := net.SplitHostPort(address)
@@ -199,16 +199,17 @@ addressType: IPv4
 ports: [{name: https, port: %s, protocol: TCP}]
 endpoints: [{addresses: [%s]}]
 `, port, host)
-	rule := func(pairs ...string) string {
-		return ingress("argocd", "argocd.test", "/", "Prefix", "argocd", annotations(append(pairs, "ssl-passthrough", "true", "force-ssl-redirect", "true")...))
-	}
-	g.apply(join(service, rule()))
-	if told := g.problemsOf("argocd"); len(told) != 1 || !strings.Contains(told[0].message, "backend-protocol with HTTPS") {
-		t.Errorf("its author is told %+v", told)
-	}
-	g.apply(join(service, rule("backend-protocol", "HTTPS")))
+	g.apply(join(service, ingress("argocd", "argocd.test", "/", "Prefix", "argocd",
+		annotations("ssl-passthrough", "true", "force-ssl-redirect", "true"), tlsSection("argocd-server-tls", "argocd.test"))))
+	g.await("the application's own TLS", func() bool {
+		a, err := g.try(request{url: "https://argocd.test/"})
+		return err == nil && a.echoed.Name == "argocd" && len(g.problemsOf("argocd")) == 0
+	})
 	g.settled()
-	g.wants("https://argocd.test/", "200 argocd")
+	g.wants("http://argocd.test/", "308")
+	if a := g.ask(request{url: "https://argocd.test/", sni: "other.test"}); a.status != http.StatusMisdirectedRequest {
+		t.Errorf("over a connection for another name: %d", a.status)
+	}
 }
 
 // A host without TLS promises nothing to browsers: with includeSubDomains they would refuse its names in the clear for a year. Where TLS

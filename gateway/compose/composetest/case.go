@@ -60,6 +60,7 @@ type settings struct {
 	Verdicts           map[string]string `json:"verdicts"`
 	AllowedHeaders     []string          `json:"allowedHeaders"`
 	Hold               bool              `json:"hold"`
+	Listeners          []model.Listener  `json:"listeners"`
 }
 
 // Load reads a case.
@@ -116,6 +117,7 @@ func (s *settings) options() compose.Options {
 			AnnotationPrefix:  s.AnnotationPrefix,
 			SSLRedirect:       !s.NoSSLRedirect,
 		}},
+		Listeners:           s.Listeners,
 		AllowLoopback:       s.AllowLoopback,
 		DefaultMaxBodyBytes: maxBody,
 		Defaults:            compose.Defaults{ServiceUpstream: s.ServiceUpstream},

@@ -24,6 +24,9 @@ func Dump(r *compose.Result) []byte {
 	for _, u := range r.Model.Upstreams {
 		dumpUpstream(&w, u)
 	}
+	for _, s := range r.Model.Streams {
+		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n", s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
+	}
 	for _, i := range r.Model.Identities {
 		dumpIdentity(&w, i)
 	}
@@ -76,6 +79,9 @@ func dumpHost(w io.Writer, h *model.Host) {
 	fmt.Fprintf(w, "host %q", string(h.Name))
 	if h.Regex {
 		fmt.Fprint(w, " regex")
+	}
+	if h.Passthrough {
+		fmt.Fprint(w, " passthrough")
 	}
 	if h.TLS {
 		fmt.Fprint(w, " tls")

@@ -113,7 +113,7 @@ func everything(certificate []byte) *model.Model {
 	return &model.Model{
 		Settings: model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/.well-known/"}, DefaultCertificate: "shop/default"},
 		Hosts: []*model.Host{
-			{Name: "a.test", TLS: true, HSTS: true, Certificate: "shop/tls", Routes: []*model.Route{
+			{Name: "a.test", TLS: true, HSTS: true, Passthrough: true, Certificate: "shop/tls", Routes: []*model.Route{
 				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken, stepped,
 			}},
 		},

@@ -201,6 +201,9 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(l)
+	if e.passedThrough(l) {
+		return e.Explanation, nil
+	}
 	s, err := proxy.Explain(ctx, p.probe(l))
 	if err != nil {
 		return Explanation{}, err

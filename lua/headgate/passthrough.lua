@@ -1,0 +1,77 @@
+--- Hands TLS connections of passthrough hosts to the stream process, before nginx has sent a byte.
+-- docs/design/0016-the-stream-process.md says why; sync/relay/passthrough.go describes the message.
+local char, gsub, lower, sub = string.char, string.gsub, string.lower, string.sub
+
+local _M = {}
+
+-- RFC 8446 section 5.1.
+local HANDSHAKE_RECORD, MAX_RECORD = "\22\3\1", 16384
+
+local function normal(name)
+    return (gsub(lower(name or ""), "%.$", ""))
+end
+
+--- Put a handshake message into records again. Their boundaries are not part of the handshake.
+local function records(message)
+    local all = ""
+    for at = 1, #message, MAX_RECORD do
+        local part = sub(message, at, at + MAX_RECORD - 1)
+        all = all .. HANDSHAKE_RECORD .. char(math.floor(#part / 256), #part % 256) .. part
+    end
+    return all
+end
+
+--- Has a request for a passthrough host come over a TLS connection for another name? Browsers
+-- reuse connections whose certificate fits, and make a new one after 421.
+-- @tparam function get reads variables of nginx
+-- @tparam string name the host of the request
+function _M.misdirected(get, name)
+    return get("https") == "on" and normal(get("ssl_server_name")) ~= name
+end
+
+--- Make the function of ssl_client_hello_by_lua.
+-- @tparam table o ngx; router, state: of this worker; socket: path of the stream process's
+-- @treturn function
+function _M.new(o)
+    local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
+    local handshake = require "headgate.passthrough.handshake"
+    local descriptor = require "headgate.passthrough.descriptor"
+    local ngx, logged = o.ngx, 0
+
+    --- @treturn string|nil what went wrong
+    local function hand_over(ssl, host)
+        local fd = handshake.socket(ssl)
+        if not fd then
+            return nil -- QUIC: the client falls back to TCP
+        end
+        local hello, err = handshake.client_hello(ssl)
+        if not hello then
+            return err
+        end
+        local message = host.name .. handshake.proxy_addresses(ssl) .. "\n" .. records(hello)
+        handshake.mute(ssl)
+        return descriptor.give(o.socket, fd, message)
+    end
+
+    return function()
+        local ssl = handshake.current()
+        if ssl then
+            handshake.read_hellos_alone(ssl)
+        end
+        local host = o.router:host(normal(server_name()), o.state:stamp())
+        if not (host and host.paths.passthrough) then
+            return
+        end
+        local err = "this build of nginx or its TLS library is not supported"
+        if ssl then
+            err = hand_over(ssl, host)
+        end
+        if err and logged ~= ngx.time() then
+            logged = ngx.time()
+            ngx.log(ngx.ERR, "ssl-passthrough for ", host.name, ": ", err)
+        end
+        return ngx.exit(ngx.ERROR) -- nginx closes its copy of the socket
+    end
+end
+
+return _M

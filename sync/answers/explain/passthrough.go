@@ -1,0 +1,65 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/sync/luapush"
+)
+
+// passedThrough explains a request whose connection the proxy hands to the stream process, and reports whether it is one.
+func (e *explainer) passedThrough(l model.Listener) bool {
+	if e.Result == nil || l.Scheme != model.HTTPS {
+		return false
+	}
+	m := e.Result.Model
+	name := strings.TrimSuffix(strings.ToLower(e.asked.name), ".")
+	_, parent, _ := strings.Cut(name, ".")
+	host := cmp.Or(hostNamed(m.Hosts, name), hostNamed(m.Hosts, "*."+parent))
+	if host == nil || !host.Passthrough {
+		return false
+	}
+	e.Request.Host, e.Host = name, &Host{Name: string(host.Name)}
+	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
+	stream := &model.Stream{}
+	if at := slices.IndexFunc(m.Streams, func(s *model.Stream) bool { return s.ServerName == host.Name && s.Address == l.Address }); at >= 0 {
+		stream = m.Streams[at]
+		e.passthroughBackend(stream)
+	}
+	client := e.asked.client
+	switch e.Outcome = Failure; {
+	case stream.Sources != nil && !slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) }):
+		e.Reason, e.Why = ClientRefused, fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
+	case e.Upstream == nil:
+		e.Reason, e.Why = RouteUnavailable, "the connection is closed, because the Ingress or its Service has a problem"
+	case len(e.Upstream.Peers) == 0:
+		e.Reason, e.Why = NoEndpoints, "the connection is closed, because the Service has no endpoints"
+	default:
+		e.Outcome = Backend
+	}
+	e.problems()
+	return true
+}
+
+func (e *explainer) passthroughBackend(s *model.Stream) {
+	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
+	if i := e.ingress(snapshot.Key{Namespace: s.Namespace, Name: s.Name}); i != nil {
+		e.Source.Origin = i.Origin
+	}
+	upstreams := e.Result.Model.Upstreams
+	at := slices.IndexFunc(upstreams, func(u *model.Upstream) bool { return u.ID == s.Upstream })
+	if at < 0 {
+		return
+	}
+	backend, _, _ := strings.Cut(strings.TrimPrefix(string(s.Upstream), s.Namespace+"/"), "#")
+	e.Source.Service, e.Source.Port, _ = strings.Cut(backend, "/")
+	e.Upstream = &Upstream{ID: string(s.Upstream), Peers: []luapush.Peer{}}
+	for _, p := range upstreams[at].Peers {
+		e.Upstream.Peers = append(e.Upstream.Peers, luapush.Peer{Address: p.Address.String(), Weight: int(p.Weight), Draining: p.Draining})
+	}
+}

@@ -1,0 +1,232 @@
+// Package stream tests the stream process together with the real daemon and nginx: TLS passthrough, and what restarts and upgrades
+// do to its connections.
+package stream
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/sync/relay"
+	"headgate/test/product"
+)
+
+const patience = time.Minute
+
+var built string
+
+func TestMain(m *testing.M) { product.Main(m, &built) }
+
+// gateway is a daemon that a test may kill and start again.
+type gateway struct {
+	*product.Gateway
+	t      *testing.T
+	binary string
+}
+
+func newGateway(t *testing.T, extra string, env ...string) *gateway {
+	g := &gateway{Gateway: product.NewGateway(t, extra), t: t}
+	g.binary, g.Log, g.Env = filepath.Join(g.Dir, "headgate"), &product.Log{}, append(os.Environ(), env...)
+	g.install(built)
+	t.Cleanup(func() {
+		g.t = t
+		if g.Cmd == nil || g.Cmd.ProcessState != nil { // only a daemon stops the others
+			g.startDaemon()
+			g.awaitOutput(`"synced": true`, "status", "-o", "json")
+		}
+		g.endDaemon(syscall.SIGTERM)
+		if complaints := product.Complaints(g.Dir); complaints != "" || relay.Runs(g.sockets()) {
+			t.Errorf("the stream process still runs, or nginx complains:\n%s", complaints)
+		}
+		if t.Failed() {
+			t.Logf("daemon:\n%s\nstream process:\n%s\nnginx:\n%s", g.Log, g.relayLog(), product.ErrorLogs(g.Dir))
+		}
+	})
+	return g
+}
+
+func (g *gateway) check(err error) {
+	g.t.Helper()
+	if err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+// install replaces the binary, as a package does.
+func (g *gateway) install(from string) {
+	g.check(exec.Command("install", from, g.binary+".new").Run())
+	g.check(os.Rename(g.binary+".new", g.binary))
+}
+
+func (g *gateway) startDaemon() {
+	g.Cmd = exec.Command(g.binary, "run", "--config", g.Config)
+	g.Cmd.Stdout, g.Cmd.Stderr, g.Cmd.Env = g.Log, g.Log, g.Env
+	g.check(g.Cmd.Start())
+}
+
+func (g *gateway) endDaemon(how syscall.Signal) {
+	_ = g.Cmd.Process.Signal(how)
+	_ = g.Cmd.Wait()
+}
+
+func (g *gateway) sockets() string { return filepath.Join(g.RuntimeDir, "proxy") }
+
+func (g *gateway) relay() relay.Status {
+	status, _ := relay.Ask(context.WithoutCancel(g.t.Context()), g.sockets())
+	return status
+}
+
+func (g *gateway) relayLog() string {
+	text, _ := os.ReadFile(filepath.Join(g.RuntimeDir, "stream.out"))
+	return string(text)
+}
+
+func (g *gateway) write(name string, manifests ...string) {
+	g.check(os.WriteFile(filepath.Join(g.Dir, "next"), []byte(strings.Join(manifests, "\n---\n")), 0o600))
+	g.check(os.Rename(filepath.Join(g.Dir, "next"), filepath.Join(g.Manifests, name+".yaml")))
+}
+
+// await polls until what look returns contains want.
+func (g *gateway) await(want string, look func() string) {
+	g.t.Helper()
+	for deadline := time.Now().Add(patience); ; <-time.After(20 * time.Millisecond) {
+		got := look()
+		if strings.Contains(got, want) {
+			return
+		}
+		if time.Now().After(deadline) {
+			g.t.Fatalf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func (g *gateway) awaitOutput(want string, args ...string) {
+	g.t.Helper()
+	g.await(want, func() string {
+		out, _ := exec.Command(built, append(args, "--config", g.Config)...).CombinedOutput()
+		return string(out)
+	})
+}
+
+// connection is a TLS connection to the https listener.
+type connection struct {
+	*tls.Conn
+	in   *bufio.Reader
+	host string
+}
+
+// dial connects from 127.0.0.2, and sends preface before the handshake.
+func (g *gateway) dial(host, preface string) (connection, error) {
+	c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).Dial("tcp", g.HTTPS)
+	if err != nil {
+		return connection{}, err
+	}
+	_ = c.SetDeadline(time.Now().Add(5 * patience))
+	_, err = io.WriteString(c, preface)
+	secure := tls.Client(c, &tls.Config{ServerName: host, InsecureSkipVerify: true})
+	return connection{secure, bufio.NewReader(secure), host}, err
+}
+
+// get returns the body, or "failed".
+func (c connection) get() string {
+	_, _ = fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", c.host)
+	response, err := http.ReadResponse(c.in, nil)
+	if err != nil {
+		return "failed: " + err.Error()
+	}
+	body, _ := io.ReadAll(response.Body)
+	return string(body)
+}
+
+// getter asks over a new connection each time.
+func (g *gateway) getter(host, preface string) func() string {
+	return func() string {
+		c, err := g.dial(host, preface)
+		if err != nil {
+			return "no listener"
+		}
+		defer func() { _ = c.Close() }()
+		return c.get()
+	}
+}
+
+// tlsPod says whether the gateway has seen the request. It insists on a curve that clients offer only when asked again.
+func tlsPod(t *testing.T) net.Addr {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if client := r.Header.Get("X-Real-IP"); client != "" {
+			_, _ = io.WriteString(w, "terminated for "+client)
+		} else {
+			_, _ = io.WriteString(w, "passed")
+		}
+	}))
+	s.TLS, s.Config.ErrorLog = &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP256}}, log.New(io.Discard, "", 0)
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	return s.Listener.Addr()
+}
+
+// echoPods return what they get, over TCP and UDP.
+func (g *gateway) echoPods() (tcp, udp net.Addr) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	g.check(err)
+	p, err := net.ListenPacket("udp", "127.0.0.1:0")
+	g.check(err)
+	g.t.Cleanup(func() { _, _ = l.Close(), p.Close() })
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			go func() {
+				_, _ = io.Copy(c, c)
+				_ = c.Close()
+			}()
+		}
+	}()
+	go func() { // with the sender, which identifies the session
+		b := make([]byte, 100)
+		for _, from, err := p.ReadFrom(b); err == nil; _, from, err = p.ReadFrom(b) {
+			_, _ = p.WriteTo([]byte(from.String()), from)
+		}
+	}()
+	return l.Addr(), p.LocalAddr()
+}
+
+func port(address string) string { return address[strings.LastIndex(address, ":")+1:] }
+
+func service(name string, pod net.Addr, annotations string) string {
+	return fmt.Sprintf(`
+apiVersion: v1
+kind: Service
+metadata: {name: %[1]s, annotations: {%[4]s}}
+spec: {ports: [{name: main, port: 443, protocol: %[3]s}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}
+addressType: IPv4
+ports: [{name: main, port: %[2]s, protocol: %[3]s}]
+endpoints: [{addresses: [127.0.0.1]}]`, name, port(pod.String()), strings.ToUpper(pod.Network()), annotations)
+}
+
+const passthrough = `ssl-passthrough: "true"`
+
+func ingress(host, service string, annotations ...string) string {
+	return fmt.Sprintf(`
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %s, annotations: {%s}}
+spec: {rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 443}}}}]}}]}`,
+		strings.Replace(host, "*", "any", 1),
+		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate", "backend-protocol: HTTPS"}, annotations...), ", nginx.ingress.kubernetes.io/"), host, service)
+}

@@ -1,0 +1,122 @@
+package stream
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/sync/relay"
+	"headgate/test/product"
+)
+
+func ports(name, address, target string) string {
+	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%q: %q}", name, port(address), target)
+}
+
+func TestLifeOfTheProcess(t *testing.T) {
+	pod := tlsPod(t)
+	g := newGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp, udpServices: default/udp}}")
+	tcp, udp := g.echoPods()
+	address, get := product.FreeAddress(t), g.getter("app.test", "")
+
+	t.Log("a port in use costs only its stream")
+	holder, err := net.Listen("tcp", address)
+	g.check(err)
+	g.write("base", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
+		service("tcp", tcp, ""), ports("tcp", address, "default/tcp:443"), service("udp", udp, ""), ports("udp", address, "default/udp:443"))
+	g.startDaemon()
+	g.await("passed", get)
+	g.awaitOutput("tcp "+address+" is not served on this edge host: another process uses the port", "status")
+	g.check(holder.Close())
+	g.awaitOutput(`"problems": []`, "status", "-o", "json")
+
+	g.upgrades(address)
+
+	t.Log("the daemon starts a process that has died")
+	g.killRelay()
+	g.await("passed", get)
+
+	t.Log("nginx does not depend on the process, which does not depend on the daemon")
+	g.endDaemon(syscall.SIGKILL)
+	g.killRelay()
+	g.await("failed", get)
+	g.await(terminated, g.getter("web.test", ""))
+	g.await("false", func() string { return fmt.Sprint(relay.Runs(g.sockets())) })
+	product.Run(t, exec.Command(built, "stream", "run", "--config", g.Config), t.TempDir())
+	g.await("<nil>", func() string {
+		c, err := net.Dial("tcp", address)
+		if err == nil {
+			err = c.Close()
+		}
+		return fmt.Sprint(err)
+	})
+}
+
+func (g *gateway) killRelay() {
+	var pid int
+	g.await("true", func() string {
+		pid = g.relay().PID
+		return fmt.Sprint(pid > 0)
+	})
+	g.check(syscall.Kill(pid, syscall.SIGKILL))
+}
+
+// upgrades replaces the binary by a broken one and by a good one, while connections are open and new ones come.
+func (g *gateway) upgrades(address string) {
+	open, err := g.dial("app.test", "")
+	g.check(err)
+	defer func() { _ = open.Close() }()
+	defer g.meanwhile(open.get, "passed")()
+	defer g.meanwhile(g.getter("app.test", ""), "passed")()
+	session := g.udpSession(address)
+	defer g.meanwhile(session, session())()
+
+	// Nobody reads this one yet, so the process holds bytes of it.
+	stalled, err := net.Dial("tcp", address)
+	g.check(err)
+	defer func() { _ = stalled.Close() }()
+	sent := make([]byte, 48<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(sent)
+	go func() {
+		_, _ = stalled.Write(sent)
+		_ = stalled.(*net.TCPConn).CloseWrite()
+	}()
+
+	g.install("/bin/false")
+	g.write("more", ingress("more.test", "app", passthrough))
+	g.await("not upgraded", g.relayLog)
+
+	g.endDaemon(syscall.SIGKILL)
+	g.install(built)
+	g.startDaemon()
+	g.await("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relay().Upgrades) })
+	g.await("passed", g.getter("more.test", ""))
+	g.check(stalled.SetDeadline(time.Now().Add(patience)))
+	if got, err := io.ReadAll(stalled); err != nil || !bytes.Equal(got, sent) {
+		g.t.Errorf("across the upgrade, %d other bytes came back: %v", len(got), err)
+	}
+}
+
+// udpSession returns a function that asks the pod whom it hears from.
+func (g *gateway) udpSession(address string) func() string {
+	c, err := net.Dial("udp", address)
+	g.check(err)
+	t := g.t
+	t.Cleanup(func() { _ = c.Close() })
+	return func() string {
+		b := make([]byte, 100)
+		_ = c.SetDeadline(time.Now().Add(patience))
+		_, _ = c.Write(b)
+		n, err := c.Read(b)
+		if err != nil {
+			t.Error(err)
+		}
+		return string(b[:n])
+	}
+}

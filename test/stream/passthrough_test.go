@@ -1,0 +1,152 @@
+package stream
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/sync/relay"
+	"headgate/test/product"
+)
+
+const terminated = "terminated for 127.0.0.2"
+
+func TestPassthrough(t *testing.T) {
+	pod := tlsPod(t)
+	g := newGateway(t, "")
+	echo, _ := g.echoPods()
+	g.write("base", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
+		ingress("web.apps.test", "app"), ingress("ciphers.test", "app", "ssl-ciphers: HIGH"))
+	g.startDaemon()
+	for _, step := range []struct {
+		name string
+		run  func()
+	}{{"switching on and off", g.switching}, {"names and clients", g.namesAndClients}, {"bytes", g.rawBytes}} {
+		t.Run(step.name, func(t *testing.T) {
+			g.t = t
+			step.run()
+		})
+	}
+}
+
+// meanwhile asks again and again until the returned function is called. Each answer must be one of the wanted ones.
+func (g *gateway) meanwhile(get func() string, wanted ...string) (stop func()) {
+	var wg sync.WaitGroup
+	t, done := g.t, make(chan struct{})
+	wg.Go(func() {
+		for {
+			if got := get(); !slices.Contains(wanted, got) {
+				t.Errorf("meanwhile: got %q, want one of %q", got, wanted)
+				return
+			}
+			select {
+			case <-done:
+				return
+			case <-time.After(time.Millisecond):
+			}
+		}
+	})
+	return func() {
+		close(done)
+		wg.Wait()
+	}
+}
+
+func (g *gateway) switching() {
+	get := g.getter("app.test", "")
+	g.write("case", ingress("app.test", "app"))
+	g.await(terminated, get)
+	g.await(terminated, g.getter("web.apps.test", ""))
+	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) || relay.Runs(g.sockets()) {
+		g.t.Errorf("without passthrough, nginx looks at handshakes or the stream process runs (%v)", err)
+	}
+	defer g.meanwhile(g.getter("web.apps.test", ""), terminated)()
+	defer g.meanwhile(get, terminated, "passed")()
+	reloads := 0
+	for round := range 3 {
+		g.write("case", ingress("app.test", "app", passthrough))
+		g.await("passed", get)
+		g.await("true", func() string { // the two workers from before the reload have gone
+			return fmt.Sprint(strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2)
+		})
+		open, err := g.dial("app.test", "")
+		g.check(err)
+		g.await("passed", open.get)
+		g.write("case", ingress("app.test", "app"))
+		g.await(terminated, get)
+		g.await("passed", open.get)
+		g.check(open.Close())
+		log, err := os.ReadFile(filepath.Join(g.RuntimeDir, "error.log"))
+		g.check(err)
+		if n := bytes.Count(log, []byte("reconfiguring")); round == 0 {
+			reloads = n
+		} else if n != reloads || n == 0 {
+			g.t.Errorf("nginx has logged %d reloads, and %d after the first passthrough", n, reloads)
+		}
+	}
+}
+
+func (g *gateway) namesAndClients() {
+	g.write("case", ingress("*.apps.test", "app", passthrough), ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
+		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"), ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
+	for _, c := range [][2]string{
+		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
+		{"near.test", "passed"}, {"far.test", "failed"}, {"auth.test", "503"},
+	} {
+		g.await(c[1], g.getter(c[0], ""))
+	}
+	g.awaitOutput("TLS is passed through", "explain", "https://any.apps.test/")
+	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
+	g.awaitOutput("the gateway cannot see requests", "status")
+	old, err := tls.Dial("tcp", g.HTTPS, &tls.Config{ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
+	g.check(err)
+	g.await("passed", connection{old, bufio.NewReader(old), "any.apps.test"}.get)
+	g.check(old.Close())
+}
+
+// clientHello returns the records of one that does not fit into a single record.
+func clientHello(host string) []byte {
+	var sent recorder
+	_ = tls.Client(&sent, &tls.Config{ServerName: host, NextProtos: slices.Repeat([]string{strings.Repeat("x", 200)}, 100)}).Handshake()
+	return sent.bytes
+}
+
+type recorder struct {
+	net.Conn
+	bytes []byte
+}
+
+func (r *recorder) Read([]byte) (int, error) { return 0, io.EOF }
+func (r *recorder) Write(b []byte) (int, error) {
+	r.bytes = append(r.bytes, b...)
+	return len(b), nil
+}
+
+// rawBytes checks that the pod gets exactly what the client sends, early data included.
+func (g *gateway) rawBytes() {
+	g.write("case", ingress("raw.test", "echo", passthrough))
+	sent := string(clientHello("raw.test")) + "\x14\x03\x03\x00\x01\x01\x17\x03\x03\x00\x05early"
+	g.await("equal", func() string {
+		c, err := net.Dial("tcp", g.HTTPS)
+		g.check(err)
+		defer func() { _ = c.Close() }()
+		_, _ = io.WriteString(c, sent)
+		_ = c.(*net.TCPConn).CloseWrite()
+		got, err := io.ReadAll(c)
+		if string(got) == fmt.Sprintf("PROXY TCP4 127.0.0.1 127.0.0.1 %s %s\r\n%s", port(c.LocalAddr().String()), port(g.HTTPS), sent) {
+			return "equal"
+		}
+		return fmt.Sprintf("%d of %d bytes, %v: %.80q", len(got), len(sent), err, got)
+	})
+	g.await(fmt.Sprintf("result=served bytesIn=%d", len(sent)), g.relayLog)
+}
