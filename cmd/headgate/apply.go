@@ -141,7 +141,7 @@ cluster or to other hosts: run the command on each host.` + exitCodesOfChanges,
 func newDelete() *cobra.Command {
 	var flags changeFlags
 	var file oneFile
-	var purge bool
+	var purge, ignore bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Stop serving an applied manifest",
@@ -155,10 +155,11 @@ manifest needs one of them. 'headgate rollback' brings the manifest back.` + exi
 			if err != nil {
 				return err
 			}
-			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path}, url.Values{"purge": {strconv.FormatBool(purge)}})
+			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path}, url.Values{"purge": {strconv.FormatBool(purge)}, "ignoreNotFound": {strconv.FormatBool(ignore)}})
 		},
 	}
 	cmd.Flags().VarP(&file, "filename", "f", "take NAME from the name of this `file`")
+	cmd.Flags().BoolVar(&ignore, "ignore-not-found", false, "succeed if there is no such manifest")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also remove the earlier versions, with their Secrets, from the disk")
 	return flags.add(cmd)
 }

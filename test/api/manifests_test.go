@@ -27,7 +27,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 		annotated := func(a string) string { return ingress("x, annotations: {"+a+"}", "x.test", "web") }
 		for want, text := range map[string]string{
 			"this is not YAML":        two + "---\na: [",
-			"there is no such field":  two + ingress("x, nmae: z", "x.test", "web"),
+			"there is no such field":  two + ingress("x, title: z", "x.test", "web"),
 			"defines it already":      two + two,
 			"applied/web:2 defines":   two + backend(t, "web"),
 			"BackendNotFound":         two + ingress("x", "x.test", "missing"),
@@ -89,6 +89,8 @@ func TestApplyWithoutACluster(t *testing.T) {
 	h.run(t, 0, "delete", "-f", "shop.yaml")
 	h.serves(t, "one.test", 404)
 	h.call(t, 404, "GET /manifests/shop", "")
+	has(t, h.run(t, 1, "delete", "typo"), "no manifest")
+	h.run(t, 0, "delete", "typo", "--ignore-not-found")
 	h.call(t, 200, "POST /manifests/shop/rollback?to=2", "")
 	h.serves(t, "two.test", 200)
 	has(t, h.run(t, 0, "get", "shop", "--history"), "deleted", "for alice", "token ci")

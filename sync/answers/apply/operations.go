@@ -2,6 +2,8 @@ package apply
 
 import (
 	"context"
+	"errors"
+	"net/http"
 
 	"headgate/sync/answers/difference"
 	"headgate/sync/api"
@@ -37,7 +39,8 @@ type putInput struct {
 
 type deleteInput struct {
 	changeInput
-	Purge bool `query:"purge" doc:"Also remove the earlier versions, with their Secrets, from the disk."`
+	Purge          bool `query:"purge" doc:"Also remove the earlier versions, with their Secrets, from the disk."`
+	IgnoreNotFound bool `query:"ignoreNotFound" doc:"Succeed if there is no such manifest."`
 }
 
 type rollbackInput struct {
@@ -102,6 +105,9 @@ func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
 
 func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
 	result, err := s.change(ctx, in.changeInput, s.Manifests.Delete)
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound && in.IgnoreNotFound {
+		return Result{Version: manifeststore.Version{Name: in.Name, Deleted: true}, DryRun: in.DryRun, Served: true}, nil
+	}
 	if err == nil && in.Purge && !in.DryRun {
 		err = s.Manifests.Purge(result.Version)
 	}
