@@ -35,7 +35,8 @@ func edge(t *testing.T) *site {
 		"edge_directory":  filepath.Join(s.dir, "{{ inventory_hostname }}"),
 		"edge_gossip_key": secretKey, "edge_interface": "eth0", "edge_vips": []string{"192.0.2.10", "2001:db8::10"}, "edge_priority": 150,
 		"edge_api_server": "https://10.0.0.1:6443", "edge_api_ca": "-----BEGIN CERTIFICATE-----\n", "edge_api_token": secretToken,
-		"edge_config": map[string]any{"publish": map[string]any{"addresses": []string{"192.0.2.10"}}, "maxBodySize": "8MiB", "hsts": map[string]any{"enabled": false}},
+		"edge_dashboard_tokens": []map[string]string{{"name": "ci", "role": "admin", "sha256": "{{ edge_api_token | hash('sha256') }}"}},
+		"edge_config":           map[string]any{"publish": map[string]any{"addresses": []string{"192.0.2.10"}}, "maxBodySize": "8MiB", "hsts": map[string]any{"enabled": false}},
 	} {
 		s.vars[key] = value
 	}

@@ -21,6 +21,9 @@ edge_priority: 100
 edge_gossip_key: ""
 edge_peers: []
 
+edge_dashboard_tokens: []
+edge_manifests: []
+
 edge_config: {}
 
 edge_wait_seconds: 120

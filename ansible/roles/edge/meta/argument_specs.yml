@@ -34,7 +34,7 @@ argument_specs:
         type: str
         default: edge
       edge_kubeconfig:
-        description: The whole kubeconfig. Either this, edge_api_server, or manifests in edge_config is needed. Keep it in a vault.
+        description: The whole kubeconfig. Either this, edge_api_server, or manifests or standalone in edge_config is needed. Keep it in a vault.
         type: str
         default: ""
         no_log: true
@@ -81,6 +81,30 @@ argument_specs:
         type: list
         elements: str
         default: []
+      edge_dashboard_tokens:
+        description: Tokens for the dashboard and the API (C(dashboard.tokens)), each with name, role (viewer or admin) and the sha256 of the token.
+        type: list
+        elements: dict
+        default: []
+      edge_manifests:
+        description: Manifests for C(headgate apply), in this order. Those that are not listed stay on the host.
+        type: list
+        elements: dict
+        default: []
+        options:
+          name:
+            description: Name of the manifest.
+            type: str
+            required: true
+          content:
+            description: Kubernetes objects in YAML. Keep Secrets in a vault.
+            type: str
+            no_log: true
+          state:
+            description: Whether the manifest is applied or deleted.
+            type: str
+            choices: [present, absent]
+            default: present
       edge_config:
         description: Further keys of headgate.yaml, as they stand there. They win over what the other variables give.
         type: dict

@@ -23,3 +23,7 @@
 
     - name: Start the services
       ansible.builtin.include_tasks: start.yml
+
+    - name: Apply the manifests
+      ansible.builtin.include_tasks: manifests.yml
+      when: edge_manifests | length > 0

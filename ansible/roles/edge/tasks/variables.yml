@@ -5,8 +5,8 @@
     fail_msg: "{{ item.say }}"
     quiet: true
   loop:
-    - so: "{{ edge_settings.kubeconfig is defined or edge_settings.manifests is defined }}"
-      say: "Nothing to serve: set edge_kubeconfig, or edge_api_server with edge_api_ca and edge_api_token, or manifests in edge_config."
+    - so: "{{ edge_settings.kubeconfig is defined or edge_settings.manifests is defined or edge_settings.standalone is defined }}"
+      say: "Nothing to serve: set edge_kubeconfig, or edge_api_server with edge_api_ca and edge_api_token, or manifests or standalone in edge_config."
     - so: "{{ not edge_api_server or edge_kubeconfig | length > 0 or (edge_api_ca | length > 0 and edge_api_token | length > 0) }}"
       say: "edge_api_server needs edge_api_ca and edge_api_token."
     - so: "{{ not edge_vips or edge_settings.vip.interface | length > 0 }}"

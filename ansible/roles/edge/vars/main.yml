@@ -19,8 +19,10 @@ edge_settings_vip: "{{ {'vip': {'interface': edge_interface, 'addresses': edge_v
 edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority}} if edge_pools else {} }}"
 edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_config.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
 edge_settings_gossip: "{{ {'gossip': {'peers': edge_peers or edge_addresses}} if (edge_vips or edge_pooled) and edge_gossip_key else {} }}"
+edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_dashboard_tokens}} if edge_dashboard_tokens else {} }}"
 # The whole of headgate.yaml.
-edge_settings: "{{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_config, recursive=True) }}"
+edge_settings: >-
+  {{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_settings_tokens, edge_config, recursive=True) }}
 
 # Whether there are addresses that the hosts share. (A condition must be true or false, and no list or string, since ansible-core 2.19.)
 edge_shared: "{{ edge_pooled or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}"
