@@ -113,6 +113,7 @@ start_daemon() {
   {
     cat examples/quickstart.yaml
     printf 'stateDir: %s/state\nruntimeDir: %s/run\n' "$dir" "$dir"
+    [ -z "$(ss -Hltn 'sport = :9792')" ] || echo 'dashboard: {listen: "127.0.0.1:0"}'
   } >"$dir/headgate.yaml"
   background "$headgate" run --config "$dir/headgate.yaml" --manifests "$manifests" --manifests "$dir/secrets" \
     >"$dir/headgate.log" 2>&1
@@ -170,6 +171,15 @@ show_requests() {
   show 404 'a host that nobody claims' http://nobody.localhost:8080/
 }
 
+show_dashboard() {
+  local link
+  if link=$("$headgate" dashboard --config "$dir/headgate.yaml" 2>"$dir/dashboard.log"); then
+    printf '\nThe dashboard:\n\n    %s\n\nThe link works once. For another: %s dashboard --config %s\n' "$link" "$headgate" "$dir/headgate.yaml"
+  else
+    printf '\n%s\n' "$(cat "$dir/dashboard.log")"
+  fi
+}
+
 say_what_next() {
   cat <<EOF
 
@@ -202,6 +212,7 @@ if [ "${QUICKSTART_ONCE:-}" = 1 ]; then
   [ "$failures" -eq 0 ] || die "$failures of the answers above are not the expected ones"
   exit 0
 fi
+show_dashboard
 say_what_next
 background tail -n 0 -F "$dir/headgate.log" 2>/dev/null
 followed=$!

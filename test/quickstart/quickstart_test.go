@@ -246,7 +246,8 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	if err := os.CopyFS(manifests, os.DirFS(filepath.Join(root, "examples", "quickstart"))); err != nil {
 		t.Fatal(err)
 	}
-	r := start(t, "QUICKSTART_MANIFESTS="+manifests)
+	r := start(t, "QUICKSTART_MANIFESTS="+manifests, "HEADGATE_DASHBOARD_LISTEN=127.0.0.1:0")
+	r.until(t, "/login?code=")
 	r.until(t, "Ctrl-C ends everything")
 	go func() {
 		for range r.lines { // what the daemon logs from here on
