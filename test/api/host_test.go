@@ -45,7 +45,10 @@ type host struct {
 func newHost(t *testing.T, keys string) *host {
 	t.Helper()
 	product.LookAt(t)
-	h := &host{dir: product.PublicDir(t), http: product.FreeAddress(t), https: product.FreeAddress(t), dashboard: product.FreeAddress(t), document: newDocument(t)}
+	h := &host{dir: product.PublicDir(t), document: newDocument(t)}
+	for h.http == h.https || h.http == h.dashboard || h.https == h.dashboard {
+		h.http, h.https, h.dashboard = product.FreeAddress(t), product.FreeAddress(t), product.FreeAddress(t)
+	}
 	h.configure(t, keys)
 	return h
 }
@@ -72,6 +75,11 @@ func (h *host) command(args ...string) *exec.Cmd {
 
 func (h *host) start(t *testing.T) *host {
 	t.Helper()
+	return h.startUntil(t, func(s admin.Status) bool { return s.Ready })
+}
+
+func (h *host) startUntil(t *testing.T, ready func(admin.Status) bool) *host {
+	t.Helper()
 	cmd, log := h.command("run"), &product.Log{}
 	cmd.Stdout, cmd.Stderr, h.log = log, log, log
 	must(t, cmd.Start())
@@ -84,7 +92,7 @@ func (h *host) start(t *testing.T) *host {
 	t.Cleanup(h.stop)
 	eventually(t, "the daemon is ready", func() bool {
 		s, err := admin.Ask(t.Context(), filepath.Join(h.dir, "run"))
-		return err == nil && s.Ready
+		return err == nil && ready(s)
 	})
 	if h.token == "" {
 		h.token = h.run(t, 0, "token", "create", "ci", "--role", "admin")

@@ -1,0 +1,82 @@
+package access
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/api"
+)
+
+func open(dir string) *Keyring { return Open(dir, slog.New(slog.DiscardHandler)) }
+
+func expect(t *testing.T, k *Keyring, kind Kind, i Issued, valid bool) {
+	t.Helper()
+	if _, ok := k.Check(kind, i.Secret); ok != valid {
+		t.Errorf("%s %s as a %s: valid is %t", i.Kind, i.Name, kind, ok)
+	}
+}
+
+func TestCredentialsExpireAndKeepToTheirKind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := open(t.TempDir())
+		token, _ := k.CreateToken(TokenRequest{"ci", Grant{api.Admin, 60}}, "root")
+		ofToken, _ := k.LogIn(token.Secret)
+		used, _ := k.CreateLink(Grant{Role: api.Viewer}, "root")
+		unused, _ := k.CreateLink(Grant{Role: api.Viewer}, "root")
+		ofLink, _ := k.Redeem(used.Secret)
+		expect(t, k, Session, ofToken, true)
+		expect(t, k, Token, ofLink, false)
+		expect(t, k, Session, unused, false)
+		time.Sleep(linkLifetime) // of the bubble
+		expect(t, k, Token, token, false)
+		expect(t, k, Session, ofToken, false)
+		expect(t, k, link, unused, false)
+		expect(t, k, Session, ofLink, true)
+		time.Sleep(SessionLifetime) // of the bubble
+		expect(t, k, Session, ofLink, false)
+	})
+}
+
+func TestATokenDisplacesOnlyItsOwnSessions(t *testing.T) {
+	k := open(filepath.Join(t.TempDir(), "missing")) // sessions need no disk
+	_, token := mint(Credential{}, 0)
+	k.Configure(map[string]Credential{hashOf(token.Secret): {Name: "wall", Role: api.Admin}})
+	code, _ := k.CreateLink(Grant{Role: api.Admin}, "root")
+	ofLink, _ := k.Redeem(code.Secret)
+	first, _ := k.LogIn(token.Secret)
+	var last Issued
+	for range mostSessions {
+		last, _ = k.LogIn(token.Secret)
+	}
+	expect(t, k, Session, ofLink, true)
+	expect(t, k, Session, first, false)
+	expect(t, k, Session, last, true)
+	k.Configure(map[string]Credential{hashOf(token.Secret): {Name: "wall", Role: api.Viewer}})
+	expect(t, k, Session, last, false)
+}
+
+func TestWhatLetsNobodyIn(t *testing.T) {
+	dir := t.TempDir()
+	k := open(dir)
+	for _, weak := range []string{"", "test"} {
+		k.Configure(map[string]Credential{fmt.Sprintf("%x", sha256.Sum256([]byte(weak))): {Role: api.Admin}})
+		expect(t, k, Token, Issued{Secret: weak}, false)
+	}
+	token, _ := k.CreateToken(TokenRequest{"ci", Grant{Role: api.Admin}}, "root")
+	for _, r := range []TokenRequest{{"ci", Grant{Role: api.Admin}}, {"a b", Grant{Role: api.Admin}}, {"x", Grant{Role: api.Local}}, {"x", Grant{api.Admin, -1}}} {
+		if _, err := k.CreateToken(r, "root"); err == nil {
+			t.Errorf("%+v is accepted", r)
+		}
+	}
+	expect(t, open(dir), Token, token, true)
+	if err := os.Truncate(k.file, 50); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, open(dir), Token, token, false)
+}

@@ -1,0 +1,112 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/audit"
+)
+
+func TestPaginate(t *testing.T) {
+	items := []string{"Shop web", "shop cart", "blog web"}
+	for paging, want := range map[Paging]string{
+		{}:                               "{[Shop web shop cart blog web] 3 0}",
+		{Q: "WEB shop"}:                  "{[Shop web] 1 0}",
+		{Q: "web", Limit: 1}:             "{[Shop web] 2 1}",
+		{Q: "web", Limit: 1, Offset: 1}:  "{[blog web] 2 0}",
+		{Limit: 10, Offset: math.MaxInt}: "{[] 3 0}",
+	} {
+		if got := fmt.Sprint(Paginate(paging, items, strings.Clone)); got != want {
+			t.Errorf("%+v: %s, want %s", paging, got, want)
+		}
+	}
+	if page := Paginate(Paging{Limit: 5000}, make([]int, 5000), nil); page.Next != maxLimit {
+		t.Errorf("a page has %d items", page.Next)
+	}
+}
+
+func TestRequests(t *testing.T) {
+	type input struct {
+		N    int  `query:"n"`
+		Dry  bool `query:"dry"`
+		Body struct{ Host string }
+	}
+	echo := Steer("echo", "POST /echo", "", func(_ context.Context, in input) (string, error) { return fmt.Sprint(in), nil })
+	s := NewServer([]Operation{echo}, NewEvents(), audit.New(slog.New(slog.DiscardHandler), nil))
+	for _, c := range []struct{ method, path, body, want string }{
+		{"POST", "/echo?n=3&dry", `{"host": "a"}`, `200 "{3 true {a}}"`},
+		{"POST", "/echo?n=-1", "", `400 {"error":"n: `},
+		{"POST", "/echo?n=9223372036854775808", "", `400 {"error":"n: `},
+		{"POST", "/echo?dry=All", "", `400 {"error":"dry: `},
+		{"POST", "/echo?n=1;dry", "", `400 {"error":"the query`},
+		{"POST", "/echo", `{"name": "a"}`, `400 {"error":"the body`},
+		{"POST", "/echo", `{} {}`, `400 {"error":"the body`},
+		{"POST", "/echo", strings.Repeat(" ", maxBodyBytes+1), `413 {"error"`},
+		{"GET", "/echo", "", `405 {"error":"this path does not take GET: use POST"`},
+		{"GET", "/other", "", `404 {"error"`},
+		{"GET", "/events?types=other", "", `400 {"error":"types: `},
+	} {
+		w := httptest.NewRecorder()
+		s.Serve(w, httptest.NewRequest(c.method, Prefix+c.path, strings.NewReader(c.body)), Caller{Role: Admin})
+		if got := fmt.Sprint(w.Code, " ", w.Body); !strings.HasPrefix(got, c.want) {
+			t.Errorf("%s %s: %s, want %s", c.method, c.path, got, c.want)
+		}
+	}
+}
+
+// listen gives what a stream gets in 10.5 seconds of a bubble's time.
+func listen(t *testing.T, s *Server, types string, after uint64) string {
+	ctx, cancel := context.WithTimeout(t.Context(), 10500*time.Millisecond)
+	defer cancel()
+	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", Prefix+"/events?types="+types, nil)
+	r.Header.Set("Last-Event-ID", fmt.Sprint(after))
+	s.Serve(w, r, Caller{Role: Viewer})
+	return w.Body.String()
+}
+
+func TestAStreamContinuesOrResets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		events := NewEvents()
+		s := NewServer([]Operation{Event[int]("a", ""), Event[int]("b", "")}, events, nil)
+		for i := range keptEvents + 10 {
+			events.Publish([]string{"a", "b"}[i%2], i)
+		}
+		last := events.newest()
+		for after, want := range map[uint64][2]int{0: {0, 0}, last - 4: {2, 0}, last - keptEvents: {keptEvents / 2, 0}, last - keptEvents - 1: {1, 1}, last + 1: {1, 1}} {
+			text := listen(t, s, "a", after)
+			if got := [2]int{strings.Count(text, "event: "), strings.Count(text, "event: reset")}; got != want {
+				t.Errorf("after %d of %d: %v events and resets, want %v", after, last, got, want)
+			}
+		}
+	})
+}
+
+func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int32
+		s := NewServer([]Operation{Poll("late", "", time.Second, func(context.Context) (bool, error) { return calls.Add(1) > 5, nil })}, NewEvents(), nil)
+		for range maxStreams {
+			go func() {
+				if text := listen(t, s, "", 0); strings.Count(text, "event: late") != 2 {
+					t.Errorf("want each of two values once:\n%s", text)
+				}
+			}()
+		}
+		synctest.Wait()
+		if text := listen(t, s, "", 0); !strings.Contains(text, "streams are open") {
+			t.Errorf("one stream too many gets %s", text)
+		}
+		time.Sleep(time.Hour) // of the bubble
+		if calls.Load() != 11 {
+			t.Errorf("%d calls, want 11", calls.Load())
+		}
+	})
+}

@@ -1,0 +1,23 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMistakesAboutTheDashboard(t *testing.T) {
+	for text, want := range map[string]string{
+		`dashboard: {listen: "0.0.0.0:9792"}`:                           "not a loopback address",
+		`dashboard: {url: "http://edge.test"}`:                          "not an https URL",
+		`dashboard: {url: "https://edge.test/dashboard"}`:               "without a path",
+		`dashboard: {service: edge/dashboard}`:                          "dashboard.url is empty",
+		`dashboard: {tokens: [{name: a, role: local}]}`:                 "write viewer or admin",
+		`dashboard: {tokens: [{name: a, role: admin, sha256: sesame}]}`: "not a SHA-256 hash",
+		`kubeconfig: /k`: "remove standalone",
+	} {
+		_, err := Load(write(t, "standalone: true\n"+text), nil, Source)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "sesame") {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}

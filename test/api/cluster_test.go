@@ -1,0 +1,41 @@
+package api
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/sync/admin"
+	"headgate/test/cluster/harness"
+)
+
+func TestApplyBesideACluster(t *testing.T) {
+	cluster := harness.Start(t)
+	inCluster := func(name, host string) {
+		cluster.Apply(t, ingress(name+", namespace: default, annotations: {kubernetes.io/ingress.class: headgate}", host, "web"))
+	}
+	inCluster("theirs", "theirs.test")
+	h := newHost(t, "upstreams: {allowLoopback: true}\nstatus: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
+	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
+	web := backend(t, "web")
+	has(t, h.call(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).body, "the cluster defines it already")
+	has(t, h.call(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).body, "PathConflict")
+	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "mine.test", "web"))
+	h.serves(t, "theirs.test", 200)
+
+	inCluster("mine", "later.test")
+	eventually(t, "the second definition is reported", func() bool {
+		return strings.Contains(h.call(t, 200, "GET /problems", "").body, "the applied one is served")
+	})
+	h.serves(t, "mine.test", 200)
+
+	cluster.Kill(t)
+	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "outage.test", "web"))
+	h.serves(t, "outage.test", 200)
+
+	// After a restart without the cluster, nothing can be checked, and nothing is lost.
+	h.stop()
+	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood })
+	h.readAll(t)
+	has(t, h.call(t, 503, "DELETE /manifests/shop", "").body, "has not read its source")
+	h.serves(t, "outage.test", 200)
+}

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+)
+
+func TestSteeringVIPs(t *testing.T) {
+	netns.Require(t)
+	l := lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	for _, edge := range l.Hosts {
+		edge.Settings = append(edge.Settings, "proxyTimeout: 2s") // a busy machine's nginx is not a hung one
+	}
+	h := newHost(t, standalone).start(t)
+	l.Start(t)
+	other := l.Settled(t)
+	own := l.Other(other)
+	must(t, os.Symlink(filepath.Dir(own.Socket()), filepath.Join(h.dir, "run", "vip")))
+
+	// On a busy machine a host may be unable to take the VIP for a moment.
+	steer := func(route, body string, owner *lab.Host) {
+		t.Helper()
+		eventually(t, route+" brings the VIP to "+owner.Name, func() bool {
+			h.call(t, anyStatus, route, body)
+			return own.Owner() == owner.Name
+		})
+	}
+	steer("POST /vips/192.0.2.100/move", `{"host": "`+own.Name+`"}`, own)
+	steer("POST /drain", "", other)
+	has(t, h.call(t, 200, "GET /vips", "").body, `"draining":true`)
+	h.readAll(t)
+	h.call(t, 200, "POST /undrain", "")
+	h.call(t, 409, "POST /vips/web/move", `{"host": "nobody"}`)
+	h.call(t, 200, "PUT /log-level?process=vip", `{"level": "error"}`)
+	h.run(t, 0, "undrain")
+	for _, line := range []string{`for token ci" action=moveVIP`, `for token ci" action=drain`, `for alice" action=undrain`} {
+		eventually(t, "the VIP process logs "+line, func() bool { return strings.Contains(own.Log(), line) })
+	}
+}
