@@ -5,6 +5,11 @@
 #kubeconfig: /etc/headgate/kubeconfig
 # ... or folders of manifests instead.
 #manifests: [/etc/headgate/manifests]
+# ... or only what 'headgate apply -f FILE' stores on this host.
+#standalone: true
+
+# The dashboard and the API; "" turns the listener off. 'headgate dashboard' prints a link.
+#dashboard: {listen: "127.0.0.1:9792"}
 
 # An address that several hosts share. Alone, a host needs no peers.
 #vip: {interface: eth0, addresses: [192.0.2.10]}

@@ -63,7 +63,7 @@ contents:
   - {src: "docs/*.md", dst: /usr/share/doc/headgate/, file_info: *file}
   - {src: "docs/howto/*.md", dst: /usr/share/doc/headgate/howto/, file_info: *file}
   - {src: "docs/operations/*.md", dst: /usr/share/doc/headgate/operations/, file_info: *file}
-  - {src: "docs/reference/*.md", dst: /usr/share/doc/headgate/reference/, file_info: *file}
+  - {src: "docs/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
   - {src: "docs/design/*.md", dst: /usr/share/doc/headgate/design/, file_info: *file}
   - {src: packaging/copyright, dst: /usr/share/doc/headgate/copyright, file_info: *file}
   - {src: build/package/third-party-licenses.gz, dst: /usr/share/doc/headgate/third-party-licenses.gz, file_info: *file}
