@@ -87,14 +87,14 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	if unread == nil {
 		objects = applied.Over(objects)
 	}
-	report, _, err := compare(ctx, a, objects, daemon, now)
+	report, _, err := compareObjects(ctx, a, objects, daemon, now)
 	if unread != nil {
 		report.Notes = append(report.Notes, "the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
 	}
 	return report, err
 }
 
-func compare(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (Report, *compose.Result, error) {
+func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (Report, *compose.Result, error) {
 	report := Report{Revision: a.Revision, Pushes: []Change{}, Reloads: []Reload{}, Notes: []string{},
 		Problems: Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)

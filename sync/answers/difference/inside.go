@@ -12,7 +12,7 @@ import (
 
 // Compare is the function Compare for the daemon itself, which has the objects at hand. It also returns what it built.
 func (m Moment) Compare(ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client) (Report, *compose.Result, error) {
-	return compare(ctx, m.Answer, objects, inside{proxy, m.State}, time.Now())
+	return compareObjects(ctx, m.Answer, objects, inside{proxy, m.State}, time.Now())
 }
 
 // inside is the Daemon as it sees itself.
