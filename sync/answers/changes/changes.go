@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/luastate"
+	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/sync/answers/difference"
 	"headgate/sync/reconcile"
@@ -24,7 +25,7 @@ const (
 	maxDetails    = 200
 )
 
-// Entry is a push, a reload, or a reload with the push that needed it.
+// Entry is a push, a reload, a reload with the push that needed it, or a change of TCP and UDP ports.
 type Entry struct {
 	// ID rises by one with each entry, and begins again when the daemon starts.
 	ID     uint64    `json:"id"`
@@ -35,7 +36,7 @@ type Entry struct {
 	// Reload lists why nginx was reloaded, and Error says why that failed.
 	Reload []plan.Reason `json:"reload,omitempty"`
 	Error  string        `json:"error,omitempty"`
-	// Objects counts what was pushed. Pushes lists the first 50, with details only where a single entry is asked for.
+	// Objects counts what was pushed. Pushes lists the first 50; lists of entries may leave out their details.
 	Objects int                 `json:"objects"`
 	Pushes  []difference.Change `json:"pushes"`
 }
@@ -91,6 +92,8 @@ type History struct {
 	lastID            uint64
 	glossary          *difference.Glossary
 	generation        string // of the nginx.conf that glossary is for
+	streams           []*model.Stream
+	streamsKnown      bool
 }
 
 // New returns an empty history. defaultBody gives the limit of request bodies that is in force where no annotation sets one.
@@ -193,7 +196,7 @@ func (h *History) records(s Selection) []*record {
 	return slices.Clone(h.others.records)
 }
 
-// List returns entries without details, the newest first.
+// List returns entries without comparing any bodies, the newest first.
 func (h *History) List(s Selection) []Entry {
 	var entries []Entry
 	for _, r := range h.records(s) {

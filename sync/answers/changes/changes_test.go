@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/sync/reconcile"
 )
@@ -87,5 +89,15 @@ func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
 	}
 	if e := h.others.records[0].edits[0]; strings.Contains(string(e.Before)+string(e.After), "SECRET") {
 		t.Error("a private key is kept")
+	}
+}
+
+func TestPorts(t *testing.T) {
+	h, same := history(), &model.Stream{Transport: model.UDP}
+	for _, retry := range []bool{false, false, true} {
+		h.Ports(time.Time{}, []*model.Stream{same, {Transport: model.TCP, Retry: retry}})
+	}
+	if all := h.List(Routing); len(all) != 1 || all[0].Objects != 1 || !strings.Contains(details(t, h, 1), "+ tries another peer") {
+		t.Errorf("%+v", all)
 	}
 }

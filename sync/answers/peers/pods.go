@@ -50,8 +50,10 @@ func (p Pod) Text() string { return p.Address + " " + p.Name + " " + p.Node + " 
 
 // Service is what holds for all pods of an upstream.
 type Service struct {
-	Upstream  string `json:"upstream"`
-	Algorithm string `json:"algorithm"`
+	Upstream string `json:"upstream"`
+	// Stream marks a TCP or UDP service, of whose load the proxy knows nothing.
+	Stream    bool   `json:"stream"`
+	Algorithm string `json:"algorithm,omitempty"`
 	Panic     bool   `json:"panic"`
 	Queued    int    `json:"queued"`
 	// ProxyError says why load and ejections are not known.
@@ -87,10 +89,14 @@ func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snaps
 		return Service{}, nil, err
 	}
 	u := r.Model.Upstreams[slices.IndexFunc(r.Model.Upstreams, func(u *model.Upstream) bool { return string(u.ID) == id })]
-	view, err := proxy.View(ctx, id)
+	var view luapush.UpstreamPeers
+	stream := slices.ContainsFunc(r.Model.Streams, func(s *model.Stream) bool { return s.Upstream == u.ID })
+	if !stream {
+		view, err = proxy.View(ctx, id)
+	}
 	key := serviceOf(id)
 	service := Service{
-		Upstream: id, Algorithm: cmp.Or(view.Algorithm, string(u.Algorithm), string(model.RoundRobin)), Panic: view.Panic, Queued: view.Queued,
+		Upstream: id, Stream: stream, Algorithm: view.Algorithm, Panic: view.Panic, Queued: view.Queued,
 		Problems: assemble.ProblemsOf(r.Problems, "Service", key.Namespace, key.Name),
 	}
 	if err != nil {

@@ -56,7 +56,7 @@ func (t Table) Describe(hit Hit) Route {
 	h, r := hit.host, hit.route
 	out := Route{
 		Host: h.Name, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, Kind: r.Source.Kind,
-		Object: strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/"), Filters: appendFilters(nil, r),
+		Object: strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/"), Filters: appendFilters(nil, h, r),
 		Unavailable: t.unavailable(r), Traffic: t.Traffic(h.Name, r.Source), Problems: t.problems(h, r),
 	}
 	for _, b := range r.Backends {
@@ -101,10 +101,16 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 			found = append(found, assemble.ProblemsOf(t.Problems, o.Kind, o.Namespace, o.Name)...)
 		}
 	}
-	return found
+	// A backend that is missing concerns the paths without one, not all paths of the object.
+	return slices.DeleteFunc(found, func(p admin.Problem) bool {
+		return len(r.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
+	})
 }
 
-func appendFilters(names []string, r *model.Route) []string {
+func appendFilters(names []string, h *model.Host, r *model.Route) []string {
+	if h.Passthrough {
+		names = append(names, "tls_passthrough")
+	}
 	if r.Clients != "" {
 		names = append(names, "source_range")
 	}

@@ -32,7 +32,10 @@ func shop() Table {
 			},
 			Upstreams: []*model.Upstream{{ID: "shop/cart/80", Peers: make([]model.Peer, 1)}, {ID: "shop/empty/80"}, {ID: "shop/web/80", Peers: make([]model.Peer, 2)}},
 		},
-		Problems: []problem.Problem{{Object: problem.Object{Kind: "Service", Namespace: "shop", Name: "cart", UID: "1"}}},
+		Problems: []problem.Problem{
+			{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.BackendNotFound, Field: "spec.rules[1]"}, // of another path
+			{Object: problem.Object{Kind: "Service", Namespace: "shop", Name: "cart", UID: "1"}},
+		},
 		Traffic: func(_ model.HostName, s model.Source) traffic.Figures {
 			return map[string]traffic.Figures{"web": {Rate: 9}, "empty": {Rate: 1, ErrorShare: 1}}[s.Name]
 		},

@@ -81,7 +81,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	if len(m.words) == 0 {
 		return true
 	}
-	m.text, m.filters = m.text[:0], appendFilters(m.filters[:0], r)
+	m.text, m.filters = m.text[:0], appendFilters(m.filters[:0], h, r)
 	m.add(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
 	m.add(r.Source.Namespace, "/", r.Source.Name)
 	if len(r.Backends) == 0 {
