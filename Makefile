@@ -60,13 +60,24 @@ test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAO
 
 check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: under two minutes)
 
-lint: lua-lint shell-lint ## run golangci-lint, luacheck and shellcheck
+lint: lua-lint shell-lint web-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
 	$(PLAIN) $(TOOL) golangci-lint run --allow-parallel-runners ./...
 	cd test/testflannel && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
 	cd test/testcollector && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
 
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi
+
+.PHONY: web web-deps web-lint bench-dashboard
+
+web-deps:
+	@scripts/web-deps.sh
+
+web-lint: web-deps
+	cd web && npm run --silent lint
+
+web: web-deps ## build web/dist, the files of the dashboard that the binary embeds
+	cd web && NODE_ENV=production npm run --silent build
 
 shell-lint:
 	shellcheck --severity=warning .ci/run $$(git ls-files -co --exclude-standard '*.sh')
@@ -85,7 +96,7 @@ lua-test: ## run the Lua specs (busted under LuaJIT)
 fuzz: ## run every fuzz target for FUZZTIME (10s); FUZZ=REGEX picks some, KEEP=N keeps N new inputs each
 	@scripts/fuzz.sh
 
-generate: ## rewrite the generated files
+generate: web ## rewrite the generated files
 	$(PLAIN) go generate ./...
 
 generate-check: ## fail when a generated file is not what `make generate` writes
@@ -164,8 +175,13 @@ bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (ro
 	$(PLAIN) go build -o bin/bench-l4 ./bench/l4
 	@bin/bench-l4
 
-deps: ## install the Debian packages of `make run` and `make test`
+bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)
+	@$(MAKE) build
+	@cd web && HEADGATE_TEST_BINARY="$(CURDIR)/bin/headgate" unshare --net sh -c 'ip link set lo up && node_modules/.bin/playwright test --project=bench'
+
+deps: ## install the Debian and npm packages of `make run` and `make test`
 	@scripts/install-deps.sh test
+	@scripts/web-deps.sh
 
 clean: ## remove what was built
 	rm -rf bin build dist

@@ -4,6 +4,8 @@ go 1.26.0
 
 toolchain go1.26.10
 
+ignore ./web/node_modules
+
 require (
 	github.com/coreos/go-systemd/v22 v22.7.0
 	github.com/fsnotify/fsnotify v1.10.1

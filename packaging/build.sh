@@ -58,6 +58,8 @@ licenses() {
         echo
       done
     done
+  printf '==== the dashboard\n\n'
+  cat web/dist/licences.txt
 }
 
 binary "$out/host" "$(go env GOHOSTARCH)"

@@ -21,7 +21,11 @@ test_packages=(
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
   ansible-core ansible-lint openssh-client
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c
+  chromium fonts-liberation
 )
+# A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
+command -v node >/dev/null || test_packages+=(nodejs)
+command -v npm >/dev/null || test_packages+=(npm)
 
 say() { printf 'install-deps: %s\n' "$*"; }
 die() { printf 'install-deps: %s\n' "$*" >&2; exit 1; }

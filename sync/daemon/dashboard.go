@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"embed"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -11,13 +10,14 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/config"
 	"headgate/sync/dashboard"
+	"headgate/web"
 )
 
 func (d *daemon) openDashboard(ctx context.Context) {
 	log := room(d.log, "dashboard")
 	d.site = dashboard.Site{
 		Listener: listenForDashboard(ctx, d.config, log), Keyring: access.Open(d.config.StateDir, log),
-		Files:     embed.FS{},
+		Files:     web.Files(),
 		PublicURL: func() string { return d.inForce.Load().config.Dashboard.URL },
 	}
 	d.configureTokens(d.config.Dashboard.Tokens)

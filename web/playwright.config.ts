@@ -1,0 +1,27 @@
+import { existsSync } from "node:fs";
+import { defineConfig } from "@playwright/test";
+
+const chromium = process.env.PATH?.split(":")
+  .map((folder) => `${folder}/chromium`)
+  .find(existsSync);
+
+export default defineConfig({
+  testDir: "tests",
+  outputDir: "../test-artifacts/playwright",
+  projects: [
+    { name: "tests", testMatch: "*.spec.ts" },
+    { name: "bench", testMatch: "*.bench.ts" },
+  ],
+  workers: 1,
+  maxFailures: 1,
+  forbidOnly: true,
+  reporter: "list",
+  // The machine may be busy with other tests.
+  timeout: 480_000,
+  expect: { timeout: 120_000 },
+  use: {
+    actionTimeout: 120_000,
+    viewport: { width: 1360, height: 860 },
+    launchOptions: { executablePath: chromium, args: ["--disable-gpu"] },
+  },
+});

@@ -1,0 +1,118 @@
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { call, refresh, useLive } from "./api";
+import type { OverviewOverview } from "./api.gen";
+import icon from "./icon.svg";
+import { Keys, useKeys } from "./keys";
+import { linkTo, usePlace } from "./location";
+import { Page, sections } from "./pages";
+import { SignIn } from "./pages/sign-in";
+import { Badge, Failure, Moment, Notice } from "./parts/basics";
+import { Steering } from "./parts/steer";
+import { toggleTheme } from "./theme";
+
+export function App() {
+  const { data, error, status } = useLive("GET /overview");
+  if (status === 401) return <SignIn />;
+  return <Frame overview={data} error={error} away={status === 0} />;
+}
+
+function Frame({ overview, error, away }: { overview: OverviewOverview | undefined; error: string | undefined; away: boolean }) {
+  const place = usePlace();
+  const session = useLive("GET /session").data;
+  const [help, setHelp] = useState(false);
+  useKeys(setHelp);
+  useReloadAfterUpgrade(overview?.version);
+
+  const section = sections.find(({ page }) => page === place.page.split("/")[0]);
+  const open = (overview?.attention?.length ?? 0) + (overview?.moreAttention ?? 0);
+  const mark = away ? "(offline) " : open > 0 ? `(${open}) ` : "";
+  const title = `${mark}${section?.title ?? "Not found"} · ${overview?.host ?? "headgate"}`;
+  useLayoutEffect(() => {
+    document.title = title;
+  }, [title]);
+
+  return (
+    <Steering allowed={session?.role === "admin"}>
+      <header class="top">
+        <div class="brand">
+          <img src={icon} alt="" />
+          <strong class="wide">headgate</strong>
+          <span class="soft">{overview?.host}</span>
+        </div>
+        <nav>
+          {sections.map((s) => (
+            <a key={s.page} href={linkTo(s.page)} aria-current={s === section ? "page" : undefined}>
+              {s.title}
+            </a>
+          ))}
+        </nav>
+        <div class="row">
+          {away ? <Badge tone="bad">offline</Badge> : overview && <Badge tone="good">live</Badge>}
+          <button type="button" onClick={toggleTheme}>
+            Theme
+          </button>
+          <button type="button" class="wide" onClick={() => setHelp(true)}>
+            Keys
+          </button>
+          <button
+            type="button"
+            title={session && `${session.name}, ${session.role}`}
+            onClick={() => call("DELETE /session").then(refresh, refresh)}
+          >
+            Sign out
+          </button>
+        </div>
+      </header>
+      <main class={away ? "stack stale" : "stack"}>
+        <Failure error={error} />
+        {away ? <DaemonAway since={overview?.time} /> : overview && <SourceAway source={overview.source} />}
+        <Page {...place} overview={overview} away={away} />
+      </main>
+      {help && <Keys onClose={() => setHelp(false)} />}
+    </Steering>
+  );
+}
+
+/** A page on a wall outlives the daemon that it came from. */
+function useReloadAfterUpgrade(version: string | undefined) {
+  const first = useRef(version);
+  useLayoutEffect(() => {
+    first.current ??= version;
+    if (version && version !== first.current) location.reload();
+  }, [version]);
+}
+
+function DaemonAway({ since }: { since: string | undefined }) {
+  return (
+    <Notice tone="bad">
+      <strong>The daemon does not answer.</strong>{" "}
+      {since && (
+        <>
+          This page shows the state of <Moment time={since} />, and keeps trying.{" "}
+        </>
+      )}
+      nginx and the VIPs do not need the daemon. Check your connection or SSH tunnel, then <code>systemctl status headgate</code>.
+    </Notice>
+  );
+}
+
+function SourceAway({ source }: Pick<OverviewOverview, "source">) {
+  if (source.healthy && source.synced) return null;
+  const name = source.kind === "cluster" ? "The API server" : "The folder of manifests";
+  return (
+    <Notice tone="warn">
+      <strong>
+        {name}{" "}
+        {source.synced ? (
+          <>
+            cannot be read since <Moment time={source.since} />
+          </>
+        ) : (
+          "has not been read since the daemon started"
+        )}
+        .
+      </strong>{" "}
+      The last known state is served, and shown here.
+    </Notice>
+  );
+}

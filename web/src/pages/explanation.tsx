@@ -1,0 +1,123 @@
+import type { ExplainCertificate, ExplainExplanation, ExplainProfile } from "../api.gen";
+import { count, day, latency, plural } from "../format";
+import { linkTo } from "../location";
+import { Badge, Card, Message, Notice, type Parent } from "../parts/basics";
+import { Problems } from "../parts/problems";
+
+function verdict(e: ExplainExplanation): string {
+  switch (e.outcome) {
+    case "backend":
+      return `${e.upstream?.id} answers.`;
+    case "redirect":
+      return `${e.status}: redirect to ${e.location}`;
+    case "answer":
+      return `${e.status}: the gateway answers.`;
+    default:
+      return `${e.status ?? "No answer"}: ${e.why}`;
+  }
+}
+
+function Step({ name, children }: Parent & { name: string }) {
+  return (
+    <li>
+      <h3 class="soft">{name}</h3>
+      {children}
+    </li>
+  );
+}
+
+function Handshake({ certificate: c }: { certificate: ExplainCertificate }) {
+  return (
+    <Step name="Certificate">
+      <a href={linkTo("certificates", { q: c.id })}>{c.id}</a> until {day(new Date(c.notAfter))}{" "}
+      {c.expired && <Badge tone="bad">expired</Badge>} {!c.fits && <Badge tone="bad">not valid for this host</Badge>}
+    </Step>
+  );
+}
+
+function limits({ maxBodyBytes, tries, connectMs = 0, sendMs = 0, readMs = 0 }: ExplainProfile): string {
+  const body = maxBodyBytes ? `bodies up to ${count(maxBodyBytes)} bytes` : "bodies of any size";
+  return tries
+    ? `${body}; connect ${latency(connectMs)}, send ${latency(sendMs)}, read ${latency(readMs)}; ${plural(tries, "attempt")}`
+    : body;
+}
+
+export function Explanation({ explanation: e }: { explanation: ExplainExplanation }) {
+  const { request, host, match, source, sent, upstream } = e;
+  return (
+    <>
+      <Notice tone={e.outcome === "error" ? "bad" : "good"}>
+        <strong>
+          <Message text={verdict(e)} />
+        </strong>
+        {e.hints?.map((hint) => (
+          <Message key={hint} text={`\n${hint}`} />
+        ))}
+      </Notice>
+      <Card title="The way of the request">
+        <ol class="steps">
+          <Step name="Request">
+            <code>
+              {request.method} {request.url}
+            </code>{" "}
+            from {request.client}
+          </Step>
+          {e.listener && <Step name="Listener">{e.listener}</Step>}
+          {e.stream && (
+            <Step name="Source">
+              {e.stream.kind}{" "}
+              <a href={linkTo("services/tcp-udp", { q: `${e.stream.namespace}/${e.stream.name}` })}>
+                {e.stream.namespace}/{e.stream.name}
+              </a>
+            </Step>
+          )}
+          {e.certificate && <Handshake certificate={e.certificate} />}
+          {host && (
+            <Step name="Host">
+              <a href={linkTo("routes", { q: host.name })}>{host.name || "(any host)"}</a>
+            </Step>
+          )}
+          {match && (
+            <Step name="Rule">
+              {match.type} <code>{match.path}</code> matches <code>{request.path}</code>
+              {source && (
+                <p class="soft">
+                  {source.kind} {source.namespace}/{source.name} {source.origin}
+                </p>
+              )}
+            </Step>
+          )}
+          {e.filters?.map((filter) => (
+            <Step key={filter} name="Filter">
+              {filter}
+            </Step>
+          ))}
+          {e.profile && <Step name="Limits">{limits(e.profile)}</Step>}
+          {upstream && (
+            <Step name="Service">
+              <a href={linkTo("services/pods", { upstream: upstream.id })}>{upstream.id}</a>{" "}
+              <span class="soft">
+                {plural(upstream.peers?.length ?? 0, "pod")} {upstream.algorithm}
+              </span>
+              {upstream.among && <p class="soft">one of {upstream.among.join(", ")}, by weight</p>}
+            </Step>
+          )}
+          {sent && (
+            <Step name={sent.rewritten ? "Sent to the pod, rewritten" : "Sent to the pod"}>
+              <code>
+                {sent.method} {sent.uri}
+              </code>{" "}
+              <code>Host: {sent.host}</code>
+            </Step>
+          )}
+          {e.outcome !== "backend" && (
+            <Step name="Answer">
+              {e.status} {e.reason} {e.location}
+            </Step>
+          )}
+        </ol>
+      </Card>
+      <Problems problems={e.problems} />
+    </>
+  );
+}

@@ -1,0 +1,161 @@
+import { useState } from "preact/hooks";
+import type { OverviewAttention, OverviewEdgeHost, OverviewOverview, TrafficRouteFigures } from "../api.gen";
+import { count, plural } from "../format";
+import { linkTo } from "../location";
+import { Accept, Drain, LogLevel, Reload, Undrain } from "../parts/actions";
+import { Badge, Card, Command, Heading, Message, Notice, Since, Tags, type Tone } from "../parts/basics";
+import { Charts } from "../parts/charts";
+import { figureColumns } from "../parts/figures";
+import { type Column, Table } from "../parts/table";
+import { noVips, ownerColumns } from "./vips";
+
+/** More than these would push the charts off a screen that nobody scrolls. */
+const fewItems = 3;
+const fewRows = 6;
+
+function verdict({ attention, moreAttention }: OverviewOverview) {
+  if (!attention?.length) return <Badge tone="good">All is well</Badge>;
+  const n = attention.length + moreAttention;
+  return (
+    <Badge tone={attention.some((a) => a.severity === "critical") ? "bad" : "warn"}>
+      {plural(n, "thing")} {n === 1 ? "needs" : "need"} attention
+    </Badge>
+  );
+}
+
+function details({ topic, subject }: OverviewAttention): string | undefined {
+  const pages: Record<string, string> = {
+    vip: "vips",
+    service: "services",
+    certificate: "certificates",
+    route: /^[^/]+$/.test(subject) ? "routes" : "routes/problems",
+  };
+  return pages[topic] && linkTo(pages[topic], { q: subject });
+}
+
+function Attention({ overview: { attention, moreAttention, host } }: { overview: OverviewOverview }) {
+  const [all, setAll] = useState(false);
+  if (!attention?.length) return null;
+  return (
+    <section class="card" aria-label="Attention">
+      <ul class="list">
+        {attention.slice(0, all ? undefined : fewItems).map((item) => (
+          <li key={item.subject + item.remedy}>
+            <Badge tone={item.severity === "critical" ? "bad" : "warn"}>{item.severity}</Badge>
+            <div>
+              <p>
+                <Message text={item.sentence} />
+              </p>
+              <div class="row">
+                <Command text={item.remedy} />
+                {item.remedy === "headgate accept" && <Accept />}
+                {item.remedy === "headgate undrain" && <Undrain host={host} />}
+                {details(item) && <a href={details(item)}>Details</a>}
+              </div>
+            </div>
+          </li>
+        ))}
+      </ul>
+      {attention.length > fewItems && (
+        <footer class="row">
+          <button type="button" onClick={() => setAll(!all)}>
+            {all ? "Show fewer" : `Show ${attention.length - fewItems} more`}
+          </button>
+          {moreAttention > 0 && <span class="soft">The other pages list {count(moreAttention)} more.</span>}
+        </footer>
+      )}
+    </section>
+  );
+}
+
+const tones: Record<string, Tone> = { healthy: "good", degraded: "warn", drained: "idle" };
+
+const hostColumns: Column<OverviewEdgeHost>[] = [
+  {
+    title: "Host",
+    cell: (h) => (
+      <>
+        <strong class="whole">{h.name}</strong> {h.self && <Tags words={["this one"]} />}
+      </>
+    ),
+  },
+  {
+    title: "Health",
+    cell: (h) => (
+      <>
+        <Badge tone={tones[h.health] ?? "bad"}>{h.health}</Badge> <span class="soft">{h.reason}</span>
+      </>
+    ),
+  },
+  { title: "Since", number: true, cell: (h) => <Since time={h.since} /> },
+  { title: "VIPs", number: true, cell: (h) => h.owns },
+];
+
+function routeName({ host, object, service }: TrafficRouteFigures) {
+  if (!object) return <span class="soft">{host ? `${host}, no such path` : "unknown hosts"}</span>;
+  return (
+    <>
+      <a href={linkTo("routes", { q: `${host} ${object}` })}>{host || "(any host)"}</a> <span class="soft">{service}</span>
+    </>
+  );
+}
+
+const routeColumns: Column<TrafficRouteFigures>[] = [
+  { title: "Host and Service", cell: routeName },
+  ...figureColumns((r: TrafficRouteFigures) => r),
+];
+const routeId = (r: TrafficRouteFigures) => [r.host, r.kind, r.object, r.service, r.port].join(" ");
+
+export function Overview({ overview, away }: { overview: OverviewOverview; away: boolean }) {
+  const { host, hosts, vips, counts, traffic } = overview;
+  const drained = hosts?.[0]?.health === "drained";
+  return (
+    <>
+      <Heading title={away ? "The last known state" : verdict(overview)}>
+        <span class="soft">
+          {plural(counts.routes, "route")} · {plural(counts.upstreams, "Service")} · {plural(counts.peers, "pod")} · revision{" "}
+          {overview.revision}
+        </span>
+      </Heading>
+      <Attention overview={overview} />
+      {traffic.unavailable && <Notice tone="idle">There are no figures of the traffic: {traffic.unavailable}</Notice>}
+      <Charts traffic={traffic} />
+      <div class="columns pairs">
+        <Card
+          title="Hosts"
+          aside={
+            <>
+              {!!vips?.length && (drained ? <Undrain host={host} /> : <Drain host={host} />)}
+              <Reload host={host} />
+              <LogLevel host={host} />
+            </>
+          }
+        >
+          <Table rows={hosts} columns={hostColumns} id={(h) => h.name} empty="No host is known." />
+        </Card>
+        <Card
+          title="VIPs"
+          aside={!!vips?.length && <a href={linkTo("vips")}>All {count(vips.length + overview.moreVips)}, with their moves</a>}
+        >
+          <Table rows={vips?.slice(0, fewRows)} columns={ownerColumns} id={(vip) => vip.name} empty={noVips} />
+        </Card>
+      </div>
+      <div class="columns pairs">
+        <Card title="Busiest routes" aside={<a href={linkTo("routes", { sort: "rate" })}>All</a>}>
+          <Table
+            rows={traffic.busiest?.slice(0, fewRows)}
+            columns={routeColumns}
+            id={routeId}
+            empty="No requests in the last half minute."
+          />
+        </Card>
+        <Card title="Failing routes" aside={<a href={linkTo("routes", { sort: "errors" })}>All</a>}>
+          <Table rows={traffic.failing?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty="No errors in the last half minute." />
+        </Card>
+      </div>
+      <p class="soft">
+        headgate {overview.version}, started <Since time={overview.started} />, reads {overview.source.detail}
+      </p>
+    </>
+  );
+}

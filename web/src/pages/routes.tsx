@@ -1,0 +1,181 @@
+import { useLive } from "../api";
+import type { RoutesRoute } from "../api.gen";
+import { plural, rate } from "../format";
+import { linkTo } from "../location";
+import { Badge, Card, Fact, Failure, Heading, Tags } from "../parts/basics";
+import { figureColumns } from "../parts/figures";
+import { Level, Problem, Problems } from "../parts/problems";
+import { Choice, type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
+
+const anyHost = "(any host)";
+const figures = figureColumns((route: RoutesRoute) => route.traffic);
+
+function Name({ route: { host, type, path, problems } }: { route: RoutesRoute }) {
+  const worst = problems?.find((p) => !p.warning) ?? problems?.[0];
+  return (
+    <>
+      <a href={linkTo("routes/one", { host, type, path })}>
+        {host || anyHost}
+        <strong>{path}</strong>
+      </a>{" "}
+      {type !== "prefix" && <Tags words={[type]} />}
+      {worst && (
+        <p title={worst.message}>
+          <Badge tone={worst.warning ? "warn" : "bad"}>{worst.reason}</Badge>
+        </p>
+      )}
+    </>
+  );
+}
+
+function Backends({ route }: { route: RoutesRoute }) {
+  return (
+    <>
+      {route.backends?.map(({ upstream, peers, canary }) => (
+        <div key={upstream}>
+          <a href={linkTo("services/pods", { upstream })}>{upstream}</a>{" "}
+          <span class="soft">
+            {plural(peers, "pod")}
+            {canary && `, canary, ${rate(canary.rate)} req/s`}
+          </span>
+        </div>
+      ))}
+      {route.unavailable && (
+        <div title={route.unavailable}>
+          <Badge tone="bad">answers 503</Badge>
+        </div>
+      )}
+    </>
+  );
+}
+
+const columns: Column<RoutesRoute>[] = [
+  { title: "Host and path", cell: (route) => <Name route={route} /> },
+  {
+    title: "Source",
+    cell: (route) => (
+      <>
+        <span class="soft">{route.kind}</span> {route.object}
+      </>
+    ),
+  },
+  { title: "Filters", cell: (route) => <Tags words={route.filters} /> },
+  { title: "Backends", cell: (route) => <Backends route={route} /> },
+  ...figures,
+];
+
+export function Routes({ params }: View) {
+  const troubled = params.show === "troubled";
+  const { data, error } = useLive("GET /routes", { query: { ...paging(params), sort: params.sort, troubled } });
+  const empty = troubled ? (
+    "No route has a problem."
+  ) : (
+    <>
+      There are no routes yet. Create an Ingress, or run <code>headgate apply -f FILE</code>.
+    </>
+  );
+  return (
+    <>
+      <Heading title={counted("Routes", data?.total)}>
+        <a href={linkTo("routes/problems")}>Problems of all objects</a>
+      </Heading>
+      <div class="row">
+        <Search params={params} hint="Host, path, object, Service or filter" />
+        <Choice params={params} name="show" options={{ "": "All routes", troubled: "With problems" }} />
+        <Choice
+          params={params}
+          name="sort"
+          options={{ "": "By name", rate: "Busiest first", errors: "Failing first", p99: "Slowest first" }}
+        />
+      </div>
+      <Failure error={error} />
+      <Card>
+        <PagedTable page={data} params={params} columns={columns} id={(r) => `${r.host} ${r.type} ${r.path}`} empty={empty} />
+      </Card>
+    </>
+  );
+}
+
+/** A URL that the route is likely to match. */
+function exampleUrl({ tls, host, type, path }: RoutesRoute): string {
+  const literal = type === "regex" ? path.replace(/^\^|[\\([.*+?|$].*/g, "") : path;
+  return `${tls ? "https" : "http"}://${host.replace("*", "any") || "any.invalid"}${encodeURI(literal)}`;
+}
+
+export function Route({ params: { host, type, path } }: View) {
+  const { data, error } = useLive("GET /route", { query: { host, type, path } });
+  if (!data) return <Failure error={error} />;
+  const { route, certificate, settings } = data;
+  return (
+    <>
+      <Heading title={(route.host || anyHost) + route.path}>
+        <a href={linkTo("ask", { request: exampleUrl(route) })}>Explain a request</a>·
+        <a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
+      </Heading>
+      <Failure error={route.unavailable && `This route answers 503: ${route.unavailable}`} />
+      <Problems problems={route.problems} />
+      <div class="columns">
+        <Card title="Route">
+          <dl class="facts padded">
+            <Fact name="Match">
+              {route.type} <code>{route.path}</code>
+            </Fact>
+            <Fact name="Source">
+              {route.kind} <a href={linkTo("routes", { q: route.object })}>{route.object}</a>
+            </Fact>
+            <Fact name="Filters">{route.filters && <Tags words={route.filters} />}</Fact>
+            <Fact name="Backends">
+              <Backends route={route} />
+            </Fact>
+            <Fact name="Certificate">{certificate && <a href={linkTo("certificates", { q: certificate })}>{certificate}</a>}</Fact>
+          </dl>
+        </Card>
+        <Card title="Traffic of the last half minute">
+          <dl class="facts padded">
+            {figures.map(({ title, cell }) => (
+              <Fact key={title} name={title}>
+                {cell(route)}
+              </Fact>
+            ))}
+          </dl>
+          <footer class="soft">Paths of one host and object that lead to the same Service port are counted together.</footer>
+        </Card>
+      </div>
+      {settings && (
+        <Card title="Settings">
+          <dl class="facts padded">
+            {settings.map(({ name, value }) => (
+              <Fact key={name + value} name={name}>
+                <code>{value}</code>
+              </Fact>
+            ))}
+          </dl>
+        </Card>
+      )}
+    </>
+  );
+}
+
+/** Also shows the objects that are so broken that they have no route. */
+export function AllProblems({ params }: View) {
+  const { data, error } = useLive("GET /problems", { query: paging(params) });
+  return (
+    <>
+      <Heading title={counted("Problems", data?.total)} />
+      <Search params={params} hint="Object or message" />
+      <Failure error={error} />
+      <Card>
+        <PagedTable
+          page={data}
+          params={params}
+          id={(p) => JSON.stringify(p)}
+          empty="No object has a problem."
+          columns={[
+            { title: "Level", cell: (p) => <Level problem={p} /> },
+            { title: "Problem", cell: (p) => <Problem problem={p} /> },
+          ]}
+        />
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,111 @@
+import { useLive } from "../api";
+import type { PeersPod, PeersUpstream } from "../api.gen";
+import { count, latency, none, percent, plural } from "../format";
+import { linkTo } from "../location";
+import { Badge, Card, Failure, Heading, Message, Notice, type Tone } from "../parts/basics";
+import { Problems } from "../parts/problems";
+import { type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
+
+function number<Row>(title: string, of: (row: Row) => number | undefined): Column<Row> {
+  const cell = (n: number | undefined) => (n ? count(n) : <span class="soft">{n ?? none}</span>);
+  return { title, number: true, cell: (row) => cell(of(row)) };
+}
+
+function health(u: PeersUpstream) {
+  if (u.peers === 0) return <Badge tone="bad">no ready pods</Badge>;
+  if (u.down === u.peers) return <Badge tone="bad">all are down</Badge>;
+  if (u.panic) return <Badge tone="bad">most are out</Badge>;
+  if (u.down + u.ejected > 0) return <Badge tone="warn">some are out</Badge>;
+  return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="good">healthy</Badge>;
+}
+
+const serviceColumns: Column<PeersUpstream>[] = [
+  { title: "Service and port", cell: ({ upstream }) => <a href={linkTo("services/pods", { upstream })}>{upstream}</a> },
+  { title: "Health", cell: health },
+  number("Pods", (u) => u.peers),
+  number("Down", (u) => u.down),
+  number("Ejected", (u) => u.ejected),
+  number("Draining", (u) => u.draining),
+  number("In flight", (u) => u.inFlight),
+];
+
+export function Services({ params }: View) {
+  const { data, error } = useLive("GET /upstreams", { query: paging(params) });
+  return (
+    <>
+      <Heading title={counted("Services", data?.total)}>
+        <a href={linkTo("services/tcp-udp")}>TCP and UDP services</a>
+      </Heading>
+      <Search params={params} hint="Namespace or Service" />
+      <Failure error={error} />
+      <Card>
+        <PagedTable page={data} params={params} columns={serviceColumns} id={(u) => u.upstream} empty="No route leads to a Service yet." />
+      </Card>
+    </>
+  );
+}
+
+const tones: Record<string, Tone> = { up: "good", down: "bad", ejected: "bad", unused: "warn", "not ready": "warn" };
+
+function state({ state, why, peer }: PeersPod) {
+  const notes = [
+    why,
+    peer && peer.share < 1 && `slow start: ${percent(peer.share)} of its share`,
+    peer?.ewmaMs && `answers in ${latency(peer.ewmaMs)}`,
+  ];
+  return (
+    <>
+      <Badge tone={tones[state] ?? "idle"}>{state}</Badge>{" "}
+      <span class="soft">
+        <Message text={notes.filter(Boolean).join("; ")} />
+      </span>
+    </>
+  );
+}
+
+const podColumns: Column<PeersPod>[] = [
+  {
+    title: "Pod",
+    cell: (pod) => (
+      <>
+        <strong>{pod.name}</strong> {pod.address}
+      </>
+    ),
+  },
+  { title: "Node", cell: (pod) => pod.node },
+  { title: "State", cell: state },
+  number("In flight", (pod) => pod.peer?.inFlight),
+  number("Weight", (pod) => pod.peer?.weight),
+  number("Failures in a row", (pod) => pod.peer?.failures),
+  number("Ejections", (pod) => pod.peer?.ejections),
+];
+
+export function Pods({ params }: View) {
+  const { data, error } = useLive("GET /pods", { query: { ...paging(params), upstream: params.upstream } });
+  if (!data) return <Failure error={error} />;
+  const { service, pods } = data;
+  return (
+    <>
+      <Heading title={service.upstream}>
+        <a href={linkTo(service.stream ? "services/tcp-udp" : "routes", { q: service.upstream })}>
+          {service.stream ? "Its addresses" : "Its routes"}
+        </a>
+        ·<a href={linkTo("changes", { q: service.upstream })}>Its changes</a>
+      </Heading>
+      {service.panic && <Notice tone="bad">So many pods are out that all of them get requests again.</Notice>}
+      {service.queued > 0 && <Notice tone="warn">Waiting for a free pod: {plural(service.queued, "request")}.</Notice>}
+      {service.proxyError && <Notice tone="warn">Load and ejections are not known: {service.proxyError}</Notice>}
+      <Problems problems={service.problems} />
+      <Search params={params} hint="Pod, address, node or state" />
+      <Card title="Pods" aside={service.algorithm && <span class="soft">balanced by {service.algorithm}</span>}>
+        <PagedTable
+          page={pods}
+          params={params}
+          columns={podColumns.filter((column) => !service.stream || !column.number)}
+          id={(pod) => pod.address}
+          empty="The Service has no endpoints. Check its selector."
+        />
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,76 @@
+import { useLive } from "../api";
+import type { OverviewVIP, OverviewVIPMove } from "../api.gen";
+import { linkTo } from "../location";
+import { Move } from "../parts/actions";
+import { Badge, Card, Empty, Failure, Heading, Moment, Since } from "../parts/basics";
+import { type Column, counted, PagedTable, pageOf, Search, type View } from "../parts/table";
+
+export const noVips = "This host knows of no VIP.";
+
+export const ownerColumns: Column<OverviewVIP>[] = [
+  {
+    title: "VIP",
+    cell: ({ name, addresses }) => (
+      <>
+        <a href={linkTo("vips", { q: name })}>{name}</a>{" "}
+        <span class="soft">{addresses?.filter((a) => a.split("/")[0] !== name).join(", ")}</span>
+      </>
+    ),
+  },
+  { title: "Owner", cell: ({ owner }) => <Badge tone={owner ? "good" : "bad"}>{owner || "nobody"}</Badge> },
+  { title: "Since", cell: ({ since }) => <Since time={since} /> },
+];
+
+function candidates(vip: OverviewVIP) {
+  return vip.candidates?.map(({ host, priority, eligible, reason }) => (
+    <div key={host}>
+      {host} <span class="soft">priority {priority}</span> {!eligible && <Badge tone="warn">not eligible</Badge>} {reason}
+    </div>
+  ));
+}
+
+const columns: Column<OverviewVIP>[] = [
+  ...ownerColumns,
+  { title: "Candidates", cell: candidates },
+  { title: "", number: true, cell: (vip) => <Move vip={vip} /> },
+];
+
+function Timeline({ moves }: { moves: OverviewVIPMove[] }) {
+  if (moves.length === 0) return <Empty>No moves since the VIP process started.</Empty>;
+  return (
+    <ol class="steps">
+      {moves.map(({ time, vip, from, to, sentence }) => (
+        <li key={time + vip}>
+          <h3 class="soft">
+            <Moment time={time} />, <Since time={time} />
+          </h3>
+          <p>
+            <strong>{vip}</strong> {from || "nobody"} → {to || <Badge tone="bad">nobody</Badge>}
+          </p>
+          <p class="soft">{sentence}</p>
+        </li>
+      ))}
+    </ol>
+  );
+}
+
+export function Vips({ params }: View) {
+  const { data, error } = useLive("GET /vips/owners");
+  const page = data && pageOf(data.vips, params, (vip) => `${vip.name} ${vip.addresses} ${vip.owner}`);
+  const moves = data?.moves?.filter((move) => !params.q || page?.items.some((vip) => vip.name === move.vip));
+  return (
+    <>
+      <Heading title={counted("VIPs", page?.total)} />
+      <Search params={params} hint="Name, address or owner" />
+      <Failure error={error ?? data?.unavailable} />
+      <Card>
+        <PagedTable page={page} params={params} columns={columns} id={(vip) => vip.name} empty={noVips} />
+      </Card>
+      {!!data?.vips?.length && (
+        <Card title="Moves">
+          <Timeline moves={moves ?? []} />
+        </Card>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,84 @@
+import { call } from "../api";
+import type { AdminReconfiguration, OverviewVIP } from "../api.gen";
+import { Steer } from "./steer";
+
+export function Drain({ host }: { host: string }) {
+  return (
+    <Steer
+      label="Drain"
+      question={`Drain ${host}?`}
+      run={async () => (await call("POST /drain")).message}
+      effect="Its VIPs move to other hosts without refusing a connection. Open connections go on through this host for a while."
+    />
+  );
+}
+
+export function Undrain({ host }: { host: string }) {
+  return (
+    <Steer
+      label="Undrain"
+      question={`Undrain ${host}?`}
+      effect="It may take VIPs again."
+      run={async () => (await call("POST /undrain")).message}
+    />
+  );
+}
+
+export function Move({ vip }: { vip: OverviewVIP }) {
+  const hosts = vip.candidates?.filter((c) => c.eligible && c.host !== vip.owner).map((c) => c.host);
+  if (!hosts?.length) return null;
+  return (
+    <Steer
+      label="Move"
+      question={`Move ${vip.name}?`}
+      choices={hosts}
+      effect="No connection is refused. The host that you choose keeps the VIP for as long as it can serve it."
+      run={async (host) => (await call("POST /vips/{vip}/move", { id: vip.name, body: { host } })).message}
+    />
+  );
+}
+
+export function Accept() {
+  return (
+    <Steer
+      label="Accept"
+      question="Accept the loss?"
+      effect="The routes, endpoints and certificates that the source no longer lists stop being served at once. Accept only if they were removed on purpose."
+      run={async () => ((await call("POST /accept")).held ? "The loss is accepted." : "Nothing was held back.")}
+    />
+  );
+}
+
+function reloaded({ reload, restart, restartVIP, pending }: AdminReconfiguration): string {
+  const line = (what: string, keys: string[] | null) => (keys?.length ? `${what}: ${keys.join(", ")}` : "");
+  const lines = [
+    line("In force now", reload),
+    line("Needs `systemctl restart headgate`", restart),
+    line("Needs `systemctl restart headgate-vip`", restartVIP),
+    pending,
+  ];
+  return lines.filter(Boolean).join("\n") || "The configuration has not changed.";
+}
+
+export function Reload({ host }: { host: string }) {
+  return (
+    <Steer
+      label="Reload"
+      question={`Reload the configuration of ${host}?`}
+      effect="The daemon reads its configuration file again. If the file has an error, nothing changes."
+      run={async () => reloaded(await call("POST /reload"))}
+    />
+  );
+}
+
+export function LogLevel({ host }: { host: string }) {
+  return (
+    <Steer
+      label="Set log level"
+      question={`Set the log level of the daemon on ${host}?`}
+      effect="It holds until the next reload or restart."
+      choices={["debug", "info", "warn", "error"]}
+      run={async (level) => `The log level is ${(await call("PUT /log-level", { body: { level } })).level}.`}
+    />
+  );
+}

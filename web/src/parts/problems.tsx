@@ -1,0 +1,38 @@
+import type { AdminProblem } from "../api.gen";
+import { Badge, Card, Message } from "./basics";
+
+export function Level({ problem }: { problem: AdminProblem }) {
+  return problem.warning ? <Badge tone="warn">warning</Badge> : <Badge tone="bad">error</Badge>;
+}
+
+export function Problem({ problem: p }: { problem: AdminProblem }) {
+  return (
+    <div>
+      <p>
+        <strong>
+          {p.kind} {p.namespace ? `${p.namespace}/${p.name}` : p.name}
+        </strong>{" "}
+        {p.field && <code>{p.field}</code>} <span class="soft">{p.origin}</span>
+      </p>
+      <p>
+        <Message text={p.message} />
+      </p>
+    </div>
+  );
+}
+
+export function Problems({ problems, title = "Problems" }: { problems: AdminProblem[] | null | undefined; title?: string }) {
+  if (!problems?.length) return null;
+  return (
+    <Card title={title}>
+      <ul class="list">
+        {problems.map((p) => (
+          <li key={JSON.stringify(p)}>
+            <Level problem={p} />
+            <Problem problem={p} />
+          </li>
+        ))}
+      </ul>
+    </Card>
+  );
+}

@@ -1,0 +1,73 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { test as base, expect, type Page } from "@playwright/test";
+import { Gateway } from "./gateway";
+import { podPort } from "./manifests";
+
+function gatewayFixture(number: number) {
+  // biome-ignore lint/correctness/noEmptyPattern: Playwright reads the names of fixtures from this pattern.
+  return async ({}, use: (gateway: Gateway) => Promise<void>) => {
+    const gateway = new Gateway(number);
+    await use(gateway);
+    await gateway.remove();
+    if (base.info().errors.length > 0) console.log(gateway.log.slice(-5000));
+  };
+}
+
+/** Every test fails if the page throws, breaks its Content-Security-Policy, opens an alert, or asks anybody but its daemon. */
+export const test = base.extend<{ gateway: Gateway; second: Gateway }>({
+  gateway: gatewayFixture(1),
+  second: gatewayFixture(2),
+  page: async ({ page, gateway }, use, info) => {
+    const faults: string[] = [];
+    page.on("pageerror", (error) => faults.push(String(error.stack)));
+    page.on("console", (message) => /Content.Security.Policy/i.test(message.text()) && faults.push(message.text()));
+    page.on("dialog", (dialog) => faults.push(`alert: ${dialog.message()}`) && dialog.dismiss());
+    page.on("request", (request) => request.url().startsWith(gateway.url) || faults.push(request.url()));
+    await use(page);
+    if (info.errors.length > 0) console.log(await page.locator("body").innerText());
+    expect(faults).toEqual([]);
+  },
+});
+
+/** Runs the first pod of every Service during the tests of a file. The other pods refuse connections. */
+export function runFirstPod() {
+  const pod = createServer((request, response) => response.writeHead(request.url === "/fail" ? 500 : 200, { connection: "close" }).end());
+  test.beforeAll(() => once(pod.listen(podPort, "127.0.1.1"), "listening"));
+  test.afterAll(() => once(pod.close(), "close"));
+}
+
+export const row = (page: Page, text: string) => page.locator("tbody tr", { hasText: text });
+export const card = (page: Page, name: string) => page.getByRole("region", { name, exact: true });
+export const follow = (page: Page, name: string) => page.getByRole("link", { name, exact: true }).first().click();
+
+/** Spares a test the wait for the next poll, as coming back to the tab does. */
+export const hurry = (page: Page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
+
+/** Confirms the open dialog, and closes it once it shows the outcome. */
+export async function confirm(page: Page, outcome: string | RegExp) {
+  const dialog = page.getByRole("dialog");
+  await dialog.locator(".primary").click();
+  await expect(dialog.locator(".notice")).toContainText(outcome);
+  await page.keyboard.press("Escape");
+  await expect(dialog).toHaveCount(0);
+}
+
+/** Checks that the page fits a phone, and takes pictures if they are wanted. */
+export async function look(page: Page, name: string) {
+  const folder = process.env.HEADGATE_TEST_SCREENSHOTS;
+  const shoot = async (variant: string, colorScheme: "light" | "dark") => {
+    if (!folder) return;
+    await page.emulateMedia({ colorScheme });
+    await expect(page.locator("html")).toHaveAttribute("data-theme", colorScheme);
+    await page.screenshot({ path: `${folder}/${name}-${variant}.png`, fullPage: true });
+  };
+  const desk = page.viewportSize();
+  await page.setViewportSize({ width: 375, height: 740 });
+  const tooWide = () => page.locator("html, .card").evaluateAll((all) => all.filter((box) => box.scrollWidth > box.clientWidth).length);
+  await expect.poll(tooWide, name).toBe(0);
+  await shoot("phone", "dark");
+  if (desk) await page.setViewportSize(desk);
+  await shoot("dark", "dark");
+  await shoot("light", "light");
+}

@@ -1,0 +1,64 @@
+import { randomBytes } from "node:crypto";
+import { expect } from "@playwright/test";
+import { card, confirm, follow, hurry, look, row, test } from "./fixtures";
+import { eventually } from "./gateway";
+import { manifests, service } from "./manifests";
+
+test("two hosts share VIPs", async ({ page, gateway, second }) => {
+  const keyFile = gateway.write("gossip.key", randomBytes(32).toString("base64"));
+  await Promise.all(
+    [gateway, second].map(async (host) => {
+      host.configure({
+        gossip: { host: `edge${host.number}`, peers: ["192.0.2.1", "192.0.2.2"], keyFile },
+        // A busy machine must not look like a dead host.
+        vip: {
+          interface: "eth0",
+          addresses: ["192.0.2.10"],
+          priority: 200 / host.number,
+          preemptDelay: "0s",
+          realtime: false,
+          misses: 30,
+          proxyTimeout: "10s",
+        },
+        loadBalancer: { pools: [{ name: "public", addresses: ["192.0.2.100-192.0.2.109"] }] },
+      });
+      host.write(
+        "manifests/db.yaml",
+        manifests(service("db", [true], { type: "LoadBalancer", loadBalancerClass: "headgate.io/load-balancer" })),
+      );
+      await host.start();
+      host.startVip();
+    }),
+  );
+  const vip = page.locator("tbody tr", { has: page.getByRole("link", { name: "192.0.2.10", exact: true }) });
+  const owned = (by: string) =>
+    eventually(async () => {
+      await hurry(page);
+      expect(await vip.locator("[data-label=Owner]").allInnerTexts()).toEqual([by]);
+    });
+  await gateway.signIn(page);
+  await owned("edge1");
+  await expect(card(page, "Hosts")).toContainText(/edge2\s*healthy/);
+  await look(page, "group");
+
+  await page.getByRole("button", { name: "Drain" }).click();
+  await confirm(page, /./);
+  await owned("edge2");
+  await card(page, "Hosts").getByRole("button", { name: "Undrain" }).click();
+  await confirm(page, /./);
+  await owned("edge1");
+
+  await follow(page, "VIPs");
+  await expect(card(page, "Moves")).toContainText(/192\.0\.2\.10 (edge1|nobody) → edge2/);
+  await vip.getByRole("button", { name: "Move" }).click();
+  await confirm(page, /edge2/);
+  await owned("edge2");
+  await look(page, "vips");
+
+  await page.goto(`${gateway.url}#/services/tcp-udp`);
+  await expect(row(page, "shop/db")).toContainText(/192\.0\.2\.10\d:80/);
+  await expect(row(page, "public")).toContainText("1 of 10");
+  await look(page, "tcp-udp");
+  await follow(page, "1 of 1 ready");
+  await expect(row(page, "db-1")).toContainText("up");
+});
