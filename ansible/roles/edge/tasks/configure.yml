@@ -21,8 +21,10 @@
 # A restart of the VIP process moves its addresses twice: only for keys that it reads.
 - name: See whether the shared addresses are configured in another way
   ansible.builtin.set_fact:
-    edge_vip_differs: "{{ edge_watched | map('extract', edge_before) | list != edge_watched | map('extract', edge_after) | list }}"
+    edge_vip_differs: "{{ edge_keys_differ or edge_pooled != edge_was_pooled }}"
   vars:
+    edge_keys_differ: "{{ edge_watched | map('extract', edge_before) | list != edge_watched | map('extract', edge_after) | list }}"
+    edge_was_pooled: "{{ (edge_before.loadBalancer.pools | default([]) or edge_before.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
     edge_watched: [vip, gossip, log, stateDir, runtimeDir]
     edge_nothing: {vip: {}, gossip: {}, log: {}, stateDir: "", runtimeDir: ""}
     edge_before: "{{ edge_nothing | combine(edge_before_text.content | default('') | b64decode | from_yaml or {}) }}"
