@@ -112,3 +112,32 @@ func TestBoundsOfANamespace(t *testing.T) {
 	r := c.settle()
 	c.equal([]any{len(r.Model.Streams), r.Model.Streams[256].Name, len(r.Problems), r.Problems[0].Reason}, "[257 r 2 TooManyPorts]")
 }
+
+// BenchmarkBuild changes one object among 1,000 load balancers of 10 pods.
+func BenchmarkBuild(b *testing.B) {
+	c := newCluster(b, pool("lan", "10.1.0.0/16"))
+	pods := func(service, first int) {
+		var list strings.Builder
+		for i := range 10 {
+			fmt.Fprintf(&list, "{addresses: [10.%d.%d.%d]},", 2+service/256, service%256, first+i)
+		}
+		c.endpoints(fmt.Sprint("s", service), fmt.Sprint("s", service), "{port: 25}", list.String())
+	}
+	for i := range 1000 {
+		c.balancer(fmt.Sprint("s", i), "", "")
+		pods(i, 1)
+	}
+	c.settle()
+	b.Run("pod", func(b *testing.B) {
+		for i := 0; b.Loop(); i++ {
+			pods(7, i%2)
+			c.build()
+		}
+	})
+	b.Run("service", func(b *testing.B) {
+		for i := 0; b.Loop(); i++ {
+			c.balancer("s7", "", fmt.Sprintf("ports: [{port: %d}]", 25+i%2))
+			c.build()
+		}
+	})
+}

@@ -1,0 +1,90 @@
+package acceptance
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"regexp"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// lineServer answers with its name and the lines that it got before an empty one, and returns its port.
+func lineServer(t *testing.T, name string) int {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = listener.Close() })
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			text := name
+			for lines := bufio.NewScanner(conn); lines.Scan() && lines.Text() != ""; {
+				text += "|" + lines.Text()
+			}
+			_, _ = io.WriteString(conn, text)
+			_ = conn.Close()
+		}
+	}()
+	return listener.Addr().(*net.TCPAddr).Port
+}
+
+func exchangeLines(address, text string) string {
+	conn, err := net.Dial("tcp", address)
+	if err != nil {
+		return err.Error()
+	}
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+	_, _ = io.WriteString(conn, text+"\n\n")
+	got, _ := io.ReadAll(conn)
+	return string(got)
+}
+
+// Row I03.
+func TestTCPServices(t *testing.T) {
+	g := start(t, "compat: {ingressNginx: {tcpServices: ingress-nginx/tcp-services}}")
+	address, one, two := product.FreeAddress(t), lineServer(t, "one"), lineServer(t, "two")
+	const header = "PROXY TCP4 192.0.2.7 192.0.2.8 7 8\r\n"
+	for _, c := range []struct {
+		suffix     string
+		pod        int
+		ready      bool
+		send, want string
+	}{
+		{"", one, true, "hi", `^one\|hi$`},
+		{"", two, true, "hi", `^two\|hi$`},
+		{":PROXY", two, true, header + "hi", `^two\|hi$`},
+		{"::PROXY", two, true, "hi", `^two\|PROXY TCP4 127.0.0.1 127.0.0.1 \d+ \d+\|hi$`},
+		{":PROXY:PROXY", one, true, header + "hi", `^one\|PROXY TCP4 192.0.2.7 [^|]+\|hi$`},
+		{"", one, false, "hi", "connection refused"},
+	} {
+		g.apply(fmt.Sprintf(`
+apiVersion: v1
+kind: ConfigMap
+metadata: {namespace: ingress-nginx, name: tcp-services}
+data: {"%d": "db/lines:80%s"}
+---
+apiVersion: v1
+kind: Service
+metadata: {namespace: db, name: lines}
+spec: {ports: [{port: 80}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {namespace: db, name: lines, labels: {kubernetes.io/service-name: lines}}
+addressType: IPv4
+ports: [{port: %d}]
+endpoints: [{addresses: [127.0.0.1], conditions: {ready: %t}}]`, netip.MustParseAddrPort(address).Port(), c.suffix, c.pod, c.ready))
+		g.await(fmt.Sprintf("%+v", c), func() bool { return regexp.MustCompile(c.want).MatchString(exchangeLines(address, c.send)) })
+	}
+}
