@@ -16,13 +16,16 @@ func movedPools(old, next *snapshot.Snapshot) bool {
 		!slices.Equal(old.Namespaces, next.Namespaces) || !slices.Equal(old.Nodes, next.Nodes)
 }
 
-// allocate gives addresses to the entries that ask for them. The oldest entry comes first.
-func (b *Builder) allocate(entries []*entry) {
+// allocate gives addresses to the entries that ask for them. It changes the deny-list, so it runs before hosts are built.
+func (b *Builder) allocate() {
+	if !b.inputs.dirtyStreams {
+		return
+	}
 	s := b.inputs.last
 	in := ipam.Input{Config: b.options.Addresses, Previous: b.memory.leases, Namespaces: s.Namespaces, VIPs: b.options.VIPs, Reserved: b.reserved()}
 	pools, poolProblems := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
 	in.Pools = pools
-	for _, e := range entries {
+	for _, e := range slices.SortedFunc(maps.Keys(b.inputs.withStreams), compareAge) {
 		switch {
 		case e.parsed.Addresses == nil:
 		case e.ours:

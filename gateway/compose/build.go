@@ -182,6 +182,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.settle()
 	b.shareState()
 	b.preparseSecrets()
+	b.allocate()
 	b.markHosts()
 	b.buildHosts()
 	b.limitServers()

@@ -62,14 +62,13 @@ func intersect[K comparable](few, many map[K]struct{}) bool {
 	return false
 }
 
-// buildStreams allocates addresses and composes the streams, if anything has changed that they depend on.
+// buildStreams composes the streams, if anything has changed that they depend on.
 func (b *Builder) buildStreams() {
 	in, out := &b.inputs, &b.streams
 	if !in.dirtyStreams && !intersect(in.dirtyServices, out.services) {
 		return
 	}
 	entries := slices.SortedFunc(maps.Keys(in.withStreams), compareAge)
-	b.allocate(entries)
 	s := &streamBuild{Builder: b, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamShare{}, streamParts: streamParts{
 		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstreamRef]struct{}{},
 		services: map[snapshot.Key]struct{}{},

@@ -11,6 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// MaxAddresses is how many addresses the edge hosts can share.
+const MaxAddresses = 2000
+
 // Config is what the administrator says about addresses.
 type Config struct {
 	Pools []Pool

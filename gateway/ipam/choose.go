@@ -43,7 +43,19 @@ func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
 	if len(chosen) == 0 {
 		return nil, lack
 	}
-	return chosen, nil
+	return chosen, a.roomFor(chosen)
+}
+
+func (a *allocator) roomFor(chosen []model.ServiceAddress) error {
+	count := len(a.holders)
+	for _, one := range chosen {
+		if len(a.holders[one.Address]) == 0 {
+			if count++; count > MaxAddresses {
+				return fmt.Errorf("the edge hosts can have %d addresses, and all are in use; share one with headgate.io/allow-shared-ip", MaxAddresses)
+			}
+		}
+	}
+	return nil
 }
 
 func (a *allocator) chooseOne(r *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/ipam"
 	"headgate/gateway/services"
 	"headgate/gateway/snapshot"
@@ -206,4 +207,27 @@ func TestHostsAgree(t *testing.T) {
 		}
 		c.settle()
 	})
+}
+
+func TestHostsLearnOfANewAddress(t *testing.T) {
+	c := newLAN(t)
+	c.options.Sources = append(c.options.Sources, ingress.Source{WatchWithoutClass: true})
+	c.restart()
+	c.apply("Service", "web", "", "spec: {ports: [{port: 80}]}")
+	c.apply("Ingress", "web", "annotations: {nginx.ingress.kubernetes.io/auth-url: 'http://192.0.2.1:25/'}",
+		"spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}")
+	c.expect("")
+	c.balancer("x", "", "")
+	c.expect("x .1:25", "leads back to the gateway")
+}
+
+func TestNoMoreAddressesThanTheHostsCanShare(t *testing.T) {
+	c := newCluster(t, pool("lan", "2001:db8::/64"))
+	c.options.Addresses.ByStatus, c.options.Addresses.ByHash = false, true
+	c.restart()
+	for i := range ipam.MaxAddresses + 1 {
+		c.balancer(fmt.Sprint("s", i), "", "ipFamilies: [IPv6]")
+	}
+	r := c.build()
+	c.equal([]any{len(r.Model.ServiceAddresses), len(r.Problems)}, fmt.Sprint([]int{ipam.MaxAddresses, 1}))
 }
