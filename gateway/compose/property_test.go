@@ -160,7 +160,7 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"affinity", "cookie"}, {"load-balance", "ewma"}, {"load-balance", "round_robin"}, {"upstream-hash-by", "$host"}, {"service-upstream", "true"},
 		{"proxy-read-timeout", "9"}, {"proxy-body-size", "20m"}, {"proxy-buffering", "on"}, {"backend-protocol", "HTTPS"},
 		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"}, {"proxy-ssl-secret", "d"},
-		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"},
+		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
 	}), 0, 4).Draw(t, "annotations") { // one in thirty cannot be read
 		in.Annotations["nginx.ingress.kubernetes.io/"+a[0]] = a[1]
 	}
@@ -244,7 +244,8 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	certificates := testCertificates()
 	options := Options{
 		Sources: []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true}}, DefaultMaxBodyBytes: 1 << 20,
-		Settings: model.Settings{DefaultCertificate: "n/c"},
+		Settings:  model.Settings{DefaultCertificate: "n/c"},
+		Listeners: []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
 		ProfileName: func(p model.Profile) string {
 			if p == (model.Profile{}) {
 				return "p"
@@ -308,7 +309,7 @@ func requireEqual(t *rapid.T, got, want *Result) {
 			"certificates": slices.Concat(r.Model.Certificates), "problems": slices.Concat(r.Problems),
 			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
 			"checks": slices.Concat(r.Checks), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
-			"peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
+			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
 		}
 	}
 	if want := routesProfiles(got.Model); !slices.Equal(got.Model.Profiles, want) {

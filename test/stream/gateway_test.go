@@ -8,7 +8,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -172,7 +172,7 @@ func tlsPod(t *testing.T) net.Addr {
 			_, _ = io.WriteString(w, "passed")
 		}
 	}))
-	s.TLS, s.Config.ErrorLog = &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP256}}, log.New(io.Discard, "", 0)
+	s.TLS, s.Config.ErrorLog = &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP256}}, slog.NewLogLogger(slog.DiscardHandler, 0)
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	return s.Listener.Addr()

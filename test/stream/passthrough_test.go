@@ -150,3 +150,32 @@ func (g *gateway) rawBytes() {
 	})
 	g.await(fmt.Sprintf("result=served bytesIn=%d", len(sent)), g.relayLog)
 }
+
+func TestBehindALoadBalancer(t *testing.T) {
+	const (
+		office   = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
+		officeV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
+	)
+	pod := tlsPod(t)
+	g := newGateway(t, "trustedProxies: [127.0.0.2/32]\ncompat: {ingressNginx: {configMap: default/nginx}}", "HEADGATE_LISTENERS_PROXYPROTOCOL=true")
+	echo, _ := g.echoPods()
+	g.write("base", service("app", pod, ""), ingress("web.test", "app"), ingress("app.test", "app", passthrough, "whitelist-source-range: 192.0.2.0/24"),
+		service("echo", echo, "headgate.io/proxy-protocol: v1"), ingress("raw.test", "echo", passthrough),
+		"{apiVersion: v1, kind: ConfigMap, metadata: {name: nginx}, data: {block-cidrs: 192.0.2.9}}")
+	g.startDaemon()
+	g.await("terminated for 192.0.2.1", g.getter("web.test", office))
+	g.await("passed", g.getter("app.test", office))
+	g.await("passed", g.getter("app.test", officeV2))
+	g.await("failed", g.getter("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
+	g.await("failed", g.getter("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
+	g.await("failed", g.getter("app.test", "PROXY UNKNOWN\r\n"))
+	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
+		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
+		g.check(err)
+		_, _ = c.Write(append([]byte(officeV2), clientHello("raw.test")...))
+		if got, err := bufio.NewReader(c).ReadString('\n'); !strings.HasPrefix(got, want) {
+			t.Errorf("from 127.0.0.%d the pod gets %q (%v), want %q", sender, got, err, want)
+		}
+		g.check(c.Close())
+	}
+}
