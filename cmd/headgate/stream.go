@@ -31,7 +31,7 @@ protocol, retries or an access log. 'headgate services' shows its connections.`,
 		Long: `run serves the streams that the daemon has stored last, and those that it sends later. With proxy.mode managed, the daemon
 starts it when it is needed.
 
-After an upgrade of headgate, the process switches to the new binary as soon as the daemon contacts it, and keeps all
+After an upgrade of headgate, the process switches to the new binary once the new daemon has read the cluster, and keeps all
 connections. Stopping or restarting the process closes its connections.`,
 		Example: `  ExecStart=/usr/bin/headgate stream run`,
 		Args:    cobra.NoArgs,

@@ -56,15 +56,17 @@ type Keeper struct {
 	// These belong to Run.
 	sent, stored *desired
 	storeFailed  bool
+	emptied      *desired // has no streams, and the process knows that or does not run
 }
 
 // desired is one version of the table.
 type desired struct {
 	relay.Table
-	encoded []byte
-	hash    string
-	dropped []relay.Key   // for lack of room
-	tried   chan struct{} // closed once the process was asked to serve it
+	encoded  []byte
+	hash     string
+	fromDisk bool
+	dropped  []relay.Key   // for lack of room
+	tried    chan struct{} // closed once the process was asked to serve it
 }
 
 func desire(t relay.Table) *desired {
@@ -90,7 +92,7 @@ func New(c Config) *Keeper {
 	var t relay.Table
 	if stored, err := os.ReadFile(c.File); err == nil && json.Unmarshal(stored, &t) == nil {
 		k.want = desire(t)
-		k.stored = k.want
+		k.stored, k.want.fromDisk = k.want, true
 	}
 	return k
 }
@@ -106,7 +108,7 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 	}
 	next := desire(t)
 	k.mu.Lock()
-	same := k.want != nil && k.want.hash == next.hash && slices.Equal(k.want.dropped, next.dropped)
+	same := k.want != nil && !k.want.fromDisk && k.want.hash == next.hash && slices.Equal(k.want.dropped, next.dropped)
 	if !same {
 		k.want = next
 		signal(k.wake)
@@ -164,14 +166,21 @@ func (k *Keeper) look(ctx context.Context) {
 }
 
 func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) {
-	if k.sent == want {
-		if status, err := relay.Ask(ctx, k.cfg.Dir); err == nil && status.Table == want.hash {
+	if k.emptied == want {
+		return relay.Status{}, nil
+	}
+	if k.sent == want || want.fromDisk {
+		// What a running process has is never older than the file.
+		if status, err := relay.Ask(ctx, k.cfg.Dir); err == nil && (status.Table == want.hash || want.fromDisk && status.Table != "") {
 			return status, nil
 		}
 	}
 	k.cfg.Managed.prepareLog(want.AccessLog)
 	status, err := relay.Load(ctx, k.cfg.Dir, want.encoded)
 	switch {
+	case len(want.Streams) == 0 && k.stored == want && (err == nil || relay.Absent(err)):
+		k.emptied = want
+		return status, nil
 	case err == nil || len(want.Streams) == 0:
 		return status, nil
 	case k.cfg.Managed == nil || !relay.Absent(err):
