@@ -112,6 +112,11 @@ func (l lab) pod(name string) netip.AddrPort {
 func (l lab) udpPod(name string) netip.AddrPort {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	l.check(err)
+	l.echoDatagrams(c, name)
+	return netip.MustParseAddrPort(c.LocalAddr().String())
+}
+
+func (l lab) echoDatagrams(c net.PacketConn, name string) {
 	l.Cleanup(func() { _ = c.Close() })
 	go func() {
 		b := make([]byte, 1500)
@@ -119,7 +124,6 @@ func (l lab) udpPod(name string) netip.AddrPort {
 			_, _ = c.WriteTo(append([]byte(name), b[:n]...), from)
 		}
 	}()
-	return netip.MustParseAddrPort(c.LocalAddr().String())
 }
 
 type client struct {

@@ -3,6 +3,7 @@ package boot
 import (
 	"encoding/json"
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -27,6 +28,7 @@ type life struct {
 	lab        lab
 	cluster    *harness.Cluster
 	kubeconfig string
+	vault      *httptest.Server
 }
 
 func TestTheLifeOfAHost(t *testing.T) {
@@ -35,7 +37,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 	startBackend(t)
 	cluster, kubeconfig := startCluster(t)
 	moveBackendToNode(t, cluster)
-	a := &life{host: newHost(t, l, "edge1", 11), lab: l, cluster: cluster, kubeconfig: kubeconfig}
+	a := &life{host: newHost(t, l, "edge1", 11), lab: l, cluster: cluster, kubeconfig: kubeconfig, vault: startVault(t)}
 	for _, stage := range []struct {
 		name string
 		run  func(*testing.T)
@@ -49,6 +51,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 		{"routes", a.routes},
 		{"tunnel", a.tunnel},
 		{"passwords", a.passwords},
+		{"passthrough", a.passthrough},
 		{"bad configuration", a.badConfiguration},
 		{"the daemon dies", a.daemonDies},
 		{"the daemon hangs", a.daemonHangs},
@@ -75,7 +78,7 @@ func (a *life) install(t *testing.T) {
 	if failed := strings.TrimSpace(a.must(t, "systemctl --failed --no-legend --plain")); failed != "" {
 		t.Errorf("failed units: %s", failed)
 	}
-	for _, unit := range []string{"nginx", "headgate", "headgate-proxy", "headgate-vip"} {
+	for _, unit := range []string{"nginx", "headgate", "headgate-proxy", "headgate-stream", "headgate-vip"} {
 		if s := a.state(t, unit); s != "inactive" {
 			t.Errorf("%s is %s after the install", unit, s)
 		}
@@ -106,7 +109,7 @@ func (a *life) unconfigured(t *testing.T) {
 	if n := strings.TrimSpace(a.must(t, "systemctl show --value -p NRestarts headgate")); n != "0" {
 		t.Errorf("%s restarts of what cannot work", n)
 	}
-	a.must(t, "systemctl stop headgate-proxy headgate-vip; systemctl reset-failed")
+	a.must(t, "systemctl stop headgate-proxy headgate-stream headgate-vip; systemctl reset-failed")
 }
 
 // firstStart: the administrator puts a kubeconfig there and edits one line.
@@ -167,7 +170,7 @@ func (a *life) doctor(t *testing.T) {
 var exposure = regexp.MustCompile(`Overall exposure level for (\S+): ([0-9.]+)`)
 
 func (a *life) hardening(t *testing.T) {
-	for unit, most := range map[string]float64{"headgate.service": 1.8, "headgate-proxy.service": 1.8, "headgate-vip.service": 2.5} {
+	for unit, most := range map[string]float64{"headgate.service": 1.8, "headgate-proxy.service": 1.8, "headgate-stream.service": 1.8, "headgate-vip.service": 2.5} {
 		out := a.must(t, "systemd-analyze security --no-pager "+unit+" | tail -n 1")
 		m := exposure.FindStringSubmatch(out)
 		if m == nil {
@@ -301,10 +304,13 @@ func (a *life) upgrade(t *testing.T) {
 		during(t, a.address, "install of "+version, func() {
 			pid := a.mainPID(t, "headgate")
 			proxy := a.mainPID(t, "headgate-proxy")
+			stream := a.mainPID(t, "headgate-stream")
 			a.apt(t, "install --allow-downgrades headgate="+version)
 			a.another(t, "headgate", pid)
 			netns.Eventually(t, bootLimit, "the upgrade to start headgate-vip", func() bool { return a.state(t, "headgate-vip") == "active" })
 			a.ready(t)
+			a.runsInstalledBinary(t, stream)
+			a.passesThrough(t)
 			if now := a.mainPID(t, "headgate-proxy"); now != proxy {
 				t.Errorf("nginx was restarted by the upgrade: PID %s, before %s", now, proxy)
 			}
@@ -377,6 +383,7 @@ func (a *life) rebootWithMistake(t *testing.T) {
 	a.reboot(t, a.lab)
 	serves(t, a.address, serveLimit)
 	netns.Eventually(t, bootLimit, "the daemon to give up", func() bool { return a.state(t, "headgate") == "failed" })
+	a.passesThrough(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
 		if log := a.must(t, "journalctl --boot -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
 			t.Errorf("%s does not say once what is wrong:\n%s", unit, log)

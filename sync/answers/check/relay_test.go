@@ -1,0 +1,44 @@
+package check
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"testing"
+
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/relay"
+)
+
+func TestStreamProcess(t *testing.T) {
+	c := config.Default()
+	c.StateDir, c.RuntimeDir = t.TempDir(), t.TempDir()
+	paths := assemble.PathsOf(c)
+	expect := func(err error, want string) {
+		t.Helper()
+		r := start(Subject{Config: c})
+		r.streamProcess(t.Context())
+		if got := fmt.Sprint(r.lines); err != nil || !strings.Contains(got, want) {
+			t.Fatalf("got %s (%v), want %q", got, err, want)
+		}
+	}
+	expect(os.Mkdir(paths.ProxyDir, 0o700), "[]")
+	holder, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = holder.Close() }()
+	table := fmt.Appendf(nil, `{"streams": [{"kind": "Service", "namespace": "shop", "name": "db", "transport": "tcp", "address": %q}]}`, holder.Addr())
+	expect(os.WriteFile(paths.Streams, table, 0o600), "systemctl restart headgate-stream")
+
+	news := make(chan error, 1)
+	go func() {
+		defer close(news)
+		news <- relay.Run(t.Context(), relay.Config{Dir: paths.ProxyDir, TableFile: paths.Streams, Loops: 1, Ready: func() { news <- nil }, Log: slog.New(slog.DiscardHandler)})
+	}()
+	t.Cleanup(func() { <-news })
+	expect(<-news, "of Service shop/db is not served another process uses the port")
+}

@@ -1,0 +1,63 @@
+package relay
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/test/netns"
+)
+
+// A single address wins over the wildcard of its port, and need not be on this host. UDP replies come from where the client has written to.
+func TestAddressesOfAPort(t *testing.T) {
+	l, n := lab{T: t}, netns.New(t)
+	var table Table
+	for _, transport := range []model.Transport{model.TCP, model.UDP} {
+		for _, address := range []string{"0.0.0.0:53", "127.0.0.3:53", "[::]:53", "192.0.2.1:53", "[2001:db8::1]:53"} {
+			table.Streams = append(table.Streams, Stream{
+				Key: Key{Address: netip.MustParseAddrPort(address), Transport: transport}, Peers: peersAt(netip.MustParseAddrPort("[::1]:5353")),
+			})
+		}
+	}
+	encoded, err := json.Marshal(table)
+	l.check(err)
+	r, err := newRelay(Config{Loops: 1, MaxConnections: 100, Log: slog.New(slog.DiscardHandler)})
+	l.check(err)
+	r.folder = folder{noFD, noFD, noFD}
+	l.check(n.Do(func() error { return r.load(encoded) }))
+	ended := make(chan error, 1)
+	go func() { ended <- n.Do(r.loops[0].run) }()
+	defer func() {
+		r.halt()
+		l.check(<-ended)
+		r.close()
+	}()
+
+	var pod net.PacketConn
+	l.check(n.Do(func() (err error) {
+		pod, err = net.ListenPacket("udp", "[::1]:5353")
+		return err
+	}))
+	l.echoDatagrams(pod, "pod ")
+	for _, address := range []string{"127.0.0.2:53", "127.0.0.3:53", "[::1]:53"} {
+		for transport, want := range map[model.Transport]string{model.TCP: "", model.UDP: "pod hi"} {
+			var c client
+			l.check(n.Do(func() error {
+				c = l.dial(Stream{Key: Key{Address: netip.MustParseAddrPort(address), Transport: transport}})
+				return nil
+			}))
+			l.expect(c, "hi", want)
+		}
+	}
+	got := ""
+	for _, s := range r.status().Streams {
+		got += fmt.Sprint(s.Connections) + s.Error
+	}
+	if got != "1110011100" {
+		t.Errorf("connections and errors of the streams: %s", got)
+	}
+}

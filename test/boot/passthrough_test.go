@@ -1,0 +1,80 @@
+package boot
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"headgate/test/cluster/harness"
+)
+
+const passedSite = `
+apiVersion: v1
+kind: Service
+metadata: {namespace: default, name: vault}
+spec: {ports: [{port: 443, targetPort: %[2]d}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {namespace: default, name: vault-1, labels: {kubernetes.io/service-name: vault}}
+addressType: IPv4
+ports: [{name: "", port: %[2]d}]
+endpoints: [{addresses: [%[1]s], conditions: {ready: true}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {namespace: default, name: vault, annotations: {nginx.ingress.kubernetes.io/ssl-passthrough: "true"}}
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: vault.example.com
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: vault, port: {number: 443}}}}]}
+`
+
+// startVault starts a pod that speaks TLS.
+func startVault(t *testing.T) *httptest.Server {
+	l, err := net.Listen("tcp", net.JoinHostPort(backendAddress, "0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.NotFoundHandler(), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)}}
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	return s
+}
+
+// passthrough hands a socket from one sandbox to another.
+func (a *life) passthrough(t *testing.T) {
+	a.cluster.Apply(t, fmt.Sprintf(passedSite, backendAddress, a.vault.Listener.Addr().(*net.TCPAddr).Port))
+	a.passesThrough(t)
+}
+
+func (a *life) passesThrough(t *testing.T) {
+	t.Helper()
+	harness.Eventually(t, bootLimit, func() error {
+		c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(a.address, "443"),
+			&tls.Config{ServerName: "vault.example.com", InsecureSkipVerify: true})
+		if err != nil {
+			return err
+		}
+		if !c.ConnectionState().PeerCertificates[0].Equal(a.vault.Certificate()) {
+			err = errors.New("the certificate is not the pod's")
+		}
+		return errors.Join(err, c.Close())
+	})
+}
+
+// runsInstalledBinary waits until a process has replaced its binary by the one on disk.
+func (a *life) runsInstalledBinary(t *testing.T, pid string) {
+	t.Helper()
+	harness.Eventually(t, bootLimit, func() error {
+		_, err := a.run(t.Context(), "test", "/proc/"+pid+"/exe", "-ef", "/usr/bin/headgate")
+		return err
+	})
+}
