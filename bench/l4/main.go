@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 
 	"headgate/bench/figure"
@@ -28,10 +29,14 @@ type part struct {
 }
 
 func parts() []part {
-	return []part{}
+	return []part{{"cpu", measureCPU}}
 }
 
 func main() {
+	if len(os.Args) == 4 && os.Args[1] == spliceCommand {
+		_, _ = fmt.Fprintln(os.Stderr, goSplice(netip.MustParseAddrPort(os.Args[2]), netip.MustParseAddrPort(os.Args[3])))
+		return
+	}
 	b := &bench{result: map[string]any{}}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-l4", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&b.headgate)}, Run: b.run,

@@ -1,0 +1,154 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+	"headgate/test/netns"
+)
+
+// cpuLab is a client, edge hosts and a pod on one Ethernet.
+type cpuLab struct {
+	testing.TB
+	*bench
+	lan    *netns.LAN
+	client *netns.Namespace
+	pod    netip.AddrPort
+	// common are the processes that work for every way: this one, which is client and pod, and ksoftirqd.
+	common []int
+}
+
+func (l *cpuLab) check(err error) {
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+// measureCPU finds out how much CPU time each way adds to a direct connection between client and pod.
+func measureCPU(ctx context.Context, b *bench) error {
+	rounds, scale := 7, 0.5
+	if stage.Quick() {
+		rounds, scale = 3, 0.2
+	}
+	return stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+		l := newCPULab(t, b)
+		ways := l.startWays()
+		added := map[[2]string][]float64{} // by way and workload
+		for round := range rounds {
+			for _, work := range workloads() {
+				direct := l.spent(way{address: l.pod}, work, scale)
+				for i := range ways {
+					w := ways[(i+round)%len(ways)]
+					key := [2]string{w.key, work.key}
+					added[key] = append(added[key], l.spent(w, work, scale)-direct)
+				}
+			}
+		}
+		l.report(ways, rounds, func(way, work string) figure.Spread { return figure.SpreadOf(added[[2]string{way, work}]).Rounded(3) })
+	})
+}
+
+func newCPULab(t testing.TB, b *bench) *cpuLab {
+	l := &cpuLab{TB: t, bench: b, lan: netns.NewLAN(t), pod: netip.MustParseAddrPort("10.77.0.2:8080"), common: []int{os.Getpid()}}
+	l.useOneCore()
+	l.client = l.host(l.pod.Addr().Prev())
+	l.startPod(l.host(l.pod.Addr()))
+	return l
+}
+
+func (l *cpuLab) host(ip netip.Addr) *netns.Namespace {
+	n := netns.New(l)
+	l.lan.Join(l, n, "eth0", netip.PrefixFrom(ip, 24))
+	n.Sysctl(l, "net/ipv4/tcp_max_tw_buckets", "0") // or one round would use up the ports of the next
+	return n
+}
+
+// useOneCore pins this process and its later children, until the part ends. Waking other cores costs more than forwarding does, and varies.
+func (l *cpuLab) useOneCore() {
+	core, _, err := stage.Cores()
+	l.check(err)
+	var before, one unix.CPUSet
+	l.check(unix.SchedGetaffinity(0, &before))
+	one.Set(core)
+	pin := func(set *unix.CPUSet) {
+		threads, _ := os.ReadDir("/proc/self/task")
+		for _, thread := range threads {
+			id, _ := strconv.Atoi(thread.Name())
+			_ = unix.SchedSetaffinity(id, set) // it may have ended
+		}
+	}
+	procs := runtime.GOMAXPROCS(4) // client and pod block in system calls, and keep their Ps
+	pin(&one)
+	l.Cleanup(func() {
+		pin(&before)
+		runtime.GOMAXPROCS(procs)
+	})
+	names, _ := filepath.Glob("/proc/[0-9]*/comm")
+	for _, file := range names {
+		if name, _ := os.ReadFile(file); string(name) == fmt.Sprintf("ksoftirqd/%d\n", core) {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+			l.common = append(l.common, pid)
+		}
+	}
+}
+
+// spent runs a part of a workload, and returns the CPU seconds for the whole.
+func (l *cpuLab) spent(w way, work workload, scale float64) float64 {
+	clock := func() (sum time.Duration) {
+		for _, pid := range slices.Concat(l.common, w.pids) {
+			spent, err := stage.ProcessCPU(pid)
+			l.check(err)
+			sum += spent
+		}
+		return sum
+	}
+	l.check(l.Context().Err())
+	before := clock()
+	if err := l.client.Do(func() error { return work.run(w.address, int(scale*float64(work.amount))) }); err != nil {
+		l.Fatalf("%s through %s: %v", work.name, w.address, err)
+	}
+	return (clock() - before).Seconds() / scale
+}
+
+func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) figure.Spread) {
+	var table figure.Table
+	row := func(name string, cell func(workload) string) {
+		cells := []string{name}
+		for _, work := range workloads() {
+			cells = append(cells, cell(work))
+		}
+		table.Row(cells...)
+	}
+	row("way", func(work workload) string { return work.name })
+	for _, w := range ways {
+		medians := map[string]float64{}
+		l.result[w.key] = medians
+		row(w.name, func(work workload) string {
+			s := added(w.key, work.key)
+			medians[work.key] = s.Median
+			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
+		})
+	}
+	row("kernel / best other proxy", func(work workload) string {
+		best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
+		return fmt.Sprintf("%.2f", added("kernel", work.key).Median/best)
+	})
+	row("process / nginx stream", func(work workload) string {
+		return fmt.Sprintf("%.2f", added("process", work.key).Median/added("nginx_stream", work.key).Median)
+	})
+	_, err := fmt.Fprintf(l.out, "CPU seconds that the edge adds to a direct connection; all on one core, median of %d rounds (min to max)\n", rounds)
+	l.check(err)
+	l.check(table.Write(l.out))
+}

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/test/netns"
+)
+
+// The pod answers a message with the same message. One that begins with wantsBulk gets bulkBytes instead.
+const (
+	messageBytes = 64
+	wantsBulk    = 'b'
+	bulkBytes    = 10_000_000
+	bufferBytes  = 250_000
+)
+
+// workload is what a client does; run takes a part of amount.
+type workload struct {
+	key, name string
+	amount    int
+	run       func(to netip.AddrPort, amount int) error
+}
+
+func workloads() []workload {
+	buffer := make([]byte, bufferBytes)
+	return []workload{
+		{"cpu_gb", "1 GB", 1e9 / bulkBytes, func(to netip.AddrPort, n int) error { return converse(to, n, bulkBytes, buffer) }},
+		{"cpu_10k", "10,000 connections", 10_000, func(to netip.AddrPort, n int) (err error) {
+			for ; n > 0 && err == nil; n-- {
+				err = converse(to, 1, messageBytes, buffer)
+			}
+			return err
+		}},
+		{"cpu_pingpong", "10,000 ping-pongs", 10_000, func(to netip.AddrPort, n int) error { return converse(to, n, messageBytes, buffer) }},
+	}
+}
+
+// converse asks for answers of one size over one connection. Its calls block, which costs a thread in a namespace less than Go's poller.
+func converse(to netip.AddrPort, answers, size int, buffer []byte) error {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }() // all was read
+	var question [messageBytes]byte
+	if size == bulkBytes {
+		question[0] = wantsBulk
+	}
+	err = errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 10}),
+		unix.Connect(fd, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}))
+	for ; answers > 0 && err == nil; answers-- {
+		if _, err = unix.Write(fd, question[:]); err == nil {
+			err = readBytes(fd, size, buffer)
+		}
+	}
+	return err
+}
+
+func readBytes(fd, size int, buffer []byte) error {
+	for size > 0 {
+		switch n, err := unix.Read(fd, buffer); {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return err
+		case n == 0:
+			return io.EOF
+		default:
+			size -= n
+		}
+	}
+	return nil
+}
+
+// startPod serves one connection after the other.
+func (l *cpuLab) startPod(in *netns.Namespace) {
+	var listener int
+	l.check(in.Do(func() (err error) {
+		listener, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+		return errors.Join(err, unix.SetsockoptInt(listener, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
+			unix.Bind(listener, &unix.SockaddrInet4{Port: int(l.pod.Port())}), unix.Listen(listener, 128))
+	}))
+	l.Cleanup(func() { _ = unix.Shutdown(listener, unix.SHUT_RD) })
+	go func() {
+		defer func() { _ = unix.Close(listener) }()
+		buffer := make([]byte, bufferBytes)
+		for {
+			fd, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
+			if err != nil {
+				return
+			}
+			answerMessages(fd, buffer)
+			_ = unix.Close(fd)
+		}
+	}()
+}
+
+func answerMessages(fd int, buffer []byte) {
+	for readBytes(fd, messageBytes, buffer) == nil {
+		size := messageBytes
+		if buffer[0] == wantsBulk {
+			size = bulkBytes
+		}
+		for size > 0 {
+			n, err := unix.Write(fd, buffer[:min(size, len(buffer))])
+			if err != nil {
+				return
+			}
+			size -= n
+		}
+	}
+}
+
+// spliceCommand has this program run goSplice.
+const spliceCommand = "go-splice"
+
+// goSplice is the usual proxy in Go: io.Copy splices between TCP connections.
+func goSplice(from, to netip.AddrPort) error {
+	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(from))
+	for err == nil {
+		var front *net.TCPConn
+		if front, err = listener.AcceptTCP(); err == nil {
+			go spliceTo(front, to)
+		}
+	}
+	return err
+}
+
+func spliceTo(front *net.TCPConn, to netip.AddrPort) {
+	defer func() { _ = front.Close() }()
+	back, err := net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(to))
+	if err != nil {
+		return // the client notices
+	}
+	defer func() { _ = back.Close() }()
+	go func() {
+		_, _ = io.Copy(back, front)
+		_ = back.CloseWrite()
+	}()
+	_, _ = io.Copy(front, back)
+}

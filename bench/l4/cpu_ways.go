@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/sync/forwarding"
+	"headgate/sync/relay"
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+// way is how the edge host forwards one port to the pod.
+type way struct {
+	key, name string
+	// command prepares its files in dir.
+	command func(dir string, address netip.AddrPort) []string
+
+	address netip.AddrPort
+	pids    []int
+}
+
+// startWays gives each way an edge host of its own, so that the proxies do not pay for the connection tracking of the kernel path.
+func (l *cpuLab) startWays() []way {
+	ways := []way{
+		{key: "kernel", name: "headgate, kernel", command: l.kernel},
+		{key: "process", name: "headgate, process", command: l.process},
+		{key: "nginx_stream", name: "nginx stream", command: l.nginx},
+		{key: "haproxy", name: "HAProxy", command: l.haproxy},
+		{key: "go_splice", name: "Go splice", command: func(_ string, a netip.AddrPort) []string {
+			return []string{"/proc/self/exe", spliceCommand, a.String(), l.pod.String()}
+		}},
+	}
+	ip := l.pod.Addr()
+	for i := range ways {
+		ip = ip.Next()
+		ways[i].address = netip.AddrPortFrom(ip, 5432)
+		l.start(&ways[i], l.host(ip))
+	}
+	return ways
+}
+
+func (l *cpuLab) start(w *way, edge *netns.Namespace) {
+	dir, err := l.stage.Folder("cpu-" + w.key)
+	l.check(err)
+	argv, log := w.command(dir, w.address), &product.Log{}
+	cmd := exec.CommandContext(context.WithoutCancel(l.Context()), argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr = log, log
+	l.check(edge.Start(cmd))
+	l.Cleanup(func() {
+		_ = cmd.Process.Signal(syscall.SIGTERM)
+		_ = cmd.Wait()
+	})
+	w.pids = []int{cmd.Process.Pid}
+	for deadline := time.Now().Add(20 * time.Second); ; <-time.After(50 * time.Millisecond) {
+		err := l.client.Do(func() error { return converse(w.address, 1, messageBytes, make([]byte, messageBytes)) })
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			l.Fatalf("%s does not forward: %v\n%s", w.name, err, log)
+		}
+	}
+}
+
+func (l *cpuLab) file(dir, name, format string, args ...any) string {
+	path := filepath.Join(dir, name)
+	l.check(os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o600))
+	return path
+}
+
+func (l *cpuLab) model(address netip.AddrPort) *model.Model {
+	return &model.Model{
+		Streams:   []*model.Stream{{Address: address, Transport: model.TCP, Upstream: "pod"}},
+		Upstreams: []*model.Upstream{{ID: "pod", Peers: []model.Peer{{Address: l.pod, Weight: 1}}}},
+	}
+}
+
+func (l *cpuLab) headgateCommand(dir, process string) []string {
+	return []string{l.headgate, process, "run", "--config", l.file(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run"))}
+}
+
+func (l *cpuLab) kernel(dir string, address netip.AddrPort) []string {
+	ctx, cancel := context.WithCancel(l.Context())
+	l.Cleanup(cancel)
+	daemon := forwarding.NewClient(filepath.Join(dir, "run", "vip", "vip.sock"), slog.New(slog.DiscardHandler))
+	go func() { _ = daemon.Run(ctx) }()
+	go daemon.Set(ctx, forward.Plan(l.model(address)))
+	return l.headgateCommand(dir, "vip")
+}
+
+func (l *cpuLab) process(dir string, address netip.AddrPort) []string {
+	m := l.model(address)
+	m.Streams[0].Retry = true
+	table, err := json.Marshal(relay.TableOf(m))
+	l.check(err)
+	l.file(dir, "streams.json", "%s", table)
+	l.check(os.MkdirAll(filepath.Join(dir, "run", "proxy"), 0o750))
+	return l.headgateCommand(dir, "stream")
+}
+
+func (l *cpuLab) nginx(dir string, address netip.AddrPort) []string {
+	return []string{"nginx", "-e", "stderr", "-p", dir, "-c", l.file(dir, "nginx.conf", `
+load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+daemon off; master_process off; pid nginx.pid;
+events {}
+stream { server { listen %s; proxy_pass %s; proxy_buffer_size 128k; } }
+`, address, l.pod)}
+}
+
+func (l *cpuLab) haproxy(dir string, address netip.AddrPort) []string {
+	return []string{"haproxy", "-db", "-f", l.file(dir, "haproxy.cfg", `
+global
+  nbthread 1
+  maxconn 256
+listen bench
+  mode tcp
+  option splice-auto
+  timeout connect 5s
+  timeout client 1m
+  timeout server 1m
+  bind %s
+  server pod %s
+`, address, l.pod)}
+}
