@@ -33,6 +33,8 @@ type ExternalAuth struct {
 	Headers []TemplateHeader `json:",omitzero"`
 	// ResponseHeaders are copied from the server's answer to the request. What the client sent under these names is removed.
 	ResponseHeaders []string `json:",omitzero"`
+	// KeptHeaders of the answer are kept for Program.FromAuth. They are in lower case, with "_" for "-".
+	KeptHeaders []string `json:",omitzero"`
 	// SignIn is where clients are redirected instead of getting 401.
 	SignIn Template `json:",omitzero"`
 	// AlwaysSetCookie passes the server's cookies to the client with errors, too.

@@ -249,10 +249,11 @@ type RewritePart struct {
 	Group   int
 }
 
-// Elsewhere reports whether the route redirects every client that it is open to.
+// Elsewhere reports whether the route needs no backend: it redirects or answers every client that it is open to.
 func (r *Route) Elsewhere() bool {
 	_, redirects := StepOf[Redirect](r.Steps)
-	return redirects || slices.ContainsFunc(r.Filters, func(f Filter) bool {
+	rules, _ := StepOf[Rules](r.Steps)
+	return redirects || rules.NoBackend || slices.ContainsFunc(r.Filters, func(f Filter) bool {
 		rewrite, ok := f.(RewritePath)
 		return ok && rewrite.Origin != ""
 	})

@@ -46,6 +46,7 @@ type Profile struct {
 	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
 	AutoHTTP bool
 	Firewall Firewall
+	Tuning   Tuning
 }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.

@@ -21,6 +21,9 @@ func StepOf[S Step](steps []Step) (step S, found bool) {
 // its profile. A step says so by having the method optional.
 func AllOptional(steps []Step) bool {
 	for _, s := range steps {
+		if rules, ok := s.(Rules); ok && !rules.Restricts && !rules.Routes && len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) == 0 {
+			continue // the backend may trust a request header that they set
+		}
 		if _, ok := s.(interface{ optional() }); !ok {
 			return false
 		}

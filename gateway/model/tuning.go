@@ -1,0 +1,77 @@
+package model
+
+import (
+	"strings"
+)
+
+// MaxReplacements is how many texts a route can replace in response bodies.
+const MaxReplacements = 16
+
+// Tuning is the part of a Profile that only snippets ask for. It holds numbers and flags, never their text. A zero field inherits.
+type Tuning struct {
+	// Headers lets Rules replace the headers that have a HeaderVariable.
+	Headers bool
+	// Replace lets Rules replace text in response bodies: the first occurrence, or with ReplaceAll each.
+	Replace, ReplaceAll, KeepLastModified bool
+	// BodySeconds and SendSeconds are how long a client may pause in sending and in reading.
+	BodySeconds, SendSeconds uint32
+	Gzip, GzipVary           Toggle
+	GzipLevel, GzipMinBytes  uint32
+	GzipTypes, GzipProxied   WordSet // of GzipTypeWords and GzipProxiedWords
+	// SkippedRules are IDs of ModSecurity rules, as pairs of first and last: "1-1 5-9 ".
+	SkippedRules string
+}
+
+// Toggle is a flag that may be unset.
+type Toggle uint8
+
+// The values of a Toggle that is set.
+const (
+	ToggleOff Toggle = iota + 1
+	ToggleOn
+)
+
+// WordSet has a bit for each word of a fixed list.
+type WordSet uint64
+
+// Of returns the words that are in the set.
+func (s WordSet) Of(words []string) []string {
+	var chosen []string
+	for i, word := range words {
+		if s&(1<<i) != 0 {
+			chosen = append(chosen, word)
+		}
+	}
+	return chosen
+}
+
+// GzipTypeWords lists the media types that a route can have compressed. New ones go to the end.
+func GzipTypeWords() []string {
+	return strings.Fields(`* text/html text/plain text/css text/csv text/xml text/javascript text/js text/json text/markdown text/calendar
+		text/vcard text/vtt text/cache-manifest text/event-stream text/x-component text/x-js text/x-cross-domain-policy text/vnd.rim.location.xloc
+		application/javascript application/x-javascript application/ecmascript application/json application/ld+json application/geo+json
+		application/vnd.geo+json application/hal+json application/problem+json application/vnd.api+json application/manifest+json
+		application/x-web-app-manifest+json application/x-ndjson application/graphql application/xml application/xml+rss application/rss+xml
+		application/atom+xml application/rdf+xml application/xhtml+xml application/yaml application/wasm application/pdf application/octet-stream
+		application/x-protobuf application/vnd.ms-fontobject application/x-font-ttf application/x-font-opentype application/font-woff
+		font/eot font/opentype font/otf font/ttf font/truetype font/woff font/woff2 image/svg+xml image/x-icon image/vnd.microsoft.icon
+		image/bmp image/gif image/jpeg image/png`)
+}
+
+// GzipProxiedWords lists the arguments of nginx's gzip_proxied.
+func GzipProxiedWords() []string {
+	return strings.Fields("off expired no-cache no-store private no_last_modified no_etag auth any")
+}
+
+// HeaderVariable returns the variable through which Rules replace a request header that nginx.conf sets, or "" for
+// any other name.
+func HeaderVariable(name string) string {
+	switch name = strings.ToLower(name); name {
+	case "host":
+		return "headgate_peer_host"
+	case "x-request-id", "x-real-ip", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port", "x-forwarded-proto", "x-forwarded-scheme",
+		"x-scheme", "x-original-forwarded-for", "x-original-forwarded-host":
+		return "headgate_sent_" + strings.ReplaceAll(name, "-", "_")
+	}
+	return ""
+}

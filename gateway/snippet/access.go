@@ -1,0 +1,163 @@
+package snippet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+const (
+	maxLimits = 4 // lua/headgate/rules/access.lua has as many counters
+	maxCount  = 1_000_000
+)
+
+func addressRule(text, value string) (model.AddressRule, error) {
+	if text == "all" {
+		return model.AddressRule{Last: "z", Value: value}, nil
+	}
+	network, _ := netip.ParsePrefix(text)
+	if a, err := netip.ParseAddr(text); err == nil {
+		network = netip.PrefixFrom(a, a.BitLen())
+	}
+	if !network.IsValid() {
+		return model.AddressRule{}, fmt.Errorf("%.50q is not an address; write one address, one network such as 192.0.2.0/24, or all", text)
+	}
+	clients := model.NewClients([]netip.Prefix{network}, nil)
+	format, ranges := "4%x", clients.IPv4
+	if len(ranges) == 0 {
+		format, ranges = "6%x", clients.IPv6
+	}
+	return model.AddressRule{First: fmt.Sprintf(format, ranges[0].First.AsSlice()), Last: fmt.Sprintf(format, ranges[0].Last.AsSlice()), Value: value}, nil
+}
+
+func (b block) address(d directive) error {
+	rule, err := addressRule(d.Args[0], d.Name)
+	if err != nil {
+		return err
+	}
+	if b.in.Allowlist && b.level <= inPaths {
+		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; write the address there or in denylist-source-range")
+	}
+	b.scope.Access = append(b.scope.Access, rule)
+	b.say("%s %s", d.Name, d.Args[0])
+	return nil
+}
+
+var methodName = regexp.MustCompile(`^[A-Z]{3,20}$`)
+
+func parseMethods(words []string) ([]string, error) {
+	var methods []string
+	for _, word := range words {
+		method := strings.ToUpper(word)
+		if !methodName.MatchString(method) {
+			return nil, fmt.Errorf("%.20q is not a method; write one such as GET", word)
+		}
+		methods = append(methods, method)
+	}
+	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
+		methods = append(methods, "HEAD")
+	}
+	return methods, nil
+}
+
+func (b block) limitExcept(d directive) (err error) {
+	if b.scope.Methods != nil {
+		return errors.New("it stands twice in one block; keep one")
+	}
+	if b.scope.Methods, err = parseMethods(d.Args); err != nil {
+		return err
+	}
+	var others model.Scope
+	b.inner(inLimitExcept, &others, "methods other than "+strings.Join(b.scope.Methods, ", ")).read(d.Block)
+	b.scope.OtherMethods = others.Access
+	return nil
+}
+
+func (b block) internal(directive) error {
+	b.scope.Internal = true
+	b.say("answer 404, except after a rewrite or as an error page")
+	return nil
+}
+
+func parseNumber(text string, least, most int) (int, error) {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < least || n > most {
+		return 0, fmt.Errorf("%.20q is not valid; write a number from %d to %d", text, least, most)
+	}
+	return n, nil
+}
+
+// limitOf finds the zone of limit_req or limit_conn.
+func (b block) limitOf(d directive, name string) (limit model.Limit, zone directive, err error) {
+	if zone = b.zones[name]; zone.Name != d.Name+"_zone" {
+		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone", name, d.Name)
+	}
+	if len(b.scope.Rates)+len(b.scope.InFlight) == maxLimits {
+		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
+	}
+	at := slices.IndexFunc(zone.Args, func(arg string) bool { return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=") })
+	limit.Zone = name
+	limit.Key, err = b.template(zone.Args[max(at, 0)])
+	return limit, zone, err
+}
+
+var rateOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
+
+func (b block) limitRate(d directive) error {
+	limit, zone, err := b.limitOf(d, option(d.Args, "zone"))
+	if err != nil {
+		return err
+	}
+	count, unit, _ := strings.Cut(option(zone.Args, "rate"), "r/")
+	limit.Seconds = map[string]int{"s": 1, "m": 60}[unit]
+	if limit.Seconds == 0 || slices.ContainsFunc(d.Args, func(arg string) bool { return !rateOption.MatchString(arg) }) {
+		return errors.New("an option is wrong; write zone=, burst=, and nodelay or delay=, and in the zone a rate such as rate=10r/s")
+	}
+	var errs [3]error
+	limit.Requests, errs[0] = parseNumber(count, 1, maxCount)
+	limit.Burst, errs[1] = parseNumber(cmp.Or(option(d.Args, "burst"), "0"), 0, maxCount)
+	limit.Undelayed, errs[2] = parseNumber(cmp.Or(option(d.Args, "delay"), "0"), 0, maxCount)
+	if err := cmp.Or(errs[:]...); err != nil {
+		return err
+	}
+	if slices.Contains(d.Args, "nodelay") {
+		limit.Undelayed = limit.Burst
+	}
+	b.scope.Rates = append(b.scope.Rates, limit)
+	b.say("rate limit: %d requests in %d s for each %s, burst %d", limit.Requests, limit.Seconds, limit.Key, limit.Burst)
+	return nil
+}
+
+func (b block) limitInFlight(d directive) error {
+	limit, _, err := b.limitOf(d, d.Args[0])
+	if err != nil {
+		return err
+	}
+	if limit.Requests, err = parseNumber(d.Args[1], 1, maxCount); err != nil {
+		return err
+	}
+	b.scope.InFlight = append(b.scope.InFlight, limit)
+	b.say("at most %d requests in flight for each %s", limit.Requests, limit.Key)
+	return nil
+}
+
+func (b block) limitStatus(d directive) error {
+	status, err := parseStatus(d.Args[0])
+	if err != nil || status < firstError {
+		return harmless("the status is not an error; write one from 400 to 599")
+	}
+	if d.Name == "limit_req_status" {
+		b.scope.RateStatus = status
+	} else {
+		b.scope.InFlightStatus = status
+	}
+	b.say("status over the limit: %d", status)
+	return nil
+}

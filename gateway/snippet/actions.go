@@ -1,0 +1,218 @@
+package snippet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+const movedPermanently, found, firstError = 301, 302, 400
+
+var absoluteURL = regexp.MustCompile(`^(https?://|\$scheme)`)
+
+func (b block) act(a model.Action) {
+	b.scope.Actions = append(b.scope.Actions, a)
+	b.Rules.Routes = b.Rules.Routes || a.Verb != model.DoSet && a.Verb != model.DoIf
+}
+
+func (b block) set(d directive) error {
+	name, err := b.settable(d.Args[0])
+	if err != nil {
+		return err
+	}
+	value, err := b.template(d.Args[len(d.Args)-1])
+	if err != nil {
+		return err
+	}
+	b.act(model.Action{Verb: model.DoSet, Name: name, Value: value, Escape: d.Name == "set_escape_uri"})
+	b.say("set $%s", name)
+	return nil
+}
+
+func (b block) stop(directive) error {
+	b.act(model.Action{Verb: model.DoBreak})
+	b.say("skip the remaining rewrites")
+	return nil
+}
+
+// parseStatus leaves out those that nginx uses for faults of TLS and of the request's head.
+func parseStatus(text string) (int, error) {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 200 || n > 599 || n >= 494 && n <= 497 {
+		return 0, fmt.Errorf("%.20q is not a usable status; write one from 200 to 599", text)
+	}
+	return n, nil
+}
+
+func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
+
+func (b block) answer(d directive) (err error) {
+	args := d.Args
+	if len(args) == 1 && absoluteURL.MatchString(args[0]) {
+		args = []string{strconv.Itoa(found), args[0]}
+	}
+	a := model.Action{Verb: model.DoAnswer}
+	if a.Status, err = parseStatus(args[0]); err != nil {
+		return err
+	}
+	if a.Value, err = b.template(strings.Join(args[1:], "")); err != nil {
+		return err
+	}
+	if isRedirect(a.Status) && a.Value != "" {
+		a.Verb = model.DoRedirect
+		b.say("redirect (%d) to %s", a.Status, withoutQuery(args[1]))
+	} else {
+		b.say("answer %d", a.Status)
+	}
+	b.act(a)
+	return nil
+}
+
+func withoutQuery(target string) string {
+	path, _, _ := strings.Cut(target, "?")
+	return path
+}
+
+func (b block) rewrite(d directive) error {
+	target, drop := strings.CutSuffix(d.Args[1], "?")
+	path, query, _ := strings.Cut(target, "?")
+	a := model.Action{Verb: model.DoRewrite, DropQuery: drop}
+	if absoluteURL.MatchString(target) {
+		a.Status = found
+	}
+	switch flag := strings.Join(d.Args[2:], ""); flag {
+	case "", "last", "break":
+		a.Stop = flag
+	case "redirect":
+		a.Status = found
+	case "permanent":
+		a.Status = movedPermanently
+	default:
+		if a.Status, _ = strconv.Atoi(flag); !b.src.typed || !isRedirect(a.Status) {
+			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
+		}
+	}
+	var errs [3]error
+	a.Pattern, errs[0] = b.pattern("~", d.Args[0])
+	a.Value, errs[1] = b.template(path)
+	a.Query, errs[2] = b.template(query)
+	if err := cmp.Or(errs[:]...); err != nil {
+		return err
+	}
+	b.act(a)
+	if a.Status != 0 {
+		b.say("redirect (%d) %s to %s", a.Status, d.Args[0], path)
+	} else {
+		b.say("rewrite %s to %s", d.Args[0], path)
+	}
+	return nil
+}
+
+// public matches the variables whose operand in a condition is not a secret.
+var public = regexp.MustCompile(`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
+
+func (b block) condition(d directive) error {
+	words := withoutParentheses(d.Args)
+	a, err := b.comparison(words)
+	if err != nil {
+		return err
+	}
+	if len(words) == 3 && !public.MatchString(words[0]) && (words[0] != "$request_uri" || strings.Contains(words[2], "=")) {
+		words[2] = "(hidden)"
+	}
+	a.Normalized = a.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
+	b.inner(inIf, a.Then, "if "+strings.Join(words, " ")).read(d.Block)
+	b.act(a)
+	if s := a.Then; b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 && !slices.ContainsFunc(d.Block, named("return")) {
+		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)
+	}
+	return nil
+}
+
+// withoutParentheses returns nil if they are missing.
+func withoutParentheses(args []string) []string {
+	words, last := slices.Clone(args), len(args)-1
+	var opens, closes bool
+	words[0], opens = strings.CutPrefix(words[0], "(")
+	words[last], closes = strings.CutSuffix(words[last], ")")
+	if !opens || !closes {
+		return nil
+	}
+	if words[last] == "" {
+		words = words[:last]
+	}
+	if len(words) > 0 && words[0] == "" {
+		words = words[1:]
+	}
+	return words
+}
+
+func (b block) comparison(words []string) (a model.Action, err error) {
+	wrong := errors.New("the condition is not supported; write ($variable), or compare one variable with =, !=, ~, ~*, !~ or !~*")
+	if len(words) != 1 && len(words) != 3 || !oneVariable.MatchString(words[0]) {
+		return a, wrong
+	}
+	a = model.Action{Verb: model.DoIf, Then: &model.Scope{}}
+	if a.Value, err = b.template(words[0]); err != nil || len(words) == 1 {
+		return a, err
+	}
+	var operator string
+	switch operator, a.Negated = strings.CutPrefix(words[1], "!"); operator {
+	case "=":
+		a.Equals = new(model.Template)
+		*a.Equals, err = b.template(words[2])
+	case "~", "~*":
+		a.Pattern, err = b.pattern(operator, words[2])
+	default:
+		err = wrong
+	}
+	return a, err
+}
+
+func (b block) errorPage(d directive) (err error) {
+	var rule model.ErrorRule
+	statuses, target := d.Args[:len(d.Args)-1], d.Args[len(d.Args)-1]
+	if status, replaced := strings.CutPrefix(statuses[len(statuses)-1], "="); replaced && len(statuses) > 1 {
+		if statuses, rule.OfPage = statuses[:len(statuses)-1], status == ""; !rule.OfPage {
+			if rule.Status, err = parseStatus(status); err != nil {
+				return err
+			}
+		}
+	}
+	for _, text := range statuses {
+		status, _ := parseStatus(text)
+		if !model.IsErrorStatus(status) {
+			return fmt.Errorf("status %.20q cannot have a page; write statuses from 400 to 599", text)
+		}
+		rule.Statuses = append(rule.Statuses, status)
+	}
+	if strings.HasPrefix(target, "@") && !b.named[target] {
+		return fmt.Errorf("there is no location %.40q; add it to server-snippet, or write the annotation custom-http-errors", target)
+	}
+	if rule.Value, err = b.template(target); err != nil {
+		return err
+	}
+	b.scope.ErrorPages, b.Statuses = append(b.scope.ErrorPages, rule), append(b.Statuses, rule.Statuses...)
+	b.say("error page for %s: %s", strings.Join(statuses, ", "), withoutQuery(target))
+	return nil
+}
+
+var ownBackend = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
+
+func (b block) proxyPass(d directive) (err error) {
+	parts := ownBackend.FindStringSubmatch(d.Args[0])
+	if parts == nil || parts[1] != "" && !strings.Contains(parts[1], "$") {
+		return errors.New("a snippet cannot choose a backend; write a path of the Ingress for that Service, or for one of type ExternalName")
+	}
+	if b.scope.Target, err = b.template(parts[1]); b.scope.Target != "" {
+		b.Rules.Routes = true
+		b.say("ask the backend for %s", withoutQuery(parts[1]))
+	}
+	return err
+}

@@ -1,0 +1,43 @@
+package snippet
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// AuthHeaders translates an auth-snippet into headers of the request to the authentication server.
+func AuthHeaders(text string) ([]model.TemplateHeader, error) {
+	if len(text) > model.MaxTemplateBytes {
+		return nil, fmt.Errorf("the snippet is %d bytes long; write at most %d", len(text), model.MaxTemplateBytes)
+	}
+	list, err := parseBounded(text)
+	if err != nil {
+		return nil, err
+	}
+	var headers []model.TemplateHeader
+	for _, d := range list {
+		if idleInAuth(d) {
+			continue
+		}
+		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
+			return nil, fmt.Errorf("directive %.40q cannot be translated; write only proxy_set_header with a name, a value and a semicolon", d.Name)
+		}
+		header, err := model.ParseTemplateHeader(d.Args[0], strings.ReplaceAll(d.Args[1], "$proxy_add_x_forwarded_for", "$remote_addr"))
+		if err != nil {
+			return nil, err
+		}
+		headers = append(headers, header)
+	}
+	return headers, nil
+}
+
+// idleInAuth reports whether a directive asks for what happens anyway. auth_request_set sets nothing in this place.
+func idleInAuth(d directive) bool {
+	switch d.Name + " " + strings.Join(d.Args, " ") {
+	case "proxy_set_header Content-Length ", "proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off", "proxy_ssl_server_name on":
+		return !d.HasBlock
+	}
+	return d.Name == "auth_request_set" && len(d.Args) == 2 && !d.HasBlock
+}

@@ -1,0 +1,161 @@
+package snippet
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"headgate/gateway/model"
+)
+
+// level is a set of places in which a directive can stand.
+type level uint8
+
+const (
+	inMain level = 1 << iota
+	inHTTP
+	inServer
+	inPaths
+	inLocation
+	inIf
+	inLimitExcept
+
+	inBlocks = inHTTP | inServer | inPaths | inLocation
+	inScript = inServer | inPaths | inLocation | inIf
+	anywhere = inBlocks | inIf
+)
+
+// block translates directives into one scope.
+type block struct {
+	*translation
+	level level
+	scope *model.Scope
+	// within describes the blocks around it for the summary; "" if it applies to all requests.
+	within string
+}
+
+func (b block) inner(at level, scope *model.Scope, title string) block {
+	return block{b.translation, at, scope, b.within + title + ": "}
+}
+
+func (b block) read(list []directive) {
+	for _, d := range list {
+		if err := b.translate(d); err != nil {
+			b.fail(d, err)
+		}
+	}
+}
+
+func (b block) fail(d directive, err error) {
+	if !b.src.typed {
+		err = fmt.Errorf("line %d: directive %.40q: %w", d.Line, d.Name, err)
+	}
+	shared := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
+	b.failures = append(b.failures, failure{b.src, err, shared})
+}
+
+func (b block) translate(d directive) error {
+	if name := swallowed(d); name != "" && !b.src.typed {
+		return fmt.Errorf(`its arguments run into %q; add the missing ";"`, name)
+	}
+	if passesSplitCookie(d) {
+		return nil
+	}
+	k, known := b.kinds[d.Name]
+	switch {
+	case !known || b.level == inMain:
+		return refuse(d)
+	case k.levels&b.level == 0:
+		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")
+	case len(d.Args) < k.least || len(d.Args) > k.most || d.HasBlock != strings.HasSuffix(k.usage, "}"):
+		return fmt.Errorf(`its arguments are wrong, or a ";" is missing; write %s %s`, d.Name, k.usage)
+	}
+	return k.read(b, d)
+}
+
+// say adds a line to the summary.
+func (b block) say(format string, args ...any) {
+	b.Rules.Summary = append(b.Rules.Summary, b.line(fmt.Sprintf(format, args...)))
+}
+
+func (b block) line(text string) string {
+	name := b.src.name
+	if b.src.global {
+		name = "global " + name
+	}
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, fmt.Sprintf("%s: %.120s%.160s", name, b.within, text))
+}
+
+func (b block) location(d directive) error {
+	l, err := b.locationMatch(d.Args)
+	if err != nil {
+		return err
+	}
+	inner, failed := b.inner(inLocation, &l.Scope, "path "+strings.Join(d.Args, " ")), len(b.failures)
+	if l.Match == "" && l.Path == "/" {
+		inner.within = b.within
+	}
+	inner.read(d.Block)
+	b.Rules.Routes = true
+	// A location whose content is lost is served as if it were not there.
+	lost := slices.ContainsFunc(b.failures[failed:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
+	l.Proxies = l.Match != "@" && !answersAll(d.Block) && (lost || slices.ContainsFunc(d.Block, expectsBackend))
+	b.scope.Locations = append(b.scope.Locations, l)
+	switch {
+	case b.outside(l):
+		return remark("it lies outside the paths of this Ingress, and a snippet affects only those; add the path, or move the location to the Ingress that has it")
+	case l.Proxies && !lost && !slices.ContainsFunc(d.Block, named("proxy_pass")):
+		return remark(`the backend gets the requests that it admits, while ingress-nginx answers 404; add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
+	}
+	return nil
+}
+
+func named(name string) func(directive) bool { return func(d directive) bool { return d.Name == name } }
+
+func answersAll(list []directive) bool {
+	deniesAll := func(d directive) bool { return d.Name == "deny" && slices.Contains(d.Args, "all") }
+	return slices.ContainsFunc(list, named("return")) || slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
+}
+
+// expectsBackend reports whether a directive would be pointless in a location that answers 404.
+func expectsBackend(d directive) bool {
+	return !slices.Contains([]string{"access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
+}
+
+func (b block) outside(l model.Location) bool {
+	return l.Match != "~" && l.Match != "@" && !l.Internal && b.in.Paths != nil && !slices.ContainsFunc(b.in.Paths, func(own string) bool {
+		return strings.HasPrefix(l.Path, strings.TrimSuffix(own, "/"))
+	})
+}
+
+func (b block) locationMatch(args []string) (l model.Location, err error) {
+	l.Path = args[len(args)-1]
+	if len(args) == 2 {
+		l.Match = args[0]
+	}
+	for _, modifier := range []string{"=", "^~", "~*", "~", "@"} {
+		if rest, found := strings.CutPrefix(l.Path, modifier); found && l.Match == "" {
+			l.Match, l.Path = modifier, rest
+		}
+	}
+	switch l.Match {
+	case "~", "~*":
+		l.Path, err = b.pattern(l.Match, l.Path)
+		l.Match = "~"
+	case "", "=", "^~":
+		if !strings.HasPrefix(l.Path, "/") {
+			err = errors.New(`the path can never match; begin it with "/", or write "~" before a regular expression`)
+		}
+	case "@":
+	default:
+		err = fmt.Errorf("%.20q is not a modifier; write =, ^~, ~ or ~*", l.Match)
+	}
+	return l, err
+}

@@ -1,0 +1,223 @@
+package snippet
+
+import (
+	"errors"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"headgate/gateway/model"
+)
+
+// many bounds the arguments of a directive that takes a list.
+const many = 100
+
+type reader func(block, directive) error
+
+// kind describes directives that are translated in the same way.
+type kind struct {
+	names       string
+	usage       string // ends in "}" for a block
+	least, most int    // arguments
+	levels      level
+	difference  string // from ingress-nginx
+	read        reader
+}
+
+func nothing(block, directive) error { return nil }
+
+func requestKinds() []kind {
+	const inLocations = inPaths | inLocation
+	return []kind{
+		{"if", "(CONDITION) { … }", 1, 5, inServer | inLocations, "No tests of files. A ban on $request_uri also matches the decoded path.", block.condition},
+		{"location", "[MODIFIER] PATH { … }", 1, 2, inServer | inLocations,
+			"Only within the paths of its Ingress, and also where these are regular expressions. One that sets headers or admits clients passes requests to the backend.", block.location},
+		{"set", "$name VALUE", 2, 2, inScript, "Annotations cannot read the variable. Those of ingress-nginx itself cannot be set.", block.set},
+		{"set_escape_uri", "$name [VALUE]", 1, 2, inScript, "", block.set},
+		{"return", "STATUS [TEXT]", 1, 2, inScript, "", block.answer},
+		{"rewrite", "REGEX TARGET [FLAG]", 2, 3, inScript, "A new path that belongs to another namespace gets 404.", block.rewrite},
+		{"break", "alone", 0, 0, inScript, "", block.stop},
+		{"proxy_pass", "http://upstream_balancer", 1, 1, inLocations | inIf, "Only to upstream_balancer, the backend of the path.", block.proxyPass},
+		{"proxy_set_header grpc_set_header", "NAME VALUE", 2, 2, inBlocks,
+			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.", block.sendHeader},
+		{"more_set_input_headers more_clear_input_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
+		{"auth_request_set", "$name VALUE", 2, 2, inBlocks, "", block.fromAuth},
+		{"allow deny", "ADDRESS", 1, 1, anywhere | inLimitExcept, "Also valid within if.", block.address},
+		{"limit_except", "METHODS { … }", 1, many, inLocations, "", block.limitExcept},
+		{"internal", "alone", 0, 0, inLocations, "", block.internal},
+		{"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks, "Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitRate},
+		{"limit_conn", "ZONE NUMBER", 2, 2, inBlocks, "Each namespace has its own counters.", block.limitInFlight},
+		{"limit_req_status limit_conn_status", "STATUS", 1, 1, inBlocks, "", block.limitStatus},
+		// These two are read where they are used.
+		{"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.", nothing},
+		{"map geo", "VALUE $name { … }", 1, 2, inBlocks, "Also valid in annotations. No include, volatile, ranges or proxy.", nothing},
+	}
+}
+
+func responseKinds() []kind {
+	flag := func(name, title string, set func(block, model.Toggle)) kind {
+		return kind{name, "on|off", 1, 1, anywhere, "", forAll(toggle(title, set))}
+	}
+	return []kind{
+		{"add_header", "NAME VALUE [always]", 2, 3, anywhere, "Content-Type and Strict-Transport-Security are replaced, not sent twice.", block.addHeader},
+		{"more_set_headers more_clear_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
+		{"proxy_hide_header grpc_hide_header fastcgi_hide_header", "NAME", 1, 1, inBlocks, "", block.hideHeader},
+		{"proxy_pass_header", "NAME", 1, 1, inBlocks, "", block.passHeader},
+		{"expires", "TIME", 1, 2, anywhere, "No modified and no time of day.", block.expires},
+		{"default_type", "TYPE", 1, 1, anywhere, "", block.defaultType},
+		{"proxy_cookie_flags", "COOKIE FLAGS", 1, 4, inBlocks, "", block.cookieFlags},
+		{"proxy_redirect", "FROM TO", 1, 2, inBlocks, "One prefix; no regular expression.", forAll(block.proxyRedirect)},
+		{"error_page", "STATUSES [=STATUS] TARGET", 2, many, anywhere,
+			"Statuses from 400. A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.", block.errorPage},
+		{"sub_filter", "TEXT REPLACEMENT", 2, 2, inBlocks, "At most 16.", block.replace},
+		{"sub_filter_types", "TYPES", 1, many, inBlocks, "", block.replaceTypes},
+		{"gzip_types gzip_proxied", "WORDS", 1, many, inBlocks, "About 60 common media types, or *.", forAll(block.gzipWords)},
+		{"gzip_comp_level", "NUMBER", 1, 1, inBlocks, "", forAll(block.gzipLevel)},
+		{"gzip_min_length", "SIZE", 1, 1, inBlocks, "", forAll(block.gzipMinLength)},
+		{"access_log", "off", 1, many, anywhere, "Only off.", block.accessLog},
+		flag("gzip", "compression", func(b block, v model.Toggle) { b.Tuning.Gzip = v }),
+		flag("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
+		flag("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
+		flag("sub_filter_last_modified", "keep Last-Modified", func(b block, v model.Toggle) { b.Tuning.KeepLastModified = v == model.ToggleOn }),
+		flag("proxy_intercept_errors", "error pages for the backend's errors", func(b block, v model.Toggle) { b.Intercept = v }),
+		flag("absolute_redirect", "absolute redirects", func(b block, v model.Toggle) { b.program.Relative = v == model.ToggleOff }),
+	}
+}
+
+func settingKinds() []kind {
+	return []kind{
+		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", forAll(block.clientTimeout)},
+		{"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks, "The size is that of proxy_buffer_size, if that is set.", forAll(block.buffers)},
+		like("satisfy", "satisfy", "satisfy"),
+		like("client_max_body_size", "proxy-body-size", "request body limit"),
+		like("client_body_buffer_size", "client-body-buffer-size", "request body buffer"),
+		like("proxy_connect_timeout grpc_connect_timeout", "proxy-connect-timeout", "connect time-out"),
+		like("proxy_send_timeout grpc_send_timeout", "proxy-send-timeout", "upstream send time-out"),
+		like("proxy_read_timeout grpc_read_timeout", "proxy-read-timeout", "response time-out"),
+		like("proxy_buffering", "proxy-buffering", "response buffering"),
+		like("proxy_request_buffering", "proxy-request-buffering", "request buffering"),
+		like("proxy_buffer_size grpc_buffer_size", "proxy-buffer-size", "response header buffer"),
+		like("proxy_busy_buffers_size", "proxy-busy-buffers-size", "busy response buffers"),
+		like("proxy_max_temp_file_size", "proxy-max-temp-file-size", "temporary file limit"),
+		like("proxy_http_version", "proxy-http-version", "upstream HTTP version"),
+		like("proxy_next_upstream grpc_next_upstream", "proxy-next-upstream", "retry conditions"),
+		like("proxy_next_upstream_tries grpc_next_upstream_tries", "proxy-next-upstream-tries", "tries"),
+		like("proxy_next_upstream_timeout grpc_next_upstream_timeout", "proxy-next-upstream-timeout", "retry time-out"),
+		like("proxy_cookie_path", "proxy-cookie-path", "cookie path"),
+		like("proxy_cookie_domain", "proxy-cookie-domain", "cookie domain"),
+		like("proxy_ssl_name grpc_ssl_name", "proxy-ssl-name", "upstream TLS name"),
+		like("proxy_ssl_server_name grpc_ssl_server_name", "proxy-ssl-server-name", "upstream SNI"),
+		like("proxy_ssl_verify grpc_ssl_verify", "proxy-ssl-verify", "upstream TLS verification"),
+		like("proxy_ssl_verify_depth", "proxy-ssl-verify-depth", "upstream TLS verification depth"),
+		like("proxy_ssl_protocols", "proxy-ssl-protocols", "upstream TLS protocols"),
+		like("proxy_ssl_ciphers", "proxy-ssl-ciphers", "upstream TLS ciphers"),
+	}
+}
+
+// idleKind lists directives that clients and backends do not miss.
+func idleKind() kind {
+	return kind{
+		"server_tokens log_not_found etag http2_push http2_push_preload port_in_redirect server_name_in_redirect chunked_transfer_encoding " +
+			"sendfile tcp_nodelay tcp_nopush gzip_disable gzip_buffers gzip_http_version gzip_static proxy_cache_bypass proxy_no_cache " +
+			"proxy_socket_keepalive grpc_socket_keepalive proxy_ssl_session_reuse proxy_headers_hash_max_size proxy_headers_hash_bucket_size " +
+			"proxy_temp_file_write_size limit_req_log_level limit_conn_log_level",
+		"VALUE", 1, many, anywhere, "Accepted without a report.", nothing,
+	}
+}
+
+func translatedKinds() []kind { return slices.Concat(requestKinds(), responseKinds(), settingKinds()) }
+
+var kindsByName = sync.OnceValue(func() map[string]kind { //nolint:gochecknoglobals // never changed, and needed for every snippet
+	byName := map[string]kind{}
+	for _, k := range append(translatedKinds(), idleKind()) {
+		for name := range strings.FieldsSeq(k.names) {
+			byName[name] = k
+		}
+	}
+	return byName
+})
+
+// refusal says what to write instead of some directives. Names may have wildcards.
+type refusal struct {
+	names string
+	why   error
+}
+
+func refusals() []refusal {
+	const listener = "it concerns the whole listener; ask the administrator, who can set it in headgate.yaml or in the ConfigMap of ingress-nginx"
+	return []refusal{
+		{"client_header_buffer_size large_client_header_buffers http2_max_*", harmless(listener + " (large-client-header-buffers)")},
+		{"client_header_timeout keepalive_* ssl_protocols ssl_session_* ssl_stapling* brotli* resolver*", harmless(listener)},
+		{"underscores_in_headers ignore_invalid_headers", errors.New(listener + " (enable-underscores-in-headers, ignore-invalid-headers)")},
+		{"merge_slashes", errors.New("paths are always matched with merged slashes, and the backend gets them as they came; remove it")},
+		{"set_real_ip_from real_ip_*", errors.New("only the administrator decides what a client's address is; ask for trustedProxies and useForwardedHeaders in headgate.yaml")},
+		{"*_by_lua* lua_* js_* perl*", errors.New("code is never run; write if, set and more_set_headers, or the annotation auth-url to decide about access")},
+		{"auth_basic*", errors.New("it names a file of the gateway; write the annotations auth-type and auth-secret")},
+		{"auth_request", errors.New("a snippet cannot send requests; write the annotation auth-url")},
+		{"ssl_verify_* ssl_client_certificate ssl_crl", errors.New("it needs a file of the gateway; write the annotation auth-tls-secret")},
+		{"ssl_ciphers ssl_prefer_server_ciphers", harmless("it concerns the whole host; write the annotation ssl-ciphers")},
+		{"proxy_ssl_certificate* proxy_ssl_trusted_certificate", errors.New("it names a file of the gateway; write the annotation proxy-ssl-secret")},
+		{"modsecurity*", errors.New("rules are not taken from here; write the annotations enable-modsecurity and modsecurity-snippet")},
+		{"valid_referers", errors.New("it is not translated; write an if on $http_referer")},
+		{"try_files", errors.New(`the gateway has no files; for a single-page application write "proxy_intercept_errors on; error_page 404 =200 /index.html;"`)},
+		{"root alias index autoindex types fastcgi_*", errors.New("the gateway serves no files; serve them from a pod, or write return with a text")},
+		{"include", errors.New("files of the gateway are not read; write their directives into the snippet")},
+		{"proxy_cache* proxy_ignore_headers", harmless("the gateway has no cache; write expires to let clients cache")},
+		{"mirror*", harmless("a snippet cannot send requests; write the annotation mirror-target")},
+		{"limit_rate*", harmless("it is not translated; write the annotations limit-rate and limit-rate-after")},
+		{"error_log rewrite_log log_format", harmless("the administrator sets up the logs; run headgate explain to see how a request is routed")},
+		{"charset*", harmless("it is not translated; write more_set_headers with a Content-Type")},
+		{"opentracing* opentelemetry*", harmless("the administrator sets up tracing; remove it")},
+		{"server_name", errors.New("a snippet cannot add hosts; write the annotation server-alias")},
+		{"server listen upstream", harmless("a snippet cannot add servers; write listeners in headgate.yaml, and the annotation force-ssl-redirect for a redirect to https")},
+		{"load_module env thread_pool worker_*", harmless("it concerns the nginx process; see the proxy settings of headgate.yaml")},
+	}
+}
+
+// refuse explains a directive that has no kind. It returns nil for one that only repeats a default.
+func refuse(d directive) error {
+	switch d.Name + " " + strings.Join(d.Args, " ") {
+	case "proxy_cache off", "autoindex off", "rewrite_log off", "opentracing off", "merge_slashes on", "proxy_pass_request_headers on",
+		"proxy_pass_request_body on", "proxy_ignore_client_abort off", "grpc_intercept_errors off":
+		return nil
+	case "auth_basic off", "auth_request off", "modsecurity off":
+		return harmless("a snippet cannot turn protection off; write an Ingress of its own for the open path")
+	}
+	for _, r := range refusals() {
+		for pattern := range strings.FieldsSeq(r.names) {
+			if matches, _ := path.Match(pattern, d.Name); matches {
+				return r.why
+			}
+		}
+	}
+	return errors.New("it is not known and may be a protection; check its spelling, or replace it with an annotation")
+}
+
+// Support is a row of the compatibility page.
+type Support struct {
+	Name       string
+	Support    string // "translated", "no effect" or "reported"
+	Difference string
+	Test       string
+}
+
+// Directives lists all that are known, sorted by name. Names of reported ones may have wildcards.
+func Directives() []Support {
+	var all []Support
+	add := func(names, support, difference, test string) {
+		for name := range strings.FieldsSeq(names) {
+			all = append(all, Support{name, support, difference, test})
+		}
+	}
+	for _, k := range translatedKinds() {
+		add(k.names, "translated", k.difference, "TestSnippetCases")
+	}
+	add(idleKind().names, "no effect", idleKind().difference, "TestUntranslatedDirectives")
+	for _, r := range refusals() {
+		why := r.why.Error()
+		add(r.names, "reported", strings.ToUpper(why[:1])+why[1:]+".", "TestUntranslatedDirectives")
+	}
+	slices.SortFunc(all, func(a, b Support) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}

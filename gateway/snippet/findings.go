@@ -1,0 +1,120 @@
+package snippet
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// harmless is the error of a directive whose loss cannot change who is admitted.
+type harmless string
+
+func (h harmless) Error() string { return string(h) }
+
+// remark is said of a directive that is served, but perhaps not as its author expects.
+type remark string
+
+func (r remark) Error() string { return string(r) }
+
+// failure is a directive, or a whole source, that was not translated as written.
+type failure struct {
+	src *source
+	err error
+	// shared is set if other snippets may depend on the directive: it sets variables or the path.
+	shared bool
+}
+
+const (
+	servedWithout = "; until then the paths are served without it"
+	closed        = "; until then the paths answer 503, because the snippet may restrict access"
+)
+
+func (x *translation) report() {
+	closes := false
+	for _, failed := range x.failures {
+		s := failed.src
+		f := Finding{Source: s.name, Global: s.global, Message: failed.err.Error()}
+		switch {
+		case errors.As(failed.err, new(remark)):
+			f.Remark = true
+		case s.typed:
+			f.Invalid, f.Closes = true, s.restricts
+		case !errors.As(failed.err, new(harmless)) && (s.restricts || failed.shared && x.Rules.Restricts):
+			f.Closes, f.Message = true, f.Message+closed
+		default:
+			f.Message += servedWithout
+		}
+		if len(x.Findings) < maxFindings || f.Invalid || f.Closes && !closes {
+			x.Findings, closes = append(x.Findings, f), closes || f.Closes
+		}
+	}
+}
+
+// ignore reports a snippet while translation is off. It returns false for a typed annotation.
+func (x *translation) ignore(s source) bool {
+	if s.typed {
+		return false
+	}
+	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
+	f := Finding{Source: s.name, Message: off + servedWithout}
+	if s.restricts {
+		f.Closes, f.Message = true, off+closed
+	}
+	x.Findings = append(x.Findings, f)
+	return true
+}
+
+var (
+	// guardName matches directives that protect something, including those of modules that headgate does not know.
+	guardName = regexp.MustCompile(`(?i)^(deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
+		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|js_(access|content)|perl|Sec(Rule|Action)|` +
+		`modsecurity(_rules.*)?|(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|.*(waf|jwt|oidc).*)$`)
+	// routing matches conditions on what is asked for, as opposed to who asks.
+	routing = regexp.MustCompile(`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
+		`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
+	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
+)
+
+// restricts reports whether a directive may keep somebody out. It must not rely on the directive being valid.
+func restricts(d directive) bool {
+	switch {
+	case d.Name == "server" || d.Name == "map" || d.Name == "geo" || passesSplitCookie(d):
+		return false
+	case strings.EqualFold(d.Name, "return"):
+		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowed(d) != ""
+	case d.Name == "if" && !routing.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
+		return true // such as a redirect to a login page
+	}
+	return guardName.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) || swallowed(d) != "" ||
+		strings.Contains(d.Lua, "ngx.exit") || slices.ContainsFunc(d.Block, restricts)
+}
+
+// notASCII finds what copying from a web page leaves around a name.
+func notASCII(r rune) bool { return r <= ' ' || r > '~' }
+
+func diverts(d directive) bool {
+	return d.Name == "rewrite" || d.Name == "return" && !slices.Contains(d.Args, "204")
+}
+
+var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
+
+// swallowed returns a restriction that a missing semicolon has made an argument, or "".
+func swallowed(d directive) string {
+	if d.Name == "if" {
+		return ""
+	}
+	for i, arg := range d.Args {
+		if swallowedName.MatchString(arg) && (d.HasBlock || i+1 < len(d.Args) && d.Args[i+1] != "always") || arg == "internal" && i >= 2 {
+			return arg
+		}
+	}
+	return ""
+}
+
+var splitCookie = regexp.MustCompile(`^(ifngx\.var\.\w+~=""thenngx\.header\["Set-Cookie"\]="[\w-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)end)+$`)
+
+// passesSplitCookie recognizes the Lua that oauth2-proxy documents for large sessions. headgate passes all cookies of auth-url anyway.
+func passesSplitCookie(d directive) bool {
+	return d.Name == "access_by_lua_block" && splitCookie.MatchString(strings.Join(strings.Fields(d.Lua), ""))
+}

@@ -1,0 +1,239 @@
+package snippet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+var (
+	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
+	// framing headers say where a message ends, or stop a loop of gateways.
+	framing = regexp.MustCompile(`(?i)^(connection|content[-_]length|transfer[-_]encoding|upgrade|expect|keep-alive|cdn-loop|proxy)$`)
+	// usualHeader matches lines that ask for what the gateway sends anyway.
+	usualHeader = regexp.MustCompile(`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
+		`x-(real-ip|forwarded-for) \$remote_addr|x-forwarded-for \$proxy_add_x_forwarded_for|x-request-id \$req_id|` +
+		`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|x-forwarded-port \$(server|pass)_port|content-length \$content_length)$`)
+)
+
+func (b block) header(name, value string) (model.HeaderRule, error) {
+	h, err := model.ParseHeader(name, lineBreak.ReplaceAllString(value, " "))
+	if err != nil {
+		return model.HeaderRule{}, err
+	}
+	if framing.MatchString(name) {
+		return model.HeaderRule{}, harmless("only the gateway sets header " + name + "; remove it")
+	}
+	text, err := b.template(h.Value)
+	return model.HeaderRule{Name: name, Value: text}, err
+}
+
+// request adds a rule for a request header. Its value may be a token and is not shown.
+func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
+	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" {
+		list, b.Tuning.Headers = &b.scope.Send, true
+	}
+	*list = append(*list, rule)
+	if rule.Value == "" {
+		b.say("remove request header %s", rule.Name)
+	} else {
+		b.say("set request header %s", rule.Name)
+	}
+}
+
+func (b block) sendHeader(d directive) error {
+	if !b.src.typed && (usualHeader.MatchString(strings.Join(d.Args, " ")) || b.in.GRPC != (d.Name == "grpc_set_header")) {
+		return nil
+	}
+	if b.level < inPaths {
+		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
+	}
+	rule, err := b.header(d.Args[0], d.Args[1])
+	// Without its value the header is removed: the backend must not get the client's in its place.
+	if err == nil || rule.Name != "" && model.HeaderVariable(rule.Name) == "" {
+		b.request(&b.scope.Send, rule)
+	}
+	return err
+}
+
+func (b block) addHeader(d directive) error {
+	if len(d.Args) == 3 && d.Args[2] != "always" {
+		return errors.New(`the third argument is not "always"; put the value in quotes`)
+	}
+	if strings.EqualFold(d.Args[0], "Content-Length") && d.Args[1] == "0" {
+		return nil // usual in answers to preflight requests
+	}
+	rule, err := b.header(strings.TrimSuffix(d.Args[0], ":"), d.Args[1])
+	if err != nil {
+		return err
+	}
+	rule.Always = len(d.Args) == 3
+	b.scope.Add = append(b.scope.Add, rule)
+	b.say("add response header %s%s", shown(rule), map[bool]string{false: " (not to errors)"}[rule.Always])
+	return nil
+}
+
+var secretHeader = regexp.MustCompile(`(?i)auth|cookie|token|key|secret`)
+
+func shown(rule model.HeaderRule) string {
+	if secretHeader.MatchString(rule.Name) {
+		return rule.Name
+	}
+	return rule.Name + ": " + string(rule.Value)
+}
+
+// moreOptions reads the options of the module headers-more, and returns the other arguments.
+func moreOptions(args []string) (options model.HeaderRule, lines []string, err error) {
+	for ; len(args) > 0; args = args[1:] {
+		switch arg := args[0]; {
+		case arg == "-r":
+			options.IfPresent = true
+		case arg == "-a":
+			options.Append = true
+		case arg == "-t" && len(args) > 1:
+			args = args[1:]
+			options.Types = append(options.Types, strings.Fields(strings.ToLower(args[0]))...)
+		case arg == "-s" && len(args) > 1:
+			args = args[1:]
+			for word := range strings.FieldsSeq(args[0]) {
+				status, wrong := parseNumber(word, 100, 599)
+				options.Statuses, err = append(options.Statuses, status), cmp.Or(err, wrong)
+			}
+		case strings.HasPrefix(arg, "-"):
+			err = fmt.Errorf("option %.10q is not valid; write -s STATUSES or -t TYPES", arg)
+		case arg != "":
+			lines = append(lines, arg)
+		}
+	}
+	if len(options.Statuses)+len(options.Types) > many || len(strings.Join(options.Types, "")) > 8*many {
+		err = errors.New("the options are too long; write fewer statuses or types")
+	}
+	return options, lines, err
+}
+
+// headerLine ends the name at a colon or a space, as headers-more does.
+var headerLine = regexp.MustCompile(`(?s)^([^\s:]*)\s*:?\s*(.*)$`)
+
+func (b block) moreHeaders(d directive) error {
+	options, lines, err := moreOptions(d.Args)
+	if err != nil {
+		return err
+	}
+	for _, line := range lines {
+		parts := headerLine.FindStringSubmatch(strings.TrimSpace(line))
+		name, value := parts[1], parts[2]
+		if strings.EqualFold(name, "Content-Length") && value == "0" {
+			continue
+		}
+		if strings.HasPrefix(d.Name, "more_clear") || value == "" {
+			name, value = strings.TrimSuffix(name, "*"), ""
+		}
+		read, wrong := b.header(name, value)
+		rule := options
+		rule.Name, rule.Value, err = parts[1], read.Value, cmp.Or(err, wrong)
+		switch {
+		case strings.Contains(d.Name, "input") && read.Name != "":
+			b.request(&b.scope.Input, rule)
+		case wrong != nil:
+		case value == "":
+			b.scope.Set = append(b.scope.Set, rule)
+			b.say("remove response header %s", rule.Name)
+		default:
+			b.scope.Set = append(b.scope.Set, rule)
+			b.say("set response header %s", shown(rule))
+		}
+	}
+	return err
+}
+
+func (b block) hideHeader(d directive) error {
+	if strings.EqualFold(d.Args[0], "Upgrade") {
+		return harmless("WebSockets need header Upgrade; remove the directive")
+	}
+	rule, err := b.header(d.Args[0], "")
+	if err == nil {
+		b.scope.Hide = append(b.scope.Hide, rule.Name)
+		b.say("hide the backend's header %s", rule.Name)
+	}
+	return err
+}
+
+// passHeader has work only with the headers that nginx hides.
+func (b block) passHeader(d directive) error {
+	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
+		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": $upstream_http_" + strings.ReplaceAll(name, "-", "_")}})
+	}
+	return nil
+}
+
+func (b block) expires(d directive) (err error) {
+	value := strings.Join(d.Args, " ")
+	if !oneVariable.MatchString(value) && !slices.Contains([]string{"off", "epoch", "max"}, value) {
+		if _, err := parseTime(strings.TrimLeft(value, "+-")); err != nil {
+			return err
+		}
+	}
+	if b.scope.Expires, err = b.template(value); err == nil {
+		b.say("cache time: %s", value)
+	}
+	return err
+}
+
+func (b block) defaultType(d directive) error {
+	h, err := model.ParseHeader("Content-Type", d.Args[0])
+	b.scope.ContentType = h.Value
+	return err
+}
+
+func (b block) cookieFlags(d directive) (err error) {
+	if len(d.Args) == 1 {
+		return nil // off
+	}
+	var rule model.CookieRule
+	for _, flag := range d.Args[1:] {
+		flag = strings.ToLower(flag)
+		written, known := map[string]string{
+			"secure": "; Secure", "httponly": "; HttpOnly", "nosecure": "", "nohttponly": "", "nosamesite": "",
+			"samesite=strict": "; SameSite=Strict", "samesite=lax": "; SameSite=Lax", "samesite=none": "; SameSite=None",
+		}[flag]
+		if !known {
+			return fmt.Errorf("%.20q is not a flag; write secure, httponly, or samesite= with strict, lax or none", flag)
+		}
+		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "no"), "=")
+		rule.Remove, rule.Append = append(rule.Remove, name), rule.Append+written
+	}
+	operator, name := cutOperator(d.Args[0])
+	if operator == "" {
+		name = "^" + regexp.QuoteMeta(name) + "$"
+	}
+	if rule.Pattern, err = b.pattern("~*", name); err == nil {
+		b.scope.Cookies = append(b.scope.Cookies, rule)
+		b.say("cookie flags: %s", strings.Join(d.Args, " "))
+	}
+	return err
+}
+
+func (b block) replace(d directive) error {
+	from, err := b.template(d.Args[0])
+	to, wrong := b.template(d.Args[1])
+	if err = cmp.Or(err, wrong); err != nil {
+		return err
+	}
+	const longest = 255 // see lua/headgate/rules/response.lua
+	if len(b.scope.Replace) == model.MaxReplacements || from == "" || len(from) > longest {
+		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes", model.MaxReplacements, longest)
+	}
+	b.scope.Replace, b.Tuning.Replace = append(b.scope.Replace, [2]model.Template{from, to}), true
+	b.say("replace %q in the response body", d.Args[0])
+	return nil
+}
+
+func (b block) replaceTypes(d directive) error {
+	b.scope.ReplaceTypes = append(b.scope.ReplaceTypes, strings.Fields(strings.ToLower(strings.Join(d.Args, " ")))...)
+	return nil
+}

@@ -1,0 +1,113 @@
+package snippet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const maxSkippedRules = 200
+
+var (
+	ruleIDs = regexp.MustCompile(`^([1-9]\d{0,8})(?:-([1-9]\d{0,8}))?$`)
+	// A rule loosens or logs if it has one of the first actions and none of the second.
+	passingRule  = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
+	refusingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
+	chainedRule  = regexp.MustCompile(`["',]\s*chain\b`)
+	engineOption = regexp.MustCompile(`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
+)
+
+// secLines splits ModSecurity's syntax into lines of words in lower case. A chain of rules is one line.
+func secLines(text string) []directive {
+	var list []directive
+	continued, chained := false, false
+	for i, line := range strings.Split(text, "\n") {
+		line, continues := strings.CutSuffix(strings.TrimSpace(line), `\`)
+		words := strings.Fields(strings.ToLower(line))
+		if len(words) == 0 || line[0] == '#' {
+			continue
+		}
+		if continued || chained && words[0] == "secrule" {
+			list[len(list)-1].Args = append(list[len(list)-1].Args, words...)
+		} else {
+			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
+		}
+		continued, chained = continues, continued && chained || chainedRule.MatchString(","+line)
+	}
+	return list
+}
+
+// readModSecurity translates modsecurity-snippet. Its lines do not depend on one another, so only a lost rule that refuses closes.
+func (x *translation) readModSecurity() {
+	if strings.TrimSpace(x.in.ModSecurity) == "" {
+		return
+	}
+	x.src, x.failures = &source{name: ModSecurity}, nil
+	b, said := block{translation: x}, len(x.Rules.Summary)
+	if err := checkText(x.in.ModSecurity); err != nil {
+		x.failures = []failure{{src: x.src, err: err}}
+	} else {
+		for _, d := range secLines(x.in.ModSecurity) {
+			if err := b.secDirective(d); err != nil {
+				b.fail(d, err)
+			}
+		}
+	}
+	x.src.restricts = x.Engine != "off" && x.Engine != "detectiononly" &&
+		slices.ContainsFunc(x.failures, func(f failure) bool { return !errors.As(f.err, new(harmless)) })
+	if x.in.Ignore {
+		x.ignore(source{name: ModSecurity, restricts: x.src.restricts || x.Engine == "on" && x.in.Firewall})
+	} else {
+		if !x.in.Firewall && x.Engine != "off" {
+			x.failures = append(x.failures, failure{src: x.src, err: remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)})
+		}
+		x.report()
+	}
+	if x.in.Ignore || !x.in.Firewall {
+		x.Engine, x.CoreRules, x.Tuning.SkippedRules, x.Rules.Summary = "", false, "", x.Rules.Summary[:said]
+	}
+}
+
+func (b block) secDirective(d directive) error {
+	const ownRules = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
+	name, text := strings.ToLower(d.Name), strings.Join(d.Args, " ")
+	switch value := strings.Trim(text, `"'`); {
+	case name == "secruleengine" && slices.Contains([]string{"on", "off", "detectiononly"}, value):
+		b.Engine = value
+		b.say("rule engine: %s", value)
+	case name == "secruleremovebyid":
+		return b.skipRules(strings.Fields(value))
+	case name == "include" && value == "/etc/nginx/owasp-modsecurity-crs/nginx-modsecurity.conf":
+		b.CoreRules = true
+		b.say("OWASP Core Rule Set: on")
+	case name == "include" && value == "/etc/nginx/modsecurity/modsecurity.conf", name == "secrequestbodyaccess" && value == "on",
+		value == "off" && slices.Contains([]string{"secauditengine", "secresponsebodyaccess", "secstatusengine"}, name):
+	case refusingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
+		return errors.New(ownRules)
+	case engineOption.MatchString(name):
+		return harmless("the gateway's settings of ModSecurity hold for all paths; remove it")
+	case passingRule.MatchString(text):
+		return harmless(ownRules)
+	default:
+		return errors.New(ownRules)
+	}
+	return nil
+}
+
+func (b block) skipRules(words []string) error {
+	for _, word := range words {
+		ids := ruleIDs.FindStringSubmatch(strings.Trim(word, `"',`))
+		if ids == nil {
+			return fmt.Errorf("%.20q is not the ID of a rule; write numbers, or ranges such as 100-199", word)
+		}
+		if strings.Count(b.Tuning.SkippedRules, " ") == maxSkippedRules {
+			return harmless(fmt.Sprintf("there are too many IDs; write at most %d, or ranges", maxSkippedRules))
+		}
+		b.Tuning.SkippedRules += ids[1] + "-" + cmp.Or(ids[2], ids[1]) + " "
+	}
+	b.say("skip rules %s", strings.Join(words, " "))
+	return nil
+}

@@ -1,0 +1,181 @@
+package snippet
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+const day = 24 * time.Hour
+
+var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[smhdwMy]|$) *`)
+
+// parseTime reads a time of nginx, such as "90" or "1h30m".
+func parseTime(text string) (time.Duration, error) {
+	const most = 68 * 365 * day
+	units := map[string]time.Duration{
+		"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": 365 * day,
+	}
+	var total time.Duration
+	for rest := text; timePart.MatchString(rest); {
+		part := timePart.FindStringSubmatch(rest)
+		n, _ := strconv.ParseInt(part[1], 10, 64)
+		if time.Duration(n) > (most-total)/units[part[2]] {
+			break
+		}
+		total += time.Duration(n) * units[part[2]]
+		if rest = rest[len(part[0]):]; rest == "" {
+			return total, nil
+		}
+	}
+	return 0, harmless(fmt.Sprintf("%.20q is not a time; write one such as 30s, 1h or 7d", text))
+}
+
+// forAll wraps a directive that can only be set for all requests of a route.
+func forAll(read reader) reader {
+	return func(b block, d directive) error {
+		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
+		switch {
+		case b.within == "":
+			return read(b, d)
+		case restricts(d) || d.Name == "satisfy":
+			return errors.New(advice)
+		}
+		return harmless(advice)
+	}
+}
+
+// setting hands a value to the parser of an annotation.
+func (b block) setting(d directive, annotation, value, title string) {
+	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC {
+		return
+	}
+	b.Settings = append(b.Settings, Setting{
+		Source: b.src.name, Global: b.src.global, Directive: d.Name, Annotation: annotation, Value: value,
+		Summary: b.line(title + ": " + strings.Join(d.Args, " ")),
+	})
+}
+
+// like makes the kind of a directive that takes the same value as an annotation.
+func like(names, annotation, title string) kind {
+	return kind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", forAll(func(b block, d directive) error {
+		value := strings.Join(d.Args, " ")
+		switch {
+		case strings.HasSuffix(d.Name, "_timeout"):
+			length, err := parseTime(value)
+			if err != nil {
+				return err
+			}
+			value = length.String()
+		case annotation == "proxy-next-upstream" && value != "off":
+			value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
+		case annotation == "proxy-ssl-verify" && value == "off":
+			return nil
+		case annotation == "proxy-ssl-verify" && (!b.in.PeerSecret || value != "on"):
+			return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
+		case annotation == "satisfy" && value != "any" && value != "all":
+			return errors.New("the value is wrong; write any or all")
+		}
+		b.setting(d, annotation, value, title)
+		return nil
+	})}
+}
+
+func (b block) buffers(d directive) error {
+	b.setting(d, "proxy-buffers-number", d.Args[0], "response buffers")
+	if !slices.ContainsFunc(b.Settings, func(s Setting) bool { return s.Annotation == "proxy-buffer-size" }) {
+		b.setting(d, "proxy-buffer-size", d.Args[1], "response buffers")
+	}
+	return nil
+}
+
+func (b block) proxyRedirect(d directive) error {
+	switch {
+	case len(d.Args) == 2 && !strings.HasPrefix(d.Args[0], "~"):
+		b.setting(d, "proxy-redirect-from", d.Args[0], "rewrite redirects of the backend")
+		b.setting(d, "proxy-redirect-to", d.Args[1], "rewrite redirects of the backend")
+	case d.Args[0] != "off":
+		return harmless("only a prefix can be replaced; write proxy_redirect FROM TO")
+	}
+	return nil
+}
+
+func (b block) accessLog(d directive) error {
+	if d.Args[0] != "off" {
+		return harmless("there is one access log; ask the administrator, who sets accessLog in headgate.yaml")
+	}
+	b.scope.NoLog = true
+	b.say("access log: off")
+	return nil
+}
+
+// toggle makes the reader of a directive that is on or off.
+func toggle(title string, set func(block, model.Toggle)) reader {
+	return func(b block, d directive) error {
+		value := map[string]model.Toggle{"on": model.ToggleOn, "off": model.ToggleOff}[strings.ToLower(d.Args[0])]
+		if value == 0 {
+			return harmless("the value is wrong; write on or off")
+		}
+		set(b, value)
+		b.say("%s: %s", title, d.Args[0])
+		return nil
+	}
+}
+
+func (b block) clientTimeout(d directive) error {
+	length, err := parseTime(d.Args[0])
+	if err != nil {
+		return err
+	}
+	into, title := &b.Tuning.BodySeconds, "request body time-out"
+	if d.Name == "send_timeout" {
+		into, title = &b.Tuning.SendSeconds, "send time-out"
+	}
+	*into = uint32(min(max(length, time.Second), day) / time.Second)
+	b.say("%s: %ds", title, *into)
+	return nil
+}
+
+func (b block) gzipLevel(d directive) error {
+	n, err := parseNumber(d.Args[0], 1, 9)
+	if err == nil {
+		b.Tuning.GzipLevel = uint32(n)
+		b.say("compression level: %d", n)
+	}
+	return err
+}
+
+func (b block) gzipMinLength(d directive) error {
+	digits, kib := strings.CutSuffix(strings.ToLower(d.Args[0]), "k")
+	n, err := parseNumber(digits, 0, maxCount)
+	if kib {
+		n <<= 10
+	}
+	if err == nil {
+		b.Tuning.GzipMinBytes = uint32(max(n, 1))
+		b.say("smallest compressed response: %d bytes", n)
+	}
+	return err
+}
+
+func (b block) gzipWords(d directive) (err error) {
+	into, words, title := &b.Tuning.GzipTypes, model.GzipTypeWords(), "compressed types"
+	if d.Name == "gzip_proxied" {
+		into, words, title = &b.Tuning.GzipProxied, model.GzipProxiedWords(), "compression for proxies"
+	}
+	for _, arg := range d.Args {
+		if at := slices.Index(words, strings.ToLower(arg)); at >= 0 {
+			*into |= 1 << at
+		} else {
+			err = harmless(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
+		}
+	}
+	b.say("%s: %s", title, strings.Join(into.Of(words), " "))
+	return err
+}

@@ -1,0 +1,135 @@
+package snippet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+const maxTables = 32
+
+// useTable translates a map or geo at its first use, so that a route carries only those that it needs.
+func (x *translation) useTable(name string) error {
+	if err, done := x.tableErrors[name]; done {
+		return err
+	}
+	if len(x.tableErrors) == maxTables {
+		return fmt.Errorf("too many tables are used; write at most %d", maxTables)
+	}
+	x.tableErrors[name] = errors.New("it depends on itself; write another variable")
+	d, table, read := x.tables[name], &model.Table{}, x.readMap
+	if d.Name == "geo" {
+		read = readGeo
+	}
+	if err := read(d, table); err != nil {
+		x.tableErrors[name] = fmt.Errorf("%s $%.40s: %w", d.Name, name, cmp.Or(errors.Unwrap(err), err))
+		return x.tableErrors[name]
+	}
+	if x.program.Tables == nil {
+		x.program.Tables = map[string]*model.Table{}
+	}
+	x.program.Tables[name], x.tableErrors[name] = table, nil
+	return nil
+}
+
+func wrongRow(row directive) error {
+	return fmt.Errorf("its line %d is not supported; write a key and a value", row.Line)
+}
+
+func (x *translation) readMap(d directive, t *model.Table) (err error) {
+	if len(d.Args) != 2 {
+		return errors.New("its arguments are wrong; write map VALUE $name { … }")
+	}
+	if t.Key, err = x.template(d.Args[0]); err != nil {
+		return err
+	}
+	t.Exact = map[string]model.Template{}
+	for _, row := range mapRows(d.Block) {
+		if len(row.Args) != 1 || row.HasBlock || row.Name == "include" {
+			return wrongRow(row)
+		}
+		value, err := x.template(row.Args[0])
+		if err != nil {
+			return err
+		}
+		switch operator, text := cutOperator(row.Name); {
+		case row.Name == "default":
+			t.Default = value
+		case operator == "":
+			t.Exact[model.Lower(strings.TrimPrefix(text, `\`))] = value
+		default:
+			if text, err = x.pattern(operator, text); err != nil {
+				return err
+			}
+			t.Patterns = append(t.Patterns, model.TablePattern{Pattern: text, Value: value})
+		}
+	}
+	return nil
+}
+
+func cutOperator(word string) (operator, rest string) {
+	for _, operator := range []string{"~*", "~"} {
+		if rest, ok := strings.CutPrefix(word, operator); ok {
+			return operator, rest
+		}
+	}
+	return "", word
+}
+
+// mapRows writes the wildcards of "hostnames" as regular expressions, in the order in which nginx tries them.
+func mapRows(rows []directive) []directive {
+	var leading, trailing, rest []directive
+	hostnames := false
+	for _, row := range rows {
+		switch key := row.Name; {
+		case key == "hostnames" && row.Args == nil:
+			hostnames = true
+		case hostnames && strings.HasPrefix(key, "*."):
+			row.Name = `~*(?:.\.)` + regexp.QuoteMeta(key[2:]) + "$"
+			leading = append(leading, row)
+		case hostnames && strings.HasPrefix(key, "."):
+			row.Name = `~*(?:^|\.)` + regexp.QuoteMeta(key[1:]) + "$"
+			leading = append(leading, row)
+		case hostnames && strings.HasSuffix(key, ".*") && key[0] != '~':
+			row.Name = "~*^" + regexp.QuoteMeta(key[:len(key)-1])
+			trailing = append(trailing, row)
+		default:
+			rest = append(rest, row)
+		}
+	}
+	longest := func(a, b directive) int { return cmp.Compare(len(b.Name), len(a.Name)) }
+	slices.SortStableFunc(leading, longest)
+	slices.SortStableFunc(trailing, longest)
+	return slices.Concat(leading, trailing, rest)
+}
+
+func readGeo(d directive, t *model.Table) error {
+	if len(d.Args) > 1 && d.Args[0] != "$remote_addr" {
+		return errors.New("only the client's address can be looked up; write geo $name { … }")
+	}
+	for _, row := range d.Block {
+		if len(row.Args) != 1 || strings.Contains(row.Args[0], "$") {
+			return wrongRow(row)
+		}
+		if row.Name == "default" {
+			t.Default = model.Template(row.Args[0])
+			continue
+		}
+		rule, err := addressRule(row.Name, row.Args[0])
+		if err != nil {
+			return err
+		}
+		t.Networks = append(t.Networks, rule)
+	}
+	// The smallest network first, and of equal ones the last.
+	slices.Reverse(t.Networks)
+	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
+		return cmp.Or(cmp.Compare(b.First, a.First), cmp.Compare(a.Last, b.Last))
+	})
+	return nil
+}

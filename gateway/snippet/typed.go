@@ -1,0 +1,158 @@
+package snippet
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// TypedPrefix begins the names of the typed annotations.
+const TypedPrefix = "headgate.io/"
+
+// Annotation is a typed way to say what snippets often say. Each line of its value becomes directives; no text is parsed twice.
+type Annotation struct {
+	Name, Values, Doc, Example string
+	level                      level
+	guards                     bool
+	// line matches one line; build gets its groups.
+	line  *regexp.Regexp
+	build func(groups []string) []directive
+}
+
+var (
+	anyLine      = regexp.MustCompile(`^(.+)$`)
+	oneWord      = regexp.MustCompile(`^(\w+)$`)
+	nameAndValue = regexp.MustCompile(`^(\w[\w-]*):\s*(.+)$`)
+	headerList   = regexp.MustCompile(`^((?:\w[\w-]*\*?[, ]*)+)$`)
+	methodList   = regexp.MustCompile(`^((?:[A-Z]{3,20}(?:[, ]+|$))+)$`)
+	pathList     = regexp.MustCompile(`^((?:/[^\s,*?%]*[, ]*)+)$`)
+	redirectLine = regexp.MustCompile(`^(\S+)\s+(\S+)\s+(30[12378])$`)
+	rewriteLine  = regexp.MustCompile(`^(\S+)\s+(/\S*)$`)
+	responseLine = regexp.MustCompile(`^(/\S*)\s+([245]\d\d)\s+(\S+/\S+)\s+(.+)$`)
+	replaceLine  = regexp.MustCompile(`^(.+?) => ?(.*)$`)
+)
+
+func one(name string, args ...string) []directive { return []directive{{Name: name, Args: args}} }
+
+func listed(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+func when(variable, operator, operand string, then []directive) []directive {
+	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
+}
+
+// withGroups and withList make a directive whose arguments are the groups of the line, or the words of its list.
+func withGroups(name string, more ...string) func([]string) []directive {
+	return func(g []string) []directive { return one(name, slices.Concat(g, more)...) }
+}
+
+func withList(name string, first ...string) func([]string) []directive {
+	return func(g []string) []directive { return one(name, slices.Concat(first, listed(g[0]))...) }
+}
+
+// Typed lists the annotations, without their prefix, in the order in which they apply.
+func Typed() []Annotation {
+	const headers, names = "one `Name: value` per line; values may contain variables", "header names; `*` at the end matches any rest"
+	return []Annotation{
+		{"allow-methods", "methods", "Other methods get 405. GET includes HEAD.", "GET, POST", inServer, true, methodList, allowMethods},
+		{"deny-paths", "paths", "These paths and all below them get 403, in any case and encoding.", "/metrics, /admin", inServer, true, pathList, denyPaths},
+		{"deny-user-agents", "one regular expression per line", "A User-Agent that matches, in any case, gets 403.", "bot|crawler", inServer, true, anyLine,
+			func(g []string) []directive { return when("$http_user_agent", "~*", g[0], one("return", "403")) }},
+		{"require-headers", "one `Name: value` per line", "Requests that lack one of them get 403.", "X-Edge-Key: k-100", inServer, true, nameAndValue,
+			func(g []string) []directive {
+				return when("$http_"+strings.ReplaceAll(g[0], "-", "_"), "!~", "^"+regexp.QuoteMeta(g[1])+"$", one("return", "403"))
+			}},
+		{"respond", "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", "Fixed answers. They need no authentication.", `/robots.txt 200 text/plain Disallow: /\n`,
+			inPaths, false, responseLine, func(g []string) []directive {
+				return when("$uri", "=", g[0], append(one("more_set_headers", "Content-Type: "+g[2]), one("return", g[1], strings.ReplaceAll(g[3], `\n`, "\n"))...))
+			}},
+		{"redirects", "one `REGEX TARGET STATUS` per line", "Redirects paths that match. The query is kept unless the target ends in `?`.", "^/old/(.*) /new/$1 308",
+			inPaths, false, redirectLine, withGroups("rewrite")},
+		{"rewrites", "one `REGEX PATH` per line", "The first line that matches gives the path for the backend, instead of rewrite-target.", "^/api/(.*) /$1",
+			inPaths, false, rewriteLine, withGroups("rewrite", "break")},
+		{"remove-request-headers", names, "Removes headers that the client sent.", "X-Internal-*", inPaths, true, headerList, withList("more_clear_input_headers")},
+		{"request-headers", headers, "Sets headers for the backend.", "X-Tenant: north", inPaths, false, nameAndValue, withGroups("proxy_set_header")},
+		{"remove-response-headers", names, "Removes headers from every response.", "X-Powered-By", inServer, false, headerList, withList("more_clear_headers")},
+		{"response-headers", headers, "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.", "X-Frame-Options: DENY",
+			inServer, false, nameAndValue, func(g []string) []directive { return one("more_set_headers", g[0]+": "+g[1]) }},
+		{"cache-time", "a time, max or epoch", "Sets Cache-Control and Expires, except on errors.", "7d", inPaths, false, oneWord, withGroups("expires")},
+		{"cookie-flags", "secure, httponly, samesite=strict, lax or none", "Sets attributes of all cookies of the backend.", "secure, samesite=lax",
+			inPaths, false, anyLine, withList("proxy_cookie_flags", "~")},
+		{"gzip", "media types, `*`, or off", "Compresses responses of these types and HTML.", "application/json, text/css", inPaths, false, anyLine, gzipTypes},
+		{"replace-body", "one `TEXT => REPLACEMENT` per line", "Replaces each occurrence in HTML. The backend is asked not to compress.", `href="/ => href="/shop/`,
+			inPaths, false, replaceLine, func(g []string) []directive {
+				return slices.Concat(one("sub_filter", g...), one("sub_filter_once", "off"), one("proxy_set_header", "Accept-Encoding", ""))
+			}},
+		{"client-body-timeout", "a time, up to 1d", "How long a client may pause while it sends a body.", "5m", inPaths, false, oneWord, withGroups("client_body_timeout")},
+		{"client-send-timeout", "a time, up to 1d", "How long a client may pause while it reads a response.", "5m", inPaths, false, oneWord, withGroups("send_timeout")},
+	}
+}
+
+func allowMethods(g []string) []directive {
+	methods, _ := parseMethods(listed(g[0])) // methodList has checked them
+	refusal := append(one("more_set_headers", "Allow: "+strings.Join(methods, ", ")), one("return", "405")...)
+	return when("$request_method", "!~", "^("+strings.Join(methods, "|")+")$", refusal)
+}
+
+func denyPaths(g []string) []directive {
+	paths := listed(g[0])
+	for i, p := range paths {
+		paths[i] = regexp.QuoteMeta(strings.TrimRight(p, "/"))
+	}
+	return when("$uri", "~*", "^("+strings.Join(paths, "|")+")([/;]|$)", one("return", "403"))
+}
+
+func gzipTypes(g []string) []directive {
+	if g[0] == "off" {
+		return one("gzip", "off")
+	}
+	return slices.Concat(one("gzip", "on"), one("gzip_vary", "on"), one("gzip_types", listed(g[0])...))
+}
+
+func typedSources(in Ingress) []source {
+	some := false
+	for name := range in.Annotations {
+		some = some || strings.HasPrefix(name, TypedPrefix)
+	}
+	if !some {
+		return nil
+	}
+	var sources []source
+	for _, a := range Typed() {
+		if value, set := in.Annotations[TypedPrefix+a.Name]; set {
+			s := source{name: TypedPrefix + a.Name, typed: true, level: a.level, restricts: a.guards}
+			s.list, s.err = a.directives(value, in)
+			sources = append(sources, s)
+		}
+	}
+	return sources
+}
+
+func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
+	if err := checkText(value); err != nil {
+		return nil, err
+	}
+	if a.line == methodList {
+		value = strings.Join(strings.Fields(value), " ")
+	}
+	var list []directive
+	for i, line := range strings.Split(value, "\n") {
+		groups := a.line.FindStringSubmatch(strings.TrimSpace(line))
+		switch {
+		case strings.TrimSpace(line) == "":
+			continue
+		case i >= many:
+			return nil, fmt.Errorf("there are too many lines; write at most %d", many)
+		case groups == nil:
+			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
+		case a.Name == "response-headers" && in.Ignore && !slices.ContainsFunc(in.AllowedHeaders, func(name string) bool { return strings.EqualFold(name, groups[1]) }):
+			return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", groups[1])
+		}
+		list = append(list, a.build(groups[1:])...)
+	}
+	if list == nil && a.guards {
+		return nil, errors.New("the value is empty; write " + a.Values + ", or remove the annotation")
+	}
+	return list, nil
+}

@@ -1,0 +1,175 @@
+package snippet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+const maxVariablesInValue = 32
+
+var (
+	variable    = regexp.MustCompile(`\$([1-9]|\{\w+\}|\w*)`)
+	oneVariable = regexp.MustCompile(`^\$[A-Za-z_]\w{0,127}$`)
+	namedGroup  = regexp.MustCompile(`\(\?P?[<'](\w+)[>']`)
+	// builtIn adds to model.TemplateVariables.
+	builtIn = regexp.MustCompile(`^([1-9]|(http|cookie|arg|sent_http|upstream_http|upstream_cookie)_\w{1,128}|` +
+		`auth_cookie|binary_remote_addr|connection_upgrade|content_(length|type)|document_uri|hostname|https|location_path|msec|` +
+		`pass_(server_)?port|proxy_(add_x_forwarded_for|protocol_addr|upstream_name)|realip_remote_addr|remote_port|request(_length|_time)?|` +
+		`server_(addr|protocol)|ssl_(cipher|client_escaped_cert|protocol|server_name)|status|the_real_ip|time_(iso8601|local)|` +
+		`upstream_(addr|status|cache_status|(connect|header|response)_time))$`)
+	// shadowable are built in, but nothing outside the snippet depends on them; $args is written through.
+	shadowable = regexp.MustCompile(`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
+	// steering are variables by which ingress-nginx is told what to do.
+	steering = regexp.MustCompile(`^(proxy_(alternative_upstream_name|host)|limit_rate|(force_(no_)?)?ssl_redirect)$`)
+)
+
+// definitions are the names that directives can refer to, wherever they stand.
+type definitions struct {
+	kinds         map[string]kind
+	declared      map[string]bool
+	named         map[string]bool // locations
+	tables, zones map[string]directive
+	// tableErrors has an entry for each table that was read.
+	tableErrors map[string]error
+}
+
+func newDefinitions() definitions {
+	return definitions{kindsByName(), map[string]bool{}, map[string]bool{}, map[string]directive{}, map[string]directive{}, map[string]error{}}
+}
+
+func variableName(written string) string { return strings.ToLower(strings.Trim(written, "${}")) }
+
+func isBuiltIn(name string) bool {
+	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
+}
+
+// declare notes definitions. The first of a name counts, so the administrator's cannot be replaced.
+func (x *definitions) declare(list []directive) {
+	first := func(into map[string]directive, name string, d directive) {
+		if _, taken := into[name]; !taken {
+			into[name] = d
+		}
+	}
+	for _, d := range list {
+		for _, group := range namedGroup.FindAllStringSubmatch(d.Name+strings.Join(d.Args, " "), -1) {
+			x.declared[variableName(group[1])] = true
+		}
+		if len(d.Args) == 0 {
+			continue
+		}
+		switch d.Name {
+		case "set", "set_escape_uri", "auth_request_set":
+			x.declared[variableName(d.Args[0])] = true
+		case "map", "geo":
+			first(x.tables, variableName(d.Args[len(d.Args)-1]), d)
+		case "limit_req_zone", "limit_conn_zone":
+			name, _, _ := strings.Cut(option(d.Args, "zone"), ":")
+			first(x.zones, name, d)
+		case "location":
+			x.named[d.Args[0]] = true
+		}
+		x.declare(d.Block)
+	}
+}
+
+// option returns the value of name=value among arguments.
+func option(args []string, name string) string {
+	for _, arg := range args {
+		if value, ok := strings.CutPrefix(arg, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+func (x *translation) settable(written string) (string, error) {
+	name := variableName(written)
+	if !oneVariable.MatchString(written) {
+		return "", errors.New("the first argument is not a variable; write $name")
+	}
+	if _, derived := x.tables[name]; derived || steering.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
+		return "", fmt.Errorf("$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
+	}
+	return name, nil
+}
+
+// template reads a value with variables.
+func (x *translation) template(text string) (model.Template, error) {
+	if strings.Count(text, "$") > maxVariablesInValue {
+		return "", fmt.Errorf("a value has too many variables; write at most %d", maxVariablesInValue)
+	}
+	var err error
+	out := variable.ReplaceAllStringFunc(text, func(written string) string {
+		name := variableName(written)
+		err = cmp.Or(err, x.use(name))
+		return "${" + name + "}"
+	})
+	if err != nil {
+		return "", err
+	}
+	return model.Template(out), nil
+}
+
+func (x *translation) use(name string) error {
+	_, derived := x.tables[name]
+	switch {
+	case name == "":
+		return errors.New(`a "$" has no name behind it; remove it`)
+	case isBuiltIn(name) && (!derived || !shadowable.MatchString(name)):
+	case derived:
+		return x.useTable(name)
+	case !x.declared[name]:
+		return fmt.Errorf("variable $%.40s is not known; give it a value with set, or have the administrator define it in globalSnippets.http", name)
+	case !slices.Contains(x.program.Variables, name):
+		x.program.Variables = append(x.program.Variables, name)
+	}
+	return nil
+}
+
+// pattern notes a regular expression for the proxy to check. operator is "~" or "~*".
+func (x *translation) pattern(operator, text string) (string, error) {
+	if x.patterns++; x.patterns > maxPatterns || len(text) > model.MaxTemplateBytes {
+		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes", maxPatterns, model.MaxTemplateBytes)
+	}
+	for _, group := range namedGroup.FindAllStringSubmatch(text, -1) {
+		if _, err := x.settable("$" + group[1]); err != nil {
+			return "", err
+		}
+	}
+	if operator == "~*" || text == "" {
+		text = "(?i)" + text
+	}
+	x.Patterns[text] = x.src.name
+	if x.src.global {
+		x.Patterns[text] = ""
+	}
+	return text, nil
+}
+
+var authHeader = regexp.MustCompile(`\$\{upstream_http_(\w+)\}`)
+
+func (b block) fromAuth(d directive) error {
+	name, err := b.settable(d.Args[0])
+	if err != nil {
+		return err
+	}
+	value, err := b.template(d.Args[1])
+	if err != nil {
+		return err
+	}
+	for _, header := range authHeader.FindAllStringSubmatch(string(value), -1) {
+		b.AuthHeaders = append(b.AuthHeaders, header[1])
+	}
+	if b.program.FromAuth == nil {
+		b.program.FromAuth = map[string]model.Template{}
+	}
+	b.program.FromAuth[name] = value
+	b.say("set $%s from the answer of auth-url", name)
+	return nil
+}
