@@ -171,7 +171,7 @@ func All() []Annotation {
 		useRegex(),
 		whitelist(),
 	}
-	all = slices.Concat(all, aliasFamily(), corsFamily(), errorPageFamily(), headerFamily(), obsoleteFamily(), redirectFamily())
+	all = slices.Concat(all, aliasFamily(), corsFamily(), errorPageFamily(), headerFamily(), obsoleteFamily(), redirectFamily(), snippetFamily())
 	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
@@ -278,6 +278,8 @@ type Reader struct {
 	// elsewhere are annotations of ours that belong on another object, with their prefix.
 	elsewhere map[string]struct{}
 	preset    preset
+	// typed knows the names of ours that belong on an Ingress; nil for other objects.
+	typed *Reader
 }
 
 // NewReader makes a Reader of All; "" means DefaultPrefix. It is safe for concurrent use.
@@ -287,6 +289,7 @@ func NewReader(prefix string) *Reader {
 	}
 	r := newReader(prefix, All())
 	r.without = "the Ingress is served without it"
+	r.typed = newTypedReader(r.without)
 	for _, k := range notYet() {
 		r.later[k.name] = k
 	}
@@ -326,6 +329,8 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			if _, misplaced := r.elsewhere[full]; misplaced {
 				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf(
 					"annotation %s does nothing on an Ingress; write it on the Service of the paths", full)})
+			} else {
+				faults = append(faults, r.unknownTyped(full)...)
 			}
 			continue
 		}

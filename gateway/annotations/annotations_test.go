@@ -88,7 +88,6 @@ func TestRead(t *testing.T) {
 func TestFaults(t *testing.T) {
 	values, faults := annotations.NewReader("edge.example").Read(map[string]string{
 		"edge.example/use-regex":                   "yes",
-		"edge.example/stream-snippet":              "http://x",
 		"edge.example/rewrite_target":              "/",
 		"edge.example/USE-REGEX":                   "true",
 		"edge.example/":                            "",
@@ -107,7 +106,6 @@ func TestFaults(t *testing.T) {
 	}
 	want := map[string]annotations.FaultKind{
 		"edge.example/use-regex": annotations.Invalid, "edge.example/ssl-redirect": annotations.Defaulted,
-		"edge.example/stream-snippet": annotations.Unsupported,
 		"edge.example/rewrite_target": annotations.Unknown, "edge.example/USE-REGEX": annotations.Unknown,
 		"edge.example/": annotations.Unknown, "edge.example/" + strings.Repeat("x", 500): annotations.Unknown,
 	}

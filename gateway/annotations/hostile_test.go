@@ -64,6 +64,7 @@ func grammars() map[string]string {
 		"auth-proxy-set-headers": spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`), "auth-realm": spaced(`\PC*|.*\p{Cf}.*`), "auth-request-redirect": spaced(withVariables),
 		"auth-response-headers": `[\w,\s\pZ-]*`, "auth-secret": spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`), "auth-secret-type": `auth-file|auth-map`,
 		"auth-signin": spaced(`(/|https?://)[!-~]*`), "auth-signin-redirect-param": `[\w.~-]+`, "auth-type": `basic|digest`,
+		"configuration-snippet": anyList, "server-snippet": anyList, "modsecurity-snippet": anyList, "stream-snippet": anyList, // see snippet.FuzzTranslate
 		"auth-snippet": spaced(`(proxy_set_header [\w-]+ [$\w]+; *|#.*)*`), "auth-url": spaced(`https?://[a-z0-9.-]+(:[0-9]+)?` + aTarget),
 		"enable-global-auth": aBoolean, "satisfy": `all|any`, "limit-allowlist": networks, "limit-whitelist": networks, "limit-burst-multiplier": aNumber,
 		"limit-connections": aNumber, "limit-rate": aNumber, "limit-rate-after": aNumber, "limit-rpm": aNumber, "limit-rps": aNumber,

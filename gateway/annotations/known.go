@@ -21,10 +21,6 @@ const (
 // sorted by name. An annotation that gets served moves from here to All.
 func notYet() []later {
 	return []later{
-		{"configuration-snippet", Critical, ServeWithout, snippets},
-		{"modsecurity-snippet", Critical, ServeWithout, snippets},
-		{"server-snippet", Critical, ServeWithout, snippets},
-		{"stream-snippet", Critical, ServeWithout, snippets},
 	}
 }
 

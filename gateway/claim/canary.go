@@ -9,4 +9,6 @@ type Canary struct {
 	IgnoreSessions bool
 	// Guarded is set if the object asks for access control, which only the main path can have.
 	Guarded bool
+	// Restricted is set if a snippet asks for it. The canary then gets no requests of a path that is open to all.
+	Restricted bool
 }

@@ -42,6 +42,8 @@ type Claim struct {
 	Clients *model.Clients
 	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
 	Guards string
+	// Patterns are the regular expressions of Filters.Rules.
+	Patterns []Pattern
 
 	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths answer 503.
 	Invalid string

@@ -84,6 +84,8 @@ type Filters struct {
 	Firewall *model.Firewall
 	// Mirror is nil if requests are not copied.
 	Mirror *Mirror
+	// Rules is nil without snippets.
+	Rules *Rules
 	// Steps are those that depend on no other object.
 	Steps []model.Step
 	// Bytes is an upper bound of what all steps add to a route in the memory of the proxy.

@@ -76,6 +76,8 @@ type PeerTLS struct {
 	ServerName      bool
 	Protocols       []string
 	Ciphers         string // passed model.ParseCiphers; "": not set
+	// WithoutSecret makes the rest count even so. NameOfHost replaces Name with the host of each rule.
+	WithoutSecret, NameOfHost bool
 }
 
 // Subset is the size of the groups of peers that a hash selects, or 0 without HashSubset.

@@ -135,6 +135,11 @@ func (h *hostBuild) addCanaries(main *candidate, r *model.Route) string {
 }
 
 func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (model.Canary, bool) {
+	if c.version.Canary.Restricted && main.version.Guards == "" && main.entry.clients == nil {
+		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
+			"a canary cannot restrict access, and %s does not; move the snippet or annotation there; until then the canary gets no requests", main.version.Key())))
+		return model.Canary{}, false
+	}
 	service, port := h.canaryService(c)
 	if service == nil {
 		return model.Canary{}, false

@@ -24,6 +24,10 @@ func (h *hostBuild) addFirewall(c *candidate, r *model.Route) string {
 		field := c.version.Object.Setting(claim.SettingFirewall).Field
 		why := "the gateway's nginx lacks " + missing
 		message := why + "; have the administrator install that and restart headgate; until then the paths "
+		if asked.Block && !o.Required {
+			h.problems = append(h.problems, c.version.Problem(field, problem.PackageMissing, message+"answer 503 (SecRuleEngine On)"))
+			return why
+		}
 		if o.Required {
 			h.problems = append(h.problems, c.version.Problem(field, problem.PackageMissing, message+"answer 503 (modsecurity.required)"))
 			return why

@@ -157,7 +157,13 @@ var errNoSecret = errors.New("there is no such Secret")
 func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) string {
 	t := c.path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
-	if t == nil || t.Secret == "" || !speaksTLS {
+	if t == nil || t.Secret == "" && !t.WithoutSecret || !speaksTLS {
+		return ""
+	}
+	if t.Secret == "" {
+		unverified := *t
+		unverified.Verify = false
+		r.Profile.Identity = h.identity(&unverified, &peerSecret{}, ref).ID
 		return ""
 	}
 	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: t.Secret}
@@ -210,6 +216,8 @@ func (h *hostBuild) identity(t *claim.PeerTLS, secret *peerSecret, ref upstreamR
 	switch {
 	case !t.Verify && !t.ServerName:
 		i.Name = "" // nobody would look at it
+	case t.NameOfHost:
+		i.Name = h.name
 	case i.Name == "":
 		// The name of the pool, which nginx would take, stands in nobody's certificate. A Service whose name is no
 		// label of DNS, as only manifests have it, keeps that one.

@@ -21,7 +21,7 @@ func (b *Builder) regexProblems(v *version) []problem.Problem {
 	if v.Canary != nil {
 		return b.canaryPatternProblems(v)
 	}
-	var problems []problem.Problem
+	problems := b.rulePatternProblems(v)
 	for i := range v.Hosts {
 		for j := range v.Hosts[i].Paths {
 			p := &v.Hosts[i].Paths[j]

@@ -46,6 +46,9 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 		return r
 	}
 	ref, cookie, why := h.resolveOrStandby(c)
+	if why != "" && closed == "" && h.answerWithoutBackend(c, r) {
+		return r
+	}
 	share := h.backendShare(ref)
 	if why == "" && !c.onStandby {
 		r.Source.Port = share.port

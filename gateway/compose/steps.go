@@ -10,6 +10,7 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		// Answers and headers.
 		(*hostBuild).responseHeaders,
 		(*hostBuild).errorPages,
+		(*hostBuild).addRules,
 
 		// Limits and authentication.
 		(*hostBuild).clientLimitsStep,

@@ -23,6 +23,9 @@ func newVersion(c *claim.Claim) *version {
 		}
 		return v
 	}
+	for _, pattern := range c.Patterns {
+		v.patterns = append(v.patterns, pattern.Text)
+	}
 	for i := range c.Hosts {
 		for j := range c.Hosts[i].Paths {
 			switch p := &c.Hosts[i].Paths[j]; {
@@ -101,6 +104,9 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		e.served, e.closed = b.stillClosing(e.parsed), e.parsed.Invalid
 	default:
 		e.served, e.closed = e.parsed, e.parsed.Invalid
+	}
+	if e.closed == "" {
+		e.closed = b.rulesHeldBack(e.served)
 	}
 	for i := range problems {
 		if p := &problems[i]; !p.Warning || p.Reason != problem.InvalidAnnotation {

@@ -11,11 +11,11 @@ func (in *parser) asCanary(reader *annotations.Reader) (complete func()) {
 	}
 	trimmed := *in.src
 	trimmed.Annotations, trimmed.Spec.TLS = counting, nil
-	in.src = &trimmed
+	in.src, in.isCanary = &trimmed, true
 	return func() {
 		const fixedBytes = 1024 // names of the upstream, the object and the cookies
 		in.Canary = in.values.Canary.Claim()
-		in.Canary.Guarded = guarded
+		in.Canary.Guarded, in.Canary.Restricted = guarded, in.restrictsBySnippet()
 		in.filters.Bytes += fixedBytes + 2*(len(in.Canary.Value)+len(in.Canary.Pattern))
 	}
 }

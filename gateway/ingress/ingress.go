@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/snippet"
 )
 
 // Kind is the kind of the objects of this source.
@@ -39,6 +40,11 @@ type Source struct {
 	NoAuthLocations []string
 	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
 	LimitRateStatus, LimitInFlightStatus int
+	// IgnoreSnippets turns the translation of snippet annotations off. Typed annotations can then set only TypedResponseHeaders.
+	IgnoreSnippets       bool
+	TypedResponseHeaders []string
+	// GlobalSnippets apply to every Ingress.
+	GlobalSnippets snippet.Global
 }
 
 // Kind implements claim.Source.
@@ -51,6 +57,7 @@ func (s Source) NewReader() claim.Reader {
 		globalAuth = nil // closes the paths; the configuration has checked it before
 	}
 	return &reader{
+		snippets:    snippet.NewTranslator(s.GlobalSnippets),
 		globalAuth:  globalAuth,
 		Source:      s,
 		annotations: annotations.NewReader(s.AnnotationPrefix).WithDefaults(s.AnnotationDefaults),
@@ -63,6 +70,7 @@ func (s Source) NewReader() claim.Reader {
 type reader struct {
 	Source
 	annotations *annotations.Reader
+	snippets    *snippet.Translator
 	last        *snapshot.Snapshot
 	classes     classes
 	globalAuth  *claim.ExternalAuth

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/snippet"
 )
 
 // parser turns one version of an Ingress into a claim.
@@ -23,6 +24,9 @@ type parser struct {
 	settings *claim.Settings
 	// perhapsRegex is set if the annotation that says whether paths are regular expressions is invalid.
 	perhapsRegex bool
+	isCanary     bool
+	// snippets is nil if there are none.
+	snippets *snippet.Result
 	// aliases are those of all hosts.
 	aliases map[model.HostName]bool
 }
@@ -31,6 +35,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	in := parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
 	completeCanary := in.asCanary(r.annotations)
 	in.readAnnotations(r.annotations)
+	in.translateSnippets()
 	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive
 	in.filters, in.settings = r.filters(&in.values), &settings
 	in.readSteps()

@@ -17,4 +17,6 @@ func (in *parser) readSteps() {
 	in.readFirewall()
 	in.readMirror()
 	in.readTracing()
+
+	in.addRules()
 }

@@ -36,6 +36,9 @@ func encodeExternalAuth(j *jsonWriter, e *model.ExternalAuth) {
 		j.array(len(pair), func(k int) { j.text(pair[k]) })
 	})
 	j.field("copied").array(len(e.ResponseHeaders), func(i int) { j.text(e.ResponseHeaders[i]) })
+	if len(e.KeptHeaders) > 0 {
+		j.field("kept").array(len(e.KeptHeaders), func(i int) { j.text(e.KeptHeaders[i]) })
+	}
 	j.nonEmpty("signIn", string(e.SignIn))
 	j.field("alwaysCookie").bool(e.AlwaysSetCookie)
 	if k := e.Keepalive; k.Connections > 0 {
@@ -71,6 +74,7 @@ func describeExternalAuth(e fields) settingList {
 	w = w.add("auth-method", read[string](e, "method"), "GET")
 	w = w.secret("headers for auth-url", redactedPrefix+Hash(e["headers"])) // they may hold a token
 	w = w.add("auth-response-headers", strings.Join(read[[]string](e, "copied"), ", "), "")
+	w = w.derived("headers for auth_request_set", strings.Join(read[[]string](e, "kept"), ", "))
 	w = w.add("auth-signin", read[string](e, "signIn"), "")
 	w = w.add("auth-always-set-cookie", either(e, "alwaysCookie", "true", "false"), "false")
 	keepalive := read[[]int64](e, "keepalive")

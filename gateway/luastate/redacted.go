@@ -52,6 +52,8 @@ func redactedBody(o *Object) []byte {
 	switch {
 	case strings.HasPrefix(o.Pointer, "upstream/"):
 		return redactedCookie(o.Body)
+	case strings.HasPrefix(o.Pointer, "host/"):
+		return redactedPrograms(o.Body)
 	case strings.HasPrefix(o.Pointer, usersPointer):
 		return usersBody(redactedPrefix + Hash(o.Body))
 	case !strings.HasPrefix(o.Pointer, "cert/"):

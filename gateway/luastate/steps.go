@@ -33,6 +33,7 @@ func stepCodecs() []stepCodec {
 		codecOf(encodeResponseHeaders, describeResponseHeaders),
 		codecOf(encodeResponseRewrite, describeResponseRewrite),
 		codecOf(encodeErrorPages, describeErrorPages),
+		codecOf(encodeRules, describeRules),
 
 		// Limits and authentication.
 		codecOf(encodeClientLimits, describeClientLimits),

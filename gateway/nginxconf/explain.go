@@ -93,7 +93,8 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 		w.block(func() { w.lines(bodyCap(c.settings.DefaultProfile.BodyClass), peer) }, "location /")
 		for _, p := range c.profiles {
 			w.block(func() {
-				if p.PeerHost {
+				if p.PeerHost || p.Tuning.Headers {
+					c.headerDefaults(w, p)
 					requestHeaders(w, c.peerHeadersOf(p))
 				}
 				if p.Steps {

@@ -35,6 +35,11 @@ func (c conf) peerHeadersOf(p profile) []header {
 	if p.PeerHost {
 		headers[0].value = literal("$headgate_peer_host")
 	}
+	for i, h := range headers {
+		if variable := p.headerVariable(h); variable != nil {
+			headers[i].value = variable
+		}
+	}
 	return headers
 }
 

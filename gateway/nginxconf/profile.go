@@ -132,6 +132,7 @@ func (c conf) profile(w *writer, p profile) {
 		c.stepPhases(w, p)
 		c.fullDisk(w, p)
 		c.inspect(w, p)
+		c.tuning(w, p)
 		c.directives(w, p)
 	}, "location", literal("@"+p.Name()))
 }
@@ -287,7 +288,7 @@ func (c conf) requestBody(w *writer, p profile) {
 	} else {
 		w.lines(bodyCap(p.BodyClass))
 	}
-	if pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute); p.Streams() && pause > c.bodyTimeout() {
+	if pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute); p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
 		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
 	}
 	if size := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); size != defaultBodyKiB {

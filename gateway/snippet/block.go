@@ -126,7 +126,7 @@ func answersAll(list []directive) bool {
 
 // expectsBackend reports whether a directive would be pointless in a location that answers 404.
 func expectsBackend(d directive) bool {
-	return !slices.Contains([]string{"access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
+	return !slices.Contains([]string{"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
 }
 
 func (b block) outside(l model.Location) bool {

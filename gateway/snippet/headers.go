@@ -22,6 +22,9 @@ var (
 )
 
 func (b block) header(name, value string) (model.HeaderRule, error) {
+	if b.headers++; b.headers > maxHeaders {
+		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
+	}
 	h, err := model.ParseHeader(name, lineBreak.ReplaceAllString(value, " "))
 	if err != nil {
 		return model.HeaderRule{}, err
@@ -35,7 +38,7 @@ func (b block) header(name, value string) (model.HeaderRule, error) {
 
 // request adds a rule for a request header. Its value may be a token and is not shown.
 func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
-	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" {
+	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" && (rule.Value != "" || list == &b.scope.Send) {
 		list, b.Tuning.Headers = &b.scope.Send, true
 	}
 	*list = append(*list, rule)

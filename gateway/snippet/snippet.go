@@ -25,6 +25,7 @@ const (
 	maxBytes      = 64 << 10
 	maxDirectives = 2000
 	maxPatterns   = 200
+	maxHeaders    = 300
 	maxFindings   = 20
 	maxSummary    = 60
 )
@@ -181,7 +182,8 @@ type translation struct {
 	program  *model.Program
 	src      *source
 	failures []failure
-	patterns int
+	// How many were read so far.
+	patterns, headers int
 }
 
 func (t *Translator) translate(in Ingress, own []source) *Result {

@@ -322,7 +322,8 @@ function _M.new(o)
                 return answer(503, retry_after, r)
             end
         end
-        local target = route.rewrite and rewritten(route, captures, path) or nil
+        local target = route.rewrite and not (r and r.keeps_path)
+            and rewritten(route, captures, path) or nil
         if not r then
             distrust(scheme ~= "forwarded" and not o.own_headers[route.profile or ""])
         end

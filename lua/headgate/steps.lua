@@ -11,17 +11,20 @@
 --   choose(conf, r)     may set r.backend to the ID of an upstream
 --   send(conf, r)       when the request is about to go to a peer
 --   error(conf, r)      when nginx looks for an error page for r.status; true if there is one
+--   received(conf, r)   for the response of a peer, before any header hook
 --   header(conf, r)     for every response, including those of the gateway
 --   log(conf, r)        at the end of every request
 --
 -- r is the request: host, route, path, captures, stamp, explaining, forwarded (once it has a
 -- backend), and the methods below. A step keeps its state in r[kind]. Hooks from first to send may
 -- yield, unless r.explaining is set, and end the request by returning true.
+-- A step may set keeps_path (the route's rewrite is skipped), is_page (limits are skipped) and
+-- address_allowed (counts for "satisfy any").
 local admits = require("headgate.clients").admits
 
 local _M = {}
 
-local HOOKS = { "first", "limit", "access", "choose", "send", "error", "header", "log" }
+local HOOKS = { "first", "limit", "access", "choose", "send", "error", "received", "header", "log" }
 
 local request = {}
 local request_mt = { __index = request }
@@ -39,6 +42,14 @@ function request:redirect(location, status)
     local ngx = self.phase.ngx
     ngx.header["Location"] = location
     ngx.exit(status)
+    return true
+end
+
+--- Have the router look up another path. The steps of the new route find carried in r.carried.
+-- @treturn true
+function request:restart(path, carried)
+    self.runner.leave(carried)
+    self.phase.ngx.exec(path, self.phase.get("args"))
     return true
 end
 
@@ -130,7 +141,7 @@ local function refused(r, plan)
     if route.maxBody and phase.body() > route.maxBody then
         return r:answer(413)
     end
-    if plan.limit and plan.limit(r) then
+    if plan.limit and not r.is_page and plan.limit(r) then
         return true
     end
     if not plan.judges_clients then
@@ -147,7 +158,7 @@ end
 function _M.new(o)
     local place = o.place
     -- Not ngx.ctx, which ngx.exec and error_page clear.
-    local requests = {}
+    local requests, carried = {}, {}
     local self = {}
 
     --- @tparam table r host, route, path, captures, stamp, listener, explaining; phase: what
@@ -165,7 +176,12 @@ function _M.new(o)
         if not route.plan then
             return false
         end
-        requests[place()] = setmetatable(r, request_mt)
+        local at = place()
+        if carried[at] then
+            -- It may be left from an earlier request that never arrived.
+            r.carried, carried[at] = r.phase.ngx.req.is_internal() and carried[at] or nil, nil
+        end
+        r.runner, requests[at] = self, setmetatable(r, request_mt)
         return true
     end
 
@@ -207,6 +223,9 @@ function _M.new(o)
 
     function self.header()
         local r = requests[place()]
+        if r and r.forwarded and r.route.plan.received then
+            r.route.plan.received(r)
+        end
         local hook = r and r.route.plan.header
         if hook then
             hook(r)
@@ -221,6 +240,12 @@ function _M.new(o)
         if hook then
             hook(r)
         end
+    end
+
+    --- End the steps of a request that goes to another route.
+    function self.leave(state)
+        self.log()
+        carried[place()] = state
     end
 
     return self

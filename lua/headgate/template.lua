@@ -36,6 +36,11 @@ for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
     OWN["ssl_client_" .. part] = function(r) return r.client_certificate and read(r) or without end
 end
 
+--- @treturn function function(r) gives the value of one variable, or nil
+function _M.reader(name)
+    return OWN[name] or variable(name)
+end
+
 --- @tparam string text
 -- @tparam table|nil more further variables: function(r) by name
 -- @tparam function|nil escape function(value, name) is applied to the value of each variable
@@ -46,7 +51,7 @@ function _M.compile(text, more, escape)
         parts[#parts + 1] = literal
         if name ~= "" then
             parts[#parts + 1], names[#names + 1] = "", name
-            readers[#names] = more and more[name] or OWN[name] or variable(name)
+            readers[#names] = more and more[name] or _M.reader(name)
         end
     end
     if #readers == 0 then

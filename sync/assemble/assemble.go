@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/snippet"
 	"headgate/sync/config"
 	"headgate/sync/kubewatch"
 	"headgate/sync/lossguard"
@@ -228,6 +229,10 @@ func Build(c config.Config) compose.Options {
 			AnnotationDefaults:  c.IngressDefaults.Annotations(),
 			LimitRateStatus:     c.LimitReqStatusCode,
 			LimitInFlightStatus: c.LimitConnStatusCode,
+
+			IgnoreSnippets:       c.Snippets == config.IgnoreSnippets,
+			TypedResponseHeaders: c.AllowedResponseHeaders,
+			GlobalSnippets:       snippet.Global{HTTP: c.GlobalSnippets.HTTP, Server: c.GlobalSnippets.Server, Location: c.GlobalSnippets.Location},
 		}},
 		Dashboard:           dashboard(c.Dashboard),
 		AllowLoopback:       c.Upstreams.AllowLoopback,

@@ -101,6 +101,11 @@ end
 local function verdict_of(rule, answer)
     local headers = answer.headers
     local verdict = { status = answer.status, cookies = headers["set-cookie"] }
+    verdict.kept = rule.kept and {}
+    for _, name in ipairs(rule.kept or {}) do
+        local values = headers[gsub(name, "_", "-")] or headers[name]
+        verdict.kept[name] = values and concat(values, ", ")
+    end
     if answer.status < 300 then
         verdict.status, verdict.copied = 200, {}
         for i, name in ipairs(rule.copied) do

@@ -4,6 +4,7 @@
 local admits = require("headgate.clients").admits
 local pick_backend = require("headgate.request").pick_backend
 local rewrite = require "headgate.rewrite"
+local scopes = require "headgate.rules.scopes"
 
 local concat, find, gsub, match = table.concat, string.find, string.gsub, string.match
 
@@ -24,8 +25,20 @@ local function certified(wanted, passed)
         and concat(wanted.subjects, "\n") == concat(passed.subjects, "\n")
 end
 
+--- Can the rules of a route be left out? The client's own request may have passed the same ones.
+local function unrestricted(env, rules, passed, path)
+    if not rules.restricts then
+        return true
+    end
+    local located = scopes.locations(rules, path, function(subject, pattern)
+        local from, _, err = env.ngx.re.find(subject, pattern, "jo")
+        return from or err
+    end)
+    return not located() and (not rules.everywhere or passed and passed.id == rules.id)
+end
+
 --- @treturn string|nil why the route cannot take the request
-local function obstacle(env, route, r)
+local function obstacle(env, route, r, path)
     -- Where the Service is missing, the backend is default-backend, whose 200 must admit nobody.
     local pages = (route.steps or NONE).error_pages or NONE
     if route.unavailable == true or pages.missing or not (route.backend or route.backends) then
@@ -33,6 +46,7 @@ local function obstacle(env, route, r)
     end
     for kind, conf in pairs(route.steps or NONE) do
         if not SKIPPED[kind]
+            and not (kind == "rules" and unrestricted(env, conf, r.route.steps[kind], path))
             and not (kind == "client_certificate" and certified(conf, r.route.steps[kind])) then
             return "has the step " .. kind .. " itself"
         end
@@ -67,7 +81,7 @@ function _M.find(env, name, request, r)
     if host and (host.name ~= "" or name == env.get("host")) then
         route, captures = env.router:match(host, path)
     end
-    local why = not route and "does not exist" or obstacle(env, route, r)
+    local why = not route and "does not exist" or obstacle(env, route, r, path)
     if why then
         return nil, "it leads to a route of this gateway that " .. why
     end

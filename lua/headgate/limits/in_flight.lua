@@ -9,17 +9,17 @@ local CELL = "in flight"
 local RENEW_SECONDS = 60
 
 --- @tparam table o dict: shared; counters: see shared_counters.lua; place: function() names the
---   request at hand; now: function() seconds
+--   request at hand; now: function() seconds; name: differs for each instance
 function _M.new(o)
     return setmetatable({
         dict = o.dict, counters = o.counters, place = o.place, now = o.now,
-        keys = {}, count = 0, epoch = 0, renew_at = 0,
+        name = o.name or CELL, keys = {}, count = 0, epoch = 0, renew_at = 0,
     }, mt)
 end
 
 local function hold(self, key, change)
     if self.count == 0 and self.now() >= self.renew_at then
-        self.cell, self.renew_at = self.counters:find(CELL), self.now() + RENEW_SECONDS
+        self.cell, self.renew_at = self.counters:find(self.name), self.now() + RENEW_SECONDS
     end
     self.keys[self.place()], self.count = key, self.count + change
     if self.cell then

@@ -31,6 +31,7 @@ end
 -- @tparam table bucket of bucket()
 -- @tparam number seconds of a clock that never jumps
 -- @treturn boolean
+-- @treturn number|nil how many requests are ahead of this one in the bucket
 function _M.take(dict, key, bucket, seconds)
     local now, step = floor(seconds * MICROSECONDS), bucket.step
     -- A flood of refused requests writes nothing, so it cannot get in the way of one that fits.
@@ -51,7 +52,7 @@ function _M.take(dict, key, bucket, seconds)
         return false
     end
     dict:expire(key, max(0, empty - now) / MICROSECONDS + LEAST_TTL)
-    return true
+    return true, (empty - now) / step - 1
 end
 
 return _M

@@ -126,7 +126,7 @@ function _M.new(env)
     end
 
     local function access(conf, r)
-        if conf.any and conf.byAddress and r:admitted() then
+        if conf.any and (conf.byAddress or r.address_allowed) and r:admitted() then
             r:note("the client's address is allowed, so it need not sign in (satisfy: any)")
             return admit(conf, r)
         end

@@ -9,6 +9,12 @@ local _M = {}
 local BAD_GATEWAY, UNAVAILABLE, GATEWAY_TIMEOUT = 502, 503, 504
 local TIMED_OUT = peers.TIMED_OUT .. peers.REFUSED
 
+--- nginx says 502 whenever the balancer refuses a retry, even after a time-out.
+function _M.real_status(get, status)
+    local late = status == BAD_GATEWAY and sub(get("headgate_peer"), -#TIMED_OUT) == TIMED_OUT
+    return late and GATEWAY_TIMEOUT or status
+end
+
 function _M.new(env)
     local ngx, get = env.ngx, env.get
     local hooks = {}
@@ -16,12 +22,6 @@ function _M.new(env)
     local function has_peers(id, stamp)
         local upstream = id and env.upstreams:get(id, stamp)
         return upstream ~= nil and upstream.count > 0
-    end
-
-    --- nginx says 502 whenever the balancer refuses a retry, even after a time-out.
-    local function real_status(status)
-        local late = status == BAD_GATEWAY and sub(get("headgate_peer"), -#TIMED_OUT) == TIMED_OUT
-        return late and GATEWAY_TIMEOUT or status
     end
 
     local function describe(r, status)
@@ -43,7 +43,7 @@ function _M.new(env)
     end
 
     function hooks.first(conf, r)
-        r.intercepts = conf.intercepts
+        r.intercepts = r.intercepts or conf.intercepts -- those of the step rules include them
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
                 .. (conf.upstream or "the gateway"))
@@ -61,7 +61,7 @@ function _M.new(env)
     end
 
     function hooks.error(conf, r)
-        r.status = real_status(r.status)
+        r.status = _M.real_status(get, r.status)
         if not conf.upstream or not conf.intercepts[r.status]
             or conf.guarded and not r.forwarded then
             return false
@@ -77,7 +77,7 @@ function _M.new(env)
 
     -- For profiles that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
     function hooks.header()
-        if ngx.status == BAD_GATEWAY and real_status(BAD_GATEWAY) == GATEWAY_TIMEOUT then
+        if ngx.status == BAD_GATEWAY and _M.real_status(get, BAD_GATEWAY) == GATEWAY_TIMEOUT then
             ngx.status = GATEWAY_TIMEOUT
         end
     end

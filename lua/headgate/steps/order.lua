@@ -9,7 +9,7 @@ return {
     "new_trace",
 
     -- Answers that need no backend.
-    "cors", "redirect",
+    "cors", "rules", "redirect",
 
     -- Limits and authentication.
     "limits",

@@ -39,6 +39,10 @@ func stepsOfEverything() []model.Step {
 			CookieDomain: model.Replacement{From: "a", To: "b"}, CookiePath: model.Replacement{From: "/a", To: "/b"}, Location: model.Replacement{From: "/c", To: "/d"},
 		},
 		model.ErrorPages{Statuses: "404", Upstream: "shop/web/80", Standby: true},
+		model.Rules{
+			Program: &model.Program{Paths: model.Scope{Send: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
+			Summary: []string{"server-snippet: deny all"}, Restricts: true, Everywhere: true, Routes: true, Path: "/stepped", PathType: model.PathExact,
+		},
 
 		// Limits and authentication.
 		model.ClientLimits{
@@ -202,6 +206,7 @@ func (e *editor) visit(v reflect.Value, path string) {
 		if v.Len() > 0 {
 			e.change(v, path)
 		}
+	case reflect.Map: // only in a model.Program, which is pushed whole
 	case reflect.Pointer:
 		if !v.IsNil() {
 			e.visit(v.Elem(), path)
@@ -273,6 +278,7 @@ func notPushed() map[string]string {
 		`Identities.*|FastCGI.*`:   "stand in nginx.conf; a changed one has another ID",
 		`.*\.Retry\.NonIdempotent`: "part of the profile",
 		`.*\.Regex`:                "the type of each path tells",
+		`.*Steps.*\.Routes`:        "only decides whether the step is optional",
 		`.*\.Under`:                "is for regexes beside other paths",
 		`.*\.Literal`:              "a group stands in its place",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
@@ -288,6 +294,7 @@ func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Steps`:       "the steps",
+		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
 		`.*\.Trace\.On`:            "enable-opentelemetry",
 		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
 		`.*\.Profile\.PeerHost`:    "upstream-vhost",

@@ -1,0 +1,180 @@
+package ingress
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snippet"
+)
+
+// snippetsOf returns the snippets and typed annotations of the Ingress as its author wrote it.
+func (in *parser) snippetsOf() snippet.Ingress {
+	all, prefix := ingressOf(in.Claim).Annotations, in.reader.annotations.Prefix()
+	return snippet.Ingress{
+		Server: all[prefix+snippet.Server], Configuration: all[prefix+snippet.Configuration], ModSecurity: all[prefix+snippet.ModSecurity],
+		Annotations: all,
+	}
+}
+
+// restrictsBySnippet is for canaries, whose own snippets are not served.
+func (in *parser) restrictsBySnippet() bool {
+	result := new(snippet.Translator).Translate(in.snippetsOf())
+	return result != nil && (result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes }))
+}
+
+// translateSnippets lays the settings of the snippets over in.values, and keeps the rest for addRules.
+func (in *parser) translateSnippets() {
+	if in.isCanary {
+		return
+	}
+	v, src := &in.values, in.snippetsOf()
+	src.Ignore, src.AllowedHeaders, src.Paths = in.reader.IgnoreSnippets, in.reader.TypedResponseHeaders, in.literalPaths()
+	src.GRPC = v.Proxying != nil && (v.Proxying.Protocol == model.ProtocolGRPC || v.Proxying.Protocol == model.ProtocolGRPCS)
+	src.AuthURL = v.ExternalAuth.Claim() != nil
+	src.ErrorPages = v.ErrorPages.Statuses != "" || src.AuthURL && v.ExternalAuth.SignIn != ""
+	src.Allowlist = in.annotated("allowlist-source-range") || in.annotated("whitelist-source-range")
+	src.PeerSecret, src.Firewall = v.PeerTLS != nil && v.PeerTLS.Secret != "", v.Firewall.Enabled
+	if in.snippets = in.reader.snippets.Translate(src); in.snippets == nil {
+		return
+	}
+	for _, f := range in.snippets.Findings {
+		in.noteFinding(f)
+	}
+	for _, s := range in.snippets.Settings {
+		in.applySetting(s)
+	}
+	v.Firewall.Enabled = v.Firewall.Enabled && in.snippets.Engine != "off"
+	v.Firewall.CoreRules = v.Firewall.CoreRules || in.snippets.CoreRules
+	if in.snippets.Engine == "on" {
+		v.Firewall.Block = true
+		in.Guards += " blocking"
+	}
+}
+
+func (in *parser) annotated(name string) bool {
+	return ingressOf(in.Claim).Annotations[in.reader.annotations.Prefix()+name] != ""
+}
+
+// literalPaths returns nil if the Ingress may serve others too.
+func (in *parser) literalPaths() []string {
+	if !in.annotated(snippet.Server) && !in.annotated(snippet.Configuration) || in.src.Spec.DefaultBackend != nil {
+		return nil
+	}
+	var paths []string
+	for _, rule := range in.src.Spec.Rules {
+		for i := 0; rule.HTTP != nil && i < len(rule.HTTP.Paths); i++ {
+			m := claim.Match{Value: rule.HTTP.Paths[i].Path}
+			if !m.Plain() {
+				return nil
+			}
+			paths = append(paths, m.Value)
+		}
+	}
+	return paths
+}
+
+func (in *parser) fullName(source string) string {
+	if strings.HasPrefix(source, snippet.TypedPrefix) {
+		return source
+	}
+	return in.reader.annotations.Prefix() + source
+}
+
+func (in *parser) noteFinding(f snippet.Finding) {
+	field, message := annotations.Field(in.fullName(f.Source)), "annotation "+in.fullName(f.Source)+": "+f.Message
+	if f.Global {
+		field, message = "", "the administrator's "+f.Source+": "+f.Message
+	}
+	switch {
+	case f.Invalid:
+		in.refuse(field, message)
+	case f.Closes:
+		in.note(in.Problem(field, problem.Unsupported, message))
+	case f.Remark:
+		in.note(in.Warning(field, problem.DoubtfulInput, message))
+	default:
+		in.note(in.Warning(field, problem.Unsupported, message))
+	}
+	if f.Closes {
+		in.Withheld = cmp.Or(in.Withheld, message)
+	}
+}
+
+func (in *parser) applySetting(s snippet.Setting) {
+	f := snippet.Finding{Source: s.Source, Global: s.Global}
+	if in.annotated(s.Annotation) && s.Annotation != proxySSLVerify {
+		if !s.Global {
+			f.Remark, f.Message = true, fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", s.Directive, s.Annotation)
+			in.noteFinding(f)
+		}
+		return
+	}
+	var ofHost bool
+	if s.Annotation == "proxy-ssl-name" {
+		s.Value, ofHost = in.peerName(s.Value)
+	}
+	if err := in.reader.annotations.Set(s.Annotation, s.Value, &in.values); err != nil {
+		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", s.Directive, err)
+		in.noteFinding(f)
+		return
+	}
+	if t := in.values.PeerTLS; strings.HasPrefix(s.Annotation, "proxy-ssl-") {
+		t.WithoutSecret, t.NameOfHost = true, t.NameOfHost || ofHost
+	}
+	if ofHost {
+		s.Summary = s.Summary[:strings.LastIndex(s.Summary, " ")+1] + s.Value + " (the host of each rule)"
+	}
+	if rules := &in.snippets.Rules; !slices.Contains(rules.Summary, s.Summary) {
+		rules.Summary = append(rules.Summary, s.Summary)
+	}
+}
+
+// peerName resolves "$host" to the first host of the Ingress, if all are plain names. Each name needs a pool of connections.
+func (in *parser) peerName(value string) (name string, ofHost bool) {
+	rules := in.src.Spec.Rules
+	ofHost = len(rules) > 0 && slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
+	for _, rule := range rules {
+		ofHost = ofHost && rule.Host != "" && rule.Host[0] != '*'
+	}
+	if !ofHost {
+		return value, false
+	}
+	return rules[0].Host, true
+}
+
+// addRules comes after readAuth.
+func (in *parser) addRules() {
+	s := in.snippets
+	if s == nil || len(s.Rules.Summary) == 0 && !s.Rules.Routes {
+		return
+	}
+	rules, program := &claim.Rules{Rules: s.Rules, Tuning: s.Tuning, Statuses: s.Statuses, Intercept: s.Intercept}, s.Rules.Program.JSON()
+	if s.HostWide {
+		rules.HostWide = annotations.Field(in.fullName(snippet.Server))
+	}
+	in.filters.Rules = rules
+	in.filters.Bytes += stepBytes + len(program) + textBytes(s.Rules.Summary...) + textBytes(s.AuthHeaders...)
+	// Rules can also let clients past the other guards: by an answer, or with satisfy.
+	if s.Rules.Restricts || in.Guards != "" && (s.Rules.Routes || in.values.SatisfyAny) {
+		in.Guards += fmt.Sprintf(" rules %x", sha256.Sum256(program))
+	}
+	for _, text := range slices.Sorted(maps.Keys(s.Patterns)) {
+		pattern := claim.Pattern{Text: text}
+		if source := s.Patterns[text]; source != "" {
+			pattern.Field = annotations.Field(in.fullName(source))
+		}
+		in.Patterns = append(in.Patterns, pattern)
+	}
+	if auth := in.filters.Auth; auth != nil && auth.External != nil && s.AuthHeaders != nil {
+		external := *auth.External // the global one is shared
+		external.KeptHeaders, auth.External = s.AuthHeaders, &external
+	}
+}

@@ -1,0 +1,50 @@
+package luastate
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// programStart is followed by a program. Its quotes would be escaped within a string, and a path begins with "/".
+const programStart = `"rules":{"program":`
+
+func encodeRules(j *jsonWriter, r model.Rules) {
+	program := r.Program.JSON()
+	j.field("program")
+	j.buf = append(j.buf, program...)
+	j.field("id").text(Hash(program))
+	j.field("summary").array(len(r.Summary), func(i int) { j.text(r.Summary[i]) })
+	j.field(fieldPath).text(r.Path)
+	j.field("pathType").text(string(r.PathType))
+	j.field("restricts").bool(r.Restricts)
+	j.field("everywhere").bool(r.Everywhere)
+	j.field("noBackend").bool(r.NoBackend)
+}
+
+func describeRules(f fields, _ References) settingList {
+	var w settingList
+	for _, line := range read[[]string](f, "summary") {
+		source, what, _ := strings.Cut(line, ": ")
+		w = w.add("["+what+"]", source, "")
+	}
+	return w.secret("rules", redactedPrefix+read[string](f, "id")).
+		derived("path of the rules", read[string](f, "pathType")+" "+read[string](f, fieldPath)).
+		derived("rules restrict access", either(f, "restricts", either(f, "everywhere", "everywhere", "in locations"), "no")).
+		derived("only rules answer", either(f, "noBackend", "true", "false"))
+}
+
+// redactedPrograms hides the programs of a host: snippets often hold tokens.
+func redactedPrograms(body []byte) []byte {
+	parts := bytes.Split(body, []byte(programStart))
+	for i := 1; i < len(parts); i++ {
+		var program json.RawMessage
+		if json.NewDecoder(bytes.NewReader(parts[i])).Decode(&program) != nil {
+			return []byte(`"[redacted]"`)
+		}
+		parts[i] = append([]byte(`"[redacted]"`), parts[i][len(program):]...)
+	}
+	return bytes.Join(parts, []byte(programStart))
+}

@@ -1,0 +1,77 @@
+package nginxconf
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// tuning writes what snippets ask of a location. Their texts come through variables, which lua/headgate/rules fills.
+func (c conf) tuning(w *writer, p profile) {
+	t := p.Tuning
+	c.headerDefaults(w, p)
+	if t.Replace {
+		for i := number(1); i <= model.MaxReplacements; i++ {
+			find, put := join{literal("$headgate_find_"), i}, join{literal("$headgate_put_"), i}
+			w.directive("set", find, literal(`""`))
+			w.directive("set", put, literal(`""`))
+			w.directive("sub_filter", find, put)
+		}
+		w.lines("sub_filter_types *;", onOff("sub_filter_once", !t.ReplaceAll), onOff("sub_filter_last_modified", t.KeepLastModified))
+	}
+	writeNumber(w, "client_body_timeout", t.BodySeconds)
+	writeNumber(w, "send_timeout", t.SendSeconds)
+	writeToggle(w, "gzip", t.Gzip)
+	writeToggle(w, "gzip_vary", t.GzipVary)
+	writeNumber(w, "gzip_comp_level", t.GzipLevel)
+	writeNumber(w, "gzip_min_length", t.GzipMinBytes)
+	types := t.GzipTypes.Of(model.GzipTypeWords())
+	if len(types) > 1 {
+		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" }) // nginx would warn that it is always there
+	}
+	writeWords(w, "gzip_types", types)
+	writeWords(w, "gzip_proxied", t.GzipProxied.Of(model.GzipProxiedWords()))
+	for ids := range strings.FieldsSeq(t.SkippedRules) {
+		var first, last number
+		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.inspects() {
+			w.directive("modsecurity_rules", join{literal("'SecRuleRemoveById "), first, literal("-"), last, literal("'")})
+		}
+	}
+}
+
+func writeNumber(w *writer, directive literal, n uint32) {
+	if n > 0 {
+		w.directive(directive, number(n))
+	}
+}
+
+func writeToggle(w *writer, directive literal, t model.Toggle) {
+	if t != 0 {
+		w.lines(onOff(directive, t == model.ToggleOn))
+	}
+}
+
+// writeWords takes constants of package model.
+func writeWords(w *writer, directive literal, words []string) {
+	if len(words) > 0 {
+		w.directive(directive, name(strings.Join(words, " ")))
+	}
+}
+
+// headerVariable is where a profile takes the value of a request header from, or nil if rules cannot replace it.
+func (p profile) headerVariable(h header) value {
+	if variable := model.HeaderVariable(string(h.name)); p.Tuning.Headers && variable != "" {
+		return name("$" + variable)
+	}
+	return nil
+}
+
+func (c conf) headerDefaults(w *writer, p profile) {
+	for _, h := range c.peerHeaders() {
+		if variable := p.headerVariable(h); variable != nil {
+			w.directive("set", variable, h.value)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package snippet
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"unicode"
+)
+
+func translate(in Ingress) *Result { return new(Translator).Translate(in) }
+
+func outcome(findings []Finding) string {
+	switch {
+	case slices.ContainsFunc(findings, func(f Finding) bool { return f.Closes }):
+		return "closed"
+	case slices.ContainsFunc(findings, func(f Finding) bool { return !f.Remark }):
+		return "reported"
+	}
+	return "whole"
+}
+
+// outcomes says what becomes of a configuration-snippet with translation, and without it.
+var outcomes = map[string]string{
+	"add_header X-Frame-Options deny always;":           "whole reported",
+	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
+	"if ($cors) { return 204; } set $cors 1;":           "whole reported",
+	"deny all;":                                    "whole closed",
+	"location /a { internal; }":                    "whole closed",
+	"limit_except GET { deny all; }":               "whole closed",
+	"more_clear_input_headers X-User;":             "whole closed",
+	`if ($cookie_a = "") { return 302 /login; }`:   "whole closed",
+	"deny all; proxy_cache pages;":                 "reported closed",
+	"acme_shield on;":                              "reported reported",
+	"auth_request off;":                            "reported reported",
+	"set $proxy_upstream_name other;":              "reported reported",
+	"log_by_lua_block { count() }":                 "reported reported",
+	"deny all; acme_shield on;":                    "closed closed",
+	"deny example.test;":                           "closed closed",
+	"Deny all;":                                    "closed closed",
+	"\u00a0deny all;":                              "closed closed",
+	"return forbidden;":                            "closed closed",
+	"more_set_headers 'A: b'\ndeny all;":           "closed closed",
+	"proxy_cache pages\nreturn 403;":               "closed closed",
+	"gzip on\nif ($arg_a) { return 403; }":         "closed closed",
+	"add_header A b":                               "closed closed",
+	"if (-f /maintenance) { return 503; }":         "closed closed",
+	"if ($country != de) { rewrite ^ /sorry; }":    "closed closed",
+	"include more.conf;":                           "closed closed",
+	"auth_request /check;":                         "closed closed",
+	"limit_req zone=unknown;":                      "closed closed",
+	"proxy_ssl_verify on;":                         "closed closed",
+	"rewrite_by_lua_block { check() }":             "closed closed",
+	"header_filter_by_lua_block { ngx.exit(403) }": "closed closed",
+	"location /a { satisfy all; deny 192.0.2.1; }": "closed closed",
+
+	"map $a $b { default 1; } map $b $a { default 1; } if ($a) { return 403; }": "closed closed",
+	"map $host $a { include bad.map; } if ($a) { return 403; }":                 "closed closed",
+	strings.Repeat("proxy_cache a;", 2*maxFindings) + "deny nobody;":            "closed closed",
+
+	`access_by_lua_block { if ngx.var.a_1 ~= "" then ngx.header["Set-Cookie"] = "a_1=" .. ngx.var.a_1 .. ngx.var.auth_cookie:match("(; .*)") end }`: "whole reported",
+}
+
+func TestRestrictionsFailClosed(t *testing.T) {
+	for text, want := range outcomes {
+		on, off := translate(Ingress{Configuration: text}), translate(Ingress{Configuration: text, Ignore: true})
+		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Rules.Summary != nil {
+			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
+		}
+	}
+}
+
+func TestModSecurity(t *testing.T) {
+	const denying = "SecRule ARGS \"@rx a\" \\\n  \"id:1,\\\n  deny\""
+	for text, want := range map[string]string{
+		"SecRuleEngine On\n# why\nSecRuleRemoveById 1 2-3": "whole closed",
+		"SecRuleEngine Off":                            "whole reported",
+		"SecAuditLog /dev/stdout":                      "reported reported",
+		"SecRule A a \"id:1,pass,chain\"\nSecRule B b": "reported reported",
+		"SecRuleEngine DetectionOnly\n" + denying:      "reported reported",
+		denying:                               "closed closed",
+		"SecRule ARGS a id:1":                 "closed closed",
+		"Include /own/rules.conf":             "closed closed",
+		"SecAuditEngine Off SecRuleEngine On": "closed closed",
+	} {
+		on, off := translate(Ingress{ModSecurity: text, Firewall: true}), translate(Ingress{ModSecurity: text, Firewall: true, Ignore: true})
+		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Engine != "" {
+			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
+		}
+	}
+}
+
+func TestUntranslatedDirectives(t *testing.T) {
+	for _, d := range Directives() {
+		name := strings.ReplaceAll(d.Name, "*", "x")
+		found := translate(Ingress{Server: name + " value;"}).Findings
+		if d.Support == "no effect" && found != nil ||
+			d.Support == "reported" && (len(found) != 1 || !strings.Contains(found[0].Message, name) || !strings.Contains(found[0].Message, d.Difference[1:len(d.Difference)-1])) {
+			t.Errorf("%+v: %v", d, found)
+		}
+	}
+}
+
+func TestGlobal(t *testing.T) {
+	for g, want := range map[Global]string{
+		{HTTP: "map $host $a { default 1; }", Server: "if ($a) { return 403; }"}: "whole whole",
+		{HTTP: "server { listen 8000; deny all; }"}:                              "reported whole",
+		{Location: "access_by_lua_block { check() }"}:                            "closed closed",
+	} {
+		if got := outcome(g.Check()) + " " + outcome(NewTranslator(g).Translate(Ingress{}).Findings); got != want {
+			t.Errorf("%+v: for the administrator and for an Ingress %s, want %s", g, got, want)
+		}
+	}
+}
+
+func TestTypedResponseHeadersNeedPermissionWithoutSnippets(t *testing.T) {
+	for value, want := range map[string]string{"x-a: 1": "whole", "X-B: 1": "reported"} {
+		r := translate(Ingress{Ignore: true, AllowedHeaders: []string{"X-A"}, Annotations: map[string]string{TypedPrefix + "response-headers": value}})
+		if outcome(r.Findings) != want {
+			t.Errorf("%s: %v", value, r.Findings)
+		}
+	}
+}
+
+// FuzzTranslate: nothing panics, all that is said can be printed, and no text makes a ban before it disappear.
+func FuzzTranslate(f *testing.F) {
+	for text := range outcomes {
+		f.Add(text)
+	}
+	for name, k := range kindsByName() {
+		f.Add(name + " " + k.usage + ";")
+	}
+	for _, a := range Typed() {
+		f.Add(a.Example)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		r := translate(Ingress{Configuration: "deny all;" + text})
+		if outcome(r.Findings) != "closed" && (!r.Rules.Restricts || r.Rules.Program.Paths.Access[0].Value != "deny") {
+			t.Errorf("%q opens the paths", text)
+		}
+		in := Ingress{Server: text, Configuration: text, ModSecurity: text, Annotations: map[string]string{}}
+		for _, a := range Typed() {
+			in.Annotations[TypedPrefix+a.Name] = text
+		}
+		r = translate(in)
+		said := r.Rules.Summary
+		for _, finding := range r.Findings {
+			said = append(said, finding.Message)
+		}
+		for _, line := range said {
+			if len(line) > 1500 || strings.ContainsFunc(line, unicode.IsControl) {
+				t.Errorf("%q gives %q", text, line)
+			}
+		}
+	})
+}

@@ -1,0 +1,297 @@
+package acceptance
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"headgate/gateway/snippet"
+	"headgate/test/product"
+)
+
+// snippetCase is a row of testdata/snippets-*.tsv. Each has a host of its own.
+type snippetCase struct {
+	id, path, pathType string
+	hosts              []string
+	snippets           map[string]string
+	others             []string // annotations
+	requests, expected []string
+	asNginx            bool
+}
+
+func snippetCases(t *testing.T) []snippetCase {
+	t.Helper()
+	var cases []snippetCase
+	for _, file := range []string{"testdata/snippets-common.tsv", "testdata/snippets-details.tsv"} {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if id, _, _ := strings.Cut(line, "\t"); line[0] != '#' && id != "id" {
+				cases = append(cases, readSnippetCase(strings.ToLower(id), strings.TrimSpace(line)))
+			}
+		}
+	}
+	return cases
+}
+
+func readSnippetCase(id, line string) snippetCase {
+	cells := strings.Split(strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line), "\t")
+	settings := strings.Split(cells[2], ", ")
+	c := snippetCase{
+		id: id, hosts: []string{id + ".test"}, snippets: map[string]string{}, others: settings[1:],
+		requests: strings.Split(cells[4], " || "), expected: strings.Split(cells[5], " || "), asNginx: cells[len(cells)-1] == "nginx",
+	}
+	c.path, c.pathType, _ = strings.Cut(settings[0], " ")
+	for i, kind := range strings.Split(cells[1], " + ") {
+		c.snippets[kind] = strings.Split(cells[3], "\n---\n")[i]
+	}
+	for _, host := range regexp.MustCompile(`\| Host: (\S+)`).FindAllStringSubmatch(cells[4], -1) {
+		c.hosts = append(c.hosts, host[1])
+	}
+	return c
+}
+
+func (c snippetCase) manifest() string {
+	const prefix = "nginx.ingress.kubernetes.io/"
+	all := map[string]string{}
+	for kind, text := range c.snippets {
+		if strings.Contains(kind, "/") {
+			all[kind] = text
+		} else if kind != "http-snippet" && kind != "main-snippet" {
+			all[prefix+kind] = text
+		}
+	}
+	for _, other := range c.others {
+		name, value, _ := strings.Cut(other, " ")
+		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/")
+		if name == "auth-type" {
+			all[prefix+"auth-secret"] = "users"
+		}
+	}
+	text, _ := json.Marshal(all)
+	var manifests []string
+	for i, host := range c.hosts {
+		manifests = append(manifests, ingress(c.id+strings.Repeat("x", i), host, c.path, c.pathType, "app", "annotations: "+string(text)))
+	}
+	return join(manifests...)
+}
+
+// pageServer is the backend that the tables describe.
+type pageServer struct{ last atomic.Pointer[http.Request] }
+
+func (g *gateway) startPageServer(name string, start func(http.Handler) *httptest.Server) *pageServer {
+	p := &pageServer{}
+	server := start(p)
+	g.owner.Cleanup(server.Close)
+	g.echoes[name] = &echo{name: name, address: server.Listener.Addr().String()}
+	return p
+}
+
+func (p *pageServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	seen := r.Clone(r.Context())
+	seen.Header.Set("Host", r.Host)
+	p.last.Store(seen)
+	for line := range strings.SplitSeq("X-Powered-By: demo ++ X-Auth-User: ann ++ "+r.Header.Get("X-Want-Header"), " ++ ") {
+		if name, value, ok := strings.Cut(line, ": "); ok {
+			w.Header().Add(name, value)
+		}
+	}
+	wanted, path, _ := strings.Cut(r.Header.Get("X-Want-Status"), " ")
+	if status, err := strconv.Atoi(wanted); err == nil && (path == "" || path == r.URL.Path) && r.Header.Get("X-Sent-From") == "" {
+		w.WriteHeader(status)
+	}
+	_, _ = io.WriteString(w, `<html><head></head><body><a href="/x">a page</a></body></html>`)
+}
+
+// exchange is what client and servers saw of one request. The status is 0 without an answer.
+type exchange struct {
+	answer
+	up, auth *http.Request
+}
+
+func sendCase(t *testing.T, address, host, written string) answer {
+	t.Helper()
+	lines := strings.Split(written, " | ")
+	method, target, _ := strings.Cut(lines[0], " ")
+	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+address+target, strings.NewReader(map[string]string{"POST": "a body"}[method]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range lines[1:] {
+		name, value, _ := strings.Cut(strings.Replace(line, "from: ", from(""), 1), ": ")
+		req.Header.Add(name, value)
+	}
+	req.Host = cmp.Or(req.Header.Get("Host"), host)
+	res, err := (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(req)
+	if err != nil {
+		return answer{body: err.Error()}
+	}
+	defer func() { _ = res.Body.Close() }()
+	body, err := io.ReadAll(res.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return answer{status: res.StatusCode, header: res.Header, body: string(body)}
+}
+
+func hasLine(h http.Header, line string) bool {
+	name, value, withValue := strings.Cut(line, ": ")
+	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
+}
+
+// holds judges a fact; others judges those that are not about the exchange.
+func (e exchange) holds(fact string, others func(kind, rest string) bool) bool {
+	kind, rest, _ := strings.Cut(fact, " ")
+	switch kind {
+	case "no":
+		return !e.holds(rest, others) && e.status != 0 && (e.up != nil || !strings.HasPrefix(rest, "up "))
+	case "status":
+		return strconv.Itoa(e.status) == rest
+	case "header":
+		return hasLine(e.header, rest)
+	case "body":
+		return strings.Contains(e.body, strings.TrimPrefix(rest, "has "))
+	case "backend":
+		return e.up != nil
+	case "up":
+		return e.up != nil && hasLine(e.up.Header, rest)
+	case "uri":
+		return e.up != nil && e.up.RequestURI == rest
+	case "auth":
+		return e.auth != nil && hasLine(e.auth.Header, rest)
+	}
+	return others(kind, rest)
+}
+
+func (c snippetCase) run(t *testing.T, address string, app, auth *pageServer, others func(kind, rest string) bool) {
+	t.Helper()
+	for i, written := range c.requests {
+		e := exchange{sendCase(t, address, c.hosts[0], written), app.last.Swap(nil), auth.last.Swap(nil)}
+		for fact := range strings.SplitSeq(c.expected[i], " && ") {
+			if up := cmp.Or(e.up, &http.Request{}); !e.holds(fact, others) {
+				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, fact, e.status, e.header, e.body, up.RequestURI, up.Header)
+			}
+		}
+	}
+}
+
+// TestSnippetCases runs the tables against headgate. Plain nginx must pass those that claim to show its behaviour.
+func TestSnippetCases(t *testing.T) {
+	cases := snippetCases(t)
+	var httpSnippet, mainSnippet string
+	manifests := []string{usersSecret("users", "auth", passwordFile)}
+	for _, c := range cases {
+		httpSnippet, mainSnippet, manifests = httpSnippet+c.snippets["http-snippet"], mainSnippet+c.snippets["main-snippet"], append(manifests, c.manifest())
+	}
+	g := start(t, trusting+fmt.Sprintf("globalSnippets: {http: %q}\n", httpSnippet))
+	app, auth := g.startPageServer("app", httptest.NewServer), g.startPageServer("auth", httptest.NewServer)
+	g.apply(join(append(manifests, g.service("app"), g.service("auth"))...))
+	g.settled()
+	var problems map[string]string
+	g.await("the problems are reported", func() bool {
+		problems = g.messages()
+		return problems["bad-regex"] != ""
+	}, &problems)
+	problems["s60"] = fmt.Sprint(snippet.Global{Main: mainSnippet}.Check())
+	for _, c := range cases {
+		g.scene(c.id, func(t *testing.T) {
+			c.run(t, g.http, app, auth, func(kind, rest string) bool {
+				switch kind {
+				case "setting":
+					return strings.Contains(g.output("explain", "http://"+c.hosts[0]+"/"), rest)
+				case "port":
+					return !regexp.MustCompile(`listen [^;/]*\b` + strings.Fields(rest)[0] + `\b`).MatchString(g.nginxConf())
+				}
+				return kind == "problem" && problems[c.id] != "" && strings.Contains(problems[c.id], rest)
+			})
+			if t.Failed() || problems[c.id] != "" && !strings.Contains(strings.Join(c.expected, " "), "problem") {
+				t.Errorf("problems: %s", problems[c.id])
+			}
+		})
+	}
+	if text := regexp.MustCompile(`X-Tenant|coffee|robots|k-100|</head>|demobot`).FindString(g.nginxConf()); text != "" {
+		t.Errorf("nginx.conf holds %q of a snippet", text)
+	}
+
+	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.asNginx || len(c.others) > 0 })
+	plain := g.startPlainNginx(httpSnippet, cases)
+	for _, c := range cases {
+		t.Run("nginx/"+c.id, func(t *testing.T) { c.run(t, plain, app, auth, func(string, string) bool { return true }) })
+	}
+}
+
+// messages joins those of the problems of each object.
+func (g *gateway) messages() map[string]string {
+	byName := map[string]string{}
+	all, _ := g.status()["problems"].([]any)
+	for _, one := range all {
+		fields, _ := one.(map[string]any)
+		byName[fmt.Sprint(fields["name"])] += fmt.Sprintln(fields["message"])
+	}
+	return byName
+}
+
+func (g *gateway) nginxConf() string {
+	g.t.Helper()
+	text, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	return string(text)
+}
+
+// startPlainNginx pastes the snippets where ingress-nginx does, and returns the address.
+func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) string {
+	t, dir, address := g.t, g.t.TempDir(), product.FreeAddress(g.t)
+	conf := fmt.Sprintf(`daemon off; master_process off; pid pid; events {} http {
+		access_log off; port_in_redirect off; server_names_hash_bucket_size 128; set_real_ip_from 127.0.0.0/8; real_ip_header X-Forwarded-For;
+		client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t; root t; proxy_http_version 1.1;
+		upstream upstream_balancer { server %s; } %s`, g.echo("app").address, httpSnippet)
+	for _, c := range cases {
+		conf += fmt.Sprintf("server { listen %s; server_name %s; %s\nlocation %s { proxy_set_header Host $host; %s\nproxy_pass http://upstream_balancer; } }\n",
+			address, strings.Join(c.hosts, " "), c.snippets[snippet.Server], c.path, c.snippets[snippet.Configuration])
+	}
+	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd, log := exec.CommandContext(t.Context(), product.Proxy(), "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;"), &product.Log{}
+	cmd.Stderr = log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() })
+	g.await("plain nginx answers", func() bool { return sendCase(t, address, "s22.test", "GET /").status != 0 }, log)
+	return address
+}
+
+// The compatibility page names TestSnippetCases as the proof of each directive.
+func TestSnippetCasesAreComplete(t *testing.T) {
+	var all string
+	for _, c := range snippetCases(t) {
+		all += fmt.Sprint(c.snippets)
+	}
+	for _, d := range snippet.Directives() {
+		if d.Test == "TestSnippetCases" && !regexp.MustCompile(`\b`+d.Name+`[ ;]`).MatchString(all) {
+			t.Errorf("no case has directive %s", d.Name)
+		}
+	}
+	for _, a := range snippet.Typed() {
+		if !strings.Contains(all, snippet.TypedPrefix+a.Name+":") {
+			t.Errorf("no case has annotation %s", a.Name)
+		}
+	}
+}

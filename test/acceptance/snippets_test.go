@@ -1,0 +1,132 @@
+package acceptance
+
+import (
+	"net"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const inLocation, inServer = "configuration-snippet", "server-snippet"
+
+func TestSnippetsBesideOtherObjects(t *testing.T) {
+	g := start(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
+	secure := g.startPageServer("secure", httptest.NewTLSServer)
+	on := func(name, path string, more ...string) string {
+		return ingress(name, "shared.test", path, "Prefix", "other", more...)
+	}
+	fixed := join(g.service("echo"), g.service("other"), g.service("secure"),
+		protected("shared", inServer, "rewrite ^/to(/.*) $1 last; if ($arg_ban) { return 403; }"),
+		on("open", "/open"), on("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")), on("foreign", "/foreign", "namespace: foreign"),
+		ingress("moved", "moved.test", "/", "Prefix", "missing", annotations(inLocation, "rewrite ^/a https://b.test/;")),
+		ingress("sni", "sni.test", "/", "Prefix", "secure", annotations("backend-protocol", "HTTPS", inLocation, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
+		protected("asks", "auth-url", "http://$host/check"),
+		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(inServer, "location /check/metrics { deny all; }")),
+		protected("token", inLocation, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
+	g.apply(join(fixed, protected("edited"), protected("regex", inLocation, "rewrite ^/a /b;")))
+	g.settled()
+
+	g.scene("a snippet stays within its Ingress", func(*testing.T) {
+		g.wants("http://shared.test/?ban=1", "403")
+		g.wants("http://shared.test/open?ban=1", "200 other")
+		g.await("a warning", func() bool { return strings.Contains(g.messages()["shared"], "only for the paths of this Ingress") })
+	})
+	g.scene("a rewritten path is routed and checked again", func(t *testing.T) {
+		if a := g.wants("http://shared.test/to/open/a%3Fb%25?c", "200 other"); a.echoed.URI != "/open/a%3Fb%25?c" {
+			t.Errorf("the backend got %s", a.echoed.URI)
+		}
+		g.wants("http://shared.test/to/listed", "403")
+		g.wants("http://shared.test/to/foreign", "404")
+	})
+	g.scene("global snippets", func(t *testing.T) {
+		g.wants("http://edited.test/.git/config", "403")
+		if a := g.wants("http://edited.test/", "200 echo"); a.header.Get("X-Edge") != "1" {
+			t.Errorf("headers: %v", a.header)
+		}
+	})
+	g.scene("a redirect needs no Service", func(*testing.T) {
+		g.wants("http://moved.test/a", "302")
+		g.wants("http://moved.test/", "503")
+	})
+	g.scene("SNI", func(t *testing.T) {
+		g.wants("http://sni.test/", "200")
+		if seen := secure.last.Load(); seen == nil || seen.TLS.ServerName != "sni.test" {
+			t.Errorf("the backend got %+v", seen)
+		}
+	})
+	g.scene("auth-url leads to a route with a snippet", func(*testing.T) { g.wants("http://asks.test/", "200 echo") })
+	g.scene("explain and diff show rules but no tokens", func(t *testing.T) {
+		dir := t.TempDir()
+		next := join(g.service("echo"), protected("token", inLocation, "proxy_set_header Authorization n3ws3cret; expires 1h;"))
+		if err := os.WriteFile(filepath.Join(dir, "next.yaml"), []byte(next), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for want, args := range map[string][]string{
+			"configuration-snippet: set request header Authorization": {"explain", "http://token.test/"},
+			"cache time: 1h":          {"diff", "--manifests", dir},
+			`"program": "[redacted]"`: {"render", "--manifests", dir},
+		} {
+			if out := g.output(args...); !strings.Contains(out, want) || strings.Contains(out, "s3cret") {
+				t.Errorf("%v does not show %q, or shows a token:\n%s", args, want, out)
+			}
+		}
+	})
+	g.scene("the last good version does not replace a new restriction", func(*testing.T) {
+		g.apply(join(fixed, protected("edited", inLocation, "deny all;", "use-regex", "perhaps"), protected("regex", inLocation, `if ($uri ~ "(") { return 403; }`)))
+		g.wants("http://edited.test/", "503")
+		g.wants("http://regex.test/", "503")
+	})
+}
+
+// TestSnippetsAndPlainRoutes has no global snippet, so other routes have no steps.
+func TestSnippetsAndPlainRoutes(t *testing.T) {
+	g := start(t, "")
+	slow := g.startAuthServer("slow", httptest.NewServer)
+	canary := func(host string) string {
+		return ingress(host+"-canary", host+".test", "/", "Prefix", "other", annotations("canary", "true", "canary-weight", "100", inLocation, "deny 192.0.2.1;"))
+	}
+	g.apply(join(g.service("echo"), g.service("other"),
+		protected("a", inLocation, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"), ingress("pages", "a.test", "/pages", "Prefix", "other"),
+		protected("open"), canary("open"), protected("guarded", inLocation, "if ($arg_ban) { return 403; }"), canary("guarded"),
+		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"), annotations(inLocation, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
+		protected("slow-regex", inLocation, `if ($uri ~ "^/(a+)+$") { return 403; }`),
+		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow", annotations(inLocation, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
+		protected("large", inLocation, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
+	g.settled()
+	g.wants("http://a.test/to/pages", "200 other")
+	g.wants("http://a.test/", "410 other")
+	g.wants("http://open.test/", "200 echo")
+	g.wants("http://guarded.test/", "200 other")
+	g.wants("http://guarded.test/?ban=1", "403")
+	g.wants("http://large.test/", "500")
+	g.wants("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
+	if got := g.wants("https://hsts.test/", "200 echo").header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
+		t.Errorf("HSTS: %q", got)
+	}
+
+	conn, err := net.Dial("tcp", g.http)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	_, _ = conn.Write([]byte("GET / HTTP/1.1\r\nHost: one.test\r\nVerdict: hang\r\n\r\n"))
+	g.await("a request is in flight", func() bool { return slow.asked.Load() > 0 })
+	g.wants("http://one.test/", "429")
+	_ = conn.Close()
+	g.await("its place is free", func() bool { return g.ask(request{url: "http://one.test/"}).status == 401 })
+}
+
+// Row I05.
+func TestSnippetsIgnored(t *testing.T) {
+	g := start(t, "snippets: ignore\n")
+	g.apply(join(g.service("echo"), protected("redirect", inLocation, "return 302 /a;"), protected("ban", inServer, "location /a { deny all; }"),
+		ingress("typed", "typed.test", "/", "Prefix", "echo", "annotations: {headgate.io/deny-paths: /a}")))
+	g.settled()
+	g.wants("http://redirect.test/", "200 echo")
+	g.wants("http://ban.test/", "503")
+	g.wants("http://typed.test/", "200 echo")
+	g.wants("http://typed.test/a", "403")
+	g.await("a warning", func() bool { return strings.Contains(g.messages()["redirect"], "served without it") })
+}
