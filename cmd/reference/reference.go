@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/snippet"
 	"headgate/lua"
 	"headgate/sync/admin"
 	"headgate/sync/answers/services"
@@ -172,9 +173,25 @@ A *peer* is an address that a request is sent to: usually a pod.
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", a.Name, cell(a.Values), cell(a.Default), a.Scope, a.Risk,
 			cell(a.Doc+" Example: `"+a.Example+"`."))
 	}
+	typedAnnotations(&b)
 	serviceAnnotations(&b)
 	pendingAnnotations(&b)
 	return strings.Replace(b.String(), annotations.DefaultPrefix+"/ (", annotations.DefaultPrefix+"/` (", 1)
+}
+
+func typedAnnotations(b *strings.Builder) {
+	b.WriteString(`
+## Instead of snippets
+
+These annotations of an Ingress say what [snippets](../howto/snippets.md) often say, and also work while those are turned off. They apply in this order.
+A wrong value keeps the last good version serving, or closes the paths (503) if the annotation keeps something out.
+
+| annotation | values | meaning |
+|---|---|---|
+`)
+	for _, a := range snippet.Typed() {
+		fmt.Fprintf(b, "| `%s%s` | %s | %s |\n", snippet.TypedPrefix, a.Name, cell(a.Values), cell(a.Doc+" Example: `"+a.Example+"`."))
+	}
 }
 
 func serviceAnnotations(b *strings.Builder) {

@@ -324,13 +324,16 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	var faults []Fault
 	readable := true
 	for full, value := range in {
+		if r.isTyped(full) {
+			continue
+		}
 		name, ours := strings.CutPrefix(full, r.prefix)
 		if !ours {
 			if _, misplaced := r.elsewhere[full]; misplaced {
 				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf(
 					"annotation %s does nothing on an Ingress; write it on the Service of the paths", full)})
-			} else {
-				faults = append(faults, r.unknownTyped(full)...)
+			} else if typo, ok := strings.CutPrefix(full, ServicePrefix+"/"); ok && r.typed != nil {
+				faults = append(faults, r.typed.explain(full, typo)) // it may be meant as a restriction
 			}
 			continue
 		}

@@ -20,8 +20,7 @@ const (
 // notYet lists what of ingress-nginx v1.15's 138 annotation names (136 and two older spellings) is not in All,
 // sorted by name. An annotation that gets served moves from here to All.
 func notYet() []later {
-	return []later{
-	}
+	return []later{}
 }
 
 // Pending is an annotation that ingress-nginx knows and headgate does not serve yet.

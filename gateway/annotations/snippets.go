@@ -47,23 +47,17 @@ func snippetFamily() []Annotation {
 // Set reads a value as if it were that of an annotation, which must exist and is named without its prefix.
 func (r *Reader) Set(name, value string, into *Values) error { return r.known[name].Parse(value, into) }
 
-// unknownTyped reports a misspelt annotation of ours on an Ingress, which might be a restriction.
-func (r *Reader) unknownTyped(full string) []Fault {
-	if r.typed == nil {
-		return nil
-	}
-	name, ours := strings.CutPrefix(full, r.typed.prefix)
-	if _, known := r.typed.known[name]; known || !ours {
-		return nil
-	}
-	return []Fault{r.typed.explain(full, name)}
+// isTyped reports whether gateway/snippet reads the annotation.
+func (r *Reader) isTyped(full string) bool {
+	name, ours := strings.CutPrefix(full, snippet.TypedPrefix)
+	return ours && r.typed != nil && r.typed.known[name].Name != ""
 }
 
 func newTypedReader(without string) *Reader {
 	r := newReader(ServicePrefix, nil)
 	r.without = without
 	for _, a := range snippet.Typed() {
-		r.known[a.Name] = Annotation{}
+		r.known[a.Name] = Annotation{Name: a.Name}
 	}
 	return r
 }

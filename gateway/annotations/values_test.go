@@ -291,7 +291,7 @@ func TestServiceReader(t *testing.T) {
 
 // TestServiceAnnotationOnAnIngress: it does nothing there, which nobody would notice before the peers fail.
 func TestServiceAnnotationOnAnIngress(t *testing.T) {
-	in := map[string]string{"headgate.io/eject": "nonsense", "headgate.io/nothing-of-ours": "x"}
+	in := map[string]string{"headgate.io/eject": "nonsense", "headgate.io/deny-paths": "/a"}
 	values, faults := annotations.NewReader("").Read(in)
 	if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
@@ -300,7 +300,7 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 		t.Errorf("faults %+v", faults)
 	}
 	// Where the administrator gives Ingresses that prefix, the names are theirs.
-	if _, faults := annotations.NewReader("headgate.io").Read(map[string]string{"headgate.io/load-balance": "ewma"}); len(faults) > 0 {
+	if _, faults := annotations.NewReader("headgate.io").Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
 		t.Errorf("under a prefix of Ingresses: %+v", faults)
 	}
 }

@@ -156,6 +156,8 @@ func (in *parser) addRules() {
 	if s == nil || len(s.Rules.Summary) == 0 && !s.Rules.Routes {
 		return
 	}
+	outer := &s.Rules.Program.HTTP
+	outer.RateStatus, outer.InFlightStatus = cmp.Or(outer.RateStatus, in.reader.LimitRateStatus), cmp.Or(outer.InFlightStatus, in.reader.LimitInFlightStatus)
 	rules, program := &claim.Rules{Rules: s.Rules, Tuning: s.Tuning, Statuses: s.Statuses, Intercept: s.Intercept}, s.Rules.Program.JSON()
 	if s.HostWide {
 		rules.HostWide = annotations.Field(in.fullName(snippet.Server))

@@ -32,7 +32,7 @@ func describeRules(f fields, _ References) settingList {
 	}
 	return w.secret("rules", redactedPrefix+read[string](f, "id")).
 		derived("path of the rules", read[string](f, "pathType")+" "+read[string](f, fieldPath)).
-		derived("rules restrict access", either(f, "restricts", either(f, "everywhere", "everywhere", "in locations"), "no")).
+		derived("rules restrict access", either(f, "restricts", either(f, "everywhere", "on all paths", "in locations"), "no")).
 		derived("only rules answer", either(f, "noBackend", "true", "false"))
 }
 

@@ -14,8 +14,7 @@ import (
 type level uint8
 
 const (
-	inMain level = 1 << iota
-	inHTTP
+	inHTTP level = 1 << iota
 	inServer
 	inPaths
 	inLocation
@@ -65,7 +64,7 @@ func (b block) translate(d directive) error {
 	}
 	k, known := b.kinds[d.Name]
 	switch {
-	case !known || b.level == inMain:
+	case !known:
 		return refuse(d)
 	case k.levels&b.level == 0:
 		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")

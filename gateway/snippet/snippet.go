@@ -85,19 +85,11 @@ type Result struct {
 
 // Global holds the administrator's snippets.
 type Global struct {
-	HTTP, Server, Location, Main, Stream string
+	HTTP, Server, Location string
 }
 
 // Check reports what cannot be translated.
-func (g Global) Check() []Finding {
-	t := NewTranslator(g)
-	t.global = append(t.global, parse("main-snippet", g.Main, inMain).asGlobal())
-	findings := t.translate(Ingress{}, nil).Findings
-	if strings.TrimSpace(g.Stream) != "" {
-		findings = append(findings, Finding{Source: "stream-snippet", Global: true, Message: StreamAdvice})
-	}
-	return findings
-}
+func (g Global) Check() []Finding { return NewTranslator(g).translate(Ingress{}, nil).Findings }
 
 // StreamAdvice says what to write instead of a stream-snippet.
 const StreamAdvice = "a snippet cannot open a port; write a Service of type LoadBalancer, or have the administrator list the port in the ConfigMap of TCP or UDP services"
@@ -150,7 +142,7 @@ func (s source) asGlobal() source {
 func parse(name, text string, at level) source {
 	s := source{name: name, level: at}
 	s.list, s.err = parseBounded(text)
-	s.restricts = at != inMain && (s.err != nil || slices.ContainsFunc(s.list, restricts))
+	s.restricts = s.err != nil || slices.ContainsFunc(s.list, restricts)
 	return s
 }
 
@@ -213,7 +205,7 @@ func (x *translation) read(s *source) {
 	if s.err != nil {
 		x.failures = append(x.failures, failure{src: s, err: s.err})
 	}
-	scopes := map[level]*model.Scope{inMain: {}, inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
+	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
 	block{translation: x, level: s.level, scope: scopes[s.level]}.read(s.list)
 	x.Rules.Restricts = x.Rules.Restricts || s.restricts
 	x.Rules.Everywhere = x.Rules.Everywhere || !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })

@@ -53,7 +53,7 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	errs = append(errs, l.checkNames()...)
 	c := h.defaults()
 	errs = append(errs, unrelated(l.merge(text, &c), errs)...)
-	later := append(validate(&c), h.lacks(&c)...)
+	later := slices.Concat(validate(&c), h.lacks(&c), c.snippetErrors())
 	if need == Source {
 		later = append(later, l.checkSource(&c)...)
 	}

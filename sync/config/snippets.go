@@ -1,5 +1,11 @@
 package config
 
+import (
+	"strings"
+
+	"headgate/gateway/snippet"
+)
+
 // SnippetMode says what happens to the snippet annotations of Ingresses.
 type SnippetMode string
 
@@ -14,4 +20,16 @@ type GlobalSnippets struct {
 	HTTP     string `mapstructure:"http"`
 	Server   string `mapstructure:"server"`
 	Location string `mapstructure:"location"`
+}
+
+// snippetErrors refuses what would be lost, or would close every Ingress. It is not part of validate: a ConfigMap's snippets are
+// served as far as they can be.
+func (c Config) snippetErrors() []*FieldError {
+	v, s := &checker{}, c.GlobalSnippets
+	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+		if why, _, _ := strings.Cut(f.Message, "; until then"); !f.Remark {
+			v.fail("globalSnippets."+strings.TrimSuffix(f.Source, "-snippet"), "%s", why)
+		}
+	}
+	return v.errs
 }

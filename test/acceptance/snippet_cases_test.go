@@ -197,16 +197,19 @@ func TestSnippetCases(t *testing.T) {
 	for _, c := range cases {
 		httpSnippet, mainSnippet, manifests = httpSnippet+c.snippets["http-snippet"], mainSnippet+c.snippets["main-snippet"], append(manifests, c.manifest())
 	}
-	g := start(t, trusting+fmt.Sprintf("globalSnippets: {http: %q}\n", httpSnippet))
+	// The ConfigMap has the name of the case that expects its problems.
+	manifests = append(manifests, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}", httpSnippet, mainSnippet))
+	g := start(t, trusting+"compat: {ingressNginx: {configMap: default/s60}}\n")
 	app, auth := g.startPageServer("app", httptest.NewServer), g.startPageServer("auth", httptest.NewServer)
-	g.apply(join(append(manifests, g.service("app"), g.service("auth"))...))
-	g.settled()
+	all := join(append(manifests, g.service("app"), g.service("auth"))...)
+	g.apply(all)
 	var problems map[string]string
 	g.await("the problems are reported", func() bool {
 		problems = g.messages()
-		return problems["bad-regex"] != ""
+		return problems["bad-regex"] != "" && strings.Contains(problems["s60"], "main-snippet") && problems["s46"] == ""
 	}, &problems)
-	problems["s60"] = fmt.Sprint(snippet.Global{Main: mainSnippet}.Check())
+	g.apply(all) // its marker comes after whatever the ConfigMap caused
+	g.settled()
 	for _, c := range cases {
 		g.scene(c.id, func(t *testing.T) {
 			c.run(t, g.http, app, auth, func(kind, rest string) bool {
