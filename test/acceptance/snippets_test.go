@@ -22,8 +22,8 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		on("open", "/open"), on("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")), on("foreign", "/foreign", "namespace: foreign"),
 		ingress("moved", "moved.test", "/", "Prefix", "missing", annotations(inLocation, "rewrite ^/a https://b.test/;")),
 		ingress("sni", "sni.test", "/", "Prefix", "secure", annotations("backend-protocol", "HTTPS", inLocation, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
-		protected("asks", "auth-url", "http://$host/check"),
-		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(inServer, "location /check/metrics { deny all; }")),
+		protected("asks", "auth-url", "http://$host/check$request_uri"),
+		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(inServer, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
 		protected("token", inLocation, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
 	g.apply(join(fixed, protected("edited"), protected("regex", inLocation, "rewrite ^/a /b;")))
 	g.settled()
@@ -56,7 +56,11 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 			t.Errorf("the backend got %+v", seen)
 		}
 	})
-	g.scene("auth-url leads to a route with a snippet", func(*testing.T) { g.wants("http://asks.test/", "200 echo") })
+	g.scene("auth-url leads to a route with a snippet", func(*testing.T) {
+		g.wants("http://asks.test/", "200 echo")
+		g.wants("http://asks.test/metrics", "500")
+		g.wants("http://asks.test/old", "500")
+	})
 	g.scene("explain and diff show rules but no tokens", func(t *testing.T) {
 		dir := t.TempDir()
 		next := join(g.service("echo"), protected("token", inLocation, "proxy_set_header Authorization n3ws3cret; expires 1h;"))

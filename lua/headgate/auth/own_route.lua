@@ -25,16 +25,30 @@ local function certified(wanted, passed)
         and concat(wanted.subjects, "\n") == concat(passed.subjects, "\n")
 end
 
---- Can the rules of a route be left out? The client's own request may have passed the same ones.
-local function unrestricted(env, rules, passed, path)
-    if not rules.restricts then
-        return true
+--- May a scope give the path another one? The backend might answer 200 to the wrong path.
+local function rewrites(scope, path, matches)
+    for _, action in ipairs(scope.actions or NONE) do
+        if action.verb == "rewrite" and not action.status and matches(path, action.pattern)
+            or action.scope and rewrites(action.scope, path, matches) then
+            return true
+        end
     end
-    local located = scopes.locations(rules, path, function(subject, pattern)
+    return scope.target ~= nil
+end
+
+--- Can the rules of a route be left out? The client's own request may have passed the same ones.
+local function skippable(env, rules, passed, path)
+    local function matches(subject, pattern)
         local from, _, err = env.ngx.re.find(subject, pattern, "jo")
         return from or err
-    end)
-    return not located() and (not rules.everywhere or passed and passed.id == rules.id)
+    end
+    local program, location = rules.program, scopes.locations(rules, path, matches)()
+    if rewrites(program.server, path, matches) or rewrites(program.paths, path, matches)
+        or location
+        and (rules.restricts or not location.proxies or rewrites(location, path, matches)) then
+        return false
+    end
+    return not rules.everywhere or passed and passed.id == rules.id
 end
 
 --- @treturn string|nil why the route cannot take the request
@@ -46,7 +60,7 @@ local function obstacle(env, route, r, path)
     end
     for kind, conf in pairs(route.steps or NONE) do
         if not SKIPPED[kind]
-            and not (kind == "rules" and unrestricted(env, conf, r.route.steps[kind], path))
+            and not (kind == "rules" and skippable(env, conf, r.route.steps[kind], path))
             and not (kind == "client_certificate" and certified(conf, r.route.steps[kind])) then
             return "has the step " .. kind .. " itself"
         end
