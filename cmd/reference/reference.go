@@ -155,7 +155,6 @@ func annotationList() string {
 The annotations of ingress-nginx that headgate serves, under the prefix %s/ (or what annotationsPrefix names).
 A *peer* is an address that a request is sent to: usually a pod.
 
-- An annotation that is [not served yet](#not-served-yet) is reported as a problem of the Ingress (Unsupported).
 - For most invalid or empty values the default is used, with a warning. A proxy time-out or size above its range counts as the end of the range.
 - An invalid or empty value that controls access closes the paths (503).
 - Where a default could open a path, or ingress-nginx rejects the value too, the last good version of the Ingress is served; if there is none, its paths answer 503.
@@ -175,7 +174,6 @@ A *peer* is an address that a request is sent to: usually a pod.
 	}
 	typedAnnotations(&b)
 	serviceAnnotations(&b)
-	pendingAnnotations(&b)
 	return strings.Replace(b.String(), annotations.DefaultPrefix+"/ (", annotations.DefaultPrefix+"/` (", 1)
 }
 
@@ -209,43 +207,6 @@ their address, for the time given in sessionAffinityConfig.
 	for _, a := range annotations.OfService() {
 		fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", a.Name, cell(a.Values), cell(a.Default), cell(a.Doc+" Example: `"+a.Example+"`."))
 	}
-}
-
-// pendingAnnotations groups those that wait for the same.
-func pendingAnnotations(b *strings.Builder) {
-	b.WriteString(`
-## Not served yet
-
-What happens to an Ingress with one of these annotations, and which feature it waits for.
-
-| annotations | the Ingress | waits for |
-|---|---|---|
-`)
-	type group struct {
-		meanwhile annotations.Meanwhile
-		lacking   string
-	}
-	var order []group
-	names := map[group][]string{}
-	for _, p := range annotations.NotYet() {
-		g := group{p.Meanwhile, p.Lacking}
-		if names[g] == nil {
-			order = append(order, g)
-		}
-		names[g] = append(names[g], "`"+p.Name+"`")
-	}
-	for _, g := range order {
-		fmt.Fprintf(b, "| %s | %s | %s |\n", strings.Join(names[g], ", "), meanwhile(g.meanwhile), cell(g.lacking))
-	}
-}
-
-func meanwhile(m annotations.Meanwhile) string {
-	switch m {
-	case annotations.Withhold:
-		return "its paths answer 503, because without the annotation they would be open to everybody"
-	case annotations.ServeWithout:
-	}
-	return "is served without it"
 }
 
 func metrics() string {

@@ -68,25 +68,6 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestNotServedYet: what is not served stands in a row that says what happens to its Ingress.
-func TestNotServedYet(t *testing.T) {
-	_, section, found := strings.Cut(Pages(tree())["annotations.md"], "\n## Not served yet\n")
-	if !found {
-		t.Fatal("annotations.md has no such section")
-	}
-	for _, p := range annotations.NotYet() {
-		at := strings.Index(section, "`"+p.Name+"`")
-		if at < 0 {
-			t.Errorf("%s is missing", p.Name)
-			continue
-		}
-		row, _, _ := strings.Cut(section[at:], "\n")
-		if want := meanwhile(p.Meanwhile); !strings.Contains(row, "| "+want+" |") || !strings.Contains(row, p.Lacking) {
-			t.Errorf("%s: %q says neither %q nor %q", p.Name, row, want, p.Lacking)
-		}
-	}
-}
-
 // TestDefaultsOfAnnotations: where an annotation leaves it to a setting, the page reports that setting's default.
 func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)

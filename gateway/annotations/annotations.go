@@ -273,7 +273,6 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 type Reader struct {
 	prefix  string // with "/"
 	known   map[string]Annotation
-	later   map[string]later
 	without string // what happens to an annotation that nobody knows
 	// elsewhere are annotations of ours that belong on another object, with their prefix.
 	elsewhere map[string]struct{}
@@ -290,9 +289,6 @@ func NewReader(prefix string) *Reader {
 	r := newReader(prefix, All())
 	r.without = "the Ingress is served without it"
 	r.typed = newTypedReader(r.without)
-	for _, k := range notYet() {
-		r.later[k.name] = k
-	}
 	for _, a := range OfService() {
 		r.elsewhere[ServicePrefix+"/"+a.Name] = struct{}{}
 	}
@@ -307,7 +303,7 @@ func NewServiceReader() *Reader {
 }
 
 func newReader(prefix string, list []Annotation) *Reader {
-	r := &Reader{prefix: prefix + "/", known: map[string]Annotation{}, later: map[string]later{}, elsewhere: map[string]struct{}{}}
+	r := &Reader{prefix: prefix + "/", known: map[string]Annotation{}, elsewhere: map[string]struct{}{}}
 	for _, a := range list {
 		r.known[a.Name] = a
 	}
@@ -406,24 +402,9 @@ func (r *Reader) Guards(in map[string]string) string {
 }
 
 func (r *Reader) explain(full, name string) Fault {
-	if l, ok := r.later[name]; ok {
-		return l.unsupported(full)
-	}
 	message := fmt.Sprintf("annotation %q is unknown; %s", full, r.without)
 	if near := r.nearest(name); near != "" {
 		message = fmt.Sprintf("%s; did you mean %s%s?", message, r.prefix, near)
 	}
 	return Fault{Name: full, Kind: Unknown, Message: message}
-}
-
-func (l later) unsupported(full string) Fault {
-	f := Fault{Name: full, Kind: Unsupported, Meanwhile: l.meanwhile}
-	served := "the Ingress is served without it"
-	switch f.Meanwhile {
-	case ServeWithout:
-	case Withhold:
-		served = "its paths answer 503, for without it they would be open to everybody; remove it if that is what you want"
-	}
-	f.Message = fmt.Sprintf("annotation %s is known from ingress-nginx but not served yet; %s", full, served)
-	return f
 }

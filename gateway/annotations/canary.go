@@ -50,10 +50,9 @@ func (r *Reader) OfCanary(in map[string]string) (counting map[string]string, gua
 	for full := range in {
 		name, ours := strings.CutPrefix(full, r.prefix)
 		a, served := r.known[name]
-		pending, known := r.later[name]
-		if ours && (served || known) && !countsOnCanary(name) {
+		if ours && served && !countsOnCanary(name) {
 			delete(counting, full)
-			guarded = guarded || a.guards || pending.meanwhile == Withhold
+			guarded = guarded || a.guards
 		}
 	}
 	return counting, guarded

@@ -9,17 +9,11 @@ func (r *Reader) nearest(name string) string {
 		return ""
 	}
 	best, bestDistance := "", 1+min(3, len(name)/3)
-	consider := func(candidate string) {
+	for candidate := range r.known {
 		d := spelling.Distance(name, candidate)
 		if d < bestDistance || (d == bestDistance && best != "" && candidate < best) {
 			best, bestDistance = candidate, d
 		}
-	}
-	for candidate := range r.known {
-		consider(candidate)
-	}
-	for candidate := range r.later {
-		consider(candidate)
 	}
 	return best
 }

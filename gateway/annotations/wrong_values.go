@@ -47,9 +47,5 @@ func (r *Reader) wrongValue(a Annotation, err error, in map[string]string, into 
 }
 
 func (a Annotation) invalid(full string, err error) Fault {
-	f := Fault{Name: full, Kind: Invalid, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
-	if a.guards {
-		f.Meanwhile = Withhold
-	}
-	return f
+	return Fault{Name: full, Kind: Invalid, Closes: a.guards, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
 }

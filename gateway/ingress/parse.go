@@ -71,13 +71,11 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		switch f.Kind {
 		case annotations.Invalid:
 			in.refuse(field, f.Message)
-			if f.Meanwhile == annotations.Withhold {
+			if f.Closes {
 				in.Withheld = cmp.Or(in.Withheld, f.Message)
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
-		case annotations.Unsupported:
-			in.note(in.unsupported(field, f))
 		case annotations.Unknown, annotations.Idle, annotations.Defaulted:
 			in.note(in.Warning(field, f.Kind.Reason(), f.Message))
 		}
@@ -103,15 +101,4 @@ func (in *parser) checkPeerSecret() {
 	in.refuse(setting.Field, fmt.Sprintf(
 		"%s: Secret %s/%s is of another namespace; copy it into namespace %s and write its name here",
 		setting.Title, t.SecretNamespace, t.Secret, in.src.Namespace))
-}
-
-// unsupported closes an Ingress whose annotation says who may come in.
-func (in *parser) unsupported(field string, f annotations.Fault) problem.Problem {
-	switch f.Meanwhile {
-	case annotations.ServeWithout:
-		return in.Warning(field, problem.Unsupported, f.Message)
-	case annotations.Withhold:
-		in.Withheld = cmp.Or(in.Withheld, f.Message)
-	}
-	return in.Problem(field, problem.Unsupported, f.Message)
 }

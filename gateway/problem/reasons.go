@@ -19,7 +19,7 @@ const (
 	UnknownAnnotation Reason = "UnknownAnnotation"
 	// UnusedAnnotation: an annotation that does nothing beside the others, or with this Service.
 	UnusedAnnotation Reason = "UnusedAnnotation"
-	// Unsupported: an annotation of ingress-nginx that headgate does not serve yet.
+	// Unsupported: an object asks for something that headgate does not serve, such as Lua in a snippet.
 	Unsupported Reason = "Unsupported"
 	// InvalidHost: a host is not a DNS name or a one-label wildcard.
 	InvalidHost Reason = "InvalidHost"
