@@ -17,7 +17,7 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
           priority: 200 / host.number,
           preemptDelay: "0s",
           realtime: false,
-          misses: 30,
+          misses: 60,
           proxyTimeout: "10s",
         },
         loadBalancer: { pools: [{ name: "public", addresses: ["192.0.2.100-192.0.2.109"] }] },
@@ -41,23 +41,23 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
   await expect(card(page, "Hosts")).toContainText(/edge2\s*healthy/);
   await look(page, "group");
 
-  await page.getByRole("button", { name: "Drain" }).click();
+  await page.getByRole("button", { name: "Drain" }).press("Enter");
   await confirm(page, /./);
   await owned("edge2");
-  await card(page, "Hosts").getByRole("button", { name: "Undrain" }).click();
+  await card(page, "Hosts").getByRole("button", { name: "Undrain" }).press("Enter");
   await confirm(page, /./);
   await owned("edge1");
 
   await follow(page, "VIPs");
   await expect(card(page, "Moves")).toContainText(/192\.0\.2\.10 (edge1|nobody) → edge2/);
-  await vip.getByRole("button", { name: "Move" }).click();
+  await vip.getByRole("button", { name: "Move" }).press("Enter");
   await confirm(page, /edge2/);
   await owned("edge2");
   await look(page, "vips");
 
   await page.goto(`${gateway.url}#/services/tcp-udp`);
   await expect(row(page, "shop/db")).toContainText(/192\.0\.2\.10\d:80/);
-  await expect(row(page, "public")).toContainText("1 of 10");
+  await expect(card(page, "Address pools")).toContainText("1 of 10");
   await look(page, "tcp-udp");
   await follow(page, "1 of 1 ready");
   await expect(row(page, "db-1")).toContainText("up");

@@ -116,15 +116,15 @@ test("a small site", async ({ page, gateway }) => {
 
   await test.step("steering asks first, and is recorded", async () => {
     await follow(page, "Overview");
-    await page.getByRole("button", { name: "Reload" }).click();
+    await page.getByRole("button", { name: "Reload" }).press("Enter");
     await page.keyboard.press("Enter"); // Cancel has the focus
     await expect(page.getByRole("dialog")).toHaveCount(0);
-    await page.getByRole("button", { name: "Set log level" }).click();
+    await page.getByRole("button", { name: "Set log level" }).press("Enter");
     await page.getByRole("combobox").selectOption("warn");
     await look(page, "confirmation");
     await confirm(page, "The log level is warn");
     gateway.configure({ nonsense: true });
-    await page.getByRole("button", { name: "Reload" }).click();
+    await page.getByRole("button", { name: "Reload" }).press("Enter");
     await confirm(page, "nonsense");
     gateway.configure({});
     await page.goto(`${gateway.url}#/changes/steering`);

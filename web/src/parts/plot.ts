@@ -31,7 +31,7 @@ export function createPlot(box: HTMLElement, look: Look, point: (index: number |
   let first: number | undefined;
   const options: uPlot.Options = {
     ...size(),
-    padding: [em, em, 0, 0],
+    padding: [em, 1.4 * em, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "traffic" } },
     scales: {

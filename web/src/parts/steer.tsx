@@ -57,7 +57,7 @@ function Confirmation({ action, onClose }: { action: Action; onClose: () => void
         </Notice>
       )}
       <div class="row">
-        <span class="grow soft">The journal records who did this.</span>
+        <span class="grow soft">It goes into the journal.</span>
         <button type="submit">{data || busy ? "Close" : "Cancel"}</button>
         {!data && (
           <button
