@@ -6,7 +6,7 @@ import { test } from "./fixtures";
 import { largeSite } from "./manifests";
 
 const quick = Boolean(process.env.QUICK);
-const [loads, idleMs] = quick ? [3, 3000] : [9, 15_000];
+const [loads, idleMs] = quick ? [3, 3000] : [7, 15_000];
 
 const median = (values: number[]) => Math.round(values.sort((a, b) => a - b)[values.length >> 1] ?? 0);
 
@@ -14,6 +14,12 @@ const median = (values: number[]) => Math.round(values.sort((a, b) => a - b)[val
 function cpuMs(pids: number[]): number {
   const files = pids.flatMap((pid) => readdirSync(`/proc/${pid}/task`).map((task) => `/proc/${pid}/task/${task}/schedstat`));
   return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, "utf8"), 10) / 1e6, 0);
+}
+
+/** Has a resolution of only 10 ms, but includes the threads that have ended: utime and stime of proc(5). */
+function daemonCpuMs(pid: number): number {
+  const fields = readFileSync(`/proc/${pid}/stat`, "utf8").replace(/.*\) /, "").split(" ");
+  return 10 * (Number(fields[11]) + Number(fields[12]));
 }
 
 /** Runs in the page, and marks the end of the first frame that has rows. */
@@ -46,10 +52,10 @@ test("make bench-dashboard", async ({ page, gateway, browser }) => {
   const idle = async (url: string) => {
     await page.goto(url);
     await setTimeout(500);
-    const [daemonBefore, proxyBefore] = [cpuMs([pid]), cpuMs(nginx)];
+    const [daemonBefore, proxyBefore] = [daemonCpuMs(pid), cpuMs(nginx)];
     await setTimeout(idleMs);
     const percent = (ms: number) => Number(((100 * ms) / idleMs).toFixed(3));
-    return { daemon_cpu_percent: percent(cpuMs([pid]) - daemonBefore), proxy_cpu_percent: percent(cpuMs(nginx) - proxyBefore) };
+    return { daemon_cpu_percent: percent(daemonCpuMs(pid) - daemonBefore), proxy_cpu_percent: percent(cpuMs(nginx) - proxyBefore) };
   };
 
   await gateway.signIn(page);
