@@ -99,9 +99,7 @@ func (c *connection) start(l *loop, s *service) {
 func (c *connection) join(l *loop) error {
 	c.Front.of, c.Back.of = c, c
 	l.load.Add(1)
-	if !c.Connected {
-		l.timed[c] = struct{}{}
-	}
+	l.timed[c] = struct{}{}
 	err := l.watch(c.Front.FD, socketEvents, &c.Front)
 	if err == nil && c.Back.FD != noFD {
 		err = l.watch(c.Back.FD, socketEvents, &c.Back)
@@ -189,7 +187,6 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 		return
 	default:
 		c.Connected = true
-		delete(l.timed, c)
 	}
 	c.copy(l)
 }
@@ -201,6 +198,10 @@ func hasData(fd int) bool {
 
 func (c *connection) sweep(l *loop) {
 	switch {
+	case c.Connected: // only now, which saves short connections the cost
+		keepAlive(c.Front.FD)
+		keepAlive(c.Back.FD)
+		delete(l.timed, c)
 	case l.now.Before(c.Deadline):
 	case c.NeedsHeader:
 		c.end(l, badHeader)

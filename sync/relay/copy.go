@@ -61,7 +61,7 @@ func (c *connection) copy(l *loop) {
 func (s *side) passEnd(to *side) {
 	if s.Done && !s.Told {
 		s.Told = true
-		_ = unix.Shutdown(to.FD, unix.SHUT_WR) // a broken socket has an event of its own
+		closeWrite(to.FD)
 	}
 }
 

@@ -58,7 +58,7 @@ func (li *listener) bind(siblings []int) error {
 	}
 	switch {
 	case kind == unix.SOCK_STREAM:
-		tune(fd)
+		noDelay(fd)
 		errs = append(errs, enable(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR))
 	case li.Address.Addr().Is4():
 		errs = append(errs, enable(fd, unix.IPPROTO_IP, unix.IP_PKTINFO))
@@ -130,11 +130,11 @@ func (li *listener) ready(l *loop, _ uint32) {
 		li.receive(l)
 		return
 	}
-	fd, from, err := unix.Accept4(li.fd, socketFlags)
-	if err != nil {
+	fd, from, errno := accept(li.fd)
+	if errno != 0 {
 		return // another loop was faster; shares keep descriptors from running out
 	}
-	c := newConnection(fd, flow{addrPort(from), li.Address}, l.now)
+	c := newConnection(fd, flow{from, li.Address}, l.now)
 	if li.Address.Addr().IsUnspecified() {
 		c.Local = localAddress(fd)
 	}

@@ -69,7 +69,7 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 	if named, err := parseFlow(words[1:]); err == nil && within(l.relay.trusted, f.Client.Addr()) {
 		f = named
 	}
-	tune(fd)
+	noDelay(fd)
 	c := newConnection(fd, f, l.now)
 	c.Front.Pending = bytes.Clone(hello)
 	l.place(func(l *loop) { c.start(l, s) })

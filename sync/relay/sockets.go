@@ -1,10 +1,8 @@
 package relay
 
 import (
-	"errors"
 	"net/netip"
 	"strconv"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,35 +13,14 @@ const (
 	backlog     = 4096
 )
 
-// receive, send, splice and closeFD never block, so they bypass Go's scheduler: see busyWait.
+// noDelay turns off Nagle's algorithm. Accepted sockets inherit it.
+func noDelay(fd int) { prefer(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) }
 
-func receive(fd int, b []byte) (int, unix.Errno) {
-	n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, 0, 0)
-	return max(int(n), 0), errno
-}
-
-func send(fd int, b []byte) (int, unix.Errno) {
-	n, _, errno := unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
-	return max(int(n), 0), errno
-}
-
-// splice returns how many bytes were moved. The receive or send that follows finds out why there were no more.
-func splice(from, to, length int) int {
-	n, _, _ := unix.RawSyscall6(unix.SYS_SPLICE, uintptr(from), 0, uintptr(to), 0, uintptr(length), unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
-	return max(int(n), 0)
-}
-
-func closeFD(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_CLOSE, uintptr(fd), 0, 0) }
-
-// tune turns off Nagle's algorithm, and has the kernel end a connection whose other side is gone after a few minutes. There is
-// no idle timeout. Accepted sockets inherit these options.
-func tune(fd int) {
-	for _, o := range [...][3]int{
-		{unix.IPPROTO_TCP, unix.TCP_NODELAY, 1}, {unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 120},
-		{unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15}, {unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1},
-	} {
-		_ = unix.SetsockoptInt(fd, o[0], o[1], o[2]) // the connection works without
-	}
+// keepAlive has the kernel end a connection a few minutes after its other side has gone. There is no idle timeout.
+func keepAlive(fd int) {
+	prefer(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 120)
+	prefer(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15)
+	prefer(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
 }
 
 func enable(fd, level, option int) error { return unix.SetsockoptInt(fd, level, option, 1) }
@@ -62,11 +39,11 @@ func dial(to netip.AddrPort, kind int) (int, error) {
 		return noFD, err
 	}
 	if kind == unix.SOCK_STREAM {
-		tune(fd)
+		noDelay(fd)
 	}
-	if err := unix.Connect(fd, sockaddr(to)); err != nil && !errors.Is(err, unix.EINPROGRESS) {
+	if errno := connect(fd, to); errno != 0 && errno != unix.EINPROGRESS {
 		closeFD(fd)
-		return noFD, err
+		return noFD, errno
 	}
 	return fd, nil
 }

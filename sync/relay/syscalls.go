@@ -1,0 +1,67 @@
+package relay
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// These system calls never block, so they bypass Go's scheduler: see busyWait.
+
+func receive(fd int, b []byte) (int, unix.Errno) {
+	n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, 0, 0)
+	return max(int(n), 0), errno
+}
+
+func send(fd int, b []byte) (int, unix.Errno) {
+	n, _, errno := unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
+	return max(int(n), 0), errno
+}
+
+// splice returns how many bytes were moved. The receive or send that follows finds out why there were no more.
+func splice(from, to, length int) int {
+	n, _, _ := unix.RawSyscall6(unix.SYS_SPLICE, uintptr(from), 0, uintptr(to), 0, uintptr(length), unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
+	return max(int(n), 0)
+}
+
+func closeFD(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_CLOSE, uintptr(fd), 0, 0) }
+
+// closeWrite sends a FIN. If the socket is broken, an event says so.
+func closeWrite(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_SHUTDOWN, uintptr(fd), unix.SHUT_WR, 0) }
+
+// prefer sets an option that a connection can do without.
+func prefer(fd, level, option int, value int32) {
+	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option), uintptr(unsafe.Pointer(&value)), unsafe.Sizeof(value), 0)
+}
+
+// rawAddress holds a sockaddr_in or a sockaddr_in6.
+type rawAddress [unix.SizeofSockaddrInet6]byte
+
+// Offsets in a rawAddress.
+const atPort, atIPv4, atIPv6 = 2, 4, 8
+
+func accept(listener int) (int, netip.AddrPort, unix.Errno) {
+	var raw rawAddress
+	size := uint32(len(raw))
+	fd, _, errno := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(listener), uintptr(unsafe.Pointer(&raw)), uintptr(unsafe.Pointer(&size)), socketFlags, 0, 0)
+	ip := netip.AddrFrom4([4]byte(raw[atIPv4:]))
+	if binary.NativeEndian.Uint16(raw[:]) == unix.AF_INET6 {
+		ip = netip.AddrFrom16([16]byte(raw[atIPv6:]))
+	}
+	return int(fd), netip.AddrPortFrom(ip, binary.BigEndian.Uint16(raw[atPort:])), errno
+}
+
+func connect(fd int, to netip.AddrPort) unix.Errno {
+	var raw rawAddress
+	family, at := uint16(unix.AF_INET), atIPv4
+	if to.Addr().Is6() {
+		family, at = unix.AF_INET6, atIPv6
+	}
+	binary.NativeEndian.PutUint16(raw[:], family)
+	binary.BigEndian.PutUint16(raw[atPort:], to.Port())
+	copy(raw[at:], to.Addr().AsSlice())
+	_, _, errno := unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&raw)), uintptr(len(raw)))
+	return errno
+}
