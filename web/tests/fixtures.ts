@@ -34,7 +34,7 @@ export const test = base.extend<{ gateway: Gateway; second: Gateway }>({
 export function runFirstPod() {
   const pod = createServer((request, response) => response.writeHead(request.url === "/fail" ? 500 : 200, { connection: "close" }).end());
   test.beforeAll(() => once(pod.listen(podPort, "127.0.1.1"), "listening"));
-  test.afterAll(() => once(pod.close(), "close"));
+  test.afterAll(() => new Promise((closed) => pod.close(closed)));
 }
 
 export const row = (page: Page, text: string) => page.locator("tbody tr", { hasText: text });
