@@ -77,12 +77,14 @@ func Plan(m *model.Model) Desired {
 	for _, a := range m.ServiceAddresses {
 		d.Addresses[a.Address] = a.Interface
 	}
+	slots := map[string]int{}
 	for _, stream := range m.Streams {
 		s := &Service{Key: Key{stream.Address, stream.Transport}, Local: !stream.InKernel()}
 		ip := s.Address.Addr()
 		// Streams with server names share their port, so only the process can tell whose sources apply.
 		if s.Restricted = stream.Sources != nil && stream.ServerName == ""; s.Restricted {
 			s.Sources = disjoint(stream.Sources, ip)
+			s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)] // enough for Check to refuse it
 		}
 		if _, pooled := d.Addresses[ip]; s.Local && !pooled && (!s.Restricted || ip.IsLoopback()) {
 			continue
@@ -90,6 +92,9 @@ func Plan(m *model.Model) Desired {
 		at, found := slices.BinarySearchFunc(m.Upstreams, stream.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
 		if found && !s.Local {
 			s.Peers, s.Affinity = usable(m.Upstreams[at].Peers, ip), m.Upstreams[at].ClientIP
+			if slots[stream.Namespace] += s.SlotCount(); slots[stream.Namespace] > namespaceSlots && len(s.Peers) > fewPeers {
+				s.Peers = slices.Clone(s.Peers[:fewPeers])
+			}
 		}
 		d.Services[s.Key] = s
 	}

@@ -6,10 +6,13 @@ import (
 	"net/netip"
 )
 
+// Slots take memory in the kernel. Beyond namespaceSlots, the services of a namespace get only fewPeers each.
+const namespaceSlots, fewPeers = 1 << 20, 16
+
 // SlotCount is the number of hash slots: a prime that leaves each peer seven or more, up to 1,000 peers.
 func (s *Service) SlotCount() int {
 	switch n := len(s.Peers); {
-	case n <= 16:
+	case n <= fewPeers:
 		return 127
 	case n <= 128:
 		return 1021

@@ -1,0 +1,116 @@
+package forward
+
+import (
+	"fmt"
+	"hash/crc32"
+	"net/netip"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+var at, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
+
+func TestPlanPrefersHealthyPeers(t *testing.T) {
+	peers := []model.Peer{{Address: at("10.0.0.1:80")}, {Address: at("10.0.0.2:80"), Draining: true}, {Address: at("10.0.0.3:80"), Down: true}, {Address: at("[fd00::1]:80")}}
+	key := Key{at("192.0.2.1:80"), model.TCP}
+	for i, want := range []string{"[{10.0.0.1:80 1}]", "[{10.0.0.2:80 1}]", "[{10.0.0.3:80 1}]", "[]"} {
+		s := Plan(&model.Model{
+			Streams:   []*model.Stream{{Address: key.Address, Transport: key.Transport, Upstream: "b"}},
+			Upstreams: []*model.Upstream{{ID: "a"}, {ID: "b", Peers: peers[i:], ClientIP: time.Hour}},
+		}).Services[key]
+		if fmt.Sprint(s.Peers) != want || s.Affinity != time.Hour || s.Check() != nil {
+			t.Errorf("got %+v (%v), want the peers %s", *s, s.Check(), want)
+		}
+	}
+}
+
+func TestPlanOfProcessStreams(t *testing.T) {
+	for _, c := range []struct {
+		stream model.Stream
+		want   string
+	}{
+		{model.Stream{Address: at("0.0.0.0:25")}, ""},
+		{model.Stream{Address: at("192.0.2.1:25")}, "false []"},
+		{model.Stream{Address: at("0.0.0.0:443"), ServerName: "a", Sources: []netip.Prefix{}}, ""},
+		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
+		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]"},
+	} {
+		c.stream.Retry = true
+		got := ""
+		for _, s := range Plan(&model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: at("192.0.2.1:1").Addr()}}}).Services {
+			got = fmt.Sprint(s.Restricted, s.Sources)
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q, want %q", c.stream, got, c.want)
+		}
+	}
+}
+
+func TestCheckRefuses(t *testing.T) {
+	good := Key{at("192.0.2.1:80"), model.TCP}
+	for _, s := range []Service{
+		{Key: Key{Transport: model.TCP}}, {Key: Key{good.Address, "sctp"}}, {Key: Key{at("127.0.0.1:80"), model.TCP}}, {Key: Key{at("[::ffff:192.0.2.1]:80"), model.TCP}},
+		{Key: good, Affinity: -1}, {Key: good, Sources: []netip.Prefix{{}}}, {Key: good, Sources: []netip.Prefix{prefix("::/0")}},
+		{Key: good, Peers: make([]Peer, MaxPeers+1)},
+	} {
+		if s.Check() == nil {
+			t.Errorf("%#v is accepted", s)
+		}
+	}
+}
+
+func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
+	m := &model.Model{Upstreams: []*model.Upstream{{ID: "u"}}}
+	for _, p := range withPeers(200).Peers {
+		m.Upstreams[0].Peers = append(m.Upstreams[0].Peers, model.Peer{Address: p.Address})
+	}
+	key := func(port int) Key { return Key{Address: at(fmt.Sprint("192.0.2.1:", port))} }
+	for port := range 201 {
+		m.Streams = append(m.Streams, &model.Stream{Namespace: fmt.Sprint(port / 200), Address: key(port).Address, Upstream: "u"})
+	}
+	for port, want := range map[int]int{0: 200, 199: fewPeers, 200: 200} {
+		if got := len(Plan(m).Services[key(port)].Peers); got != want {
+			t.Errorf("port %d has %d peers, want %d", port, got, want)
+		}
+	}
+}
+
+func withPeers(n int) *Service {
+	s := new(Service)
+	for i := range n {
+		s.Peers = append(s.Peers, Peer{at(fmt.Sprintf("10.0.%d.%d:80", i/256, i%256)), 1})
+	}
+	return s
+}
+
+func TestSlotsFollowTheWeights(t *testing.T) {
+	for _, n := range []int{1, 2, 16, 17, 500} {
+		s, got := withPeers(n), map[netip.AddrPort]int{}
+		s.Peers[0].Weight = 2
+		for _, p := range s.Slots() {
+			got[p]++
+		}
+		for _, p := range s.Peers {
+			if want := s.SlotCount() * int(p.Weight) / (n + 1); got[p.Address] < want-1 || got[p.Address] > want+2 {
+				t.Errorf("%d peers: %v has %d slots, want %d", n, p, got[p.Address], want)
+			}
+		}
+	}
+}
+
+func TestSlotsAreStable(t *testing.T) {
+	before, moved := withPeers(10).Slots(), 0
+	for i, p := range withPeers(9).Slots() {
+		if p != before[i] {
+			moved++
+		}
+	}
+	if moved > len(before)/5 {
+		t.Errorf("one peer of ten moved %d of %d slots", moved, len(before))
+	}
+	if sum := crc32.ChecksumIEEE(fmt.Append(nil, before)); sum != 0xf535002e {
+		t.Errorf("checksum %#x: hosts of other releases would choose other peers", sum)
+	}
+}

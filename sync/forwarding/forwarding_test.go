@@ -1,0 +1,84 @@
+package forwarding
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/gateway/forward"
+)
+
+// fakeProcess is a Server and its kernel, without a socket.
+type fakeProcess struct {
+	server  chan *Server // holds the present one
+	applied chan forward.Desired
+}
+
+func (p fakeProcess) Apply(_ context.Context, d forward.Desired) { p.applied <- d }
+
+func (fakeProcess) Figures() (map[forward.Key]forward.Figures, error) { return nil, nil }
+
+func (p fakeProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+	s, w := <-p.server, httptest.NewRecorder()
+	if p.server <- s; s == nil {
+		return nil, os.ErrNotExist
+	}
+	s.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+func desire(ports ...uint16) forward.Desired {
+	var lines []line
+	for _, port := range ports {
+		ip := netip.AddrFrom4([4]byte{192, 0, 2, byte(port)})
+		lines = append(lines, line{Address: ip}, line{Service: &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port)}, Restricted: true}})
+	}
+	return patched(forward.Desired{}, lines)
+}
+
+func TestAcrossARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := fakeProcess{make(chan *Server, 1), make(chan forward.Desired, 1)}
+		c := NewClient("", slog.New(slog.DiscardHandler))
+		c.http = &http.Client{Transport: p}
+		p.server <- &Server{Kernel: p, Rest: func() {}}
+		go func() { _ = c.Run(t.Context()) }()
+		for _, d := range []forward.Desired{desire(1, 2), desire(2, 3)} {
+			if c.Set(t.Context(), d); len(p.applied) != 1 || difference(<-p.applied, d) != nil {
+				t.Fatalf("the kernel does not have %v when Set returns", d)
+			}
+		}
+		<-p.server
+		p.server <- nil
+		time.Sleep(2 * restartGrace) // of the fake clock
+		if c.Trouble() == "" {
+			t.Error("a missing VIP process is not reported")
+		}
+		for range 2 { // the second restart falls between two calls
+			<-p.server
+			p.server <- &Server{Kernel: p, Rest: func() {}}
+			got := <-p.applied
+			if synctest.Wait(); difference(got, desire(2, 3)) != nil || c.Trouble() != "" {
+				t.Errorf("after a restart: %v, %q", got, c.Trouble())
+			}
+		}
+	})
+}
+
+func TestDamagedInputChangesNothing(t *testing.T) {
+	for _, text := range []string{"", "{", `{"address":"192.0.2.1"}`, `{"address":"x"}` + "\n" + `{"end":true}`} {
+		s, w := &Server{File: filepath.Join(t.TempDir(), "services"), Rest: func() {}, Log: slog.New(slog.DiscardHandler)}, httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(text)))
+		if err := os.WriteFile(s.File, []byte(text), 0o600); err != nil || w.Code != http.StatusBadRequest || s.Stored() != nil {
+			t.Errorf("%q: status %d, %v", text, w.Code, err)
+		}
+	}
+}
