@@ -83,9 +83,10 @@ func (m *machine) begin(now time.Time) {
 		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
 	}
 	lacked := lackedBy(held)
+	m.setGroups(now, m.Groups, lacked)
 	for _, u := range m.units {
 		u.since = now
-		u.held = !slices.ContainsFunc(u.Addresses, lacked)
+		u.held = len(u.Addresses) > 0 && !slices.ContainsFunc(u.Addresses, lacked)
 	}
 }
 
@@ -361,6 +362,7 @@ func (m *machine) step(now time.Time) time.Time {
 	for _, u := range m.units {
 		m.tellSharing(u, now) // before it is taken: its connections must be found from the first packet on
 		m.judge(u, now)
+		m.probePending(u, now)
 	}
 	m.reconcile(now)
 	for _, u := range m.units {
@@ -473,6 +475,8 @@ func (m *machine) cannot(u *unit, now time.Time) string {
 		}
 	}
 	switch {
+	case len(u.Addresses) == 0:
+		return "none of its addresses is known to be free"
 	case u.released:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
 	case now.Before(u.blocked):
@@ -592,6 +596,9 @@ func (m *machine) vipStatus(u *unit, now time.Time) VIPStatus {
 		Name: u.Name, State: u.state, Term: u.top(), Since: u.since, Reason: u.reason, Priority: u.priority(),
 		Able: why == "", Why: why, Wants: m.wants(u, now), Successor: u.offer.to, Occupant: text(u.occupant),
 		Conflicts: u.conflicts, Rival: text(u.rival), Manual: u.sticky, Released: u.released, Moves: u.moves, Addresses: u.texts,
+	}
+	if u.group != nil {
+		s.Occupied = u.group.occupied
 	}
 	own := View{Host: m.Host, Claim: m.claim(u).String(), Able: why == "", Priority: u.priority(), Term: u.top()}
 	s.Views = []View{own}

@@ -26,6 +26,7 @@ type probeResult struct {
 	vip     uint32
 	answers []answer
 	err     error
+	failed  []Address // that could not be asked for
 }
 
 // probeTimeout bounds a probe; it takes 40 ms when nobody answers.
@@ -43,7 +44,7 @@ func (p probe) ask(ctx context.Context, wire Wire) probeResult {
 			lock.Lock()
 			defer lock.Unlock()
 			if err != nil {
-				result.err = err
+				result.err, result.failed = err, append(result.failed, a)
 			}
 			if answered {
 				result.answers = append(result.answers, answer{a, hardware})

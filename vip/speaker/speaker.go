@@ -26,6 +26,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -134,6 +135,8 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
+	// Groups are VIPs whose addresses SetGroups may change. They count towards MaxVIPs.
+	Groups []VIP
 	// Members is how many other hosts are expected. The speaker looks around before its first claim, and no longer
 	// than until this many are ready; 0 means that this host is alone.
 	Members  int
@@ -225,6 +228,7 @@ func (c Config) check() error {
 	if c.Host == "" || c.Kernel == nil || c.Wire == nil || c.Publisher == nil || c.Log == nil {
 		return errors.New("a speaker needs a host, a kernel, a wire, a publisher and a log")
 	}
+	c.VIPs = slices.Concat(c.VIPs, c.Groups)
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
 	}

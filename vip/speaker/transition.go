@@ -138,6 +138,14 @@ type VIPStatus struct {
 	Views     []View        `json:"views"`         // of each host
 	// OwnerSince is when this host first saw Owner.
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
+	// Occupied are the addresses of a group that are left out, because other machines answer for them.
+	Occupied []Occupied `json:"occupied,omitempty"`
+}
+
+// Occupied is an address, and the hardware address of the machine that has it.
+type Occupied struct {
+	Address  string `json:"address"`
+	Hardware string `json:"hardware"`
 }
 
 // View is what a host said last about a VIP.

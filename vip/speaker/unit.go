@@ -16,6 +16,7 @@ type unit struct {
 	interfaces []string // of its addresses, each once
 	texts      []string // its addresses, for people; never changed
 	bare       bool     // all are of IPv4 and bring no network: see Link.Mute
+	group      *group   // nil for a VIP of the configuration
 
 	id     uint32
 	state  State

@@ -21,6 +21,8 @@ func (m *machine) probed(now time.Time, r probeResult) {
 	for _, u := range m.units {
 		switch {
 		case u.id != r.vip:
+		case u.group != nil && u.group.probe.token == r.token:
+			m.probedPending(u, now, r)
 		case u.probe.token == r.token:
 			u.probe = probing{}
 			m.probedFree(u, now, r)
@@ -64,6 +66,9 @@ func (m *machine) probedEarly(u *unit, now time.Time) bool {
 func (m *machine) probedFree(u *unit, now time.Time, r probeResult) {
 	if u.state != Backup {
 		return
+	}
+	if u.group != nil {
+		r.answers = m.withhold(u, r)
 	}
 	occupant := m.foreign(r)
 	switch {

@@ -1,0 +1,138 @@
+package speaker
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"slices"
+	"time"
+)
+
+// group is what a unit has whose addresses come and go. Tenants choose them, so each one joins the unit only after a probe, and one
+// that another machine has must not keep the others from moving.
+type group struct {
+	wanted []Address
+	// pending are those that have not joined, each with the machine that answered for it last.
+	pending  map[Address]net.HardwareAddr
+	occupied []Occupied // never changed
+	probe    probing
+	probeAt  time.Time
+	pause    time.Duration
+}
+
+// SetGroups replaces Config.Groups. When it returns, the kernel no longer has the addresses that went.
+func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
+	c := s.config
+	c.Groups = groups
+	if err := c.check(); err != nil {
+		return err
+	}
+	return s.order(ctx, func(now time.Time) error {
+		s.machine.setGroups(now, groups, func(Address) bool { return true })
+		s.machine.step(now)
+		return nil
+	})
+}
+
+// setGroups probes those new addresses for which unproven is true.
+func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) bool) {
+	m.units = slices.DeleteFunc(m.units, func(u *unit) bool {
+		gone := u.group != nil && !slices.ContainsFunc(groups, func(v VIP) bool { return v.Name == u.Name })
+		if gone && u.state == Active {
+			m.letGo(u, now, change{to: Backup, reason: Released, detail: "it has no address left"})
+		}
+		return gone
+	})
+	for _, v := range groups {
+		u := m.groupUnit(v, now)
+		old := u.group
+		if slices.Equal(old.wanted, v.Addresses) {
+			continue
+		}
+		u.group = &group{wanted: v.Addresses, pending: map[Address]net.HardwareAddr{}}
+		isNew := lackedBy(u.Addresses)
+		for _, a := range v.Addresses {
+			if isNew(a) && unproven(a) {
+				u.group.pending[a] = old.pending[a]
+			}
+		}
+		m.regroup(u)
+	}
+	slices.SortFunc(m.units, func(a, b *unit) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// groupUnit finds the unit of a group, or adds an empty one.
+func (m *machine) groupUnit(v VIP, now time.Time) *unit {
+	if at := slices.IndexFunc(m.units, func(u *unit) bool { return u.Name == v.Name }); at >= 0 {
+		return m.units[at]
+	}
+	v.Addresses = nil
+	u := newUnit(v)
+	u.group, u.since, u.lowered, u.keepsTill = &group{}, now, m.lowered != "", m.Kept[v.Name]
+	for _, p := range m.members {
+		if e := p.state.find(u.id); e != nil {
+			u.heard = max(u.heard, e.Term)
+		}
+	}
+	if m.settled {
+		u.state, u.reason = Backup, Started
+	}
+	m.units = append(m.units, u)
+	return u
+}
+
+// regroup gives the unit the addresses that are not pending.
+func (m *machine) regroup(u *unit) {
+	g := u.group
+	u.Addresses, g.occupied = nil, nil
+	for _, a := range g.wanted {
+		if occupant, pending := g.pending[a]; !pending {
+			u.Addresses = append(u.Addresses, a)
+		} else if occupant != nil {
+			g.occupied = append(g.occupied, Occupied{a.IP.String(), text(occupant)})
+		}
+	}
+	fresh := newUnit(u.VIP)
+	u.interfaces, u.texts, u.bare = fresh.interfaces, append([]string{}, fresh.texts...), fresh.bare
+	m.wanted, m.relink = nil, true
+}
+
+func (m *machine) probePending(u *unit, now time.Time) {
+	g := u.group
+	if g == nil || len(g.pending) == 0 || g.probe.token != 0 || now.Before(g.probeAt) {
+		return
+	}
+	m.token++
+	g.probe.token = m.token
+	pending := slices.DeleteFunc(slices.Clone(g.wanted), func(a Address) bool { _, is := g.pending[a]; return !is })
+	m.probe(probe{token: m.token, vip: u.id, addresses: pending})
+}
+
+// probedPending lets the addresses join for which nobody answers, or one of our hosts.
+func (m *machine) probedPending(u *unit, now time.Time, r probeResult) {
+	g, before := u.group, len(u.Addresses)
+	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
+	g.probe, g.probeAt = probing{}, now.Add(g.pause)
+	clear(g.pending)
+	for _, a := range r.failed {
+		g.pending[a] = nil
+	}
+	m.withhold(u, r)
+	if u.state == Active && len(u.Addresses) > before {
+		u.scheduleAnnounces(now, 0)
+	}
+}
+
+// withhold takes the addresses out of a group for which a stranger answers, and returns the other answers.
+func (m *machine) withhold(u *unit, r probeResult) []answer {
+	var others []answer
+	for _, a := range r.answers {
+		if m.own(a.hardware) || m.memberWith(a.hardware) != nil {
+			others = append(others, a)
+		} else if slices.Contains(u.group.wanted, a.address) {
+			u.group.pending[a.address] = a.hardware
+		}
+	}
+	m.regroup(u)
+	return others
+}
