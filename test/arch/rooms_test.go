@@ -107,6 +107,7 @@ func rooms() []room {
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
 			"sync/account", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/relay", "sync/socket", "sync/stages",
+			"gateway/forward", "gateway/model", "gateway/reach", "sync/forwarding", "sync/hostnet",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
 		}},
 
@@ -132,6 +133,13 @@ func rooms() []room {
 		{path: "vip/addr", uses: []string{"github.com/vishvananda/netlink", "github.com/mdlayher/netlink", "golang.org/x/net/bpf", "github.com/google/renameio/v2", "golang.org/x/sys"}},
 		{path: "vip/detect", uses: []string{"github.com/mdlayher", "golang.org/x/net", "golang.org/x/sys"}},
 		{path: "vip/flows", uses: []string{"vip/addr", "github.com/vishvananda/netlink", "github.com/google/nftables", "golang.org/x/sys"}},
+		{path: "vip/nfnetlink", uses: []string{"golang.org/x/sys"}},
+		{path: "vip/conntrack", uses: []string{"vip/nfnetlink", "golang.org/x/sys"}},
+		{path: "vip/flowsync", uses: []string{"vip/conntrack", "golang.org/x/sync", "golang.org/x/sys"}},
+		{path: "vip/nat", uses: []string{
+			"gateway/forward", "gateway/model", "vip/conntrack", "vip/flows", "vip/nfnetlink",
+			"github.com/google/nftables", "github.com/google/renameio/v2", "github.com/mdlayher/netlink", "golang.org/x/sys",
+		}},
 		{path: "vip/speaker", uses: []string{"vip/election"}},
 
 		{path: "lua"},

@@ -30,9 +30,20 @@ const (
 	mostCopies = copyHops + lowHops
 )
 
-// priority is that of our chain: before connection tracking (-200), which must not see flows that are not ours,
+// Priority is that of our chain: before connection tracking (-200), which must not see flows that are not ours,
 // and before rules that say what it shall not see (-300).
-const priority = nftables.ChainPriority(-305)
+const Priority = nftables.ChainPriority(-305)
+
+// LatePriority is that of our second chain, behind connection tracking.
+const LatePriority = nftables.ChainPriority(-198)
+
+// These are bits of the packet mark, which another table may set before a chain of ours.
+const (
+	// Exempt, before Priority, says that a packet needs no socket, because the kernel forwards it.
+	Exempt uint32 = 0x10000000
+	// Foreign, before LatePriority, says that it belongs to no connection of this host. Sockets do not tell if a listener is bound to the VIP.
+	Foreign uint32 = 0x20000000
+)
 
 // loopbackIndex is that of lo in every network namespace.
 const loopbackIndex = 1
@@ -88,6 +99,7 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 //
 //	chain arriving {
 //	    type filter hook prerouting priority -305
+//	    meta mark & Exempt != 0 accept
 //	    iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
 //	    iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn update @opened { connection . take timeout 30s }
 //	    iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
@@ -126,7 +138,7 @@ func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	// A rule may only go to a chain that the transaction has added already.
 	chain := func(name string) *nftables.Chain { return conn.AddChain(&nftables.Chain{Table: table, Name: name}) }
 	away, duplicate, remembered, copied, unknown := chain("away"), chain("copy"), chain("remembered"), chain("copied"), chain("unknown")
-	place := priority
+	place := Priority
 	arriving := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "arriving", Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookPrerouting, Priority: &place,
@@ -153,6 +165,11 @@ func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	add(unknown, aFlow(), accept)
 	add(unknown, anySocket(), verdict(expr.VerdictGoto, remembered.Name))
 	add(unknown, verdict(expr.VerdictGoto, away.Name))
+	late := conn.AddChain(&nftables.Chain{
+		Table: table, Name: "late", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: new(LatePriority),
+	})
+	add(late, marked(Foreign), fromOutside(), fam.moved(), verdict(expr.VerdictGoto, away.Name))
+	add(arriving, marked(Exempt), accept)
 	add(arriving, fromOutside(), protocol(unix.IPPROTO_TCP), fam.kept(), fam.hops(copyHops+1, mostCopies), noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
 	add(arriving, fromOutside(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.moved(), fam.taken(), fam.flow(), []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedName, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedLasts},
@@ -167,6 +184,15 @@ func verdict(kind expr.VerdictKind, chain string) []expr.Any {
 
 func compare(op expr.CmpOp, value ...byte) expr.Any {
 	return &expr.Cmp{Op: op, Register: regValue, Data: value}
+}
+
+func marked(mark uint32) []expr.Any {
+	bit, zero := binary.NativeEndian.AppendUint32(nil, mark), make([]byte, wordBytes)
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: regValue},
+		&expr.Bitwise{SourceRegister: regValue, DestRegister: regValue, Len: wordBytes, Mask: bit, Xor: zero},
+		compare(expr.CmpOpNeq, zero...),
+	}
 }
 
 func fromOutside() []expr.Any {

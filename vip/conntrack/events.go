@@ -1,0 +1,80 @@
+package conntrack
+
+import (
+	"fmt"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/nfnetlink"
+)
+
+// Change is what has happened to a flow.
+type Change int
+
+// The changes. A connection that is Closed is also Forgotten, minutes later.
+const (
+	Opened Change = iota
+	Closed
+	Forgotten
+)
+
+// Events reports changes of the flows that carry Mark, to one goroutine.
+type Events struct{ socket *nfnetlink.Socket }
+
+// Watch subscribes to the events. The caller closes them.
+func Watch() (*Events, error) {
+	const groups = 1<<(unix.NFNLGRP_CONNTRACK_UPDATE-1) | 1<<(unix.NFNLGRP_CONNTRACK_DESTROY-1)
+	s, err := nfnetlink.Open()
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Subscribe(groups, filter(), 16<<20); err != nil {
+		s.Close()
+		return nil, fmt.Errorf("watch connections: %w", err)
+	}
+	return &Events{s}, nil
+}
+
+// Close ends the subscription.
+func (e *Events) Close() { e.socket.Close() }
+
+// Drain hands out waiting events, up to a limit. An error means that some were lost.
+func (e *Events) Drain(limit int, each func(Change, Flow)) error {
+	return e.socket.Drain(limit, func(m nfnetlink.Message) {
+		switch f := decode(m); {
+		case m.Type == msgDelete:
+			each(Forgotten, f)
+		case m.Port != 0: // a program has changed the entry, not a packet
+		case f.Open():
+			each(Opened, f)
+		default:
+			each(Closed, f)
+		}
+	})
+}
+
+// filter is classic BPF. It drops the events of other connections, such as the proxy's, and the steps of TCP's handshakes.
+func filter() []unix.SockFilter {
+	const (
+		load, word, octet = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND, unix.BPF_LD | unix.BPF_B | unix.BPF_IND
+		kind, extension   = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		equal, index      = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
+		// SKF_AD_NLATTR and SKF_AD_NLATTR_NEST: the offset of the attribute of kind X, from offset A on or within the attribute at A.
+		find, findWithin = 0xfffff000 + 12, 0xfffff000 + 16
+		pass, drop       = 19, 20 // a jump counts from the next instruction
+	)
+	return []unix.SockFilter{
+		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaMark}, {Code: extension, K: find},
+		3: {Code: equal, Jt: drop - 4},
+		{Code: index}, {Code: word, K: unix.NLA_HDRLEN},
+		6: {Code: unix.BPF_JMP | unix.BPF_JSET, K: Mark, Jf: drop - 7},
+		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaProtoInfo}, {Code: extension, K: find},
+		10: {Code: equal, Jt: pass - 11},
+		{Code: kind, K: infoTCP}, {Code: extension, K: findWithin}, {Code: kind, K: tcpState}, {Code: extension, K: findWithin},
+		{Code: index}, {Code: octet, K: unix.NLA_HDRLEN},
+		17:   {Code: equal, K: Established, Jt: pass - 18},
+		18:   {Code: unix.BPF_JMP | unix.BPF_JGE, K: timeWait, Jf: drop - 19},
+		pass: {Code: unix.BPF_RET, K: 1 << 16},
+		drop: {Code: unix.BPF_RET},
+	}
+}

@@ -1,0 +1,129 @@
+// Package conntrack lists, watches, adds and deletes the entries of the kernel's connection tracking that belong to TCP and UDP
+// services. It decides nothing. The VIP process runs it.
+package conntrack
+
+import (
+	"encoding/binary"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/nfnetlink"
+)
+
+// Mark is the bit of the conntrack mark that the flows of services carry.
+const Mark uint32 = 0x10000000
+
+// Key is a flow as its client sees it.
+type Key struct {
+	Protocol        uint8
+	Client, Service netip.AddrPort
+}
+
+// Flow is a TCP connection or an exchange of UDP datagrams.
+type Flow struct {
+	Key
+	// Peer gets the packets, and sees them coming from Source.
+	Peer, Source netip.AddrPort
+	// State is that of TCP; 0 for UDP, and in events that do not change it.
+	State          uint8
+	TimeoutSeconds uint32
+	Marked         bool
+}
+
+// The states of TCP in linux/netfilter/nf_conntrack_tcp.h.
+const (
+	SynSent     = 1
+	Established = 3
+	closeWait   = 5
+	timeWait    = 7
+)
+
+// Open reports whether data may flow, in one direction at least.
+func (f Flow) Open() bool { return f.State == 0 || f.State >= Established && f.State <= closeWait }
+
+// Movable reports whether the peer replies to the service's address, so that its next owner can carry on.
+func (f Flow) Movable() bool { return f.Source.Addr() == f.Service.Addr() }
+
+// Messages and attributes of linux/netfilter/nfnetlink_conntrack.h.
+const (
+	msgNew    = unix.NFNL_SUBSYS_CTNETLINK << 8
+	msgGet    = msgNew + 1
+	msgDelete = msgNew + 2
+
+	ctaOriginal, ctaReply, ctaStatus, ctaProtoInfo = 1, 2, 3, 4
+	ctaSourceNAT, ctaTimeout, ctaMark              = 6, 7, 8
+	ctaDestinationNAT, ctaMarkMask                 = 13, 21
+
+	tupleIP, tupleProto                        = 1, 2
+	ipSource4, ipSource6                       = 1, 3 // the destination follows each
+	protoNumber, protoSource, protoDestination = 1, 2, 3
+	natMin4, natPorts, natMin6                 = 1, 3, 4
+	natPortMin, natPortMax                     = 1, 2
+	infoTCP, tcpState                          = 1, 1
+	tcpFlagsOriginal, tcpFlagsReply            = 4, 5
+)
+
+func decode(m nfnetlink.Message) Flow {
+	var f Flow
+	for kind, value := range m.Attributes.All {
+		switch kind {
+		case ctaOriginal:
+			f.Protocol = uint8(value.At(tupleProto).At(protoNumber).Number())
+			f.Client, f.Service = ends(m.Family, value)
+		case ctaReply:
+			f.Peer, f.Source = ends(m.Family, value)
+		case ctaProtoInfo:
+			f.State = uint8(value.At(infoTCP).At(tcpState).Number())
+		case ctaTimeout:
+			f.TimeoutSeconds = uint32(value.Number())
+		case ctaMark:
+			f.Marked = uint32(value.Number())&Mark != 0
+		}
+	}
+	return f
+}
+
+func ends(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrPort) {
+	ips, ports := tuple.At(tupleIP), tuple.At(tupleProto)
+	source, _ := netip.AddrFromSlice(ips.At(sourceKind(family)))
+	destination, _ := netip.AddrFromSlice(ips.At(sourceKind(family) + 1))
+	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination, uint16(ports.At(protoDestination).Number()))
+}
+
+func sourceKind(family uint8) uint16 {
+	if family == unix.AF_INET {
+		return ipSource4
+	}
+	return ipSource6
+}
+
+func (k Key) family() uint8 {
+	if k.Service.Addr().Is4() {
+		return unix.AF_INET
+	}
+	return unix.AF_INET6
+}
+
+func (k Key) tuple(kind uint16) nfnetlink.Attributes {
+	source := sourceKind(k.family())
+	return nfnetlink.Nested(kind,
+		nfnetlink.Nested(tupleIP, nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...), nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...)),
+		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), port(protoSource, k.Client), port(protoDestination, k.Service)))
+}
+
+func translation(kind uint16, to netip.AddrPort) nfnetlink.Attributes {
+	address := uint16(natMin4)
+	if to.Addr().Is6() {
+		address = natMin6
+	}
+	return nfnetlink.Nested(kind, nfnetlink.Attribute(address, to.Addr().AsSlice()...), nfnetlink.Nested(natPorts, port(natPortMin, to), port(natPortMax, to)))
+}
+
+func port(kind uint16, a netip.AddrPort) nfnetlink.Attributes {
+	return nfnetlink.Attribute(kind, binary.BigEndian.AppendUint16(nil, a.Port())...)
+}
+
+func number(kind uint16, n uint32) nfnetlink.Attributes {
+	return nfnetlink.Attribute(kind, binary.BigEndian.AppendUint32(nil, n)...)
+}

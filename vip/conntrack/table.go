@@ -1,0 +1,105 @@
+package conntrack
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/nfnetlink"
+)
+
+// Table is the kernel's table, for one goroutine at a time.
+type Table struct {
+	socket *nfnetlink.Socket
+	rest   func()
+	work   uint
+}
+
+// Open opens a Table, which the caller closes. It calls rest between small pieces of work that may be many.
+func Open(rest func()) (*Table, error) {
+	s, err := nfnetlink.Open()
+	if err != nil {
+		return nil, err
+	}
+	return &Table{socket: s, rest: rest}, nil
+}
+
+// Close releases the socket.
+func (t *Table) Close() { t.socket.Close() }
+
+func (t *Table) pace() {
+	if t.work++; t.work%32 == 0 {
+		t.rest()
+	}
+}
+
+// List hands out the flows that have these bits of the mark. each must not use the Table.
+func (t *Table) List(mark uint32, each func(Flow)) error {
+	request := nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP, Attributes: slices.Concat(number(ctaMark, mark), number(ctaMarkMask, mark))}
+	err := t.socket.Do(request, func(m nfnetlink.Message) {
+		t.pace()
+		each(decode(m))
+	})
+	if err != nil {
+		return fmt.Errorf("list connections (kernel module nf_conntrack_netlink): %w", err)
+	}
+	return nil
+}
+
+// DeleteFunc deletes those flows of List for which outdated is true.
+func (t *Table) DeleteFunc(mark uint32, outdated func(Flow) bool) error {
+	var keys []Key
+	err := t.List(mark, func(f Flow) {
+		if outdated(f) {
+			keys = append(keys, f.Key)
+		}
+	})
+	for ; err == nil && len(keys) > 0; keys = keys[1:] {
+		err = t.Delete(keys[0])
+	}
+	return err
+}
+
+// Delete deletes a flow if it exists.
+func (t *Table) Delete(k Key) error {
+	if err := t.do(msgDelete, 0, k, nil); !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	return nil
+}
+
+func (t *Table) do(kind, flags uint16, k Key, each func(nfnetlink.Message), more ...nfnetlink.Attributes) error {
+	t.pace()
+	return t.socket.Do(nfnetlink.Message{Type: kind, Flags: flags, Family: k.family(), Attributes: append(k.tuple(ctaOriginal), slices.Concat(more...)...)}, each)
+}
+
+// Add adds a flow as established. The error is unix.EEXIST if an entry has the same ends on either side.
+func (t *Table) Add(f Flow) error {
+	const seenReply, assured, confirmed = 2, 4, 8
+	const liberal = 0x08 // sequence numbers are not copied
+	var tcp nfnetlink.Attributes
+	if f.Protocol == unix.IPPROTO_TCP {
+		tcp = nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, Established),
+			nfnetlink.Attribute(tcpFlagsOriginal, liberal, liberal), nfnetlink.Attribute(tcpFlagsReply, liberal, liberal)))
+	}
+	return t.do(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil, Key{f.Protocol, f.Service, f.Client}.tuple(ctaReply),
+		translation(ctaDestinationNAT, f.Peer), translation(ctaSourceNAT, f.Source),
+		number(ctaStatus, seenReply|assured|confirmed), number(ctaTimeout, f.TimeoutSeconds), number(ctaMark, Mark), tcp)
+}
+
+// Put adds a flow or renews its time-out. Entries that stand in its way are deleted.
+func (t *Table) Put(f Flow) error {
+	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
+		return err
+	}
+	var old Flow
+	err := t.do(msgGet, 0, f.Key, func(m nfnetlink.Message) { old = decode(m) })
+	same := err == nil && old.Peer == f.Peer && old.Source == f.Source && (old.State == 0 || old.State == Established)
+	if same && t.do(msgNew, 0, f.Key, nil, number(ctaTimeout, f.TimeoutSeconds)) == nil {
+		return nil
+	}
+	// The kernel finds an entry by the ends of either side.
+	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
+}

@@ -1,0 +1,147 @@
+package nat
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/conntrack"
+)
+
+// family is what differs between IPv4 and IPv6.
+type family struct {
+	table       *nftables.Table
+	address     nftables.SetDatatype
+	sourceAt    uint32 // in the header; the destination follows
+	icmp        byte
+	unreachable uint8 // the code for "port unreachable"
+	loopback    []byte
+}
+
+func families() []family {
+	return []family{
+		{&nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}, nftables.TypeIPAddr, 12, unix.IPPROTO_ICMP, 3, []byte{127}},
+		{&nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName}, nftables.TypeIP6Addr, 8, unix.IPPROTO_ICMPV6, 4, netip.IPv6Loopback().AsSlice()},
+	}
+}
+
+func (f family) has(a netip.Addr) bool { return a.BitLen() == 8*int(f.address.Bytes) }
+
+// part is a piece of a rule. Each loads what it needs, from the first register on.
+type part = []expr.Any
+
+const (
+	first = unix.NFT_REG32_00
+	// spare lies behind an address and a port.
+	spare = unix.NFT_REG32_08
+)
+
+// second is the register behind an address in the first.
+func (f family) second() uint32 { return first + f.address.Bytes/4 }
+
+// end is the source or the destination of a packet.
+type end uint32
+
+const source, destination end = 0, 1
+
+func (f family) ip(e end, register uint32) part {
+	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceAt + uint32(e)*f.address.Bytes, Len: f.address.Bytes}}
+}
+
+func port(e end, register uint32) part {
+	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2 * uint32(e), Len: 2}}
+}
+
+// portKey loads "protocol . port", and key "address . protocol . port".
+func portKey(e end, register uint32) part {
+	return append(meta(expr.MetaKeyL4PROTO, register), port(e, register+1)...)
+}
+
+func (f family) key(e end) part { return append(f.ip(e, first), portKey(e, f.second())...) }
+
+func meta(key expr.MetaKey, register uint32) part {
+	return part{&expr.Meta{Key: key, Register: register}}
+}
+
+func ct(key expr.CtKey) part { return part{&expr.Ct{Key: key, Register: first}} }
+
+func native(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
+
+func bigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
+
+func compare(value part, op expr.CmpOp, with ...byte) part {
+	return slices.Concat(value, part{&expr.Cmp{Op: op, Register: first, Data: with}})
+}
+
+func masked(value part, mask, xor []byte) part {
+	return slices.Concat(value, part{&expr.Bitwise{SourceRegister: first, DestRegister: first, Len: uint32(len(mask)), Mask: mask, Xor: xor}})
+}
+
+func anyBit(value part, bits uint32) part {
+	return compare(masked(value, native(bits), native(0)), expr.CmpOpNeq, native(0)...)
+}
+
+func in(value part, set string) part {
+	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: set}})
+}
+
+func notIn(value part, set string) part {
+	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: set, Invert: true}})
+}
+
+func mapped(value part, name string, register uint32) part {
+	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: name, DestRegister: register, IsDestRegSet: true}})
+}
+
+func dispatch(value part, name string) part { return mapped(value, name, unix.NFT_REG_VERDICT) }
+
+func protocol(number byte) part {
+	return compare(meta(expr.MetaKeyL4PROTO, first), expr.CmpOpEq, number)
+}
+
+// syn matches TCP packets that open a connection, or with CmpOpNeq those that do not.
+func syn(op expr.CmpOp) part {
+	const flagsAt, synFlag, ackFlag = 13, 0x02, 0x10
+	flags := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
+	return append(protocol(unix.IPPROTO_TCP), compare(masked(flags, []byte{synFlag | ackFlag}, []byte{0}), op, synFlag)...)
+}
+
+func state(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }
+
+func reply() part { return compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 1) }
+
+// destinationNAT is IPS_DST_NAT.
+const destinationNAT = 1 << 5
+
+func ours() part {
+	return append(anyBit(ct(expr.CtKeyMARK), conntrack.Mark), anyBit(ct(expr.CtKeySTATUS), destinationNAT)...)
+}
+
+func markFlow(bit uint32) part {
+	return append(masked(ct(expr.CtKeyMARK), native(^bit), native(bit)), &expr.Ct{Key: expr.CtKeyMARK, Register: first, SourceRegister: true})
+}
+
+func local(e end, op expr.CmpOp) part {
+	return compare(part{&expr.Fib{Register: first, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op, native(unix.RTN_LOCAL)...)
+}
+
+// hasSocket matches packets that a socket of this host would get.
+func hasSocket() part {
+	return compare(part{&expr.Socket{Key: expr.SocketKeyTransparent, Register: first}}, expr.CmpOpLte, 1)
+}
+
+func count(name string) part {
+	return part{&expr.Objref{Type: int(nftables.ObjTypeCounter), Name: name}}
+}
+
+func accept() part { return part{&expr.Verdict{Kind: expr.VerdictAccept}} }
+
+func drop() part { return part{&expr.Verdict{Kind: expr.VerdictDrop}} }
+
+func goTo(chain string) part { return part{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}} }
+
+func reset() part { return part{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}} }

@@ -1,0 +1,201 @@
+// Package nat makes the kernel forward TCP and UDP services: it keeps one nftables table for each address family, and the settings
+// that forwarding needs, equal to what is desired. It changes no other table, and leaves its own in place when the process ends.
+// The VIP process runs it; docs/design/0015-kernel-path.md explains the rules.
+package nat
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/forward"
+	"headgate/vip/nfnetlink"
+)
+
+// TableName is that of both tables.
+const TableName = "headgate_services"
+
+// Network is what the rules need to know of the host. It is never changed once it is made.
+type Network struct {
+	Links []net.Interface
+	// Pooled are the service addresses, on which all other ports are closed, and VIPs the configured ones.
+	Pooled, VIPs []netip.Addr
+	// Returns say where peers see these as source address. Elsewhere they see the host's.
+	Returns []Return
+}
+
+// Return says that the peers behind an interface can reply to the shared addresses in a network. The zero value means all of both.
+type Return struct {
+	Interface string
+	Network   netip.Prefix
+}
+
+// Rules is the kernel's state, for one goroutine at a time. All calls must come from one network namespace.
+type Rules struct {
+	file    string
+	reader  *nfnetlink.Socket
+	tables  []*table
+	changes changes
+	// What each family was last configured for.
+	network  [2]*Network
+	forwards [2]bool
+}
+
+// Open changes nothing yet. The file remembers which settings were changed, and must not outlive a reboot. rest is called between small
+// pieces of work that may be many. The caller closes the Rules.
+func Open(file string, rest func()) (*Rules, error) {
+	c, err := loadChanges(file)
+	if err != nil {
+		return nil, err
+	}
+	r := &Rules{file: file, changes: c}
+	if r.reader, err = nfnetlink.Open(); err != nil {
+		return nil, err
+	}
+	for _, f := range families() {
+		r.tables = append(r.tables, &table{family: f, rest: rest, reader: r.reader})
+	}
+	return r, nil
+}
+
+// Close leaves everything in the kernel.
+func (r *Rules) Close() {
+	for _, t := range r.tables {
+		t.close()
+	}
+	r.reader.Close()
+}
+
+// Intact reports whether the tables are still there. If not, the next Apply writes them again.
+func (r *Rules) Intact() bool {
+	intact := true
+	for _, t := range r.tables {
+		if t.conn != nil && !t.intact() {
+			t.close()
+			intact = false
+		}
+	}
+	return intact
+}
+
+// Apply writes what differs; the services must have passed their Check. It looks at the kernel's settings only if n is another one than
+// the last time. A family without services and service addresses has no table, and its settings are restored.
+func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) error {
+	var errs []error
+	for i, t := range r.tables {
+		if err := r.apply(i, services, n); err != nil {
+			t.close()
+			r.network[i] = nil
+			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
+		}
+	}
+	if r.changes.Liberal && r.forwards == [2]bool{} && len(errs) == 0 {
+		r.changes.Liberal = false
+		return errors.Join(setSysctl(liberalKey, "0"), r.changes.store(r.file))
+	}
+	return errors.Join(errs...)
+}
+
+func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Network) error {
+	t := r.tables[i]
+	needed, forwards := slices.ContainsFunc(n.Pooled, t.has), false
+	for key, s := range services {
+		if t.has(key.Address.Addr()) {
+			needed, forwards = true, forwards || !s.Local
+		}
+	}
+	// Connections of a service that has changed to a process are still forwarded.
+	forwards = forwards || needed && (r.forwards[i] || !r.changes.Guards[i].equal(guard{}))
+	stale := r.network[i] != n || r.forwards[i] != forwards || needed != (t.conn != nil)
+	r.network[i], r.forwards[i] = n, forwards
+	switch {
+	case !needed && !stale:
+		return nil
+	case !needed:
+		return r.withdraw(i, n)
+	case stale:
+		if err := r.configure(i, n); err != nil {
+			return err
+		}
+	}
+	return t.update(services)
+}
+
+// configure writes all but the services. Forwarding is turned on only once the rules restrict it.
+func (r *Rules) configure(i int, n *Network) error {
+	t, next := r.tables[i], r.changes
+	fresh := t.conn == nil
+	if fresh {
+		if err := t.open(); err != nil {
+			return err
+		}
+	}
+	t.fillAddresses(n)
+	if fresh || !slices.Equal(t.returns, n.Returns) {
+		t.returns = n.Returns
+		t.writeSource(n.Returns)
+	}
+	if r.forwards[i] {
+		next.Guards[i] = t.switches().needed(next.Guards[i], n.Links)
+	}
+	if fresh || !t.guard.equal(next.Guards[i]) {
+		t.guard = next.Guards[i]
+		t.writeForward(t.guard)
+	}
+	if err := t.commit(); err != nil {
+		return err
+	}
+	if fresh {
+		t.handle = t.identity()
+	}
+	if !r.forwards[i] {
+		return nil
+	}
+	next.Liberal = next.Liberal || sysctl(liberalKey) == "0"
+	if next.Liberal != r.changes.Liberal || !t.guard.equal(r.changes.Guards[i]) {
+		if err := next.store(r.file); err != nil {
+			return err
+		}
+		r.changes = next
+	}
+	return errors.Join(setSysctl(liberalKey, "1"), t.switches().turn(t.guard, n.Links, "1"))
+}
+
+func (t *table) fillAddresses(n *Network) {
+	pooled, shared := map[string]bool{}, map[string]bool{}
+	for i, a := range slices.Concat(n.Pooled, n.VIPs) {
+		if !t.has(a) {
+			continue
+		}
+		key := string(a.AsSlice())
+		if shared[key] = true; i < len(n.Pooled) {
+			pooled[key] = true
+		}
+	}
+	t.fill(pooledSet, pooled)
+	t.fill(sharedSet, shared)
+}
+
+// withdraw turns forwarding off before it removes the rules that restrict it.
+func (r *Rules) withdraw(i int, n *Network) error {
+	t := r.tables[i]
+	if old := r.changes.Guards[i]; !old.equal(guard{}) {
+		s := t.switches()
+		if err := s.turn(s.needed(old, n.Links), n.Links, "0"); err != nil {
+			return err
+		}
+		r.changes.Guards[i] = guard{}
+		if err := r.changes.store(r.file); err != nil {
+			return err
+		}
+	}
+	return t.remove()
+}
+
+func familyName(family uint8) string {
+	return map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6"}[family]
+}

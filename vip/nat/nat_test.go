@@ -1,0 +1,123 @@
+package nat
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/test/netns"
+)
+
+// inNamespace runs f on a thread of its own, where t.Fatal must not be called.
+func inNamespace(t *testing.T, f func(shell func(string) string)) {
+	netns.Require(t)
+	check(t, netns.New(t).Do(func() error {
+		f(func(script string) string {
+			out, err := exec.Command("sh", "-ec", script).CombinedOutput()
+			if err != nil {
+				t.Errorf("%s: %v\n%.3000s", script, err, out)
+			}
+			return string(out)
+		})
+		return nil
+	}))
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// variant has services of both families and transports, on an address and on all, whose settings are the bits of n.
+func variant(n int) map[forward.Key]*forward.Service {
+	all := map[forward.Key]*forward.Service{}
+	for i, address := range []string{"192.0.2.1:53", "0.0.0.0:53", "[2001:db8::1]:53", "[::]:53"} {
+		s := &forward.Service{Key: forward.Key{Address: netip.MustParseAddrPort(address), Transport: []model.Transport{model.TCP, model.UDP}[n>>4&1]}}
+		ip := netip.MustParseAddr([]string{"10.0.0.0", "fd00::"}[i/2])
+		s.Local, s.Affinity = n&8 != 0 && i%2 == 0, time.Duration(n&2)*time.Minute
+		if s.Restricted = n&4 != 0; s.Restricted {
+			s.Sources = []netip.Prefix{netip.PrefixFrom(ip, 8+n%8)}
+		}
+		for range 2 + 20*(n&1) {
+			ip = ip.Next()
+			s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(ip, 53), Weight: 1})
+		}
+		all[s.Key] = s
+	}
+	return all
+}
+
+// Each change, also one across a restart, must give what a start from nothing gives. nft must be able to save and load that.
+func TestChangesEqualAFreshStart(t *testing.T) {
+	inNamespace(t, func(shell func(string) string) {
+		file, n := filepath.Join(t.TempDir(), "settings"), &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
+		run := func(variants ...int) []string {
+			r, err := Open(file, func() {})
+			if check(t, err); err != nil {
+				return nil
+			}
+			defer r.Close()
+			for _, v := range variants {
+				check(t, r.Apply(variant(v), n))
+			}
+			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
+		}
+		for _, variants := range [][]int{{0, 7, 6}, {4}, {6, 14}, {14, 2}, {22}, {22, 0}} {
+			changed := run(variants...)
+			shell("nft flush ruleset")
+			if !slices.Equal(changed, run(variants[len(variants)-1])) {
+				t.Errorf("%v differs from a fresh start", variants)
+			}
+			shell(fmt.Sprintf("nft list ruleset >%s.nft; nft flush ruleset; nft -f %[1]s.nft", file))
+		}
+	})
+}
+
+// Kernels before 6.17 have only the global switch.
+func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
+	inNamespace(t, func(shell func(string) string) {
+		const settings = "cd /proc/sys/net/ipv6/conf; grep . */forwarding */accept_ra"
+		before, s := shell("ip link add eth0 type veth peer eth1;"+settings), switches{conf: "ipv6/conf/"}
+		links, err := net.Interfaces()
+		check(t, err)
+		g := s.needed(guard{}, links)
+		for _, value := range []string{"1", "0"} {
+			check(t, s.turn(g, links, value))
+			if now := shell(settings); now != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) || !s.needed(g, links).All {
+				t.Errorf("forwarding %s:\n%s", value, now)
+			}
+		}
+		if check(t, setSysctl("ipv6/conf/all/forwarding", "1")); s.needed(g, links).All {
+			t.Error("a router is restricted")
+		}
+	})
+}
+
+func TestFirewallObstacles(t *testing.T) {
+	const chain = "nft 'add table inet f; add chain inet f c { type filter hook forward priority 10; }; "
+	inNamespace(t, func(shell func(string) string) {
+		for rules, want := range map[string]string{
+			chain + "add rule inet f c tcp dport 25 drop'":                               "[]",
+			chain + "add rule inet f c counter reject'":                                  "nft insert rule inet f c",
+			chain + "add rule inet f c ct status dnat accept; add rule inet f c reject'": "[]",
+			"iptables-nft -P FORWARD DROP":                                               "iptables -I FORWARD",
+			"iptables-nft -P FORWARD DROP; iptables-nft -I FORWARD " + IPTablesRule:      "[]",
+			"ip6tables-nft -P FORWARD DROP; ip6tables-nft -N ufw6-before-forward":        "/etc/ufw/before6.rules",
+		} {
+			shell("nft flush ruleset; " + rules)
+			if got, err := FirewallObstacles(); err != nil || !strings.Contains(fmt.Sprint(got), want) {
+				t.Errorf("%s: got %v (%v), want %s", rules, got, err, want)
+			}
+		}
+	})
+}

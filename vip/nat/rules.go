@@ -1,0 +1,200 @@
+package nat
+
+import (
+	"math"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/flows"
+)
+
+// The sets of a table. The last three are keyed by address, protocol and port; with anyAddress appended, by protocol and port.
+const (
+	pooledSet  = "service_addresses"
+	sharedSet  = "shared_addresses" // service addresses and VIPs
+	kernelSet  = "in_kernel"
+	screenMap  = "screens"
+	pickMap    = "picks"
+	anyAddress = "_any"
+)
+
+// The counters of a table; Totals explains them.
+const (
+	unprotectedCounter = "unprotected"
+	uncopiedCounter    = "uncopied"
+	offeredCounter     = "before_firewall"
+	passedCounter      = "after_firewall"
+)
+
+const (
+	forwardChain = "forward"
+	// toShared is the bit of the conntrack mark for flows to shared addresses. A set lookup of the original destination, as the library
+	// encodes it, would crash "nft list".
+	toShared = 0x20000000
+	// lowestPort is the lowest source port that peers see of TCP. Their replies thus avoid the ports on which the host listens.
+	lowestPort = 16384
+	// afterConntrack is the first priority at which a request can be told from a reply to the same port.
+	afterConntrack = -199
+)
+
+// chain creates a chain or empties it, and returns the function that adds its rules.
+func (t *table) chain(c *nftables.Chain) func(...part) {
+	c.Table = t.table
+	t.conn.FlushChain(t.conn.AddChain(c))
+	return func(parts ...part) {
+		t.weight += ruleWeight
+		t.conn.AddRule(&nftables.Rule{Table: t.table, Chain: c, Exprs: slices.Concat(parts...)})
+	}
+}
+
+func (t *table) hook(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority) func(...part) {
+	return t.chain(&nftables.Chain{Name: name, Type: kind, Hooknum: hook, Priority: &priority})
+}
+
+// writeFrame writes all that does not depend on the services. Sets and counters that exist keep their content.
+func (t *table) writeFrame() {
+	t.conn.AddTable(t.table)
+	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.address})
+	t.addSet(&nftables.Set{Name: sharedSet, KeyType: t.address})
+	fields := []nftables.SetDatatype{t.address, nftables.TypeInetProto, nftables.TypeInetService}
+	for i, suffix := range []string{"", anyAddress} {
+		key := nftables.MustConcatSetType(fields[i:]...)
+		t.addSet(&nftables.Set{Name: kernelSet + suffix, KeyType: key})
+		t.addSet(&nftables.Set{Name: screenMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
+		t.addSet(&nftables.Set{Name: pickMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
+	}
+	for _, name := range []string{unprotectedCounter, uncopiedCounter, offeredCounter, passedCounter} {
+		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name})
+	}
+	t.writeExemption()
+	t.writeScreen()
+	t.writeTranslation()
+}
+
+// toService goes on in the chain of the service that is the given end of the packet.
+func (t *table) toService(rule func(...part), e end, name string, when part) {
+	rule(when, dispatch(t.key(e), name))
+	notLoopback := compare(part{&expr.Payload{
+		DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: t.sourceAt + uint32(e)*t.address.Bytes, Len: uint32(len(t.loopback)),
+	}}, expr.CmpOpNeq, t.loopback...)
+	rule(when, in(portKey(e, first), name+anyAddress), notIn(t.ip(e, first), pooledSet), notLoopback, local(e, expr.CmpOpEq),
+		dispatch(portKey(e, first), name+anyAddress))
+}
+
+// yield leaves a port on the host's own addresses to a program that listens there: a service on port 22 must not take SSH away.
+func (t *table) yield(rule func(...part)) {
+	for _, inKernel := range []part{in(t.key(destination), kernelSet), in(portKey(destination, first), kernelSet+anyAddress)} {
+		rule(inKernel, notIn(t.ip(destination, first), sharedSet), hasSocket(), accept())
+	}
+}
+
+// mayBeReply matches TCP packets that could be a peer's.
+func (t *table) mayBeReply() part {
+	return slices.Concat(protocol(unix.IPPROTO_TCP), compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...), in(t.ip(destination, first), sharedSet))
+}
+
+// writeExemption hides forwarded packets from vip/flows, which would send them to the previous owner because they have no socket.
+func (t *table) writeExemption() {
+	rule := t.hook("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.Priority-1)
+	rule(notIn(t.ip(destination, first), sharedSet), accept())
+	rule(in(t.key(destination), kernelSet), mark(flows.Exempt), accept())
+	rule(in(portKey(destination, first), kernelSet+anyAddress), notIn(t.key(destination), screenMap), mark(flows.Exempt), accept())
+	rule(t.mayBeReply(), hasSocket(), accept())
+	rule(t.mayBeReply(), mark(flows.Exempt))
+	rule = t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.LatePriority+1)
+	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), sharedSet), mark(0))
+}
+
+const markBits = flows.Exempt | flows.Foreign
+
+// mark sets our bits of the packet mark.
+func mark(bits uint32) part {
+	return append(masked(meta(expr.MetaKeyMARK, first), native(^markBits), native(bits)), &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true})
+}
+
+func (t *table) writeScreen() {
+	// A peer's packet may be ahead of the copy of its connection. The host would answer it with a reset.
+	rule := t.chain(&nftables.Chain{Name: "stray"})
+	rule(hasSocket(), accept())
+	rule(drop())
+
+	rule = t.chain(&nftables.Chain{Name: "closed"})
+	rule(protocol(t.icmp), accept())
+	rule(syn(expr.CmpOpEq), reset())
+	rule(drop())
+
+	rule = t.hook("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
+	rule(reply(), accept())
+	t.yield(rule)
+	unknown := state(expr.CtStateBitNEW | expr.CtStateBitINVALID)
+	rule(unknown, syn(expr.CmpOpNeq), in(t.ip(destination, first), pooledSet), notIn(t.key(destination), kernelSet), mark(flows.Foreign))
+	t.toService(rule, destination, screenMap, nil)
+	rule(in(t.ip(destination, first), pooledSet), goTo("closed"))
+	rule(unknown, t.mayBeReply(), syn(expr.CmpOpNeq), goTo("stray"))
+
+	rule = t.hook("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
+	t.toService(rule, destination, screenMap, state(expr.CtStateBitNEW))
+
+	rule = t.hook("count_replies", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource+1)
+	t.toService(rule, source, screenMap, reply())
+}
+
+func (t *table) writeTranslation() {
+	// The host's own port forwardings go first.
+	rule := t.hook("pick", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+20)
+	rule(local(destination, expr.CmpOpNeq), accept())
+	t.yield(rule)
+	t.toService(rule, destination, pickMap, nil)
+
+	rule = t.hook("pick_local", nftables.ChainTypeNAT, nftables.ChainHookOutput, *nftables.ChainPriorityNATDest+20)
+	rule(local(destination, expr.CmpOpNeq), accept())
+	t.toService(rule, destination, pickMap, nil)
+
+	service := ct(expr.CtKeyDST)
+	rule = t.chain(&nftables.Chain{Name: "movable"})
+	rule(protocol(unix.IPPROTO_TCP), service, part{
+		&expr.Immediate{Register: spare, Data: bigEndian(lowestPort)}, &expr.Immediate{Register: spare + 1, Data: bigEndian(math.MaxUint16)},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: spare, RegProtoMax: spare + 1},
+	})
+	rule(service, part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first}})
+
+	rule = t.hook("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, 1000)
+	rule(state(expr.CtStateBitNEW), ours(), count(passedCounter))
+}
+
+// writeSource chooses the source address that peers see. It goes before a masquerade rule of the host, which would bind all connections
+// to this host.
+func (t *table) writeSource(returns []Return) {
+	rule := t.hook("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
+	service, masquerade := ct(expr.CtKeyDST), part{&expr.Masq{}}
+	rule(ours(), local(source, expr.CmpOpEq), masquerade)
+	rule(ours(), compare(masked(ct(expr.CtKeyMARK), native(toShared), native(0)), expr.CmpOpEq, native(0)...), masquerade)
+	rule(ours(), syn(expr.CmpOpNeq), count(uncopiedCounter))
+	for _, r := range returns {
+		if r == (Return{}) {
+			rule(ours(), goTo("movable"))
+		} else if ip := r.Network.Addr(); t.has(ip) {
+			iface := make([]byte, unix.IFNAMSIZ)
+			copy(iface, r.Interface)
+			network := append(compare(service, expr.CmpOpGte, ip.AsSlice()...), compare(service, expr.CmpOpLte, last(r.Network).AsSlice()...)...)
+			rule(ours(), compare(meta(expr.MetaKeyOIFNAME, first), expr.CmpOpEq, iface...), network, goTo("movable"))
+		}
+	}
+	rule(ours(), count(unprotectedCounter), masquerade)
+}
+
+// writeForward drops what the host forwards only because we have turned forwarding on. Other tables still judge what it accepts.
+func (t *table) writeForward(g guard) {
+	rule := t.hook(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, -1000)
+	rule(state(expr.CtStateBitNEW), ours(), count(offeredCounter))
+	rule(ours(), accept())
+	for _, index := range g.Interfaces {
+		rule(compare(meta(expr.MetaKeyIIF, first), expr.CmpOpEq, native(uint32(index))...), drop())
+	}
+	if g.All {
+		rule(drop())
+	}
+}
