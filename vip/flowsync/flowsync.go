@@ -1,0 +1,169 @@
+// Package flowsync copies the connections that the kernel forwards from the owner of their address to the other hosts, which put them
+// into their kernels at once. A takeover therefore needs no work. It never decides who owns an address. The VIP process runs it.
+package flowsync
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/vip/conntrack"
+)
+
+// Edge is what a Copier knows of the hosts. Its methods are called from many goroutines.
+type Edge interface {
+	// Members are the other hosts that are alive, by name.
+	Members() map[string]netip.Addr
+	// Addresses are all that the hosts share.
+	Addresses() []netip.Addr
+	// Owner names the owner of an address. carried reports that it is this host, or was until a planned move a moment ago.
+	Owner(a netip.Addr) (host string, carried bool)
+	// Keys have 32 bytes each. The first one identifies this host, and all are accepted.
+	Keys() [][]byte
+}
+
+// Config is what a Copier needs.
+type Config struct {
+	// Listen is this host's address as the others know it; all hosts use the same port.
+	Listen netip.AddrPort
+	Edge   Edge
+	// Rest is called between small pieces of work that may be many.
+	Rest func()
+	Log  *slog.Logger
+}
+
+// Copier sends and receives copies. Its methods are safe for concurrent use.
+type Copier struct {
+	Config
+	flush, taken    chan struct{} // capacity 1: one token is enough
+	sent            atomic.Int64
+	refused, missed atomic.Uint64
+
+	mu    sync.Mutex // guards links
+	links map[string]*link
+}
+
+// New starts nothing.
+func New(c Config) *Copier {
+	return &Copier{Config: c, flush: make(chan struct{}, 1), taken: make(chan struct{}, 1), links: map[string]*link{}}
+}
+
+// Flush sends even the youngest flows, because an address may be about to move. It does not block.
+func (c *Copier) Flush() { signal(c.flush) }
+
+// Taken reports that this host has become the owner of an address. It does not block.
+func (c *Copier) Taken() { signal(c.taken) }
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Status is the state of the copies.
+type Status struct {
+	// Flows counts the open flows that this host has sent.
+	Flows int64 `json:"flows"`
+	// Refused counts the copies that this host's kernel did not take, and Overruns how often events were lost.
+	Refused  uint64       `json:"refused"`
+	Overruns uint64       `json:"overruns"`
+	Hosts    []HostStatus `json:"hosts,omitempty"`
+}
+
+// HostStatus says whether another host gets the copies.
+type HostStatus struct {
+	Host   string `json:"host"`
+	InSync bool   `json:"inSync"`
+	// Error is set once it has been out of reach for some seconds.
+	Error string `json:"error,omitempty"`
+}
+
+// Status returns the present state.
+func (c *Copier) Status() Status {
+	s := Status{Flows: c.sent.Load(), Refused: c.refused.Load(), Overruns: c.missed.Load()}
+	c.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
+	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
+	return s
+}
+
+func (c *Copier) eachLink(do func(*link)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, l := range c.links {
+		do(l)
+	}
+}
+
+// Run copies until ctx ends, and may then be called again. It fails only at the start.
+func (c *Copier) Run(ctx context.Context) error {
+	table, err := conntrack.Open(c.Rest)
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	events, err := conntrack.Watch()
+	if err != nil {
+		return err
+	}
+	defer events.Close()
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Listen.String())
+	if err != nil {
+		return fmt.Errorf("%w: write another vip.flowPort on all hosts", err)
+	}
+	network, hangUp := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	running.Go(func() { c.accept(network, listener) })
+	running.Go(func() { c.connect(network) })
+	newSender(c, table, events).run(ctx)
+	pause(network, retryInterval) // the last flows are on their way
+	hangUp()
+	running.Wait()
+	c.sent.Store(0)
+	return nil
+}
+
+// connect keeps a link to each member.
+func (c *Copier) connect(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for more := true; more; more = pause(ctx, retryInterval) {
+		members := c.Edge.Members()
+		c.mu.Lock()
+		for host, l := range c.links {
+			if members[host] != l.address.Addr() {
+				l.stop()
+				delete(c.links, host)
+			}
+		}
+		for host, a := range members {
+			if c.links[host] == nil {
+				ctx, stop := context.WithCancel(ctx)
+				l := &link{Config: c.Config, host: host, address: netip.AddrPortFrom(a, c.Listen.Port()), stop: stop, wake: make(chan struct{}, 1), heard: time.Now()}
+				c.links[host] = l
+				running.Go(func() { l.run(ctx) })
+			}
+		}
+		c.mu.Unlock()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.links)
+}
+
+// pause returns false if ctx has ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

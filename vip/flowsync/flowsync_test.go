@@ -1,0 +1,104 @@
+package flowsync
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/test/netns"
+	"headgate/vip/conntrack"
+)
+
+func TestBothEndsNeedTheKey(t *testing.T) {
+	configure := func(letters string) *tls.Config {
+		var keys [][]byte
+		for _, b := range []byte(letters) {
+			keys = append(keys, bytes.Repeat([]byte{b}, 32))
+		}
+		c, err := secure(keys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	for keys, accepted := range map[[2]string]bool{{"a", "a"}: true, {"ab", "ba"}: true, {"ba", "a"}: false, {"a", "ba"}: false} {
+		client, dialed := configure(keys[0]), make(chan error, 1)
+		go func() {
+			conn, err := tls.Dial("tcp", listener.Addr().String(), client)
+			if err == nil {
+				_, _ = io.Copy(io.Discard, conn)
+				_ = conn.Close()
+			}
+			dialed <- err
+		}()
+		conn, err := listener.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = tls.Server(conn, configure(keys[1])).Handshake()
+		_ = conn.Close()
+		if err = errors.Join(err, <-dialed); accepted && err != nil || !accepted && !errors.Is(err, errKey) {
+			t.Errorf("keys of client and server %q: %v", keys, err)
+		}
+	}
+}
+
+type fixedOwner struct{ Edge }
+
+func (fixedOwner) Owner(netip.Addr) (string, bool) { return "owner", false }
+
+func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
+	netns.Require(t)
+	var table *conntrack.Table
+	if err := netns.New(t).Do(func() (err error) { table, err = conntrack.Open(func() {}); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	c := New(Config{Edge: fixedOwner{}})
+	owner, other := &receiver{Copier: c, host: "owner", table: table}, &receiver{Copier: c, host: "other", table: table}
+	end := func(host byte, port uint16) netip.AddrPort {
+		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
+	}
+	// A flow is two digits: its client and its peer.
+	for i, step := range []struct {
+		from *receiver
+		ops  string
+		flow byte
+		want []byte
+	}{
+		{other, "P", 15, []byte{15}},
+		{other, "PDCE", 16, []byte{15}},
+		{owner, "PP", 16, []byte{16}},
+		{owner, "P", 26, []byte{26}}, // the peer could not tell the two apart
+		{owner, "P", 37, []byte{26, 37}},
+		{owner, "CPE", 37, []byte{37}},
+		{owner, "DD?", 37, nil},
+	} {
+		f := conntrack.Flow{
+			Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: end(step.flow/10, 20000), Service: end(100, 80)},
+			Peer: end(step.flow%10, 8080), Source: end(100, 20000), TimeoutSeconds: 3600,
+		}
+		for _, op := range []byte(step.ops) {
+			if err := step.from.take(parseRecord((*[recordBytes]byte)(appendRecord(nil, op, f)))); err != nil {
+				t.Fatalf("step %d: %v", i, err)
+			}
+		}
+		var got []byte
+		err := table.List(conntrack.Mark, func(f conntrack.Flow) { got = append(got, 10*f.Client.Addr().As4()[3]+f.Peer.Addr().As4()[3]) })
+		if slices.Sort(got); err != nil || !slices.Equal(got, step.want) {
+			t.Fatalf("step %d: got %v (%v), want %v", i, got, err, step.want)
+		}
+	}
+}

@@ -1,0 +1,177 @@
+package flowsync
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/conntrack"
+)
+
+const (
+	// drainInterval is how often events are read, and maxEvents how many.
+	drainInterval, maxEvents = 10 * time.Millisecond, 4096
+	// minAge spares the hosts connections that end at once. Younger ones survive by the hash.
+	minAge = 50 * time.Millisecond
+	// A sweep finds what events have missed, and renews copies before they expire.
+	sweepInterval = 10 * time.Second
+	// slack is how much longer a copy lasts than its original.
+	slack = 3 * sweepInterval
+	// A snapshot also has the receivers delete what they hold beyond it.
+	snapshotInterval = 5 * time.Minute
+	// calm is the pause after a takeover or an overrun, when the host has enough to do.
+	calm = time.Second
+)
+
+// sender decides which flows are sent. It belongs to one goroutine.
+type sender struct {
+	*Copier
+	table   *conntrack.Table
+	events  *conntrack.Events
+	young   map[conntrack.Key]youngFlow
+	copies  map[conntrack.Key]time.Time // when each expires at the other hosts
+	records []byte
+
+	sweepAt, snapshotAt time.Time
+}
+
+type youngFlow struct {
+	conntrack.Flow
+	due time.Time
+}
+
+func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sender {
+	return &sender{Copier: c, table: table, events: events, young: map[conntrack.Key]youngFlow{}, copies: map[conntrack.Key]time.Time{}}
+}
+
+func (s *sender) run(ctx context.Context) {
+	ticker := time.NewTicker(drainInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			s.drain(minAge)
+			return
+		case <-s.flush:
+			s.drain(minAge)
+		case <-s.taken:
+			s.snapshotAt = time.Now().Add(calm)
+		case <-ticker.C:
+			s.drain(0)
+			s.sweepIfDue(time.Now())
+		}
+	}
+}
+
+func (s *sender) carries(f conntrack.Flow) bool {
+	_, carried := s.Edge.Owner(f.Service.Addr())
+	return carried && f.Movable()
+}
+
+// drain reads the events, and sends the flows that are due within ahead.
+func (s *sender) drain(ahead time.Duration) {
+	now := time.Now()
+	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { s.note(c, f, now) }); err != nil {
+		s.missed.Add(1)
+		if soon := now.Add(calm); soon.Before(s.sweepAt) {
+			s.sweepAt = soon
+		}
+	}
+	for key, f := range s.young {
+		if !f.due.After(now.Add(ahead)) {
+			delete(s.young, key)
+			s.put(f.Flow, now)
+		}
+	}
+	s.broadcast()
+}
+
+func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) {
+	if change == conntrack.Opened {
+		if f.Source.Port() == f.Client.Port() { // no other host could guess a changed port
+			now = now.Add(minAge)
+		}
+		if s.carries(f) {
+			s.young[f.Key] = youngFlow{f, now}
+		}
+		return
+	}
+	_, young := s.young[f.Key]
+	_, copied := s.copies[f.Key]
+	delete(s.young, f.Key)
+	delete(s.copies, f.Key)
+	// A connection that is neither may have been sent by the previous owner.
+	if (copied || !young && change == conntrack.Closed) && s.carries(f) {
+		s.records = appendRecord(s.records, opDelete, f)
+	}
+}
+
+func (s *sender) put(f conntrack.Flow, now time.Time) {
+	// While data is unacknowledged the kernel shows five minutes, but the connection may then be idle for hours.
+	const day = 24 * 60 * 60
+	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > 4*60 {
+		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
+	}
+	f.TimeoutSeconds += uint32(slack / time.Second)
+	s.copies[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
+	s.records = appendRecord(s.records, opPut, f)
+}
+
+func (s *sender) broadcast() {
+	s.sent.Store(int64(len(s.copies)))
+	if len(s.records) > 0 {
+		s.eachLink(func(l *link) { l.send(s.records) })
+		s.records = nil
+	}
+}
+
+func (s *sender) sweepIfDue(now time.Time) {
+	whole := now.After(s.snapshotAt)
+	s.eachLink(func(l *link) { l.locked(func() { whole, l.fresh = whole || l.fresh, false }) })
+	if !whole && now.Before(s.sweepAt) {
+		return
+	}
+	s.sweepAt = now.Add(sweepInterval)
+	carried := map[netip.Addr]bool{}
+	for _, a := range s.Edge.Addresses() {
+		if _, carried[a] = s.Edge.Owner(a); carried[a] && whole {
+			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
+		}
+	}
+	if whole {
+		clear(s.copies)
+		s.snapshotAt = now.Add(snapshotInterval)
+	}
+	if err := s.sweep(carried, now); err != nil {
+		s.Log.Error("connections are not copied completely", "err", err)
+		s.records, s.snapshotAt = nil, s.sweepAt
+		return
+	}
+	if whole {
+		s.records = appendRecord(s.records, opEnd, conntrack.Flow{})
+	}
+	s.broadcast()
+}
+
+func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
+	old := s.copies
+	s.copies = make(map[conntrack.Key]time.Time, len(old))
+	err := s.table.List(conntrack.Mark, func(f conntrack.Flow) {
+		if !f.Open() || !f.Movable() || !carried[f.Service.Addr()] {
+			return
+		}
+		if expires := old[f.Key]; expires.Sub(now) > time.Duration(f.TimeoutSeconds)*time.Second/2+2*sweepInterval {
+			s.copies[f.Key] = expires
+		} else {
+			s.put(f, now)
+		}
+	})
+	for key := range old {
+		if _, open := s.copies[key]; !open && carried[key.Service.Addr()] {
+			s.records = appendRecord(s.records, opDelete, conntrack.Flow{Key: key})
+		}
+	}
+	return err
+}
