@@ -67,7 +67,7 @@ func vipConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 	if err != nil || refused == nil {
 		return c, nil, err
 	}
-	if _, err := os.Stat(process.PathsOf(c).Routes); err != nil || len(c.VIP.All()) > 0 {
+	if _, err := os.Stat(process.PathsOf(c).Routes); err != nil || c.SharesAddresses() {
 		return c, nil, refused
 	}
 	return c, refused, nil
@@ -85,7 +85,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if refused != nil {
 		log.Error("the configuration has a mistake: using the one that was accepted last", "err", refused)
 	}
-	if c.VIP.Realtime && len(c.VIP.All()) > 0 {
+	if c.VIP.Realtime && c.SharesAddresses() {
 		if err := process.Realtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
 		}
@@ -260,7 +260,8 @@ func newVIPCleanup() *cobra.Command {
 Open requests get that time to finish (with vip.keepFlows: 0s they are cut). If no other host could take the addresses, cleanup
 leaves them for the next start, so that a restart loses nothing. It does nothing while the process runs.
 
-The routes to pods stay, because the proxy uses them. --routes removes them, too; the package does that when it is removed.`,
+The routes to pods and the rules of TCP and UDP services stay, because traffic uses them.
+--routes removes them, too; the package does that when it is removed.`,
 		Example: `  ExecStopPost=/usr/bin/headgate vip cleanup
   systemctl stop headgate-vip && headgate vip cleanup --routes`,
 		Args: cobra.NoArgs,
@@ -287,6 +288,6 @@ The routes to pods stay, because the proxy uses them. --routes removes them, too
 		}),
 	}
 	configFlags(cmd, "runtime-dir")
-	cmd.Flags().BoolVar(&routes, "routes", false, "also remove the routes and tunnels to pods")
+	cmd.Flags().BoolVar(&routes, "routes", false, "also remove the routes and tunnels to pods, and the TCP and UDP services")
 	return cmd
 }

@@ -25,7 +25,7 @@ Exit codes:
 				// only the main process can fail a unit for good (RestartPreventExitStatus= in systemd.service(5)).
 				return nil //nolint:nilerr // see above
 			}
-			if len(c.VIP.All()) == 0 {
+			if !c.SharesAddresses() {
 				return &exitError{exitFailed, process.ErrNothing}
 			}
 			return nil

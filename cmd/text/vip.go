@@ -26,6 +26,7 @@ func VIPStatus(w io.Writer, s process.Status) error {
 	if s.Routes != (process.Routes{}) {
 		p.line("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
 	}
+	p.services(s.Services)
 	p.flows(s.Flows)
 	p.recent(s.Recent)
 	if _, err := io.WriteString(w, p.text.String()); err != nil {
@@ -89,6 +90,26 @@ func (p *vipPage) verdict(s process.Status) {
 		ready = "NOT READY"
 	}
 	p.line("host", "%s: %s: %s%s", s.Host, ready, s.Health, also(s))
+}
+
+func (p *vipPage) services(s *process.Services) {
+	if s == nil {
+		return
+	}
+	p.line("services", "%d addresses, %d ports forwarded by the kernel; see 'headgate services'", s.Addresses, s.InKernel)
+	for _, h := range s.Copies.Hosts {
+		if h.InSync {
+			p.line("", "%d connections are copied to %s", s.Copies.Flows, h.Host)
+		} else {
+			p.line("", "%s is not in sync", h.Host)
+		}
+	}
+	if s.Unprotected > 0 {
+		p.line("", "%d connections so far could not have survived a failover: see vip.snat", s.Unprotected)
+	}
+	if s.Uncopied+s.Copies.Refused > 0 {
+		p.line("", "%d connections arrived without a copy, and the kernel refused %d copies", s.Uncopied, s.Copies.Refused)
+	}
 }
 
 func also(s process.Status) string {

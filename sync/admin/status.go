@@ -42,6 +42,8 @@ type Status struct {
 	Ready bool `json:"ready"`
 	// Error is what the last pass could not do; "" when it did everything. It is retried.
 	Error string `json:"error,omitempty"`
+	// Forwarding says why TCP and UDP services do not reach the kernel.
+	Forwarding string `json:"forwarding,omitempty"`
 	// Rival names another daemon that pushes to the same proxy; "" when there is none.
 	Rival string `json:"rival,omitempty"`
 	// TooLarge are objects too large for the proxy, by pointer: what it had before stays.
@@ -261,6 +263,7 @@ func (s Status) Degraded() []string {
 	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
 	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)
 	add(s.Error == "" && s.Source.Synced && !s.Ready, "the proxy has not acknowledged a complete state yet")
+	add(s.Forwarding != "", "TCP and UDP services are not updated in the kernel: %s", s.Forwarding)
 	add(s.Rival != "", "another daemon (%s) pushes to the same proxy: run only one, or give each its own runtimeDir", s.Rival)
 	add(len(s.TooLarge) > 0, "%d objects are too large for the proxy, such as %s", len(s.TooLarge), first(s.TooLarge))
 	for _, w := range s.Proxy.Workers {

@@ -28,6 +28,7 @@ func hostPorts(c config.Config) []compose.HostPort {
 	ports := []compose.HostPort{
 		{Port: c.Gossip.Listen.Port(), Setting: "gossip.listen"},
 		{Port: c.VIP.Listen.Port(), Setting: "vip.listen"},
+		{Port: uint16(c.VIP.FlowPort), Setting: "vip.flowPort"},
 		{Port: uint16(c.Reach.VXLANPort), Setting: "reach.vxlanPort"},
 	}
 	for _, port := range c.ReservedPorts {

@@ -321,3 +321,6 @@ func (v *checker) addresses(list []string, at func(int) string, taken map[netip.
 		taken[a.Addr()] = at(j)
 	}
 }
+
+// SharesAddresses reports whether this host has VIPs, or may get some from an address pool.
+func (c Config) SharesAddresses() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.Enabled() }

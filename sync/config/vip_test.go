@@ -26,10 +26,10 @@ func TestGoodVIPs(t *testing.T) {
 				"192.0.2.10", "192.0.2.11/24", "2001:db8::10", "192.0.2.0/31", "2001:db8::/127", "2001:db8::ffff/112",
 			}
 		}},
-		{`vip: {priority: 254, nopreempt: true, preemptDelay: 0s, listen: "10.0.0.1:7000", heartbeat: 10ms, misses: 2, linkHeartbeat: false, realtime: false, proxyTimeout: 1s, keepFlows: 0s, notify: [/n, a], metricsListen: ""}`, func(c *Config) {
+		{`vip: {priority: 254, nopreempt: true, preemptDelay: 0s, listen: "10.0.0.1:7000", heartbeat: 10ms, misses: 2, linkHeartbeat: false, realtime: false, proxyTimeout: 1s, keepFlows: 0s, flowPort: 0, snat: host, notify: [/n, a], metricsListen: ""}`, func(c *Config) {
 			c.VIP = VIP{
 				Priority: 254, NoPreempt: true, Listen: netip.MustParseAddrPort("10.0.0.1:7000"), Heartbeat: Duration(10 * time.Millisecond), Misses: 2,
-				ProxyTimeout: Duration(time.Second), Notify: []string{"/n", "a"},
+				ProxyTimeout: Duration(time.Second), SNAT: SNATHost, Notify: []string{"/n", "a"},
 			}
 		}},
 		{`vip: {groups: [{name: web, addresses: [192.0.2.10], interface: eth0.100, priority: 1, nopreempt: true, preemptDelay: 1s}]}`, func(c *Config) {

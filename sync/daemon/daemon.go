@@ -279,6 +279,7 @@ func (d *daemon) status() admin.Status {
 	base.Source = d.source.health()
 	base.ConfigMap = d.configMapStatus()
 	base.Reach = d.ways.Summary()
+	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())
 	reports := assemble.Reports{Loop: d.loop.Status(), Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {

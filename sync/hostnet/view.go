@@ -34,7 +34,7 @@ func (v *view) addAddresses(addresses []netlink.Addr) {
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
 	for _, a := range addresses {
 		ip := Addr(a.IP)
-		if !ip.IsGlobalUnicast() || v.vips[ip] {
+		if !ip.IsGlobalUnicast() || v.vips[ip] || moves(a) {
 			continue
 		}
 		v.Addresses = append(v.Addresses, ip)
@@ -138,4 +138,11 @@ func (v *view) sorted() State {
 	slices.SortStableFunc(v.Routes, order)
 	slices.SortStableFunc(v.Defaults, order)
 	return v.State
+}
+
+// moves recognizes the service addresses, which no configuration lists, by the way in which the VIP process adds them.
+func moves(a netlink.Addr) bool {
+	const loopbackIndex, longestSeconds = 1, 60
+	return Prefix(a.IPNet).IsSingleIP() && a.Flags&(unix.IFA_F_NOPREFIXROUTE|unix.IFA_F_PERMANENT) == unix.IFA_F_NOPREFIXROUTE &&
+		(a.ValidLft <= longestSeconds || a.LinkIndex == loopbackIndex)
 }

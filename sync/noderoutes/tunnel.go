@@ -29,7 +29,7 @@ type tunnelID struct {
 }
 
 func (id tunnelID) name() string {
-	return fmt.Sprintf("hgvx%08x", crc32.ChecksumIEEE(fmt.Append(nil, id.vni, id.port, id.ipv6)))
+	return fmt.Sprintf("%s%08x", hostnet.TunnelPrefix, crc32.ChecksumIEEE(fmt.Append(nil, id.vni, id.port, id.ipv6)))
 }
 
 // entries lead from a route's gateway to the hardware address of a node's VXLAN device, and from there to the node.

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -28,11 +29,11 @@ type keeper struct {
 	flows      *flows.Flows // nil: off
 	keep       time.Duration
 	log        *slog.Logger
-	vips       map[string][]netip.Addr // by VIP
-	all        []netip.Addr
-	interfaces map[string]string // VIP → interface
-	refused    map[bool]string   // by family, true for IPv6: why it cannot be done here
-	later      chan order        // what run does, beside the speaker
+	configured keptVIPs
+	current    atomic.Pointer[keptVIPs] // with the service addresses
+	regrouped  chan struct{}            // capacity 1: the interfaces of current have changed
+	refused    map[bool]string          // by family, true for IPv6: why it cannot be done here
+	later      chan order               // what run does, beside the speaker
 	host       election.Host
 	at         func(host string) []netip.Addr // the addresses of another host
 
@@ -77,20 +78,22 @@ var errNoAddress = errors.New("the old owner reported no address in a network of
 // newKeeper never fails: without a second chance a move is what it is elsewhere.
 func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest func()) *keeper {
 	k := &keeper{
-		keep: time.Duration(c.VIP.KeepFlows), log: log, vips: map[string][]netip.Addr{}, interfaces: map[string]string{},
-		refused: map[bool]string{}, later: make(chan order, waiting), orders: map[string]int{}, owned: map[string]bool{},
+		keep: time.Duration(c.VIP.KeepFlows), log: log, regrouped: make(chan struct{}, 1),
+		configured: keptVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
+		refused:    map[bool]string{}, later: make(chan order, waiting), orders: map[string]int{}, owned: map[string]bool{},
 		host: election.Host(host), holders: map[string][]speaker.Holder{}, led: map[string]lead{}, takes: map[string]uint32{},
 		at: func(string) []netip.Addr { return nil }, rest: rest,
 	}
 	for _, g := range c.VIP.All() {
-		k.interfaces[g.Name] = g.Interface
+		k.configured.interfaces[g.Name] = g.Interface
 		for _, text := range g.Addresses {
 			if p, err := config.ParseVIP(text); err == nil { // validated before
-				k.vips[g.Name] = append(k.vips[g.Name], p.Addr())
-				k.all = append(k.all, p.Addr())
+				k.configured.vips[g.Name] = append(k.configured.vips[g.Name], p.Addr())
+				k.configured.all = append(k.configured.all, p.Addr())
 			}
 		}
 	}
+	k.current.Store(&k.configured)
 	if k.keep == 0 || len(c.Gossip.Peers) == 0 {
 		return k
 	}
@@ -108,11 +111,11 @@ func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest f
 // try asks the kernel once for each family.
 func (k *keeper) try() {
 	for _, ipv6 := range []bool{false, true} {
-		at := slices.IndexFunc(k.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+		at := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 		if at < 0 {
 			continue
 		}
-		if err := k.flows.Available(k.all[at]); err != nil {
+		if err := k.flows.Available(k.configured.all[at]); err != nil {
 			k.refused[ipv6] = err.Error()
 			k.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
 		}
@@ -125,8 +128,8 @@ func (k *keeper) own() []netip.Addr {
 		return nil
 	}
 	var list []netip.Addr
-	for _, name := range distinct(k.interfaces) {
-		v4, v6, err := k.flows.Own(name, k.all)
+	for _, name := range distinct(k.current.Load().interfaces) {
+		v4, v6, err := k.flows.Own(name, k.current.Load().all)
 		if err != nil {
 			continue // it is not there; its VIPs are not here either
 		}
@@ -160,9 +163,9 @@ func (k *keeper) tell(t speaker.Transition) {
 		k.takes[t.VIP] = rand.Uint32() | 1 //nolint:gosec // any other than before
 	}
 	switch {
-	case k.flows == nil:
+	case k.flows == nil, len(k.addresses(t.VIP)) == 0:
 	case t.Reason == speaker.HandedOver && t.From == speaker.Active:
-		if err := k.flows.Keep(k.vips[t.VIP], now.Add(k.keep)); err != nil {
+		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
 		}
 		if k.circles(t.VIP) { // else it goes on as before
@@ -198,7 +201,8 @@ func (k *keeper) circles(vip string) bool {
 func (k *keeper) takesPart(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.owned[vip] || k.flows.KeptUntil(k.vips[vip][0]).After(time.Now())
+	all := k.addresses(vip)
+	return len(all) > 0 && (k.owned[vip] || k.flows.KeptUntil(all[0]).After(time.Now()))
 }
 
 func (k *keeper) owns(vip string) bool {
@@ -236,7 +240,7 @@ func (k *keeper) othersKeep(vip string) bool {
 // followCrashed takes half a millisecond a family, but 15 where what an earlier crash left must be written again: clients that open
 // connections do not wait for that.
 func (k *keeper) followCrashed(o order) {
-	if k.flows.Forwards(k.vips[o.vip]) {
+	if k.flows.Forwards(k.addresses(o.vip)) {
 		k.soon(o)
 		return
 	}
@@ -278,7 +282,7 @@ func (k *keeper) forward(vip string, to election.Host, c flows.Circle, carryOut 
 }
 
 func (k *keeper) forwardAt(o order) {
-	vips := k.vips[o.vip]
+	vips := k.addresses(o.vip)
 	for _, ipv6 := range []bool{false, true} {
 		mine := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
 		if len(mine) == 0 || k.refused[ipv6] != "" {
@@ -298,7 +302,7 @@ func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
 			continue
 		}
 		if a.IsLinkLocalUnicast() { // one of IPv4 belongs to a host that has no other address there
-			a = netip.AddrFrom16(a.As16()).WithZone(k.interfaces[o.vip])
+			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[o.vip])
 		}
 		if err = k.flows.Pass(vips, a, o.circle, o.until); err == nil {
 			return nil
@@ -350,8 +354,8 @@ func (k *keeper) status() []Flow {
 	if k.flows == nil {
 		return list
 	}
-	owned := make(map[netip.Addr]bool, len(k.all))
-	for vip, all := range k.vips {
+	owned := make(map[netip.Addr]bool, len(k.current.Load().all))
+	for vip, all := range k.current.Load().vips {
 		owns := k.owns(vip)
 		for _, a := range all {
 			owned[a] = owns
@@ -378,7 +382,7 @@ func (k *keeper) kept() map[string]time.Time {
 	if k.flows == nil {
 		return list
 	}
-	for vip, all := range k.vips {
+	for vip, all := range k.current.Load().vips {
 		for _, a := range all {
 			if t := k.flows.KeptUntil(a); t.After(list[vip]) {
 				list[vip] = t

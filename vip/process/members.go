@@ -19,13 +19,14 @@ import (
 
 // members brings the hosts that gossip knows to the detectors, and what the detectors say to the speaker.
 type members struct {
-	gossip   *gossip.Gossip
-	detector *detect.Detector
-	port     uint16
-	events   chan<- speaker.MemberEvent
-	own      func() []netip.Addr // this host's addresses on the VIPs' networks
-	log      *slog.Logger
-	told     string // metadata
+	gossip    *gossip.Gossip
+	detector  *detect.Detector
+	port      uint16
+	events    chan<- speaker.MemberEvent
+	own       func() []netip.Addr // this host's addresses on the VIPs' networks
+	log       *slog.Logger
+	regrouped <-chan struct{} // own may give others
+	told      string          // metadata
 
 	mu    sync.Mutex // guards known
 	known map[string]member
@@ -93,6 +94,13 @@ func (m *members) addresses(host string) []netip.Addr {
 	return m.known[host].own
 }
 
+// address is the one that a host uses for gossip; zero for an unknown host.
+func (m *members) address(host string) netip.Addr {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.known[host].address.Addr()
+}
+
 // run keeps the two lists equal, and passes events on, until ctx ends.
 func (m *members) run(ctx context.Context) error {
 	ticker := time.NewTicker(time.Second)
@@ -106,6 +114,8 @@ func (m *members) run(ctx context.Context) error {
 			return nil
 		case <-m.gossip.Changed():
 		case <-ticker.C:
+		case <-m.regrouped:
+			m.tell()
 		case <-meta.C:
 			m.tell()
 		case e := <-m.detector.Events():

@@ -75,7 +75,7 @@ func metricList() []metric {
 				set(n, role)
 			}
 		}},
-	}, detectorMetrics()...)
+	}, append(serviceMetrics(), detectorMetrics()...)...)
 }
 
 func detectorMetrics() []metric {

@@ -2,7 +2,7 @@
 // detectors, to gossip and to the proxy on this host, and serves the admin socket of `headgate vip`. It decides
 // nothing about VIPs; vip/speaker does. It needs neither the daemon nor the cluster. cmd/headgate runs it.
 //
-// It also hosts sync/noderoutes, because it has the capability for routes. On a host without VIPs that is all it does.
+// It also hosts sync/noderoutes and the kernel's part of TCP and UDP services, because it has the capability. On a host without VIPs that is all it does.
 package process
 
 import (
@@ -60,7 +60,9 @@ type Process struct {
 	flows     *keeper
 	account   *account
 	routes    *noderoutes.Keeper
-	speaker   *speaker.Speaker // nil: this host has no VIP, and of all parts only socket and routes
+	services  *services
+	keys      *keys
+	speaker   *speaker.Speaker // nil: this host has no VIP, and of all parts only socket, routes and services
 	faults    []string         // of this host's settings, found at the start
 
 	memberEvents chan speaker.MemberEvent
@@ -78,6 +80,8 @@ type Paths struct {
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
 	Keyring   string // the secrets after a rotation; in the state directory
 	Routes    string // the routes to pods; likewise
+	Services  string // the TCP and UDP services; likewise
+	Settings  string // the kernel settings that were changed for them; in Dir
 }
 
 // PathsOf gives them.
@@ -88,6 +92,7 @@ func PathsOf(c config.Config) Paths {
 		Addresses: filepath.Join(dir, "addresses.json"), Flows: filepath.Join(dir, "flows.json"),
 		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"),
 		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
+		Services: filepath.Join(c.StateDir, "services.jsonl"), Settings: filepath.Join(dir, "settings.json"),
 	}
 }
 
@@ -98,7 +103,7 @@ var ErrNothing = errors.New("no VIP is configured: write vip.interface and vip.a
 // The scheduler must be chosen before, because the detectors' defaults depend on it: see Realtime.
 func New(ctx context.Context, c config.Config, version string, log *slog.Logger) (*Process, error) {
 	host, err := c.Gossip.Name()
-	if err != nil && len(c.VIP.All()) > 0 {
+	if err != nil && c.SharesAddresses() {
 		return nil, err
 	}
 	p := &Process{
@@ -119,8 +124,9 @@ func (p *Process) open(ctx context.Context) error {
 	if err := p.openRoutes(); err != nil {
 		return err
 	}
-	if len(p.config.VIP.All()) == 0 {
+	if !p.config.SharesAddresses() {
 		p.log.Info("no VIP is configured: this process only keeps the routes to pods")
+		p.openServices(ctx)
 		return nil
 	}
 	if p.config.VIP.MetricsListen != "" {
@@ -128,7 +134,7 @@ func (p *Process) open(ctx context.Context) error {
 			return fmt.Errorf("listen for metrics (write another vip.metricsListen, or \"\" to do without): %w", err)
 		}
 	}
-	p.checkSettings()
+	p.faults = p.checkSettings(p.config.VIP.Interfaces())
 	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("room", "addr"), Rest: p.rest.take}); err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
@@ -142,6 +148,7 @@ func (p *Process) open(ctx context.Context) error {
 		return err
 	}
 	p.account = newAccount()
+	p.openServices(ctx)
 	return p.openSpeaker()
 }
 
@@ -149,8 +156,8 @@ func (p *Process) open(ctx context.Context) error {
 const lasting = time.Minute
 
 // checkSettings sets the kernel's settings that VIPs need, or complains.
-func (p *Process) checkSettings() {
-	for _, name := range p.config.VIP.Interfaces() {
+func (p *Process) checkSettings(interfaces []string) (faults []string) {
+	for _, name := range interfaces {
 		settings, err := addr.Sysctls(name)
 		if err != nil {
 			p.log.Warn("interface of a VIP is not there: its VIPs wait for it", "iface", name, "err", err)
@@ -159,10 +166,11 @@ func (p *Process) checkSettings() {
 		for _, s := range settings {
 			if complaint := s.Complaint(); complaint != "" {
 				p.log.Warn("a kernel setting is wrong for VIPs", "complaint", complaint)
-				p.faults = append(p.faults, complaint)
+				faults = append(faults, complaint)
 			}
 		}
 	}
+	return faults
 }
 
 // openMembers opens gossip and the detectors, unless this host is alone.
@@ -182,6 +190,7 @@ func (p *Process) openMembers() error {
 		return fmt.Errorf("stateDir: %w", err)
 	}
 	keys := &keys{}
+	p.keys = keys
 	// Two hosts of one name would each take the other's word for its own.
 	p.proxy.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
@@ -202,7 +211,7 @@ func (p *Process) openMembers() error {
 		links = v.Interfaces()
 	}
 	p.detector, err = detect.New(detect.Config{
-		Host: p.host, Keys: keys.heartbeat(), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
+		Host: p.host, Keys: keys.labelled(heartbeatLabel), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
 		Log: p.log.With("room", "detect"),
 	})
 	if err != nil {
@@ -210,7 +219,7 @@ func (p *Process) openMembers() error {
 	}
 	keys.follow(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own,
+		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own, regrouped: p.flows.regrouped,
 		log: p.log.With("room", "members"), known: map[string]member{},
 	}
 	p.flows.at = p.members.addresses
@@ -253,21 +262,21 @@ func (k *keys) pass() {
 	if k.detector == nil {
 		return
 	}
-	if err := k.detector.SetKeys(derived(k.secrets)); err != nil {
+	if err := k.detector.SetKeys(derived(k.secrets, heartbeatLabel)); err != nil {
 		k.log.Error("the heartbeats keep the old key", "err", err)
 	}
 }
 
-func (k *keys) heartbeat() [][]byte {
+func (k *keys) labelled(label string) [][]byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return derived(k.secrets)
+	return derived(k.secrets, label)
 }
 
-func derived(secrets []gossip.Secret) [][]byte {
+func derived(secrets []gossip.Secret, label string) [][]byte {
 	var list [][]byte
 	for _, s := range secrets {
-		list = append(list, s.Key(heartbeatLabel))
+		list = append(list, s.Key(label))
 	}
 	return list
 }
@@ -294,7 +303,7 @@ func (p *Process) openSpeaker() error {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: election.Host(p.host), VIPs: vips, Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
+		Host: election.Host(p.host), VIPs: vips, Groups: p.services.spoken.groups, Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("room", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
@@ -334,6 +343,9 @@ func (p *Process) Publish(state []byte) {
 	if p.detector == nil {
 		return
 	}
+	if c := p.services.copier; c != nil {
+		c.Flush()
+	}
 	if err := p.detector.Publish(state); err != nil { // the speaker keeps below the limit
 		p.log.Error("state not published", "err", err)
 	}
@@ -345,6 +357,9 @@ func (p *Process) observe(t speaker.Transition) {
 	p.hooks.tell(t)
 	p.rest.take()
 	p.flows.tell(t)
+	if p.services != nil && p.services.copier != nil && t.To == speaker.Active {
+		p.services.copier.Taken()
+	}
 }
 
 // Run owns the VIPs until ctx ends. Then, each stage once the one before has ended: the speaker hands over what it has;
@@ -355,7 +370,7 @@ func (p *Process) Run(ctx context.Context) error {
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
 	defer endThird()
-	runs := []func(context.Context) error{p.routes.Run}
+	runs := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes)
 	} else {
@@ -394,6 +409,9 @@ func (p *Process) close() error {
 	}
 	if p.addresses != nil {
 		p.addresses.Close()
+	}
+	if p.services != nil {
+		p.services.close()
 	}
 	if p.routes != nil {
 		p.routes.Close()

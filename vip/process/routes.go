@@ -83,7 +83,7 @@ func (p *Process) countRoutes() Routes {
 	return count
 }
 
-// RemoveRoutes removes the routes to pods from the kernel and from the disk. The error wraps ErrRunning while the process runs.
+// RemoveRoutes removes the routes to pods and the TCP and UDP services from the kernel and from the disk. The error wraps ErrRunning while the process runs.
 // The text says what it did.
 func RemoveRoutes(c config.Config) (string, error) {
 	p := PathsOf(c)
@@ -94,7 +94,7 @@ func RemoveRoutes(c config.Config) (string, error) {
 		return "", err
 	}
 	count, err := noderoutes.Remove()
-	if err != nil {
+	if err = errors.Join(err, removeServices(p)); err != nil {
 		return "", err
 	}
 	if err := os.Remove(p.Routes); err != nil && !errors.Is(err, fs.ErrNotExist) {

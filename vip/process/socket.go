@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"headgate/sync/audit"
+	"headgate/sync/forwarding"
 	"headgate/sync/noderoutes"
 	"headgate/sync/socket"
 	"headgate/vip/election"
@@ -75,6 +76,9 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
 	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
 	mux.Handle(noderoutes.Path, p.routes)
+	if p.services != nil {
+		mux.Handle(forwarding.Path, p.services.server)
+	}
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)

@@ -35,6 +35,8 @@ type Status struct {
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
 	Routes         Routes  `json:"routes,omitzero"`
+	// Services is nil without TCP and UDP services.
+	Services *Services `json:"services,omitempty"`
 	// RoutesOnly is set if the process was started without a VIP.
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }
@@ -89,6 +91,9 @@ func (p *Process) status() Status {
 		Version: p.version, PID: os.Getpid(), Started: p.started, Time: now, Scheduler: p.scheduler, Routes: p.countRoutes(),
 		Detectors: []detect.MemberStatus{}, Strangers: []detect.Stranger{}, Flows: []Flow{}, Counts: []Count{}, Degraded: []string{},
 	}
+	if s.Services = p.services.status(); s.Services != nil {
+		s.Degraded = append(s.Degraded, s.Services.Problems...)
+	}
 	if p.speaker == nil {
 		s.RoutesOnly = true
 		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{}}
@@ -103,7 +108,7 @@ func (p *Process) status() Status {
 		s.Strangers = append(s.Strangers, p.detector.Strangers()...)
 		s.DetectorStalls = p.detector.Stalls()
 	}
-	s.Degraded = append(s.degraded(), p.faults...)
+	s.Degraded = append(append(s.degraded(), s.Degraded...), p.faults...)
 	s.byClock(now)
 	return s
 }
@@ -148,7 +153,7 @@ func (s *Status) byClock(now time.Time) {
 }
 
 // StartedWithoutVIPs reports whether VIPs were configured only after the process had started.
-func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && len(c.VIP.All()) > 0 }
+func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && c.SharesAddresses() }
 
 // degraded lists what somebody should look at, the gravest first.
 func (s Status) degraded() []string {
@@ -159,6 +164,7 @@ func (s Status) degraded() []string {
 	}
 	for _, v := range s.VIPs {
 		switch {
+		case len(v.Occupied) > 0 && len(v.Addresses) == 0: // reported with the services
 		case v.Owner == "" && v.Occupant != "":
 			add("%s has no owner: the machine with hardware address %s answers for it: remove the address there", v.Name, v.Occupant)
 		case v.Owner == "" && v.State != speaker.Init:

@@ -97,21 +97,21 @@ func problems(ctx context.Context, g *gathering) ([]byte, error) {
 }
 
 func vipStatus(ctx context.Context, g *gathering) ([]byte, error) {
-	if len(g.Config.VIP.All()) == 0 {
+	if !g.Config.SharesAddresses() {
 		return nil, errNone
 	}
 	return indented(process.Ask(ctx, process.PathsOf(g.Config)))
 }
 
 func gossipStatus(ctx context.Context, g *gathering) ([]byte, error) {
-	if len(g.Config.VIP.All()) == 0 || len(g.Config.Gossip.Peers) == 0 {
+	if !g.Config.SharesAddresses() || len(g.Config.Gossip.Peers) == 0 {
 		return nil, errNone
 	}
 	return indented(gossip.Ask(ctx, process.PathsOf(g.Config).Socket))
 }
 
 func vipMetrics(ctx context.Context, g *gathering) ([]byte, error) {
-	if len(g.Config.VIP.All()) == 0 {
+	if !g.Config.SharesAddresses() {
 		return nil, errNone
 	}
 	return metrics(ctx, g.Config.VIP.MetricsListen)

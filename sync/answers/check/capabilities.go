@@ -31,7 +31,7 @@ func vipCapabilities() []capability {
 
 // capabilities looks at those of the VIP process where it runs; elsewhere at those of whoever asks, who is about to run it.
 func (r *run) capabilities(ctx context.Context) {
-	if len(r.Config.VIP.All()) == 0 {
+	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
 		return
 	}

@@ -19,6 +19,7 @@ func Doctor(ctx context.Context, s Subject) Report {
 		{"mtu", (*run).pathMTU},
 		{"vip", (*run).vips},
 		{"streams", (*run).streamProcess},
+		{"forwarding", (*run).forwarding},
 		{"services", (*run).services},
 	}...) {
 		r.area = p.area

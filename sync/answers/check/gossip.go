@@ -35,7 +35,7 @@ func (p peer) String() string {
 // has done so.
 func (r *run) gossip(ctx context.Context) {
 	g := r.Config.Gossip
-	if len(r.Config.VIP.All()) == 0 || len(g.Peers) == 0 {
+	if !r.Config.SharesAddresses() || len(g.Peers) == 0 {
 		r.ok("this host shares no VIP with others")
 		return
 	}

@@ -34,7 +34,7 @@ const (
 
 // pathMTU sends pings of gossip.mtu bytes that must not be fragmented to each other host. Gossip and heartbeats are as large.
 func (r *run) pathMTU(ctx context.Context) {
-	if len(r.Config.VIP.All()) == 0 || len(r.Config.Gossip.Peers) == 0 {
+	if !r.Config.SharesAddresses() || len(r.Config.Gossip.Peers) == 0 {
 		return
 	}
 	peers, _ := r.peers(ctx) // the part before has reported

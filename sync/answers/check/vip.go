@@ -22,7 +22,7 @@ import (
 
 // vips looks at each VIP: is its interface there, is it in the interface's network, and who has it.
 func (r *run) vips(ctx context.Context) {
-	if len(r.Config.VIP.All()) == 0 {
+	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured")
 		return
 	}

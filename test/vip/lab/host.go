@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/sync/config"
+	"headgate/sync/forwarding"
 	"headgate/sync/luapush"
 	"headgate/test/netns"
 	"headgate/vip/process"
@@ -29,6 +30,8 @@ type Host struct {
 	// Upgradable starts nginx from a process that ends at once: it starts no successor while its parent lives. Such a proxy is killed
 	// when the test ends, and not before.
 	Upgradable bool
+	// StopDaemon is set by Daemon.
+	StopDaemon func()
 
 	lab     *Lab
 	dir     string
@@ -37,6 +40,7 @@ type Host struct {
 	master  int // of nginx, with Upgradable
 	vip     *Process
 	starts  int
+	daemon  *forwarding.Client
 }
 
 func newHost(t testing.TB, l *Lab, name string, number int) *Host {
@@ -188,6 +192,12 @@ func (h *Host) Order(t testing.TB, name string, o process.Order) {
 	if _, err := process.Command(t.Context(), h.paths(), name, o); err != nil {
 		t.Fatalf("%s on %s: %v\n%s", name, h.Name, err, h.Tail())
 	}
+}
+
+// move asks for a VIP to come to this host.
+func (h *Host) move(ctx context.Context, vip string) error {
+	_, err := process.Command(ctx, h.paths(), "move", process.Order{VIP: vip, Host: h.GossipName})
+	return err
 }
 
 // Socket is the path at which the VIP process answers.

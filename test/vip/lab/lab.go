@@ -27,6 +27,8 @@ type Config struct {
 	Proxy  *Proxy   // what the hosts serve; it may be shared by labs
 	Hosts  []string // names of the hosts, ≤ 9
 	VIPs   []VIP
+	// Pool configures an address pool, so that the hosts take service addresses.
+	Pool bool
 	// Switch joins all by TAP interfaces, which can lose and delay, instead of a bridge.
 	Switch bool
 	// NoIPv4 leaves out the IPv4 addresses, NoIPv6 the IPv6 ones.
@@ -175,12 +177,16 @@ func (h *Host) text() []byte {
 	vip := []string{
 		fmt.Sprintf("interface: %q", Interface), "metricsListen: \"\"", fmt.Sprintf("groups: [%s]", strings.Join(groups, ", ")),
 	}
+	pool := ""
+	if h.lab.config.Pool {
+		pool = "loadBalancer: {pools: [{name: lab, addresses: [192.0.2.120-192.0.2.199]}]}"
+	}
 	return []byte(strings.Join([]string{
 		fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}", h.GossipName,
 			netip.AddrPortFrom(h.lab.address(h.Number), gossipPort), h.Key, strings.Join(peers, ", ")),
 		fmt.Sprintf("vip: {%s}", strings.Join(append(vip, h.Settings...), ", ")),
 		fmt.Sprintf("stateDir: %q", filepath.Join(h.dir, "state")), fmt.Sprintf("runtimeDir: %q", filepath.Join(h.dir, "run")),
-		"log: {level: debug}",
+		"log: {level: debug}", pool,
 	}, "\n") + "\n")
 }
 
@@ -271,7 +277,7 @@ func (l *Lab) settled() (*Host, string) {
 		}
 	}
 	for _, h := range l.Hosts {
-		if len(l.config.VIPs) > 0 && h.GossipName == owner[l.config.VIPs[0].Name] {
+		if len(l.config.VIPs) == 0 || h.GossipName == owner[l.config.VIPs[0].Name] {
 			return h, ""
 		}
 	}

@@ -1,0 +1,56 @@
+package check
+
+import (
+	"context"
+
+	"headgate/vip/nat"
+	"headgate/vip/process"
+)
+
+// forwarding looks for what stands in the way of TCP and UDP services in the kernel.
+func (r *run) forwarding(ctx context.Context) {
+	status, _ := process.Ask(ctx, process.PathsOf(r.Config)) // a missing process is reported elsewhere
+	s := status.Services
+	if s == nil && !r.Config.LoadBalancer.Enabled() {
+		return
+	}
+	before := len(r.lines)
+	for _, o := range nat.SettingObstacles() {
+		r.warn(o.Fix, "%s", o.Message)
+	}
+	chains, err := nat.FirewallObstacles()
+	if err != nil {
+		r.warn("run headgate check as root", "the firewall is not checked: %v", err)
+	}
+	if s == nil {
+		s = new(process.Services)
+	}
+	// Other rules of a chain may accept our packets; the kernel's counters tell.
+	report, blocked := r.warn, s.Blocked > 0 && s.Passed == 0
+	if blocked {
+		report = r.fail
+	}
+	for _, o := range chains {
+		report(o.Fix, "%s", o.Message)
+	}
+	if len(chains) == 0 && s.Blocked > s.Passed {
+		r.warn("find the rule with 'nft list ruleset' or 'iptables-legacy -vL FORWARD', and put this one before it: "+nat.IPTablesRule,
+			"a firewall has dropped %d of %d attempts to connect to TCP and UDP services", s.Blocked, s.Blocked+s.Passed)
+	}
+	if s.Flushes > 0 {
+		r.warn("replace 'flush ruleset' in /etc/nftables.conf with 'flush table' for each of its own tables",
+			"another program has removed the rules of the services %d times, which may cut connections", s.Flushes)
+	}
+	if s.Unprotected > 0 && len(r.Config.Gossip.Peers) > 0 {
+		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
+			"%d connections have reached pods from an address of this host, so a failover would have cut them", s.Unprotected)
+	}
+	if !r.Config.SharesAddresses() { // otherwise they are listed with the VIPs
+		for _, problem := range s.Problems {
+			r.warn("headgate vip status", "%s", problem)
+		}
+	}
+	if len(r.lines) == before {
+		r.ok("no firewall rule or kernel setting stands in the way of TCP and UDP services")
+	}
+}

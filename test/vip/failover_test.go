@@ -1,0 +1,99 @@
+package vip
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+)
+
+// serviceFailover keeps flows that no hash could find: their clients share a port, their pod is removed, and only the pod talks.
+func serviceFailover(t *testing.T, proxy *lab.Proxy) {
+	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web(""), Pool: true})
+	a, b, pods := e.Hosts[0], e.Hosts[1], e.NewPods(t, 50, 51, 52)
+	for _, h := range e.Hosts {
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
+	}
+	for n := range 4 {
+		lab.AddAddresses(t, e.Client, 201+n)
+	}
+	e.Start(t)
+	process := lab.Service(model.TCP, pool4, 993)
+	process.Local = true
+	serve := func(tcp ...int) {
+		all := slices.Concat(everyKind(pool4, pool6, 80, 50, 51), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
+		for i, s := range all {
+			if s.Transport == model.TCP {
+				all[i] = lab.Service(model.TCP, s.Address.Addr(), s.Address.Port(), tcp...)
+			}
+		}
+		e.Serve(t, append(all, process)...)
+	}
+	var flows []*lab.Flow
+	port := uint16(20000)
+	more := func() {
+		for _, s := range slices.Concat(everyKind(pool4, pool6, 80), everyKind(lab.Web4(), lab.Web6(), 5000)) {
+			port++
+			for n := range 4 {
+				from := lab.Address6(201 + n)
+				if s.Address.Addr().Is4() {
+					from = lab.Address4(201 + n)
+				}
+				flows = append(flows, connect(t, e.Client, netip.AddrPortFrom(from, port), s))
+			}
+		}
+	}
+	copied := func() {
+		t.Helper()
+		netns.Eventually(t, lab.Patience, "both hosts know all flows", func() bool { return a.Tracks(t, flows)+b.Tracks(t, flows) == 2*len(flows) })
+	}
+	survive := func(event string) {
+		t.Helper()
+		pods.Push(event)
+		for _, f := range flows {
+			if err := f.Survives(t.Context(), pods, event); err != nil {
+				t.Fatalf("%s: %v", event, err)
+			}
+		}
+		more()
+	}
+	serve(50, 51)
+	e.Gather(t, a)
+	more()
+	serve(52)
+	for _, h := range e.Hosts {
+		(&lab.Pods{Namespace: h.Namespace}).Listen(t, process.Address)
+	}
+	var sockets []*lab.Flow
+	for _, to := range []*lab.Host{b, a} {
+		copied()
+		sockets = append(sockets, connect(t, e.Client, anyPort, process))
+		e.Gather(t, to)
+		survive("moved-to-" + to.Name)
+		for _, f := range sockets {
+			if err := f.Ask(t.Context()); err != nil {
+				t.Fatalf("a connection to a process, after the move to %s: %v", to.Name, err)
+			}
+		}
+	}
+	copied()
+	_ = flows[0].Close()
+	netns.Eventually(t, lab.Patience, "the copy of a closed connection goes", func() bool { return b.Tracks(t, flows[:1]) == 0 })
+	flows = flows[1:]
+
+	e.LAN.Unplug(t, a.Namespace, lab.Interface)
+	a.KillVIP(t)
+	survive("died")
+	a.Cleanup(t)
+	a.ForgetFlows(t)
+	e.LAN.Plug(t, a.Namespace, lab.Interface)
+	a.StartVIP(t)
+	e.Gather(t, b)
+	copied()
+	netns.Eventually(t, lab.Patience, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
+	b.StopVIP(t)
+	survive("stopped")
+}

@@ -1,0 +1,285 @@
+package vip
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+)
+
+var (
+	pool4, pool6 = lab.Address4(120), lab.Address6(120)
+	anyPort      netip.AddrPort
+)
+
+// single is one host that has a pool and no configured VIP, and pods at 50 to 52.
+func single(t *testing.T, proxy *lab.Proxy) (*edge, *lab.Host) {
+	e := open(t, proxy, lab.Config{Hosts: []string{"a"}, Pool: true})
+	e.Hosts[0].Namespace.Sysctl(t, "net/ipv4/ip_forward", "0") // a new namespace inherits it
+	e.NewPods(t, 50, 51, 52)
+	e.Start(t)
+	return e, e.Hosts[0]
+}
+
+// everyKind is TCP and UDP on one port of two addresses.
+func everyKind(v4, v6 netip.Addr, port uint16, pods ...int) (all []forward.Service) {
+	for _, ip := range []netip.Addr{v4, v6} {
+		all = append(all, lab.Service(model.TCP, ip, port, pods...), lab.Service(model.UDP, ip, port, pods...))
+	}
+	return all
+}
+
+func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *lab.Flow {
+	t.Helper()
+	f, err := lab.Dial(t.Context(), n, from, to.Key)
+	if err != nil {
+		t.Fatalf("%s: %v", to.Key, err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return f
+}
+
+// unanswered is for what must never succeed, however long one waits.
+func unanswered(t *testing.T, n *netns.Namespace, to forward.Service) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if f, err := lab.Dial(ctx, n, anyPort, to.Key); err == nil {
+		t.Fatalf("%s is answered by %s", to.Key, f.Pod)
+	}
+}
+
+func shell(t *testing.T, n *netns.Namespace, script string) string {
+	t.Helper()
+	var out []byte
+	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+func figures(t *testing.T, h *lab.Host, s forward.Service) forward.Figures {
+	t.Helper()
+	all, err := h.Daemon(t).Figures(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all[s.Key]
+}
+
+func hasAddress(t *testing.T, h *lab.Host, ip netip.Addr) bool {
+	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
+}
+
+func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
+	e, h := single(t, proxy)
+	all := everyKind(pool4, pool6, 5000, 50)
+	e.Serve(t, all...)
+	e.Settled(t)
+	var old []*lab.Flow
+	for _, s := range all {
+		old = append(old, connect(t, e.Client, anyPort, s))
+		if f := figures(t, h, s); f.Connections != 1 || f.Active != 1 || f.Unprotected != 0 || f.BytesIn == 0 || f.BytesOut == 0 || f.Error != "" {
+			t.Errorf("%s: %+v", s.Key, f)
+		}
+		connect(t, h.Namespace, anyPort, s)
+	}
+	const listing = "nft --handle --terse --stateless list ruleset"
+	rules := shell(t, h.Namespace, listing)
+	all = everyKind(pool4, pool6, 5000, 51, 52)
+	e.Serve(t, all...)
+	for i, s := range all {
+		seen := map[netip.AddrPort]bool{}
+		for port := range uint16(20) {
+			f := connect(t, e.Client, netip.AddrPortFrom(netip.MustParseAddrPort(old[i].LocalAddr().String()).Addr(), 20000+port), s)
+			if seen[f.Pod] = true; !s.Has(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), 20000+port) {
+				t.Fatalf("%s leads from %s to %s", s.Key, f.Source, f.Pod)
+			}
+		}
+		if len(seen) != 2 {
+			t.Errorf("%s leads only to %v", s.Key, seen)
+		}
+		netns.Eventually(t, lab.Patience, "UDP leaves the removed pod, and TCP stays", func() bool {
+			return old[i].Ask(t.Context()) == nil && s.Has(old[i].Pod) == (s.Transport == model.UDP)
+		})
+	}
+	e.Serve(t, everyKind(pool4, pool6, 5000)...)
+	for _, s := range all {
+		if _, err := lab.Dial(t.Context(), e.Client, anyPort, s.Key); !errors.Is(err, syscall.ECONNREFUSED) || figures(t, h, s).Refused == 0 {
+			t.Errorf("%s without pods: %v, %+v", s.Key, err, figures(t, h, s))
+		}
+	}
+	if now := shell(t, h.Namespace, listing); now != rules {
+		t.Errorf("more than elements changed:\n%s\nbefore:\n%s", now, rules)
+	}
+	if err := old[0].Ask(t.Context()); err != nil {
+		t.Errorf("an established connection: %v", err)
+	}
+	e.Serve(t, all[2])
+	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listing), "udp/") {
+		t.Error("removed services have left their address or their rules")
+	}
+	netns.Eventually(t, lab.Patience, "their flows are deleted", func() bool { return h.Tracks(t, old) == 1 })
+}
+
+func serviceAffinity(t *testing.T, proxy *lab.Proxy) {
+	e, _ := single(t, proxy)
+	for n := range 8 {
+		lab.AddAddresses(t, e.Client, 201+n)
+	}
+	for _, address := range []func(int) netip.Addr{lab.Address4, lab.Address6} {
+		// at51 connects from eight clients, and counts those that reach that pod.
+		at51 := func(timeout time.Duration, pods ...int) (count int) {
+			s := lab.Service(model.TCP, address(120), 5000, pods...)
+			s.Affinity = timeout
+			e.Serve(t, s)
+			e.Settled(t)
+			for n := range 8 {
+				if connect(t, e.Client, netip.AddrPortFrom(address(201+n), 0), s).Pod.Addr() == address(51) {
+					count++
+				}
+			}
+			return count
+		}
+		if got := []int{at51(time.Hour, 50), at51(time.Hour, 50, 51), at51(time.Hour, 51), at51(time.Second, 50, 51)}; !slices.Equal(got, []int{0, 0, 8, 8}) {
+			t.Errorf("clients must stay with their pod until it goes: %v", got)
+		}
+		netns.Eventually(t, lab.Patience, "idle clients are spread again", func() bool {
+			time.Sleep(1100 * time.Millisecond) // each try renews the affinity
+			return at51(time.Second, 50, 51) < 8
+		})
+	}
+}
+
+func serviceAccess(t *testing.T, proxy *lab.Proxy) {
+	e, h := single(t, proxy)
+	(&lab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
+	stranger, process := e.Join(t, 201), lab.Service(model.TCP, lab.Address4(121), 22)
+	process.Local = true
+	restricted := append(everyKind(pool4, pool6, 5000, 50), process)
+	for i := range restricted {
+		s, client := &restricted[i], lab.Address6(200)
+		if s.Address.Addr().Is4() {
+			client = lab.Address4(200)
+		}
+		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen())}
+	}
+	nobody, everybody := lab.Service(model.TCP, pool4, 5001, 50), lab.Service(model.TCP, pool4, 5002, 50)
+	nobody.Restricted, everybody.Restricted, everybody.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+	wildcards := slices.Concat(everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
+	// 192.0.2.128 is in the group of 192.0.2.120.
+	own, occupied, inward := lab.Service(model.TCP, lab.Address4(1), 22, 50), lab.Service(model.TCP, lab.Address4(128), 22, 50), lab.Service(model.TCP, pool4, 5003, 1)
+	occupant := e.Join(t, 128)
+	connect(t, occupant, anyPort, own)
+	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward})...)
+	e.Settled(t)
+	for _, s := range restricted {
+		// With UDP, the pod then replies to the service's own port.
+		from := netip.AddrPortFrom(s.Sources[1].Addr(), s.Address.Port())
+		connect(t, e.Client, from, s)
+		netns.Eventually(t, lab.Patience, "denied packets are counted", func() bool { unanswered(t, stranger, s); return figures(t, h, s).Denied > 0 })
+	}
+	connect(t, stranger, anyPort, everybody)
+	for _, s := range append(everyKind(pool4, pool6, 22), nobody) {
+		unanswered(t, e.Client, s)
+	}
+	for port, want := range map[uint16]uint16{22: 22, 23: lab.PodPort} {
+		for _, s := range everyKind(lab.Address4(1), lab.Address6(1), port) {
+			if f := connect(t, e.Client, anyPort, s); f.Pod.Port() != want {
+				t.Errorf("%s is answered by %s", s.Key, f.Pod)
+			}
+		}
+	}
+	for want, s := range map[string]forward.Service{"an address of an edge host": own, "answers for it": occupied, "is left out": inward} {
+		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(figures(t, h, s).Error, want) || !strings.Contains(out, want) || !strings.Contains(out, pool6.String()) {
+			t.Errorf("%s: want %q in %q and in\n%s", s.Key, want, figures(t, h, s).Error, out)
+		}
+	}
+	occupant.Down(t, lab.Interface)
+	netns.Eventually(t, lab.Patience, "the address is taken once it is free", func() bool { return hasAddress(t, h, lab.Address4(128)) })
+}
+
+// serviceHost has its pods on a second interface, and a firewall of its own.
+func serviceHost(t *testing.T, proxy *lab.Proxy) {
+	e, h := single(t, proxy)
+	inner, pods, prefix := netns.NewLAN(t), &lab.Pods{Namespace: netns.New(t)}, netip.MustParsePrefix
+	inner.Join(t, h.Namespace, "eth1", prefix("198.51.100.1/24"), prefix("2001:db8:1::1/64"))
+	inner.Join(t, pods.Namespace, "eth0", prefix("198.51.100.2/24"), prefix("2001:db8:1::2/64"))
+	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), lab.PodPort))
+	shell(t, pods.Namespace, "ip route add default via 198.51.100.1; ip route add default via 2001:db8:1::1")
+	shell(t, e.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
+	const state = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra netfilter/nf_conntrack_tcp_be_liberal"
+	before := shell(t, h.Namespace, state)
+	direct, all := everyKind(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), lab.PodPort), everyKind(pool4, pool6, 5000)
+	for i := range all {
+		all[i].Peers, all[i].Affinity = []forward.Peer{{Address: direct[i].Address, Weight: 1}}, time.Duration(i%2)*time.Hour
+	}
+	e.Serve(t, all...)
+	forwardsOnlyServices := func() {
+		t.Helper()
+		e.Settled(t)
+		for i, s := range all {
+			connect(t, e.Client, anyPort, s)
+			unanswered(t, e.Client, direct[i])
+		}
+	}
+	forwardsOnlyServices()
+	if f := figures(t, h, all[0]); f.Unprotected != 1 {
+		t.Errorf("a connection from the host's address must count as unprotected: %+v", f)
+	}
+
+	// Administrators save all rules, ours included, and load them again.
+	saved := filepath.Join(t.TempDir(), "rules")
+	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
+	netns.Eventually(t, lab.Patience, "the rules are taken over", func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
+	forwardsOnlyServices()
+	shell(t, h.Namespace, "nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
+	netns.Eventually(t, lab.Patience, "the firewall keeps its say", func() bool { unanswered(t, e.Client, all[0]); return h.Status(t).Services.Blocked > 0 })
+	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")
+	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
+	if out, _ := h.Command(t, "doctor", "--set", "manifests="+t.TempDir(), "--set", "dns.servers=127.0.0.1:53"); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
+		t.Errorf("doctor:\n%s", out)
+	}
+	shell(t, h.Namespace, fix)
+	held := connect(t, e.Client, anyPort, all[0])
+
+	h.StopDaemon()
+	h.StopVIP(t)
+	connect(t, e.Client, anyPort, all[0])
+	h.StartVIP(t)
+	e.Settled(t)
+	if err := held.Ask(t.Context()); err != nil || len(h.Status(t).Services.Problems) > 0 {
+		t.Errorf("after a restart: %v, %+v", err, h.Status(t).Services)
+	}
+	h.KillVIP(t)
+	shell(t, h.Namespace, "nft flush ruleset; ip address del 192.0.2.120/32 dev eth0") // as after a reboot
+	h.StartVIP(t)
+	forwardsOnlyServices()
+
+	h.StopVIP(t)
+	out, err := h.Command(t, "vip", "cleanup", "--routes")
+	_, stored := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
+	if now := shell(t, h.Namespace, state); err != nil || now != before || stored == nil || hasAddress(t, h, pool4) || h.Tracks(t, []*lab.Flow{held}) > 0 {
+		t.Errorf("something is left: %v\n%s\n%s", err, out, now)
+	}
+
+	h.StartVIP(t)
+	e.Serve(t, all...)
+	h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "1")
+	h.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+	for _, s := range direct { // the administrator has made the host a router
+		connect(t, e.Client, anyPort, s)
+	}
+}

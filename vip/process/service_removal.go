@@ -1,0 +1,51 @@
+package process
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+
+	"headgate/vip/addr"
+	"headgate/vip/conntrack"
+	"headgate/vip/flows"
+	"headgate/vip/nat"
+)
+
+// removeServices removes the addresses, rules, settings, flows and the file of the services.
+func removeServices(p Paths) error {
+	_, stored := os.Stat(p.Services)
+	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
+		return nil //nolint:nilerr // there have been none
+	}
+	// Without its rules, a service address would expose all ports of the host.
+	kept, err := flows.New(flows.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	defer kept.Close()
+	links, err := net.Interfaces()
+	if err = errors.Join(err, addr.Cleanup(p.Addresses), kept.Clear()); err != nil {
+		return err
+	}
+	rules, err := nat.Open(p.Settings, func() {})
+	if err != nil {
+		return err
+	}
+	defer rules.Close()
+	table, err := conntrack.Open(func() {})
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}), table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
+	for _, file := range []string{p.Services, p.Settings} {
+		if err == nil {
+			if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
+				err = nil
+			}
+		}
+	}
+	return err
+}
