@@ -29,7 +29,7 @@ type part struct {
 }
 
 func parts() []part {
-	return []part{{"cpu", measureCPU}}
+	return []part{{"cpu", measureCPU}, {"flows", measureFlows}, {"updates", measureUpdates}}
 }
 
 func main() {

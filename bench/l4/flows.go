@@ -1,0 +1,132 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/bench/stage"
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+)
+
+// survival counts flows once for each death that they met.
+type survival struct {
+	Deaths int `json:"deaths"`
+	// Killed flows were open when their host died.
+	Killed   int `json:"killed"`
+	Survived int `json:"survived"`
+}
+
+// measureFlows lets the owner die again and again: its link and its VIP process go without a word.
+func measureFlows(ctx context.Context, b *bench) error {
+	result, count := survival{Deaths: 20}, 1000
+	if stage.Quick() {
+		result.Deaths, count = 2, 100
+	}
+	err := stage.Within(ctx, func(t testing.TB) {
+		e := newMortalEdge(t, b.headgate)
+		for death := range result.Deaths {
+			result.Killed += count
+			result.Survived += e.kill(t, e.Hosts[death%2], count, fmt.Sprint("death", death))
+		}
+	})
+	if err != nil {
+		return err
+	}
+	b.result["flows"] = result
+	_, err = fmt.Fprintf(b.out, "\n%d of %d flows survived %d deaths of their host\n", result.Survived, result.Killed, result.Deaths)
+	return err
+}
+
+type mortalEdge struct {
+	*lab.Lab
+	pods     *lab.Pods
+	services []forward.Service
+	flows    []*lab.Flow
+	opened   int
+}
+
+// The clients share their source ports.
+const flowClients, firstFlowClient = 5, 201
+
+func newMortalEdge(t testing.TB, binary string) *mortalEdge {
+	e := &mortalEdge{Lab: lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: []string{"a", "b"}, Pool: true})}
+	for _, h := range e.Hosts {
+		h.Settings = []string{"nopreempt: true", "proxyTimeout: 2s"}
+	}
+	for n := range flowClients {
+		lab.AddAddresses(t, e.Client, firstFlowClient+n)
+	}
+	e.pods = e.NewPods(t, 50, 51, 52)
+	for _, ip := range []netip.Addr{lab.Address4(120), lab.Address6(120)} {
+		e.services = append(e.services, lab.Service(model.TCP, ip, 5000, 50, 51, 52), lab.Service(model.UDP, ip, 5000, 50, 51, 52))
+	}
+	e.Start(t)
+	e.Serve(t, e.services...)
+	return e
+}
+
+// renew replaces the oldest tenth of the flows, and those that were lost.
+func (e *mortalEdge) renew(t testing.TB, count int) {
+	for range len(e.flows) / 10 {
+		_ = e.flows[0].Close() // it has been counted
+		e.flows = e.flows[1:]
+	}
+	for ; len(e.flows) < count; e.opened++ {
+		round, address := e.opened/flowClients, lab.Address6
+		s := e.services[round%len(e.services)]
+		if s.Address.Addr().Is4() {
+			address = lab.Address4
+		}
+		f, err := lab.Dial(t.Context(), e.Client, netip.AddrPortFrom(address(firstFlowClient+e.opened%flowClients), uint16(20000+round)), s.Key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = f.Close() })
+		e.flows = append(e.flows, f)
+	}
+}
+
+// kill returns the number of survivors. The pods talk first, while short connections come and go.
+func (e *mortalEdge) kill(t testing.TB, owner *lab.Host, count int, word string) int {
+	e.Gather(t, owner)
+	ctx, stop := context.WithTimeout(t.Context(), lab.Patience)
+	var load sync.WaitGroup
+	defer load.Wait()
+	defer stop()
+	load.Go(func() {
+		for ctx.Err() == nil {
+			if f, err := lab.Dial(ctx, e.Client, netip.AddrPort{}, e.services[0].Key); err == nil {
+				_ = f.Close() // it is only load
+			}
+			<-time.After(time.Millisecond)
+		}
+	})
+	e.renew(t, count)
+	<-time.After(100 * time.Millisecond) // the age of the youngest flow; nobody waits for the copies
+	e.LAN.Unplug(t, owner.Namespace, lab.Interface)
+	owner.KillVIP(t)
+	e.pods.Push(word)
+	var alive []*lab.Flow
+	for _, f := range e.flows {
+		if err := f.Survives(ctx, e.pods, word); err == nil {
+			alive = append(alive, f)
+		} else {
+			t.Logf("%s: %v", word, err)
+		}
+	}
+	stop()
+	e.flows = alive
+	owner.Cleanup(t)
+	owner.ForgetFlows(t)
+	e.LAN.Plug(t, owner.Namespace, lab.Interface)
+	owner.StartVIP(t)
+	netns.Eventually(t, lab.Patience, "the host is back", func() bool { return len(owner.Status(t).Degraded) == 0 })
+	return len(alive)
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/test/vip/lab"
+)
+
+// measureUpdates times changes from the daemon's call until the VIP process has acknowledged that the kernel has them.
+func measureUpdates(ctx context.Context, b *bench) error {
+	const count, changes = 1000, 21
+	loads := 3
+	if stage.Quick() {
+		loads = 1
+	}
+	var services []forward.Service
+	for i := range count {
+		services = append(services, lab.Service(model.TCP, lab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
+	}
+	var full, delta []float64
+	err := stage.Within(ctx, func(t testing.TB) {
+		l := lab.New(t, lab.Config{Binary: b.headgate, Proxy: lab.Assemble(t, b.headgate), Hosts: []string{"a"}, Pool: true})
+		l.Start(t)
+		h := l.Hosts[0]
+		set := func(d forward.Desired) float64 {
+			<-time.After(50 * time.Millisecond) // changes come one by one
+			began := time.Now()
+			h.Daemon(t).Set(ctx, d)
+			took := time.Since(began)
+			if s := h.Status(t).Services; !d.Empty() && (s == nil || s.InKernel != count || len(s.Problems) > 0) {
+				t.Fatalf("the services are not in the kernel: %+v", s)
+			}
+			return figure.Milliseconds(took)
+		}
+		d := lab.Desire(services...)
+		for range loads {
+			set(forward.Desired{})
+			full = append(full, set(d))
+		}
+		l.Settled(t)
+		for _, s := range services[:changes] {
+			s.Peers, d.Services = s.Peers[1:], maps.Clone(d.Services)
+			d.Services[s.Key] = &s
+			delta = append(delta, set(d))
+		}
+	})
+	if err != nil {
+		return err
+	}
+	all, one := figure.SpreadOf(full), figure.SpreadOf(delta)
+	b.result["full_ms"], b.result["delta_ms"] = all.Median, one.Median
+	_, err = fmt.Fprintf(b.out, "\n%d services of 10 pods: all loaded in %.0f ms (at most %.0f), one pod removed in %.1f ms (at most %.1f)\n", count, all.Median, all.Max, one.Median, one.Max)
+	return err
+}
