@@ -49,7 +49,7 @@ type gateway struct {
 	stop        func()
 }
 
-func start(t *testing.T, kubeconfig string) *gateway {
+func start(t *testing.T, kubeconfig string, keys ...string) *gateway {
 	t.Helper()
 	dir := t.TempDir()
 	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
@@ -71,9 +71,16 @@ metrics: {listen: ""}
 stateDir: %q
 runtimeDir: %q
 `, kubeconfig, g.http, g.https, filepath.Join(dir, "state"), filepath.Join(dir, "run"))
-	if err := os.WriteFile(g.config(), []byte(conf), 0o600); err != nil {
+	if err := os.WriteFile(g.config(), []byte(conf+strings.Join(keys, "\n")), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	g.run(binary)
+	return g
+}
+
+func (g *gateway) run(binary string) {
+	t := g.t
+	t.Helper()
 	g.cmd = exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", g.config())
 	g.cmd.Env = product.Environment()
 	g.cmd.Stdout, g.cmd.Stderr = g.log, g.log
@@ -82,7 +89,6 @@ runtimeDir: %q
 	}
 	g.stop = sync.OnceFunc(g.end)
 	t.Cleanup(g.stop)
-	return g
 }
 
 func (g *gateway) config() string { return filepath.Join(g.dir, "headgate.yaml") }

@@ -1,0 +1,210 @@
+package compat
+
+import (
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+type data = map[string]string
+
+var ours = snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "nginx"}}
+
+func file() config.Config {
+	c := config.Default()
+	c.Compat.IngressNginx.ConfigMap = ours.String()
+	return c
+}
+
+func holding(all ...*snapshot.ConfigMap) *snapshot.Snapshot {
+	return &snapshot.Snapshot{ConfigMaps: all}
+}
+
+func apply(d data, last Kept) Result {
+	return Apply(file(), holding(&snapshot.ConfigMap{Meta: ours, Data: d}), last, nil)
+}
+
+func reports(t *testing.T, r Result, text string) {
+	t.Helper()
+	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return strings.Contains(p.Message, text) }) {
+		t.Errorf("%q is not reported: %v", text, r.Problems)
+	}
+}
+
+func TestKeysReachTheirSettings(t *testing.T) {
+	// key | value | setting | its value, if that is written otherwise
+	const table = `global-auth-request-redirect|$request_uri|globalAuth.requestRedirect
+		global-auth-signin|https://a.test/start|globalAuth.signin
+		global-auth-signin-redirect-param|next|globalAuth.signinRedirectParam
+		global-auth-cache-key|$http_authorization|globalAuth.cacheKey
+		global-auth-cache-duration|200 1m|globalAuth.cacheDuration
+		global-auth-always-set-cookie|true|globalAuth.alwaysSetCookie
+		limit-req-status-code|429|limitReqStatusCode
+		limit-conn-status-code|429|limitConnStatusCode
+		enable-modsecurity|true|ingressDefaults.enableModSecurity
+		enable-owasp-modsecurity-crs|true|ingressDefaults.enableOWASPCoreRules
+		allow-snippet-annotations|false|snippets|ignore
+		http-snippet|map $host $a { default 1; }|globalSnippets.http
+		server-snippet|deny 192.0.2.1;|globalSnippets.server
+		location-snippet|add_header A b;|globalSnippets.location
+		use-http2|false|listeners.http2
+		worker-processes|3|proxy.workerProcesses
+		ssl-session-cache|false|tls.sessionCache
+		hsts|False|hsts.enabled|false
+		ssl-redirect|0|sslRedirect|false
+		force-ssl-redirect|true|ingressDefaults.forceSSLRedirect
+		no-tls-redirect-locations|/a, /b,/a|noTLSRedirectLocations|[/a /b]
+		no-auth-locations||noAuthLocations|[]
+		preserve-trailing-slash|true|ingressDefaults.preserveTrailingSlash
+		use-port-in-redirects|true|ingressDefaults.usePortInRedirects
+		relative-redirects|true|ingressDefaults.relativeRedirects
+		proxy-body-size|0|maxBodySize
+		proxy-body-size|2G|maxBodySize|2GiB
+		proxy-connect-timeout|7|upstreams.connectTimeout|7s
+		proxy-read-timeout|3600s|upstreams.readTimeout
+		proxy-send-timeout|2m|upstreams.sendTimeout|120s
+		proxy-next-upstream-timeout|9|upstreams.nextUpstreamTimeout|9s
+		proxy-next-upstream-tries|0|upstreams.nextUpstreamTries
+		proxy-cookie-domain|a.test b.test|ingressDefaults.proxyCookieDomain
+		proxy-redirect-from|http://a.test/|ingressDefaults.proxyRedirectFrom
+		proxy-redirect-to|https://b.test/|ingressDefaults.proxyRedirectTo
+		disable-proxy-intercept-errors|true|ingressDefaults.disableProxyInterceptErrors
+		load-balance|ewma|upstreams.loadBalance
+		service-upstream|true|upstreams.serviceUpstream
+		upstream-hash-by|$request_uri|ingressDefaults.upstreamHashBy
+		upstream-hash-by-subset|true|ingressDefaults.upstreamHashBySubset
+		upstream-hash-by-subset-size|5|ingressDefaults.upstreamHashBySubsetSize
+		limit-rate|10|ingressDefaults.limitRate
+		limit-rate-after|20|ingressDefaults.limitRateAfter
+		log-format-upstream|$status' 'ok\t$geoip2_city|accessLog.template|${status}ok	-
+		log-format-escape-none|true|accessLog.escape|none
+		disable-access-log|true|accessLog.disabled
+		disable-http-access-log|true|accessLog.disabled
+		enable-opentelemetry|true|tracing.allRoutes
+		opentelemetry-trust-incoming-span|false|tracing.trustIncoming
+		opentelemetry-operation-name|edge|tracing.operationName
+		otlp-collector-host|2001:db8::1|tracing.endpoint|http://[2001:db8::1]:4318
+		otlp-collector-port|80|tracing.endpoint|http://otel.test:80
+		otel-service-name|edge|tracing.serviceName
+		otel-sampler|AlwaysOn|tracing.share|100%
+		otel-sampler|AlwaysOff|tracing.share|0%
+		otel-sampler-ratio|0.125|tracing.share|12.5%
+		otel-sampler-parent-based|false|tracing.parentBased
+		otel-max-queuesize|99|tracing.queueSize
+		otel-max-export-batch-size|9|tracing.batchSize
+		otel-schedule-delay-millis|5000|tracing.interval|5s`
+	for line := range strings.Lines(table) {
+		row := strings.Split(strings.TrimSpace(line), "|")
+		key, setting, want := row[0], row[2], append(row, row[1])[3]
+		d := data{collectorHost: "otel.test", otelSampler: "TraceIdRatioBased"}
+		before := apply(d, Kept{}).Config
+		d[key] = row[1]
+		r := apply(d, Kept{})
+		if changes := before.Changes(r.Config); len(changes) != 1 || changes[0].Name != setting || r.Config.Text(setting) != want {
+			t.Errorf("%s: %s is %q, want %q; %d changes; %v", key, setting, r.Config.Text(setting), want, len(changes), r.Problems)
+		}
+	}
+}
+
+func TestKeysWithoutEffectAreReported(t *testing.T) {
+	for _, k := range idleKeys() {
+		r := apply(data{k.Name: "hidden"}, Kept{})
+		reports(t, r, k.Name+" has no effect because "+k.Note)
+		if len(r.Kept.Values) > 0 || strings.Contains(r.Problems[0].Message, "hidden") {
+			t.Errorf("%s: the value is kept or shown", k.Name)
+		}
+	}
+	reports(t, apply(data{"use-gzipp": "true"}, Kept{}), "did you mean use-gzip?")
+	reports(t, apply(data{"main-snippet": "load_module a.so; env A;"}, Kept{}), `"load_module", "env"`)
+}
+
+// ingress-nginx accepts 196 keys, and documents 14 that it has dropped.
+func TestTheTable(t *testing.T) {
+	if len(Keys()) != 210 || len(keysByName()) != 210 {
+		t.Errorf("%d keys with %d names", len(Keys()), len(keysByName()))
+	}
+	for _, k := range Keys() {
+		for _, setting := range k.Settings {
+			if !slices.ContainsFunc(config.Keys(), func(c config.Key) bool { return c.Name == setting && c.Change == config.ByReload }) {
+				t.Errorf("%s: a running daemon cannot change %s", k.Name, setting)
+			}
+		}
+	}
+}
+
+func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
+	for _, value := range []string{"-1", "0", "true", ",", "99999999999999999999", "a b", "a\";\n}", "${", "~(", "NaN"} {
+		d := data{}
+		for _, k := range Keys() {
+			d[k.Name] = value
+		}
+		r := apply(d, Kept{})
+		if err := r.Config.Check(); err != nil {
+			t.Errorf("%q: %v", value, err)
+		}
+		if !reflect.DeepEqual(Restore(file(), r.Kept).Config, r.Config) {
+			t.Errorf("%q: a restart changes the settings", value)
+		}
+	}
+}
+
+func TestARestrictionWithoutALastGoodValueDoesNotOpen(t *testing.T) {
+	var last Kept
+	for _, c := range [][4]string{
+		{"whitelist-source-range", "10.0.0.0/33", "ingressDefaults.allowlistSourceRange", "[0.0.0.0/32]"},
+		{"whitelist-source-range", "x, 10.0.0.1/8", "ingressDefaults.allowlistSourceRange", "[10.0.0.0/8]"},
+		{"block-cidrs", "192.0.2.1,x,::1", "block.cidrs", "[192.0.2.1/32 ::1/128]"},
+		{"block-user-agents", "~(,bot", "block.userAgents", "[bot]"},
+		{proxyRealIPCIDR, "x", "trustedProxies", "[0.0.0.0/32]"},
+	} {
+		r := apply(data{c[0]: c[1], "use-forwarded-headers": "true"}, last)
+		if got := r.Config.Text(c[2]); got != c[3] {
+			t.Errorf("%s: %q gives %s, want %s", c[0], c[1], got, c[3])
+		}
+		last = r.Kept
+	}
+	if !apply(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{}).Config.GlobalAuth.Closed {
+		t.Error("authentication goes on without its snippet")
+	}
+}
+
+func TestWhatCannotBeReadIsKept(t *testing.T) {
+	c := file()
+	c.StateDir, c.Compat.IngressNginx.TCPServices = t.TempDir(), "edge/tcp"
+	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
+	unreadable := holding(&snapshot.ConfigMap{Meta: ours, Unreadable: "forbidden"}, &snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
+	if Apply(c, unreadable, Kept{}, nil).Unknown == "" {
+		t.Error("a ConfigMap that was never read counts as known")
+	}
+	first := Apply(c, holding(&snapshot.ConfigMap{Meta: ours, Data: data{"block-cidrs": "::1"}}, &snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}}), Kept{}, nil)
+	if err := first.Kept.Save(c.StateDir); err != nil {
+		t.Fatal(err)
+	}
+	kept, err := Load(c)
+	r := Apply(c, unreadable, Restore(c, kept).Kept, nil)
+	if err != nil || r.Unknown != "" || len(r.Config.Block.CIDRs) != 1 || r.Kept.Complete(unreadable).ConfigMap(tcp.Key).Data["25"] == "" {
+		t.Errorf("%v: %+v", err, r.Kept)
+	}
+	reports(t, r, "its last values apply")
+	reports(t, r, "its last ports are served")
+	if err := os.WriteFile(File(c.StateDir), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Load(c); err == nil {
+		t.Error("a damaged file is not reported")
+	}
+}
+
+func TestFormatsAreParsed(t *testing.T) {
+	reports(t, apply(data{logFormatUpstream: "$status $nothing"}, Kept{}), "is not a supported variable")
+	for value, why := range map[string]string{"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host"} {
+		headers := &snapshot.ConfigMap{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "headers"}}, Data: data{"A": value}}
+		reports(t, Apply(file(), holding(headers, &snapshot.ConfigMap{Meta: ours, Data: data{proxySetHeaders: "edge/headers"}}), Kept{}, nil), why)
+	}
+}
