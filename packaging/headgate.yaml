@@ -11,6 +11,10 @@
 # The dashboard and the API; "" turns the listener off. 'headgate dashboard' prints a link.
 #dashboard: {listen: "127.0.0.1:9792"}
 
+# Serve the Ingresses of ingress-nginx, with the settings of its ConfigMap.
+#takeOverIngressNginx: true
+#compat: {ingressNginx: {configMap: ingress-nginx/ingress-nginx-controller}}
+
 # An address that several hosts share. Alone, a host needs no peers.
 #vip: {interface: eth0, addresses: [192.0.2.10]}
 #gossip: {peers: [192.0.2.11, 192.0.2.12]}

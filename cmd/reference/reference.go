@@ -28,6 +28,8 @@ func Pages(root *cobra.Command) map[string]string {
 		"configuration.md": generated + configuration(),
 		"annotations.md":   generated + annotationList(),
 		"metrics.md":       generated + metrics(),
+
+		"ingress-nginx-compatibility.md": generated + compatibility(),
 	}
 }
 

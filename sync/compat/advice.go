@@ -1,12 +1,14 @@
 package compat
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
 
 	"headgate/gateway/nginxsyntax"
 	"headgate/gateway/problem"
+	"headgate/gateway/snippet"
 	"headgate/gateway/spelling"
 )
 
@@ -54,8 +56,8 @@ func (r *reading) advise() {
 		}
 	}
 	_, limited := values[proxyRealIPCIDR]
-	for _, name := range trustingKeys() {
-		say(name, isOn(values[name]) && !limited && !r.file.Chosen("trustedProxies"), problem.DoubtfulInput,
+	for _, name := range trustingKeys(values, r.file) {
+		say(name, !limited && !r.file.Chosen("trustedProxies"), problem.DoubtfulInput,
 			"lets every IPv4 client choose its own address, as in ingress-nginx; write the networks of your load balancers into proxy-real-ip-cidr")
 	}
 	say("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
@@ -66,7 +68,39 @@ func (r *reading) advise() {
 		`logs "-" for `+strings.Join(blanked, ", ")+": credentials and bodies are never logged, and there is no GeoIP or OpenTracing module")
 	say("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
 		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into errorBackend in headgate.yaml")
+	say("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "", problem.UnusedSetting,
+		"has no effect but for SecRuleEngine: its rules and exclusions do not run; put them into /etc/modsecurity/crs on the edge hosts")
 	say("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting, "has no effect because otlp-collector-host is not set")
+}
+
+// closesEverything says why a global snippet would close every path. others has the http-snippet, which sorts before the rest.
+func closesEverything(key, value string, others map[string]string) error {
+	g := snippet.Global{HTTP: others["http-snippet"]}
+	to := map[string]*string{"http-snippet": &g.HTTP, "server-snippet": &g.Server, "location-snippet": &g.Location}[key]
+	if to == nil {
+		return nil
+	}
+	*to = value
+	for _, f := range g.Check() {
+		if f.Closes && f.Source == key {
+			return errors.New(f.Message)
+		}
+	}
+	return nil
+}
+
+// checkSnippets reports what is not translated of the global snippets.
+func (r *reading) checkSnippets() {
+	s := r.Config.GlobalSnippets
+	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+		switch {
+		case !slices.Contains(r.Applied, f.Source):
+		case f.Closes:
+			r.fail(f.Source, "%s: %s", f.Source, f.Message)
+		default:
+			r.warn(f.Source, problem.Unsupported, "%s: %s", f.Source, f.Message)
+		}
+	}
 }
 
 func (r *reading) nearest(name string) string {

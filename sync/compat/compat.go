@@ -122,6 +122,7 @@ func (r *reading) read(name snapshot.Key, verify Verify) {
 	r.Config = r.overlay(r.Kept)
 	r.compare()
 	r.advise()
+	r.checkSnippets()
 }
 
 // without goes on with the last good values. placeholder is nil if the source has no such ConfigMap.
@@ -166,6 +167,9 @@ func (r *reading) take(name, value string) {
 	}
 	if err == nil {
 		err = key.check(value)
+	}
+	if last, found := r.last.Values[name]; err == nil && found && closesEverything(name, last, r.last.Values) == nil {
+		err = closesEverything(name, value, r.Kept.Values)
 	}
 	if err != nil {
 		r.substitute(key, value, err, key.check)

@@ -49,6 +49,7 @@ func TestKeysReachTheirSettings(t *testing.T) {
 		limit-conn-status-code|429|limitConnStatusCode
 		enable-modsecurity|true|ingressDefaults.enableModSecurity
 		enable-owasp-modsecurity-crs|true|ingressDefaults.enableOWASPCoreRules
+		modsecurity-snippet|SecRuleEngine On|modsecurity.block|true
 		allow-snippet-annotations|false|snippets|ignore
 		http-snippet|map $host $a { default 1; }|globalSnippets.http
 		server-snippet|deny 192.0.2.1;|globalSnippets.server
@@ -206,5 +207,27 @@ func TestFormatsAreParsed(t *testing.T) {
 	for value, why := range map[string]string{"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host"} {
 		headers := &snapshot.ConfigMap{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "headers"}}, Data: data{"A": value}}
 		reports(t, Apply(file(), holding(headers, &snapshot.ConfigMap{Meta: ours, Data: data{proxySetHeaders: "edge/headers"}}), Kept{}, nil), why)
+	}
+}
+
+func TestGlobalSnippets(t *testing.T) {
+	good, bad := data{"server-snippet": "deny 192.0.2.1; no_such thing;"}, data{"server-snippet": "deny nobody;"}
+	first := apply(good, Kept{})
+	reports(t, first, "no_such")
+	reports(t, apply(bad, Kept{}), "deny")
+	if got := apply(bad, Kept{}).Config.GlobalSnippets.Server; got != bad["server-snippet"] {
+		t.Errorf("the snippet that must close the paths became %q", got)
+	}
+	reports(t, apply(bad, apply(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept), "its last good value applies")
+}
+
+func TestEverybodyIsTrustedOnlyIfTheConfigMapDecides(t *testing.T) {
+	d, c := data{"use-forwarded-headers": "true"}, file()
+	reports(t, apply(d, Kept{}), "lets every IPv4 client choose")
+	c.Written = []string{"useForwardedHeaders"}
+	r := Apply(c, holding(&snapshot.ConfigMap{Meta: ours, Data: d}), Kept{}, nil)
+	reports(t, r, `useForwardedHeaders in headgate.yaml is "false" and wins`)
+	if changes := c.Changes(r.Config); len(changes) > 0 {
+		t.Errorf("changed: %v", changes)
 	}
 }

@@ -118,14 +118,17 @@ func validEntries(list []string, valid func([]string) bool) []string {
 	return slices.Concat(validEntries(list[:len(list)/2], valid), validEntries(list[len(list)/2:], valid))
 }
 
-func trustingKeys() []string {
-	return []string{"enable-real-ip", "use-forwarded-headers", "use-proxy-protocol"}
+// trustingKeys returns the keys by which the ConfigMap, and not the file, lets a proxy name the client.
+func trustingKeys(values map[string]string, file config.Config) []string {
+	return slices.DeleteFunc([]string{"enable-real-ip", "use-forwarded-headers", "use-proxy-protocol"}, func(name string) bool {
+		return !isOn(values[name]) || file.Chosen(keysByName()[name].Settings[0])
+	})
 }
 
 // withImplied adds the defaults of ingress-nginx that differ from headgate's, where the ConfigMap turns their feature on.
 func withImplied(values map[string]string, file config.Config) map[string]string {
 	all := map[string]string{}
-	if slices.ContainsFunc(trustingKeys(), func(name string) bool { return isOn(values[name]) }) {
+	if len(trustingKeys(values, file)) > 0 {
 		all[proxyRealIPCIDR] = "0.0.0.0/0"
 	}
 	if values[collectorHost] != "" && !file.Chosen("tracing.endpoint") {

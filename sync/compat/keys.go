@@ -83,6 +83,7 @@ func accessKeys() []Key {
 		sets("limit-conn-status-code", "limitConnStatusCode", verbatim),
 		sets("enable-modsecurity", "ingressDefaults.enableModSecurity", boolean).but("Needs the module's package. It only logs, unless modsecurity.block is on."),
 		sets("enable-owasp-modsecurity-crs", "ingressDefaults.enableOWASPCoreRules", boolean),
+		sets("modsecurity-snippet", "modsecurity.block", ruleEngine).but("Only SecRuleEngine is read; put rules into /etc/modsecurity/crs on the edge hosts."),
 		sets("allow-snippet-annotations", "snippets", either("translate", "ignore")).
 			but(`Without the key, snippets are translated. With "false", an Ingress is served without its snippets, or closed if they restrict access.`),
 		sets("http-snippet", "globalSnippets.http", verbatim).but(translated),
@@ -269,10 +270,11 @@ func idleKeys() []Key {
 		{"ssl-early-data", "early data can be replayed, and is never accepted"},
 		{"ssl-session-ticket-key", "a fixed key undoes forward secrecy; each edge host makes its own"},
 		{"proxy-ssl-location-only", "the proxy-ssl annotations always apply to the paths of their own Ingress only"},
-		{"modsecurity-snippet", "rules are not taken from the cluster; for SecRuleEngine On, set modsecurity.block in headgate.yaml, and put rules into /etc/modsecurity/crs"},
 		{"main-snippet", "the cluster may not configure the processes of the edge host; see the keys under proxy in headgate.yaml"},
 		{"stream-snippet", "ports are opened by Services and by compat.ingressNginx.tcpServices and udpServices"},
-		{"log-format-stream disable-stream-access-log proxy-stream-timeout proxy-stream-next-upstream proxy-stream-next-upstream-timeout proxy-stream-next-upstream-tries proxy-stream-responses", "TCP and UDP ports take their settings from their Services"},
+		{"log-format-stream disable-stream-access-log", "a TCP or UDP port is logged if its Service asks for it, in one fixed format"},
+		{"proxy-stream-timeout proxy-stream-next-upstream proxy-stream-next-upstream-timeout proxy-stream-next-upstream-tries proxy-stream-responses",
+			"TCP and UDP are not forwarded by nginx; annotations of the Service turn retries on"},
 		{"opentelemetry-config", "the daemon exports spans, not a module of nginx; see the keys under tracing in headgate.yaml"},
 		{"jaeger-baggage-header jaeger-collector-host jaeger-collector-port jaeger-debug-header jaeger-endpoint jaeger-propagation-format jaeger-sampler-host " +
 			"jaeger-sampler-param jaeger-sampler-port jaeger-sampler-type jaeger-service-name jaeger-trace-baggage-header-prefix jaeger-trace-context-header-name",

@@ -235,6 +235,18 @@ func headersOf(s *snapshot.Snapshot, name string) (string, error) {
 	return text.String(), nil
 }
 
+var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|#.*)`)
+
+// ruleEngine reads whether ModSecurity blocks. The last directive counts.
+func ruleEngine(value string, _ map[string]string) (blocks []string, _ error) {
+	for _, found := range engineOrComment.FindAllStringSubmatch(value, -1) {
+		if found[1] != "" {
+			blocks = []string{strconv.FormatBool(strings.EqualFold(found[1], "On"))}
+		}
+	}
+	return blocks, nil
+}
+
 // collector joins otlp-collector-host and otlp-collector-port.
 func collector(_ string, all map[string]string) ([]string, error) {
 	const overGRPC, overHTTP = "4317", "4318"

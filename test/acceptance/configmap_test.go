@@ -84,6 +84,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 	g := start(t, readsConfigMap+"useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	auth := g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(protected("plain"), protected("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
+		protected("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
 		ingress("free", "plain.test", "/noauth", "Prefix", "echo"))
 	const plain, own, from = "http://plain.test/", "http://own.test/", "X-Forwarded-For: "
 
@@ -110,6 +111,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		holds := func() {
 			g.wants(plain, "200 echo", from+"10.0.0.1")
 			g.wants(plain, "403", from+"10.0.0.2")
+			g.wants("http://wide.test/", "403", from+"192.0.2.1")
 			g.wants(plain, "403", from+"192.0.2.1")
 			g.wants(own, "200 echo", from+"192.0.2.1")
 		}
@@ -120,6 +122,12 @@ func TestConfigMapRestrictions(t *testing.T) {
 		g.writeWhole(filepath.Join(g.manifests, "nginx.yaml"), entries{}.named("other"))
 		g.await("the deletion", func() bool { return strings.Contains(g.keyProblem(""), "no longer exists") })
 		holds()
+	})
+	g.scene("global snippets apply while those of Ingresses do not", func(*testing.T) {
+		g.setConfigMap(entries{"allow-snippet-annotations": "false", "server-snippet": "location /metrics { deny all; }"})
+		g.wants(plain+"metrics", "403")
+		g.wants(plain, "200 echo")
+		g.hasExactly(g.ask(request{url: "http://wide.test/"}).header, entries{"X-Snippet": ""})
 	})
 	g.scene("A10 global-auth", func(t *testing.T) {
 		g.setConfigMap(entries{"global-auth-url": "no url"})
@@ -229,12 +237,7 @@ func TestConfigMapCompression(t *testing.T) {
 	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").header, entries{"Content-Encoding": ""})
 	// The client asks for gzip by itself, and unpacks it.
 	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").header, entries{"Vary": "Accept-Encoding", "Content-Length": ""})
-	g.mentions(g.runningConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
-}
-
-func (g *gateway) runningConf() string {
-	text, _ := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
-	return string(text)
+	g.mentions(g.nginxConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
 }
 
 func TestConfigMapTLS(t *testing.T) {
@@ -365,6 +368,6 @@ func TestConfigMapDirectives(t *testing.T) {
 		data[row[0]], directives = row[1], append(directives, row[2]+";")
 	}
 	g.setConfigMap(data)
-	g.mentions(g.runningConf(), directives...)
+	g.mentions(g.nginxConf(), directives...)
 	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").echoed.Header, entries{"A.B": "1", "X.Real.IP": ""})
 }
