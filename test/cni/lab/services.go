@@ -1,0 +1,71 @@
+package lab
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// ServeUDP has the pod answer each datagram to a port with an Answer.
+func (p *Pod) ServeUDP(port uint16) {
+	for _, address := range p.addresses() {
+		var socket *net.UDPConn
+		p.lab.must(p.Namespace.Do(func() (err error) {
+			socket, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(address, port)))
+			return err
+		}))
+		p.lab.t.Cleanup(func() { _ = socket.Close() })
+		go p.answerUDP(socket)
+	}
+}
+
+func (p *Pod) answerUDP(socket *net.UDPConn) {
+	for {
+		_, from, err := socket.ReadFromUDPAddrPort(make([]byte, 1))
+		if err != nil {
+			return
+		}
+		answer, _ := json.Marshal(Answer{Pod: p.Name, From: from.Addr().Unmap()})
+		_, _ = socket.WriteToUDPAddrPort(answer, from)
+	}
+}
+
+// Ask puts one question to a pod, over a new connection of "tcp" or "udp". It gives up soon.
+func (h *Host) Ask(network, address string) (answer Answer, err error) {
+	if network == "tcp" {
+		return h.get(netip.MustParseAddrPort(address), "")
+	}
+	conn, err := h.dial(h.lab.t.Context(), network, address)
+	if err != nil {
+		return answer, err
+	}
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetDeadline(time.Now().Add(time.Second))
+	if _, err = conn.Write([]byte("?")); err == nil {
+		err = json.NewDecoder(conn).Decode(&answer)
+	}
+	return answer, err
+}
+
+// AwaitAnswers waits until a series of connections is answered by all of these pods, and by no other.
+func (h *Host) AwaitAnswers(network, address string, pods ...*Pod) {
+	h.lab.t.Helper()
+	h.lab.Await(func() error {
+		answered := map[string]bool{}
+		for range 30 {
+			answer, err := h.Ask(network, address)
+			if err != nil {
+				return fmt.Errorf("%s://%s: %w", network, address, err)
+			}
+			answered[answer.Pod] = true
+		}
+		if len(answered) != len(pods) || slices.ContainsFunc(pods, func(p *Pod) bool { return !answered[p.Name] }) {
+			return fmt.Errorf("%s://%s is answered by %v", network, address, slices.Sorted(maps.Keys(answered)))
+		}
+		return nil
+	})
+}
