@@ -223,6 +223,7 @@ export interface Operations {
       dryRun?: boolean;
       force?: boolean;
       purge?: boolean;
+      ignoreNotFound?: boolean;
     };
     body: undefined;
     response: ApplyResult;
@@ -629,6 +630,7 @@ export interface AdminStatus {
   lastKnownGoodState?: AdminLastKnownGoodState;
   ready: boolean;
   error?: string;
+  forwarding?: string;
   rival?: string;
   tooLarge?: string[];
   counts: AdminCounts;
@@ -892,6 +894,19 @@ export interface ExplainUpstream {
   among?: string[];
 }
 
+export interface FlowsyncHostStatus {
+  host: string;
+  inSync: boolean;
+  error?: string;
+}
+
+export interface FlowsyncStatus {
+  flows: number;
+  refused: number;
+  overruns: number;
+  hosts?: FlowsyncHostStatus[];
+}
+
 export interface GossipCondition {
   kind: string;
   peer: string;
@@ -1114,6 +1129,18 @@ export interface ProcessRoutes {
   failed: number;
 }
 
+export interface ProcessServices {
+  inKernel: number;
+  addresses: number;
+  flushes: number;
+  copies: FlowsyncStatus;
+  problems?: string[];
+  unprotected: number;
+  uncopied: number;
+  blocked: number;
+  passed: number;
+}
+
 export interface ProcessStatus {
   version: string;
   pid: number;
@@ -1128,6 +1155,7 @@ export interface ProcessStatus {
   detectorStalls: number;
   counts: ProcessCount[] | null;
   routes?: ProcessRoutes;
+  services?: ProcessServices;
   routesOnly?: boolean;
   host: string;
   ready: boolean;
@@ -1307,6 +1335,11 @@ export interface SpeakerMemberStatus {
   error?: string;
 }
 
+export interface SpeakerOccupied {
+  address: string;
+  hardware: string;
+}
+
 export interface SpeakerOwnerChange {
   at: string;
   vip: string;
@@ -1349,6 +1382,7 @@ export interface SpeakerVIPStatus {
   becameActive: number;
   views: SpeakerView[] | null;
   ownerSince?: string;
+  occupied?: SpeakerOccupied[];
 }
 
 export interface SpeakerView {
