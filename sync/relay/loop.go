@@ -15,7 +15,7 @@ const (
 	// sweepEvery is how exactly deadlines are kept.
 	sweepEvery = 250 * time.Millisecond
 	// busyWait is how long a loop waits for events without telling Go's scheduler, whose hand-over of the thread costs more than
-	// a small message does. A wait shorter than the kernel's tick would reprogram the hardware timer each time.
+	// a small message does.
 	busyWait = 20 * time.Millisecond
 	// maxMessage holds any datagram, and any ClientHello that OpenSSL accepts.
 	maxMessage = 160 << 10

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"headgate/sync/relay"
 	"headgate/test/product"
 )
@@ -23,7 +25,7 @@ const terminated = "terminated for 127.0.0.2"
 
 func TestPassthrough(t *testing.T) {
 	pod := tlsPod(t)
-	g := newGateway(t, "")
+	g := newGateway(t, "", "HEADGATE_LISTENERS_HTTP3=true")
 	echo, _ := g.echoPods()
 	g.write("base", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
 		ingress("web.apps.test", "app"), ingress("ciphers.test", "app", "ssl-ciphers: HIGH"))
@@ -31,7 +33,7 @@ func TestPassthrough(t *testing.T) {
 	for _, step := range []struct {
 		name string
 		run  func()
-	}{{"switching on and off", g.switching}, {"names and clients", g.namesAndClients}, {"bytes", g.rawBytes}} {
+	}{{"switching on and off", g.switching}, {"names and clients", g.namesAndClients}, {"bytes", g.rawBytes}, {"QUIC", g.overQUIC}} {
 		t.Run(step.name, func(t *testing.T) {
 			g.t = t
 			step.run()
@@ -177,5 +179,22 @@ func TestBehindALoadBalancer(t *testing.T) {
 			t.Errorf("from 127.0.0.%d the pod gets %q (%v), want %q", sender, got, err, want)
 		}
 		g.check(c.Close())
+	}
+}
+
+// overQUIC checks that clients of a passthrough host have to fall back to TCP, and others do not.
+func (g *gateway) overQUIC() {
+	if conf, _ := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); !bytes.Contains(conf, []byte(" quic")) {
+		g.t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
+	}
+	g.write("case", ingress("app.test", "app", passthrough))
+	for _, c := range [][2]string{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
+		g.await(c[1], func() string {
+			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
+			if err == nil {
+				err = conn.CloseWithError(0, "")
+			}
+			return fmt.Sprint(err)
+		})
 	}
 }
