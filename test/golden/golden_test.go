@@ -103,7 +103,7 @@ func TestConfigurations(t *testing.T) {
 		file := "testdata/nginx.conf"
 		usual := composetest.Defaults()
 		if !cmp.Equal(c.Options.Settings, usual.Settings) || c.Options.DefaultMaxBodyBytes != usual.DefaultMaxBodyBytes ||
-			len(config.ProfileList) > 0 {
+			len(config.ProfileList) > 0 || config.Passthrough {
 			file = "testdata/" + c.Name + ".conf"
 		}
 		if dir == "" || file == "testdata/nginx.conf" {
