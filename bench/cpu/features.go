@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 
 	"headgate/bench/stage"
 )
@@ -12,6 +13,8 @@ type feature struct {
 	annotations map[string]string
 	// canary puts the annotations on a second Ingress.
 	canary, tls bool
+	// config are further lines of headgate.yaml.
+	config []string
 }
 
 const (
@@ -27,6 +30,7 @@ func features() []feature {
 	type set = map[string]string
 	list := []feature{
 		{key: "none", what: "control: no annotation"},
+		{key: "tracing", what: "tracing, 1 % sampled", config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)}},
 		{key: "redirect", what: "permanent-redirect (no backend is asked)", annotations: set{"permanent-redirect": "https://new.test$request_uri"}},
 		{key: "cors", what: "CORS with a list of origins", annotations: set{"enable-cors": "true", "cors-allow-origin": "https://app.test"}},
 		{key: "headers", what: "custom-headers, two", annotations: set{"custom-headers": "headers"}},

@@ -226,6 +226,7 @@ func product(ctx context.Context, s *stage.Stage, a side, p flavour) (worker, er
 	}
 	if a.site.feature != nil {
 		config.More = append(config.More, "allowedResponseHeaders: [X-Frame-Options, Referrer-Policy]")
+		config.More = append(config.More, a.site.feature.config...)
 	}
 	g, err := edge.Start(ctx, s, config, func(status admin.Status) error {
 		if status.Counts.Hosts != a.site.hosts || len(status.Problems) > 0 {

@@ -45,6 +45,7 @@ func budgets() map[string]float64 {
 	return map[string]float64{
 		"static_1": 1.15, "metrics_1": 1.20, "static_1000": 0.96, "static_10000": 1.00, "upstreams_250": 1.00,
 		"tls_handshake": 1 / 0.94, // ≥ 0.94 of the handshakes a core
+		"tracing":       1.02,
 	}
 }
 
