@@ -33,12 +33,18 @@ func (c conf) tracing(w *writer) {
 	w.lines("},")
 }
 
-// traceMap declares the traceparent for peers. Lua sets it for unsampled requests that have none, which costs far less than adding
-// a header to the request.
+// traceMap declares the traceparent for peers, which costs Lua far less to set than a header, and nginx's part of a record
+// (sync/tracing/record.go). What clients choose comes last there, because Lua cuts the value.
 func (c conf) traceMap(w *writer) {
-	if c.settings.Tracing.Enabled {
-		w.lines(`map "" $hg_tp { default $http_traceparent; }`)
+	if !c.settings.Tracing.Enabled {
+		return
 	}
+	w.lines(
+		`map "" $hg_tp { default $http_traceparent; }`,
+		`map "" $hg_traced { default "$scheme\r$server_port\r$server_protocol\r$remote_addr\r$request_length\r$bytes_sent\r$headgate_peer\r`+
+			`$upstream_addr\r$upstream_status\r$upstream_connect_time\r$upstream_header_time\r$upstream_response_time\r`+
+			`$request_method\r$host\r$headgate_request_id\r$http_user_agent\r$http_tracestate\r"; }`,
+	)
 }
 
 func (c conf) withTraceparent(headers []header) []header {

@@ -61,8 +61,8 @@ end
 
 --- @tparam table o get_request, nginx: as in request_id.lua
 -- @treturn table seed(bytes), to be called once by each worker with 24 random bytes; make(parent,
---   sampled) returns a header with a new span ID, in a new trace if parent is nil; offer() puts
---   that of a new, unsampled trace into $hg_tp without making a string
+--   sampled) returns a header with a new span ID, in a new trace if parent is nil; send(header)
+--   puts it into $hg_tp; offer() sends that of a new, unsampled trace without making a string
 function _M.generator(o)
     local get_request, nginx = o.get_request, o.nginx
     local counts = ffi.new("uint64_t[3]")
@@ -99,11 +99,16 @@ function _M.generator(o)
             .. (band(flags(parent), 2) + (sampled and 1 or 0))
     end
 
+    local function send(header)
+        size[0] = 256
+        nginx.ngx_http_lua_ffi_var_set(get_request(), NAME, #NAME, lower_case, header, BYTES,
+            message, size)
+    end
+    self.send = send
+
     function self.offer()
         renew()
-        size[0] = 256
-        nginx.ngx_http_lua_ffi_var_set(get_request(), NAME, #NAME, lower_case, text, BYTES, message,
-            size)
+        send(text)
     end
 
     return self

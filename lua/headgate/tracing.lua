@@ -1,11 +1,13 @@
 --- Gives each request a trace context, decides which ones are exported, and queues a record of
 -- each of those for the daemon, which makes the spans (sync/tracing, docs/design/0018).
+local buffer = require "string.buffer"
 local ffi = require "ffi"
 
 local outbox = require "headgate.outbox"
 local traceparent = require "headgate.traceparent"
 
-local find, floor, match, sub = string.find, math.floor, string.match, string.sub
+local find, match, sub = string.find, string.match, string.sub
+local floor, min = math.floor, math.min
 local valid, flagged = traceparent.valid, traceparent.sampled
 
 local _M = {}
@@ -13,7 +15,7 @@ local _M = {}
 local NO_ROUTE = { label = "" }
 local TUNNEL = 101
 -- Clients choose these lengths.
-local PATH_BYTES, TEXT_BYTES, STATE_BYTES = 512, 256, 512
+local PATH_BYTES, VARIABLES_BYTES, CONTEXT_BYTES = 512, 2048, 55
 
 pcall(ffi.cdef, [[
 typedef struct { long seconds, micros; } headgate_timeval;
@@ -33,10 +35,6 @@ function _M.covers(settings, route)
     return not route.traceOff and (settings.all_routes or route.traceOn)
 end
 local covers = _M.covers
-
-local function cut(text, bytes)
-    return text and sub(text, 1, bytes)
-end
 
 --- Make function(route, reason), which reports whether one more request may be exported in this
 -- second. Each namespace has its own count, so that one outage does not hide another.
@@ -58,38 +56,30 @@ local function limiter(o)
     end
 end
 
---- Make function(record, route, status), which completes a record and queues it. Neither the query
--- nor a header with credentials leaves the worker.
+--- Make function(record, route, status), which queues a record for sync/tracing/record.go. CR
+-- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
+-- header with credentials leaves the worker.
 local function recorder(o)
-    local get, handover = o.get, o.handover
+    local get, handover, out = o.get, o.handover, buffer.new()
     return function(r, route, status)
-        local start, target, state = o.started(), get("request_uri") or "", get("http_tracestate")
-        local picks = r.picks
-        for i = 1, picks and #picks or 0 do
-            picks[i] = floor((picks[i] - start) * 1e6)
+        local start, target = o.started(), get("request_uri") or ""
+        local query = find(target, "?", 1, true) or #target + 1
+        out:put(sub(r.context, 1, CONTEXT_BYTES), "\r", sub(r.parent or "", 1, CONTEXT_BYTES), "\r",
+            r.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
+            "\r", handover.upstream() or "", "\r", route.pool or "", "\r",
+            sub(target, 1, min(query - 1, PATH_BYTES)), "\r")
+        out:putf("%d %d %d %d", status, start * 1000 + 0.5, o.age() * 1e9,
+            (o.clock() - start) * 1e6)
+        for i = 1, #r do
+            out:putf(" %d", (r[i] - start) * 1e6)
         end
-        r.startMs, r.micros = floor(start * 1000 + 0.5), floor((o.clock() - start) * 1e6)
-        r.route, r.name, r.status = route.label, route.traceName, status
-        r.counted, r.seconds = handover.label(), o.age()
-        r.state = state and #state <= STATE_BYTES and state or nil
-        r.path = cut(sub(target, 1, (find(target, "?", 1, true) or 0) - 1), PATH_BYTES)
-        r.method, r.host = cut(get("request_method"), TEXT_BYTES), cut(get("host"), TEXT_BYTES)
-        r.scheme, r.port, r.protocol = get("scheme"), get("server_port"), get("server_protocol")
-        r.client, r.agent = get("remote_addr"), cut(get("http_user_agent"), TEXT_BYTES)
-        r.received, r.sent = get("request_length"), get("bytes_sent")
-        r.upstream = handover.upstream()
-        if r.upstream then
-            r.id, r.pool = cut(get("headgate_request_id"), TEXT_BYTES), route.pool
-            r.peers, r.statuses = get("upstream_addr"), get("upstream_status")
-            r.connects, r.headers = get("upstream_connect_time"), get("upstream_header_time")
-            r.times, r.mark = get("upstream_response_time"), get("headgate_peer")
-        end
-        outbox.put(o.dict, o.encode(r) .. "\n")
+        out:put("\r", sub(get("hg_traced"), 1, VARIABLES_BYTES), "\0")
+        outbox.put(o.dict, out:get())
     end
 end
 
 --- @tparam table o settings: config.tracing; dict: see outbox.lua; get, handover; req: ngx.req;
---   ids: of traceparent.generator; random; encode: JSON; now: a steady clock; clock; started, age:
+--   ids: of traceparent.generator; random; now: a steady clock; clock; started, age:
 --   of the request at hand, in seconds
 -- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
 --   phase; finish(status), for the log phase
@@ -98,7 +88,8 @@ function _M.new(o)
     local share, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
     local slow = settings.slow_ms > 0 and settings.slow_ms / 1000
     local allowed, record, offer = limiter(o), recorder(o), o.ids.offer
-    -- By the place of the request. It has a record only if its traceparent was replaced.
+    -- By the place of the request. It has a record only if its traceparent was replaced; the list
+    -- in a record holds when each pick began and ended.
     local routes, records = {}, {}
     local self = {}
 
@@ -111,11 +102,15 @@ function _M.new(o)
         return random() < share and "share" or nil
     end
 
-    local function replace(at, parent, reason)
+    local function replace(at, parent, reason, steps)
         local header = o.ids.make(parent, reason)
         records[at] = { context = header, parent = parent, reason = reason }
-        o.req.set_header("traceparent", header)
-        if not parent then
+        if steps then
+            o.req.set_header("traceparent", header)
+        else
+            o.ids.send(header)
+        end
+        if not parent and get("http_tracestate") then
             o.req.clear_header("tracestate")
         end
     end
@@ -128,16 +123,18 @@ function _M.new(o)
             return
         end
         routes[at] = route
-        local header, steps = get("http_traceparent"), route.steps
+        -- $hg_tp is cheaper than the header. But steps copy the headers of the request, for auth
+        -- servers and mirrors, and may change them.
+        local steps = route.steps
+        local header = get(steps and "http_traceparent" or "hg_tp") or ""
         local trusted = (trust or route.traceTrust) and not (steps and steps.new_trace)
-        local parent = header and trusted and valid(header) and header or nil
+        local parent = trusted and valid(header) and header or nil
         local reason = decide(route, parent)
         if parent and not reason then
             return -- passed on unchanged: the backend's parent must be a span that is exported
         end
-        -- Steps copy the headers of the request, for auth servers and mirrors.
-        if reason or header or steps or not trusted and get("http_tracestate") then
-            replace(at, parent, reason)
+        if reason or header ~= "" or steps or not trusted and get("http_tracestate") then
+            replace(at, parent, reason, steps)
         else
             offer()
         end
@@ -149,11 +146,10 @@ function _M.new(o)
             if not r then
                 return balance()
             end
-            local picks = r.picks or {}
-            local n = #picks
-            r.picks, picks[n + 1] = picks, o.clock()
+            local n = #r
+            r[n + 1] = o.clock()
             balance()
-            picks[n + 2] = o.clock()
+            r[n + 2] = o.clock()
         end
     end
 
@@ -163,7 +159,7 @@ function _M.new(o)
         if parent and valid(parent) then
             return { context = o.ids.make(parent, true), parent = parent }
         end
-        return { context = cut(get("hg_tp"), TEXT_BYTES) }
+        return { context = get("hg_tp") or "" }
     end
 
     function self.finish(status)

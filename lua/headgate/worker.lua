@@ -177,7 +177,7 @@ local own_metrics = metrics.new({
 local trace_ids = traceparent.generator({ get_request = base.get_request, nginx = ffi.C })
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
-    req = ngx.req, ids = trace_ids, random = math.random, encode = cjson.encode, now = steady,
+    req = ngx.req, ids = trace_ids, random = math.random, now = steady,
     clock = tracing.clock, started = ngx.req.start_time, age = request_age,
 })
 

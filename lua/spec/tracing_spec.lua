@@ -57,7 +57,7 @@ describe("tracing", function()
     local tracer, dict, vars, now, lot, age
 
     before_each(function()
-        dict, vars, now, lot, age = fixture.dict(), {}, 0, 0.5, 0
+        dict, vars, now, lot, age = fixture.dict(), { hg_traced = "" }, 0, 0.5, 0
         dict:safe_add("dropped", 0)
         local function clock() return now end
         tracer = tracing.new({
@@ -67,7 +67,7 @@ describe("tracing", function()
             },
             dict = dict, get = function(name) return vars[name] end, handover = fixture.handover(),
             req = { set_header = function() end, clear_header = function() end },
-            ids = generator(), random = function() return lot end, encode = fixture.encode,
+            ids = generator(), random = function() return lot end,
             now = clock, clock = clock, started = clock, age = function() return age end,
         })
     end)
@@ -76,7 +76,7 @@ describe("tracing", function()
         tracer.begin({ label = "a.test\n" .. (namespace or "shop") .. "/web\nweb\n80" })
         tracer.finish(status)
         local line = dict:rpop("items/1")
-        return line and fixture.decode(line).reason or "none"
+        return line and line:match("^.-\r.-\r(.-)\r") or "none"
     end
 
     it("samples its share, without a limit", function()
@@ -88,7 +88,7 @@ describe("tracing", function()
 
     it("limits the others by namespace, reason and second", function()
         assert.same({ "error", "none", "error" }, { reason(500), reason(500), reason(500, "blog") })
-        vars.http_traceparent = "00" .. IDS .. "01"
+        vars.hg_tp = "00" .. IDS .. "01"
         assert.same({ "parent", "none" }, { reason(200), reason(200) })
         now = 1
         assert.equal("parent", reason(200))

@@ -13,7 +13,7 @@ func (c *Client) TakeTraffic(ctx context.Context) ([]byte, error) {
 	return items, err
 }
 
-// TakeTraces removes the records of traced requests, and returns them as lines of JSON, with the number of those that the proxy has
+// TakeTraces removes the records of traced requests, and returns them as tracing.lua wrote them, with the number of those that the proxy has
 // dropped since the last call.
 func (c *Client) TakeTraces(ctx context.Context) ([]byte, uint64, error) {
 	return c.take(ctx, "/v1/traces")

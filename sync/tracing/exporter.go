@@ -28,7 +28,7 @@ const (
 type Config struct {
 	// Settings returns those in force.
 	Settings func() config.Tracing
-	// Take fetches the proxy's records as lines, and the number of those that it has dropped.
+	// Take fetches the proxy's records, each ended by NUL, and the number of those that it has dropped.
 	Take func(context.Context) ([]byte, uint64, error)
 	// Model returns what is served, or nil.
 	Model         func() *model.Model
@@ -119,7 +119,7 @@ func (e *Exporter) take(ctx context.Context) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stats.DroppedByProxy += dropped
-	for line := range bytes.Lines(lines) {
+	for line := range bytes.FieldsFuncSeq(lines, func(r rune) bool { return r == 0 }) {
 		if len(e.queue) < settings.QueueSize {
 			e.queue = append(e.queue, bytes.Clone(line))
 		} else {

@@ -20,7 +20,7 @@ import (
 	"headgate/sync/traffic"
 )
 
-const line = `{"context":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01","status":200}` + "\n"
+const line = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
 
 // The proxy delivers five records and one drop into a queue of four. Time is simulated.
 func TestEveryRecordIsExportedOrCounted(t *testing.T) {

@@ -4,7 +4,6 @@ package tracing
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -37,11 +36,33 @@ type record struct {
 	trace, lastTry, parent []byte
 }
 
+// parseRecord leaves a field empty if the proxy has cut it.
 func parseRecord(line []byte) (*record, bool) {
 	r := &record{}
-	if json.Unmarshal(line, r) != nil {
+	var numbers string
+	rest := strings.ToValidUTF8(string(line), "\uFFFD") // a receiver may refuse the whole batch otherwise
+	for _, field := range []*string{
+		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.Counted, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
+		// $hg_traced of nginx.conf
+		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.Received, &r.Sent, &r.Mark, &r.Peers, &r.Statuses, &r.Connects, &r.Headers, &r.Times,
+		&r.Method, &r.Host, &r.ID, &r.Agent, &r.State,
+	} {
+		if value, after, whole := strings.Cut(rest, "\r"); whole {
+			*field, rest = value, after
+		}
+	}
+	var n []int64
+	for word := range strings.FieldsSeq(numbers) {
+		value, err := strconv.ParseInt(word, 10, 64)
+		if err != nil {
+			return nil, false
+		}
+		n = append(n, value)
+	}
+	if len(n) < 4 {
 		return nil, false
 	}
+	r.Status, r.StartMs, r.Seconds, r.Micros, r.Picks = int(n[0]), n[1], float64(n[2])/1e9, n[3], n[4:]
 	r.trace, r.lastTry = ids(r.Context)
 	_, r.parent = ids(r.Parent)
 	return r, r.trace != nil
@@ -97,7 +118,7 @@ func (t try) failure() string {
 
 // column returns the values of a list such as "502, 504 : 200" by their index; "-" beyond its end.
 func column(list string) (value func(int) string, n int) {
-	values := strings.Fields(strings.NewReplacer(" : ", " ", ",", " ").Replace(list))
+	values := strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 	return func(i int) string {
 		if i < len(values) {
 			return values[i]

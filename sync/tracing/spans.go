@@ -125,6 +125,7 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	if template := cmp.Or(r.Name, operationName); template != "" {
 		s.name = r.expand(template, rule, key)
 	}
+	s.attributes = make(attributes, 0, 20)
 	a := &s.attributes
 	a.text("http.request.method", method)
 	if method != r.Method {

@@ -160,8 +160,8 @@ func TestTracing(t *testing.T) {
 		c.await(g, "/closed", "GET / !502, pick, GET !connect_failed")
 		g.wants("http://late.test/hang", "504", sampledParent)
 		c.await(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
-		g.wants("http://unknown.test/nowhere", "404", sampledParent)
-		c.await(g, "/nowhere", "GET")
+		g.wants("http://unknown.test/nowhere", "404", sampledParent, "User-Agent: "+strings.Repeat("a", 5000))
+		c.await(g, "/nowhere", "GET")[0].has(t, "user_agent.original=<nil>")
 	})
 	run("errors are exported under the ID that the backend got", func(t *testing.T) {
 		got := g.wants("http://moody.test/fail", "500").header.Get("Seen")
