@@ -15,6 +15,9 @@
 #takeOverIngressNginx: true
 #compat: {ingressNginx: {configMap: ingress-nginx/ingress-nginx-controller}}
 
+# Export traces by OTLP/HTTP: a share of all requests, errors, and slow ones.
+#tracing: {endpoint: "http://127.0.0.1:4318", share: 1%, slow: 2s}
+
 # An address that several hosts share. Alone, a host needs no peers.
 #vip: {interface: eth0, addresses: [192.0.2.10]}
 #gossip: {peers: [192.0.2.11, 192.0.2.12]}
