@@ -156,6 +156,12 @@ local function request_age()
     return seconds
 end
 
+--- When the request at hand began, likewise.
+local function request_start()
+    local seconds = ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
+    return seconds
+end
+
 --- Is what a series of the metrics reports on still pushed?
 local function has_route(label)
     local id = metrics.upstream_of(label)
@@ -178,7 +184,7 @@ local trace_ids = traceparent.generator({ get_request = base.get_request, nginx 
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
     req = ngx.req, ids = trace_ids, random = math.random, now = steady,
-    clock = tracing.clock, started = ngx.req.start_time, age = request_age,
+    clock = tracing.clock, started = request_start, age = request_age,
 })
 
 local distrust = forwarding.new({

@@ -78,6 +78,7 @@ func TestTracing(t *testing.T) {
 		site("untraced", "moody", "enable-opentelemetry", "false"),
 		site("named", "echo", "enable-opentelemetry", "true", "opentelemetry-operation-name", "$request_method ${service_name} $other"),
 		site("trusting", "echo", "enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", "true"),
+		site("guarded", "echo", "auth-url", "http://moody.default.svc/", "auth-response-headers", "Seen"),
 		site("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
 	g.settled()
 	run := func(name string, f func(t *testing.T)) {
@@ -148,6 +149,13 @@ func TestTracing(t *testing.T) {
 		s[2].has(t, "network.peer.address=127.0.0.1", "network.peer.port="+port, "headgate.try.reason=first")
 		exemplar := regexp.MustCompile(`request_duration_seconds_bucket{host="shop.test",.* # {trace_id="` + clientTrace + `"}`)
 		g.await("an exemplar", func() bool { return exemplar.MatchString(scrape()) })
+	})
+	run("an auth server gets the same context", func(t *testing.T) {
+		h := g.wants("http://guarded.test/guarded", "200 echo", sampledParent).echoed.Header
+		s := c.await(g, "/guarded", "GET /, pick, GET")
+		if want := "00-" + clientTrace + "-" + s[2].ID + "-01"; h.Get("Seen") != want || !slices.Equal(h["Traceparent"], []string{want}) {
+			t.Errorf("the backend got %v, want %s", h, want)
+		}
 	})
 	run("each try says how it ended", func(t *testing.T) {
 		got := g.wants("http://moody.test/busy-once", "200", sampledParent).header.Get("Seen")
