@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // TestBalancing runs the cases about the way to a backend against one gateway, each replacing the configuration of
@@ -401,12 +403,7 @@ func startMute(t *testing.T) string {
 // refusing is an address that nothing listens on.
 func refusing(t *testing.T) string {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = listener.Close() }()
-	return listener.Addr().String()
+	return product.FreeAddress(t)
 }
 
 func nextUpstream(t *testing.T, g *gateway) {

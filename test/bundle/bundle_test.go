@@ -148,6 +148,7 @@ listeners: {http: [%[2]q], https: [%[3]q]}
 proxy: {mode: managed, workerProcesses: 1, workerConnections: 256}
 upstreams: {allowLoopback: true}
 metrics: {listen: %[4]q}
+dashboard: {listen: "127.0.0.1:0"}
 gossip: {keyFile: %[1]s/gossip.key, peers: [127.0.0.1]}
 vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-password-xyz]}
 stateDir: %[1]s/state
