@@ -52,6 +52,7 @@ func TestSourceRanges(t *testing.T) {
 			defer func() { g.t = outer }()
 			n++ // an Ingress of its own: no good version of another case stands in
 			g.apply(join(g.service("echo"), ingress(fmt.Sprintf("guarded-%d", n), "guarded.test", "/", "Prefix", "echo", annotations(c.pairs...))))
+			g.settled()
 			for address, want := range c.want {
 				g.wants("http://guarded.test/x", want, from(address))
 			}

@@ -59,10 +59,18 @@ func TestLimitConnections(t *testing.T) {
 	}
 	var conn net.Conn
 	before := backend.asked.Load()
-	for range limit {
-		conn = g.keepOpen("GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n")
+	for i := range int64(limit) {
+		const slow = "GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n"
+		conn = g.keepOpen(slow)
+		g.await("a slow request", func() bool {
+			// A worker gives a place back after it has answered, so the other one may still refuse this request.
+			_ = conn.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+			if n, _ := conn.Read(make([]byte, 1)); n > 0 {
+				conn = g.keepOpen(slow)
+			}
+			return backend.asked.Load() == before+i+1
+		})
 	}
-	g.await("the slow requests", func() bool { return backend.asked.Load() == before+limit })
 	for range limit {
 		g.wants("http://h.test/", "503", signedIn)
 	}

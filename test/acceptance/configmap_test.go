@@ -49,6 +49,7 @@ func (g *gateway) setConfigMap(data entries, more ...string) {
 	data[marker] = "x"
 	g.writeWhole(filepath.Join(g.manifests, "nginx.yaml"), join(append(more, data.named("nginx"))...))
 	g.await(marker, func() bool { return g.keyProblem(marker) != "" && g.status()["ready"] == true })
+	g.awaitPassEnd()
 	g.settled()
 }
 

@@ -47,6 +47,7 @@ func closedRegex(_ *testing.T, g *gateway) {
 			ingress("site", "s1.test", "/", "Prefix", "site"),
 			ingress("admin", "s1.test", "/admin(/|$)(.*)", "ImplementationSpecific", "site", annotations("use-regex", "true", c.name, c.value)),
 			g.service("site")))
+		g.settled()
 		g.wants("http://s1.test/", "200 site")
 		g.wants("http://s1.test/administrator", "200 site")
 		for _, path := range []string{"/admin", "/admin/users", "/ADMIN/users", "/x/../admin/", "/%61dmin/users", "//admin"} {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"headgate/sync/admin"
 	"headgate/test/product"
 )
 
@@ -77,6 +78,20 @@ func (g *gateway) apply(manifests string) {
 		last, err = g.try(request{url: "http://" + marker + "/"})
 		return err == nil && last.echoed.Name == "marker"
 	}, &last, &err)
+	g.awaitPassEnd()
+}
+
+// awaitPassEnd waits until status and explain know what the proxy serves: the daemon pushes first and publishes afterwards. It
+// answers this question only between two passes.
+func (g *gateway) awaitPassEnd() {
+	g.t.Helper()
+	g.await("the end of the pass", func() bool {
+		_, err := admin.AskApplied(g.t.Context(), filepath.Join(g.dir, "run"), "")
+		if err != nil {
+			g.t.Log(err)
+		}
+		return err == nil
+	})
 }
 
 // settled waits until no worker from before the last reload takes requests: for a tenth of a second some do, and the profiles
@@ -94,6 +109,9 @@ func (g *gateway) settled() {
 		taking := 0
 		for _, pid := range strings.Fields(string(children)) {
 			title, err := os.ReadFile("/proc/" + pid + "/cmdline")
+			if strings.HasPrefix(string(title), "nginx: master process") {
+				return false // a new worker without its title yet: an old one would be counted in its place
+			}
 			if err == nil && strings.HasPrefix(string(title), "nginx: worker process") && !strings.Contains(string(title), "shutting down") {
 				taking++
 			}
@@ -102,16 +120,17 @@ func (g *gateway) settled() {
 	})
 }
 
-// await polls until ok holds; the deadline is far beyond any time that a healthy gateway needs.
+// await polls until ok holds; the deadline is far beyond any time that a healthy gateway needs, and below the proxy's
+// time-outs of a minute, which must not be what makes ok hold.
 func (g *gateway) await(what string, ok func() bool, seen ...any) {
 	g.t.Helper()
-	deadline := time.After(20 * time.Second)
+	deadline := time.After(45 * time.Second)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for !ok() {
 		select {
 		case <-deadline:
-			g.t.Fatalf("%s: not within 20 s; last seen: %+v; headgate status: %v\nheadgate's log:\n%s", what, seen, g.status(), g.log)
+			g.t.Fatalf("%s: not within 45 s; last seen: %+v; headgate status: %v\nheadgate's log:\n%s", what, seen, g.status(), g.log)
 		case <-tick.C:
 		}
 	}
@@ -169,7 +188,7 @@ func (g *gateway) try(r request) (answer, error) {
 		DisableKeepAlives: true, ExpectContinueTimeout: 10 * time.Second,
 	}
 	client := &http.Client{
-		Transport: transport, Timeout: 10 * time.Second,
+		Transport: transport, Timeout: 30 * time.Second,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	res, err := client.Do(req)

@@ -185,7 +185,7 @@ func (g *gateway) logged(path, host string, n int) {
 		if text, err = os.ReadFile(path); err != nil {
 			g.t.Fatal(err)
 		}
-		return strings.Count(string(text), `"host":"`+host+`"`) == n
+		return strings.Count(string(text), `"host":"`+host+`"`) == n && bytes.HasSuffix(text, []byte("\n"))
 	})
 	for line := range strings.Lines(string(text)) {
 		var object map[string]any

@@ -57,7 +57,10 @@ func (g *gateway) awaitReady(t *testing.T) {
 	defer tick.Stop()
 	for {
 		if s, err := admin.Ask(t.Context(), g.RuntimeDir); err == nil && s.Ready {
-			return
+			// Explain gets its snapshot after the status is published. This question is answered only between two passes.
+			if _, err := admin.AskApplied(t.Context(), g.RuntimeDir, ""); err == nil {
+				return
+			}
 		}
 		select {
 		case <-deadline:

@@ -24,7 +24,7 @@ import (
 
 const (
 	root    = "../.."
-	patient = 30 * time.Second // for a machine that builds beside the test
+	patient = 2 * time.Minute // for a machine that builds beside the test
 )
 
 // run is one run of the script, in a session of its own by which its processes are known.

@@ -67,18 +67,20 @@ func TestModesOfStoredSecrets(t *testing.T) {
 		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640, "state/manifests-last-good/*": 0o600,
 		"state/bodies/*": 0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
 	} {
-		var files []string
 		netns.Eventually(t, patience, pattern+" is written", func() bool {
-			files, _ = filepath.Glob(filepath.Join(h.Dir, pattern))
+			files, _ := filepath.Glob(filepath.Join(h.Dir, pattern))
+			for _, file := range files {
+				info, err := os.Stat(file)
+				if os.IsNotExist(err) {
+					return false // a temporary file was renamed meanwhile
+				}
+				must(t, err)
+				if mode := info.Mode().Perm(); mode&^most != 0 {
+					t.Errorf("%s has mode %#o, want at most %#o", file, mode, most)
+				}
+			}
 			return len(files) > 0
 		})
-		for _, file := range files {
-			info, err := os.Stat(file)
-			must(t, err)
-			if mode := info.Mode().Perm(); mode&^most != 0 {
-				t.Errorf("%s has mode %#o, want at most %#o", file, mode, most)
-			}
-		}
 	}
 }
 
