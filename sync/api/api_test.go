@@ -15,6 +15,12 @@ import (
 	"headgate/sync/audit"
 )
 
+func TestEndLeavesRoomForOneMore(t *testing.T) {
+	if n := (Paging{Limit: maxLimit, Offset: math.MaxInt}).End() + 1; n < 0 {
+		t.Errorf("End() + 1 is %d", n)
+	}
+}
+
 func TestPaginate(t *testing.T) {
 	items := []string{"Shop web", "shop cart", "blog web"}
 	for paging, want := range map[Paging]string{

@@ -23,9 +23,9 @@ type Page[T any] struct {
 	Next  int `json:"next,omitempty"` // offset of the next page; left out on the last
 }
 
-// End is how many of the first items it takes to fill the page.
+// End is how many of the first items it takes to fill the page. Adding one to it does not overflow.
 func (p Paging) End() int {
-	return min(p.Offset, math.MaxInt-maxLimit) + min(cmp.Or(p.Limit, defaultLimit), maxLimit)
+	return min(p.Offset, math.MaxInt-maxLimit-1) + min(cmp.Or(p.Limit, defaultLimit), maxLimit)
 }
 
 // Described turns the items of a page into what is sent, so that this work is not done for the whole list.
