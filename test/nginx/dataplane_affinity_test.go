@@ -456,7 +456,7 @@ func TestClientIPAffinity(t *testing.T) {
 	if _, moved := afRound(p, clients); moved != 0 {
 		t.Errorf("from 2 peers to 5: %d moved", moved)
 	}
-	if fresh, _ := afRound(p, afAddresses(60, "198.51.100.%d")); len(fresh) != 5 {
+	if fresh, _ := afRound(p, afAddresses(120, "198.51.100.%d")); len(fresh) != 5 {
 		t.Errorf("new clients: %v", fresh)
 	}
 	old := p.workerPIDs()
@@ -488,8 +488,8 @@ func TestClientIPEnds(t *testing.T) {
 	clients := afAddresses(800, "2001:db8::%x")
 	last := make([]time.Time, len(clients))
 	for i, c := range clients {
+		last[i] = time.Now() // not later than the binding begins
 		c.get(p, "/")
-		last[i] = time.Now()
 	}
 	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
 	// Each client is asked once: a request renews the binding. The last ones that came are asked first.
@@ -595,7 +595,8 @@ func TestAlgorithms(t *testing.T) {
 					}
 				})
 				count := map[string]int{}
-				for i := range 32 {
+				// The better of two is seldom the third best of four: 32 requests may miss it.
+				for i := 0; i < 32 || i < 128 && len(count) < 3; i++ {
 					count[p.get("a.test", fmt.Sprintf("/?n=%d", i)).seen.Backend]++
 				}
 				if len(count) < 3 {

@@ -96,6 +96,7 @@ func TestStatusesEject(t *testing.T) {
 		for range 12 {
 			if p.do(dpGet()).status == 503 {
 				bad503++
+				p.idle()
 			}
 		}
 		return bad503
@@ -125,6 +126,7 @@ func TestPanic(t *testing.T) {
 	for range 12 {
 		p.do(dpGet())
 	}
+	p.idle()
 	if s := p.peers(); s.ejected() != 2 || !s.Panic {
 		t.Fatalf("%+v", s)
 	}

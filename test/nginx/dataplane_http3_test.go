@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -194,11 +195,15 @@ func TestHTTP3AfterReload(t *testing.T) {
 	p.reload()
 	left := 0
 	for _, pid := range old {
-		if _, err := os.Stat(fmt.Sprintf("/proc/%d/fd", pid)); err != nil {
-			continue
+		p.eventually("a worker that leaves reads no packets", func() error {
+			if !slices.Contains(p.workerPIDs(), pid) { // one without connections ends at any moment
+				return nil
+			}
+			return readsUDP(pid)
+		})
+		if slices.Contains(p.workerPIDs(), pid) {
+			left++
 		}
-		left++
-		p.eventually("a worker that leaves reads no packets", func() error { return readsUDP(pid) })
 	}
 	if left == 0 {
 		t.Fatal("no old worker lives on")

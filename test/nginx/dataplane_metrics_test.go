@@ -89,15 +89,15 @@ const dpRequestsTotal = "headgate_proxy_requests_total"
 // counted waits until so many requests are told.
 func (p *dpProxy) counted(n int) map[string]*dto.MetricFamily {
 	p.t.Helper()
-	var families map[string]*dto.MetricFamily
 	p.eventually(fmt.Sprintf("%d requests are counted", n), func() error {
-		families = p.metrics()
+		families := p.metrics()
 		if got := dpSum(families[dpRequestsTotal]); got != float64(n) {
 			return fmt.Errorf("%v: %v", got, dpSeries(families[dpRequestsTotal]))
 		}
 		return nil
 	})
-	return families
+	p.idle() // a worker may have written only some of its counters
+	return p.metrics()
 }
 
 // TestMetrics is row I08 of the acceptance list, with our names: each request is counted once, by the route that it

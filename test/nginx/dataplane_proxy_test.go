@@ -175,7 +175,7 @@ func (p *dpProxy) writeConf() nginxconf.Config {
 	return c
 }
 
-// run starts nginx and waits until a worker answers.
+// run starts nginx and waits until all workers have started.
 func (p *dpProxy) run() {
 	p.t.Helper()
 	for _, s := range p.layout.Sockets() {
@@ -196,6 +196,26 @@ func (p *dpProxy) run() {
 		_, err := p.call(http.MethodGet, "/v1/state", nil, nil)
 		return err
 	})
+	p.eventually("all workers report", func() error {
+		if workers := p.state().Workers; len(workers) < p.model.Settings.WorkerProcesses {
+			return fmt.Errorf("%+v", workers)
+		}
+		return nil
+	})
+}
+
+// idle waits until each worker has finished what it is doing. The log phase of a request runs after the client has its answer.
+func (p *dpProxy) idle() {
+	p.t.Helper()
+	for _, pid := range p.workerPIDs() {
+		p.eventually("the worker is idle", func() error {
+			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // it may have ended
+			if bytes.Contains(stat, []byte(") R ")) || bytes.Contains(stat, []byte(") D ")) {
+				return fmt.Errorf("%s", stat)
+			}
+			return nil
+		})
+	}
 }
 
 // end stops nginx and looks for complaints of our Lua code.
@@ -221,7 +241,8 @@ func (p *dpProxy) end() {
 // tellsOfKilled recognises nginx's alert of a worker that the test itself killed.
 func (p *dpProxy) tellsOfKilled(line string) bool {
 	return slices.ContainsFunc(p.killed, func(pid int) bool {
-		return strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(": worker process %d exited on signal 9", pid))
+		return strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(": worker process %d exited on signal 9", pid)) ||
+			strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(" was locked by %d", pid)) // the master unlocks the dict
 	})
 }
 
@@ -236,7 +257,8 @@ func (p *dpProxy) kill() {
 	p.eventually("the workers are gone", func() error {
 		for _, pid := range pids[1:] {
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			if err == nil && !bytes.Contains(stat, []byte(") Z ")) {
+			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // the last one closes the listeners
+			if len(threads) > 1 || err == nil && !bytes.Contains(stat, []byte(") Z ")) {
 				return fmt.Errorf("worker %d is still there", pid)
 			}
 		}
@@ -494,15 +516,27 @@ func (p *dpProxy) settle(old []int) {
 	})
 }
 
-// dpFreePort finds a port on loopback that is free now.
+// dpFreePort reserves a port on loopback until the test ends. A socket is bound to it and does not listen: connections are refused,
+// the kernel gives the port to nobody else, and nginx can listen on it.
 func dpFreePort(t *testing.T) netip.AddrPort {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	return netip.MustParseAddrPort(l.Addr().String())
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	loopback := [4]byte{127, 0, 0, 1}
+	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: loopback}); err != nil {
+		t.Fatal(err)
+	}
+	bound, err := syscall.Getsockname(fd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return netip.AddrPortFrom(netip.AddrFrom4(loopback), uint16(bound.(*syscall.SockaddrInet4).Port))
 }
 
 // dpCertificate makes a self-signed certificate for names; the model's certificate and its PEM forms.

@@ -23,6 +23,14 @@ func dpQuick(tries int) func(*model.Route) {
 	}
 }
 
+// dpPatient is for peers that react: they do not time out on a busy machine.
+func dpPatient(tries int) func(*model.Route) {
+	return func(r *model.Route) {
+		r.Timeouts = model.Timeouts{Connect: 30 * time.Second, Send: 30 * time.Second, Read: 30 * time.Second}
+		r.Retry.Tries = tries
+	}
+}
+
 func dpUnbounded(peers ...model.Peer) *model.Upstream {
 	return &model.Upstream{
 		Peers: peers, Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true},
@@ -114,7 +122,11 @@ func TestRetryBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			peers := []*dpWirePeer{dpNewWirePeer(t, c.way), dpNewWirePeer(t, c.way), dpNewWirePeer(t, c.way)}
-			p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peers...)}, dpQuick(3))
+			timeouts := dpPatient(3)
+			if c.way == dpSilent {
+				timeouts = dpQuick(3)
+			}
+			p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peers...)}, timeouts)
 			const n = 300
 			begun := time.Now()
 			var others atomic.Int64
@@ -166,6 +178,12 @@ func TestRetryTotal(t *testing.T) {
 			if got := p.do(dpGet()).status; got != 504 {
 				t.Errorf("%d, want 504", got)
 			}
+			p.eventually("the peers have read their requests", func() error {
+				if n := peers[0].requests.Load() + peers[1].requests.Load() + peers[2].requests.Load(); n < want.least {
+					return fmt.Errorf("%d attempts, want at least %d", n, want.least)
+				}
+				return nil
+			})
 			var attempts int64
 			for _, peer := range peers {
 				attempts += peer.requests.Load()

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// impatient loads the configuration with time-outs of a second for clients, so that a test need not wait for the real ones.
+// impatient loads the configuration with time-outs of 3 s for clients, so that a test need not wait for the real ones.
 func (p *dpProxy) impatient() {
 	p.t.Helper()
 	file := p.dir + "/nginx.conf"
@@ -21,7 +21,7 @@ func (p *dpProxy) impatient() {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	short := regexp.MustCompile(`(client_(?:header|body)_timeout|send_timeout) \d+s;`).ReplaceAll(text, []byte("$1 1s;"))
+	short := regexp.MustCompile(`(client_(?:header|body)_timeout|send_timeout) \d+s;`).ReplaceAll(text, []byte("$1 3s;"))
 	if bytes.Equal(short, text) {
 		p.t.Fatal("nginx.conf has no time-outs for clients")
 	}

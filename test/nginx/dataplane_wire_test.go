@@ -152,7 +152,10 @@ func TestHostilePeers(t *testing.T) {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
 		addresses[name] = dpScripted(t, c.script)
 		route := dpRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		dpQuick(1)(route)
+		dpPatient(1)(route)
+		if c.tells == "upstream timed out" {
+			route.Timeouts.Read = time.Second
+		}
 		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
 		p.model.Upstreams = append(p.model.Upstreams, &model.Upstream{ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]}})
 	}
@@ -267,7 +270,7 @@ func TestStrictAnswers(t *testing.T) {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
 		hosts[name], peers[name] = string(host), peer
 		route := dpRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		dpQuick(1)(route)
+		dpPatient(1)(route)
 		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
 		p.model.Upstreams = append(p.model.Upstreams, &model.Upstream{
 			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{peer}, Ejection: model.Ejection{Off: true},
@@ -353,7 +356,10 @@ func TestLateContinue(t *testing.T) {
 				}
 				return dpSays(ok, true)(conn, r, head)
 			}
-			p := dpServeUpstream(t, &model.Upstream{Peers: []model.Peer{dpScripted(t, late)}}, dpQuick(1))
+			p := dpServeUpstream(t, &model.Upstream{Peers: []model.Peer{dpScripted(t, late)}}, func(r *model.Route) {
+				dpPatient(1)(r)
+				r.Timeouts.Read = 2 * time.Second // nginx may see no other end of such an answer
+			})
 			for range 4 {
 				got := p.do(dpRequest{host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"), header: map[string]string{"Expect": "100-continue"}})
 				if got.status != 200 || got.body != "ok\n" {

@@ -99,16 +99,17 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 
 // treat deals with one request and reports whether the connection goes on.
 func (p *dpWirePeer) treat(conn net.Conn) bool {
-	// Before it is counted: whoever sees the count may release it.
+	// Before it is counted: whoever sees the count may release it, or change the way.
 	p.mu.Lock()
-	gate := p.gate
+	gate, way := p.gate, dpWays(p.way.Load())
 	p.mu.Unlock()
 	p.requests.Add(1)
 	now := p.inFlight.Add(1)
-	defer p.inFlight.Add(-1)
+	leave := sync.OnceFunc(func() { p.inFlight.Add(-1) })
+	defer leave()
 	for most := p.most.Load(); now > most && !p.most.CompareAndSwap(most, now); most = p.most.Load() {
 	}
-	switch dpWays(p.way.Load()) {
+	switch way {
 	case dpAnswers:
 	case dpHolds:
 		select {
@@ -128,6 +129,7 @@ func (p *dpWirePeer) treat(conn net.Conn) bool {
 		_ = conn.(*net.TCPConn).CloseWrite()
 		return false
 	}
+	leave() // before the answer, which lets the next request in
 	_, err := fmt.Fprintf(conn, "HTTP/1.1 %d Status\r\nContent-Length: 3\r\nX-Peer: %s\r\n\r\nok\n", p.status.Load(), p.address)
 	return err == nil
 }
@@ -223,6 +225,7 @@ func (s dpPeers) inFlight() int {
 // only runs do while all workers but one are stopped, so that this one serves.
 func (p *dpProxy) only(worker int, do func()) {
 	p.t.Helper()
+	p.idle() // a busy worker may hold the lock of a dict
 	for _, pid := range p.workerPIDs() {
 		if pid == worker {
 			continue
