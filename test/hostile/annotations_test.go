@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"headgate/gateway/annotations"
@@ -187,20 +189,24 @@ func TestHostileAnnotations(t *testing.T) {
 	if found := unexpected(list, "", mark); len(found) > 0 {
 		t.Errorf("not expected: %s", cut(strings.Join(found, ", "), 2000))
 	}
-	refused := 0
+	var refused []string
 	for _, d := range all {
 		if d.refused {
-			refused++
+			refused = append(refused, d.object+" metadata.annotations["+d.key+"]")
 		}
 	}
 	var status daemonStatus
+	told := map[string]bool{}
+	end := time.Now().Add(patience / 2) // then the missing ones are named below
 	g.await("the problems are told", func() bool {
 		status = g.status()
-		return len(status.Problems) >= refused
+		clear(told)
+		for _, p := range status.Problems {
+			told[p.Name+" "+p.Field] = true
+		}
+		return time.Now().After(end) || !slices.ContainsFunc(refused, func(field string) bool { return !told[field] })
 	})
-	told := map[string]bool{}
 	for _, p := range status.Problems {
-		told[p.Name+" "+p.Field] = true
 		if p.Message == "" || len(p.Message) > 2000 {
 			t.Errorf("%s %s: a message of %d bytes", p.Name, p.Field, len(p.Message))
 		}
@@ -210,7 +216,10 @@ func TestHostileAnnotations(t *testing.T) {
 			t.Errorf("nothing is told of %s of %s: %q", field, d.object, cut(d.value, 80))
 		}
 	}
-	for reason := range status.Reloads {
+	for reason, n := range status.Reloads {
+		if reason == "listener" && n == 1 && g.passesThrough() { // the first ssl-passthrough
+			continue
+		}
 		if reason != "first-start" && reason != "new-profile" && reason != "new-identity" && reason != "host-tls" {
 			t.Errorf("reloads for other reasons than profiles: %v", status.Reloads)
 		}
@@ -236,6 +245,12 @@ func TestHostileAnnotations(t *testing.T) {
 	clients.Wait()
 	t.Logf("%d values, %d problems, nginx.conf of %d bytes", len(all), len(status.Problems), len(conf))
 	g.stillWell(t, "good.test", "200 good")
+}
+
+// passesThrough reports whether nginx.conf hands TLS connections to the stream process.
+func (g *gateway) passesThrough() bool {
+	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+	return err == nil && strings.Contains(string(conf), "headgate.pass_through()")
 }
 
 // dressedAnswer looks at what a client gets: an answer of ours or of the backend, with no header that a value made.
