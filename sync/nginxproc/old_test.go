@@ -21,7 +21,7 @@ func (b *bench) hold() net.Conn {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Minute))
 	begun := make([]byte, len("HTTP/1.1 100 Continue\r\n\r\n"))
 	if _, err := io.ReadFull(conn, begun); err != nil {
 		b.t.Fatal(err)

@@ -206,7 +206,8 @@ func workerKilledInPush(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
 	revision := w.mustProxyState().Revision
-	p, body := w.begin("half"), strayBody()
+	_ = w.begin("half").Close() // nginx closes the connection after each part
+	p, body := w.rawPush(), strayBody()
 	defer func() { _ = p.Close() }()
 	if err := errors.Join(p.head("half", revision+1, revision, "2/2", len(body)), write(p, body[:9])); err != nil {
 		w.t.Fatal(err)

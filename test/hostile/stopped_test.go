@@ -39,10 +39,11 @@ func (g *gateway) suspend(pid int) (resume func()) {
 func TestStoppedWorkers(t *testing.T) {
 	g := start(t, "")
 	site(t, g)
-	workers := g.children()
-	if len(workers) != 2 {
-		t.Fatalf("workers %v, want two", workers)
-	}
+	var workers []int
+	g.await("two workers run", func() bool {
+		workers = g.children()
+		return len(workers) == 2
+	})
 	made := 0
 	ask := func() {
 		t.Helper()
@@ -93,6 +94,7 @@ func TestStoppedWorkers(t *testing.T) {
 		if s := g.status(); !s.Proxy.Reachable || s.Error != "" || s.Proxy.Restarts != 0 {
 			t.Errorf("the status while one worker is stopped: %+v", s)
 		}
+		g.await("the old worker that runs ends", func() bool { return !slices.Contains(g.children(), workers[1]) })
 		if now := g.children(); !slices.Contains(now, workers[0]) || slices.Contains(now, workers[1]) {
 			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", now, workers)
 		}

@@ -72,6 +72,7 @@ func TestStormOfProfiles(t *testing.T) {
 	}
 	g.write("burst.yaml", burst.String())
 	g.settle()
+	g.await("the status tells of the reload", func() bool { return reloads() > before })
 	// The folder may be read while the marker is written behind the burst.
 	if n := reloads() - before; n < 1 || n > 2 {
 		t.Errorf("%d new profiles at once: %d reloads", many, n)
