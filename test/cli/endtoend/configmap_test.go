@@ -64,4 +64,6 @@ func TestTheConfigMapInACluster(t *testing.T) {
 	if first.status != http.StatusForbidden {
 		t.Errorf("the first answer is %d", first.status)
 	}
+	// nginx answers before the daemon has seen it start, and the clean-up expects an orderly stop.
+	says("serving the last known good state", "status")
 }
