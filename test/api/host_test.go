@@ -46,9 +46,7 @@ func newHost(t *testing.T, keys string) *host {
 	t.Helper()
 	product.LookAt(t)
 	h := &host{dir: product.PublicDir(t), document: newDocument(t)}
-	for h.http == h.https || h.http == h.dashboard || h.https == h.dashboard {
-		h.http, h.https, h.dashboard = product.FreeAddress(t), product.FreeAddress(t), product.FreeAddress(t)
-	}
+	h.http, h.https, h.dashboard = product.FreeAddress(t), product.FreeAddress(t), product.FreeAddress(t)
 	h.configure(t, keys)
 	return h
 }

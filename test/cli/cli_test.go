@@ -53,7 +53,7 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"port":    port,
+			"port":    port(t),
 			"fetch":   fetch,
 			"until":   until,
 			"save":    save,
@@ -88,17 +88,16 @@ func reachable(t *testing.T) string {
 }
 
 // port NAME... sets each variable to a free port of 127.0.0.1.
-func port(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) == 0 {
-		ts.Fatalf("usage: port NAME...")
-	}
-	for _, name := range args {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		ts.Check(err)
-		defer func() { _ = l.Close() }() // all of them at the end, so that no two get the same
-		_, number, err := net.SplitHostPort(l.Addr().String())
-		ts.Check(err)
-		ts.Setenv(name, number)
+func port(t *testing.T) func(*testscript.TestScript, bool, []string) {
+	return func(ts *testscript.TestScript, neg bool, args []string) {
+		if neg || len(args) == 0 {
+			ts.Fatalf("usage: port NAME...")
+		}
+		for _, name := range args {
+			_, number, err := net.SplitHostPort(product.FreeAddress(t))
+			ts.Check(err)
+			ts.Setenv(name, number)
+		}
 	}
 }
 

@@ -57,7 +57,7 @@ func start(t *testing.T, kubeconfig string, keys ...string) *gateway {
 			t.Fatal(err)
 		}
 	}
-	g := &gateway{t: t, dir: dir, http: free(t), https: free(t), log: &bytes.Buffer{}}
+	g := &gateway{t: t, dir: dir, http: product.FreeAddress(t), https: product.FreeAddress(t), log: &bytes.Buffer{}}
 	binary := filepath.Join(dir, "headgate")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", race, "-o", binary, "headgate/cmd/headgate").CombinedOutput(); err != nil {
 		t.Fatalf("build headgate: %v\n%s", err, out)
@@ -112,16 +112,6 @@ func (g *gateway) end() {
 	if g.t.Failed() {
 		g.t.Logf("headgate's log:\n%s", g.log)
 	}
-}
-
-func free(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
 }
 
 // answer is what came back.
