@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/kubestatus"
 	"headgate/sync/kubewatch"
+	"headgate/sync/rbac"
 	"headgate/test/cluster/harness"
 )
 
@@ -165,7 +166,9 @@ func shippedRoles(t *testing.T, c *harness.Cluster) string {
 		t.Fatal(err)
 	}
 	c.Apply(t, string(roles))
-	return c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	kubeconfig := c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	awaitRoles(t, kubeconfig, rbac.Rules(rbac.From(configured("", nil, ""))))
+	return kubeconfig
 }
 
 // copyFile gives a kubeconfig of its own that the test may replace.

@@ -45,6 +45,7 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	}
 
 	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	awaitRoles(t, settings.Kubeconfig, rules)
 	lines = doctor(t, settings)
 	for area, want := range map[string]string{"rbac": "rules are granted", "pods": "there is no ready pod to try", "cluster": "the API server answers: Kubernetes"} {
 		found := false

@@ -51,9 +51,7 @@ func grant(t *testing.T, c *harness.Cluster, features []snapshot.Feature) string
 	options.Features = features
 	c.Apply(t, string(rbac.YAML(options, "test")))
 	kubeconfig := c.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
-	for _, rule := range rbac.Rules(options) {
-		awaitRight(t, clientOf(t, kubeconfig), rule, rule.Verbs, true)
-	}
+	awaitRoles(t, kubeconfig, rbac.Rules(options))
 	return kubeconfig
 }
 

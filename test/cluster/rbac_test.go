@@ -70,6 +70,7 @@ func TestNamespacedRoles(t *testing.T) {
 	settings := configured("", []string{shop, blog}, certs+"/wildcard")
 	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
 	settings.Kubeconfig = c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
 
 	t.Run("allow", func(t *testing.T) {
 		read := kubewatch.Config{
@@ -196,6 +197,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 		options.Account.Name = "headgate-" + name
 		c.Apply(t, roles(t, options, nil, nil))
 		kubeconfig := c.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
+		awaitRoles(t, kubeconfig, rbac.Rules(options))
 		client := clientOf(t, kubeconfig)
 		for _, rule := range rbac.Rules(options) {
 			for _, without := range takeAway(rule, name) {
@@ -274,6 +276,14 @@ func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) 
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+// awaitRoles waits until the API server allows all rules: it authorizes from a cache, which lags behind a write.
+func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
+	t.Helper()
+	for _, rule := range rules {
+		awaitRight(t, clientOf(t, kubeconfig), rule, rule.Verbs, true) // one client would hit its rate limit
+	}
 }
 
 // awaitRight waits until the API server has taken the change of the roles in.

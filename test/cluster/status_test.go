@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/kubestatus"
+	"headgate/sync/rbac"
 	"headgate/test/cluster/harness"
 )
 
@@ -325,6 +326,8 @@ func TestARefusedWriteIsTold(t *testing.T) {
 	kubeconfig := shippedRoles(t, c)
 	c.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding\nmetadata: {name: headgate-lease, namespace: headgate-system}\n")
+	client := clientOf(t, kubeconfig)
+	awaitRight(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"}, []string{"create"}, false)
 	e := newEdge(t, kubeconfig, "host-1", nil)
 	logged := func(text string) {
 		t.Helper()
@@ -345,6 +348,7 @@ func TestARefusedWriteIsTold(t *testing.T) {
 	}
 	// The rest is refused after the fact.
 	c.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
+	awaitRight(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
 	c.Apply(t, ingress(shop, "b", "b.test"))
 	logged("resources: [ingresses/status], verbs: [patch]")
 	shippedRoles(t, c)

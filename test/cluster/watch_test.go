@@ -11,6 +11,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/kubewatch"
+	"headgate/sync/rbac"
 	"headgate/test/cluster/harness"
 )
 
@@ -203,6 +204,7 @@ rules:
 - {apiGroups: [""], resources: [services], verbs: [get, list, watch]}
 `
 	c.Apply(t, role)
+	awaitRight(t, clientOf(t, kubeconfig), rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}, []string{"watch"}, false)
 	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig})
 	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: [endpointslices], verbs: [list, watch]}`
 	harness.Eventually(t, soon, func() error {
@@ -210,13 +212,13 @@ rules:
 		if len(h.Forbidden) == 0 || !strings.Contains(h.Forbidden[0], advice) {
 			return fmt.Errorf("health %+v", h)
 		}
+		if !strings.Contains(log.String(), "resource=endpointslices") {
+			return fmt.Errorf("the refusal is not logged: %s", log)
+		}
 		return nil
 	})
 	if _, ok := source.Snapshot(); ok {
 		t.Error("half a cluster must not be complete")
-	}
-	if !strings.Contains(log.String(), "resource=endpointslices") {
-		t.Error("the refusal must be logged")
 	}
 	c.Apply(t, role+`- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}`)
 	harness.Eventually(t, time.Minute, func() error {
