@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -77,11 +78,14 @@ func (h *Host) StartVIP(t testing.TB) {
 	h.AwaitVIP(t)
 }
 
-// AwaitVIP waits until the VIP process answers.
+// AwaitVIP waits until the VIP process answers and lists its VIPs.
 func (h *Host) AwaitVIP(t testing.TB) {
 	t.Helper()
 	for deadline := time.Now().Add(Patience); ; rest() {
-		_, err := h.ask()
+		s, err := h.ask()
+		if err == nil && len(s.VIPs) == 0 && len(h.lab.config.VIPs) > 0 {
+			err = errors.New("its speaker has not begun")
+		}
 		if err == nil {
 			return
 		}
@@ -161,8 +165,11 @@ func (h *Host) paths() process.Paths {
 	return process.PathsOf(c)
 }
 
-func (h *Host) ask() (process.Status, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second) // also at the end of a test
+// ask is for callers that try again.
+func (h *Host) ask() (process.Status, error) { return h.askWithin(time.Second) }
+
+func (h *Host) askWithin(limit time.Duration) (process.Status, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit) // also at the end of a test
 	defer cancel()
 	return process.Ask(ctx, h.paths())
 }
@@ -170,7 +177,7 @@ func (h *Host) ask() (process.Status, error) {
 // Status asks the VIP process.
 func (h *Host) Status(t testing.TB) process.Status {
 	t.Helper()
-	s, err := h.ask()
+	s, err := h.askWithin(Patience)
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", h.Name, err, h.Tail())
 	}

@@ -72,6 +72,7 @@ func (l *Lab) Gather(t testing.TB, to *Host) {
 		}
 		return done
 	})
+	l.Settled(t) // the last move may have begun after the look above
 }
 
 // Tracks reports how many of the flows the host's kernel knows.
