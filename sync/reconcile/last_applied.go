@@ -15,7 +15,7 @@ func LastApplied(cfg Config) (c nginxproc.Conf, ok bool, err error) {
 	if l.memory, err = readMemory(cfg.MemoryFile); err != nil {
 		return nginxproc.Conf{}, false, err
 	}
-	m := &model.Model{Settings: cfg.Settings, Listeners: cfg.Listeners}
+	m := &model.Model{Settings: cfg.Settings, Listeners: cfg.Listeners, HostTLS: l.memory.HostTLS}
 	ok = l.memory.Generation != ""
 	l.cfg.Layout.Private = !ok
 	if ok {

@@ -32,6 +32,19 @@ func TestLastApplied(t *testing.T) {
 	})
 }
 
+// Without their servers, hosts with client certificates would answer 503 after a boot.
+func TestLastAppliedKeepsHandshakes(t *testing.T) {
+	scenario(t, func(t *testing.T, w *world) {
+		w.serve("a b")
+		w.builder.hostTLS = numberedHandshakes(1)
+		w.follow("a b", "reload")
+		last, _, err := LastApplied(w.cfg)
+		if err != nil || last.Generation != w.nginx.generation {
+			t.Errorf("generation %s, nginx runs %s: %v", last.Generation, w.nginx.generation, err)
+		}
+	})
+}
+
 // The watchdog lives on this: the loop counts while it lives, and also with nothing to do.
 func TestBeats(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
