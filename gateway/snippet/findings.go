@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// harmless is the error of a directive whose loss cannot change who is admitted.
+// harmless is the error of a directive whose loss cannot change who is admitted. In a global snippet it closes nothing.
 type harmless string
 
 func (h harmless) Error() string { return string(h) }
@@ -40,7 +40,7 @@ func (x *translation) report() {
 			f.Remark = true
 		case s.typed:
 			f.Invalid, f.Closes = true, s.restricts
-		case !errors.As(failed.err, new(harmless)) && (s.restricts || failed.shared && x.Rules.Restricts):
+		case (!s.global || !errors.As(failed.err, new(harmless))) && (s.restricts || failed.shared && x.Rules.Restricts):
 			f.Closes, f.Message = true, f.Message+closed
 		default:
 			f.Message += servedWithout

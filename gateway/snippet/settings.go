@@ -58,7 +58,7 @@ func (b block) setting(d directive, annotation, value, title string) {
 	}
 	b.Settings = append(b.Settings, Setting{
 		Source: b.src.name, Global: b.src.global, Directive: d.Name, Annotation: annotation, Value: value,
-		Summary: b.line(title + ": " + strings.Join(d.Args, " ")),
+		Summary: b.line(title + ": " + strings.Join(d.Args, " ")), Required: b.src.restricts && !b.src.global,
 	})
 }
 

@@ -61,6 +61,8 @@ type Setting struct {
 	Annotation, Value string
 	// Summary is its line for model.Rules.Summary.
 	Summary string
+	// Required: the paths must answer 503 if the value is refused.
+	Required bool
 }
 
 // Result is what the snippets of one Ingress became.

@@ -29,7 +29,7 @@ var outcomes = map[string]string{
 	"limit_except GET { deny all; }":               "whole closed",
 	"more_clear_input_headers X-User;":             "whole closed",
 	`if ($cookie_a = "") { return 302 /login; }`:   "whole closed",
-	"deny all; proxy_cache pages;":                 "reported closed",
+	"deny all; proxy_cache pages;":                 "closed closed",
 	"acme_shield on;":                              "reported reported",
 	"auth_request off;":                            "reported reported",
 	"set $proxy_upstream_name other;":              "reported reported",
@@ -104,6 +104,7 @@ func TestGlobal(t *testing.T) {
 	for g, want := range map[Global]string{
 		{HTTP: "map $host $a { default 1; }", Server: "if ($a) { return 403; }"}: "whole whole",
 		{HTTP: "server { listen 8000; deny all; }"}:                              "reported whole",
+		{Server: "deny 192.0.2.1; proxy_cache pages;"}:                           "reported whole",
 		{Location: "access_by_lua_block { check() }"}:                            "closed closed",
 	} {
 		if got := outcome(g.Check()) + " " + outcome(NewTranslator(g).Translate(Ingress{}).Findings); got != want {
