@@ -62,6 +62,9 @@ func (b block) setting(d directive, annotation, value, title string) {
 	})
 }
 
+// flagsInPath matches the usual way to add flags to cookies from before nginx had proxy_cookie_flags.
+var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
+
 // like makes the kind of a directive that takes the same value as an annotation.
 func like(names, annotation, title string) kind {
 	return kind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", forAll(func(b block, d directive) error {
@@ -79,6 +82,8 @@ func like(names, annotation, title string) kind {
 			return nil
 		case annotation == "proxy-ssl-verify" && (!b.in.PeerSecret || value != "on"):
 			return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
+		case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
+			return b.cookieFlags(directive{Args: strings.Fields("~" + strings.ReplaceAll(strings.TrimPrefix(value, "/ /"), ";", " "))})
 		case annotation == "satisfy" && value != "any" && value != "all":
 			return errors.New("the value is wrong; write any or all")
 		}
