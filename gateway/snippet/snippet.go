@@ -5,6 +5,7 @@ package snippet
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -92,6 +93,11 @@ type Global struct {
 
 // Check reports what cannot be translated.
 func (g Global) Check() []Finding { return NewTranslator(g).translate(Ingress{}, nil).Findings }
+
+// Patterns lists the regular expressions that every Ingress gets. Only the proxy can check them.
+func (g Global) Patterns() []string {
+	return slices.Sorted(maps.Keys(NewTranslator(g).translate(Ingress{}, nil).Patterns))
+}
 
 // StreamAdvice says what to write instead of a stream-snippet.
 const StreamAdvice = "a snippet cannot open a port; write a Service of type LoadBalancer, or have the administrator list the port in the ConfigMap of TCP or UDP services"

@@ -187,6 +187,8 @@ func (r *reading) substitute(key Key, value string, err error, check func(string
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
 	case found && !slices.Contains(r.last.Broken, key.Name) && check(last) == nil:
 		r.Kept.Values[key.Name], meanwhile = last, "its last good value applies"
+	case isGlobalSnippet(key.Name) && key.check(value) == nil:
+		meanwhile = "each Ingress keeps its last good version, or answers 503"
 	case key.guard == authentication:
 		r.Kept.Broken, meanwhile = append(r.Kept.Broken, key.Name), "the paths that need global authentication answer 503"
 	case key.guard != open:
@@ -215,6 +217,15 @@ func (r *reading) verify(verify Verify) {
 			r.Kept.Values[name] = asked[name]
 		}
 	}
+	for name, value := range asked {
+		if _, kept := r.Kept.Values[name]; !kept && isGlobalSnippet(name) {
+			r.Kept.Values[name] = value // without it, its restrictions would be lifted
+		}
+	}
+}
+
+func isGlobalSnippet(key string) bool {
+	return key == "http-snippet" || key == "server-snippet" || key == "location-snippet"
 }
 
 // overlay sets what the file leaves open.

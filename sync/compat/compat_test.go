@@ -221,6 +221,23 @@ func TestGlobalSnippets(t *testing.T) {
 	reports(t, apply(bad, apply(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept), "its last good value applies")
 }
 
+func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
+	const good, bad = "deny 192.0.2.1;", `if ($uri ~ "(") { return 403; }`
+	verify := func(c config.Config) error {
+		if c.GlobalSnippets.Server == bad {
+			return os.ErrInvalid
+		}
+		return nil
+	}
+	for want, last := range map[string]Kept{good: apply(data{"server-snippet": good}, Kept{}).Kept, bad: {}} {
+		r := Apply(file(), holding(&snapshot.ConfigMap{Meta: ours, Data: data{"server-snippet": bad}}), last, verify)
+		reports(t, r, "the proxy does not accept it")
+		if got := r.Config.GlobalSnippets.Server; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestEverybodyIsTrustedOnlyIfTheConfigMapDecides(t *testing.T) {
 	d, c := data{"use-forwarded-headers": "true"}, file()
 	reports(t, apply(d, Kept{}), "lets every IPv4 client choose")

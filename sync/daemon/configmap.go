@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/snippet"
 	"headgate/sync/admin"
 	"headgate/sync/answers/difference"
 	"headgate/sync/assemble"
@@ -108,7 +109,7 @@ func changedKeys(from, to config.Config) []string {
 func (d *daemon) applyConfigMap(ctx context.Context, f *inForce, inputs *snapshot.Snapshot) compat.Result {
 	handshakes := compat.VerifyTLS(f.config.TLS, func(c config.Config) error { return d.verifyTLS(ctx, c, f.layout) })
 	result := compat.Apply(f.compat.file, inputs, f.compat.Kept, func(c config.Config) error {
-		return errors.Join(d.verifyPatterns(ctx, c), handshakes(c))
+		return errors.Join(d.verifyPatterns(ctx, c, f.compat.file), handshakes(c))
 	})
 	assemble.WarnOfLacks(&result, d.machine.Features)
 	return result
@@ -129,8 +130,11 @@ func (d *daemon) verifyTLS(ctx context.Context, c config.Config, layout nginxcon
 }
 
 // verifyPatterns has a running proxy compile the regular expressions.
-func (d *daemon) verifyPatterns(ctx context.Context, c config.Config) error {
+func (d *daemon) verifyPatterns(ctx context.Context, c, file config.Config) error {
 	var regexes []string
+	if s := c.GlobalSnippets; s != file.GlobalSnippets {
+		regexes = snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}.Patterns()
+	}
 	for _, pattern := range slices.Concat(c.Block.UserAgents, c.Block.Referers, c.AccessLog.Skip) {
 		if regex, is := model.TextPattern(pattern).Regex(); is {
 			regexes = append(regexes, regex)
