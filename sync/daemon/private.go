@@ -25,7 +25,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {
 		return e, err
 	}
-	dir, err := os.MkdirTemp("", "headgate-explain-")
+	dir, err := os.MkdirTemp("", "headgate-") // short: the paths of unix sockets are limited
 	if err != nil {
 		return e, fmt.Errorf("make a folder: %w", err)
 	}
