@@ -29,6 +29,7 @@ func measureFlows(ctx context.Context, b *bench) error {
 	if stage.Quick() {
 		result.Deaths, count = 2, 100
 	}
+	//nolint:contextcheck // the lab takes the context from t
 	err := stage.Within(ctx, func(t testing.TB) {
 		e := newMortalEdge(t, b.headgate)
 		for death := range result.Deaths {

@@ -26,6 +26,7 @@ func measureUpdates(ctx context.Context, b *bench) error {
 		services = append(services, lab.Service(model.TCP, lab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
 	}
 	var full, delta []float64
+	//nolint:contextcheck // the lab takes the context from t
 	err := stage.Within(ctx, func(t testing.TB) {
 		l := lab.New(t, lab.Config{Binary: b.headgate, Proxy: lab.Assemble(t, b.headgate), Hosts: []string{"a"}, Pool: true})
 		l.Start(t)

@@ -124,7 +124,7 @@ func (b block) limitRate(d directive) error {
 	limit.Requests, errs[0] = parseNumber(count, 1, maxCount)
 	limit.Burst, errs[1] = parseNumber(cmp.Or(option(d.Args, "burst"), "0"), 0, maxCount)
 	limit.Undelayed, errs[2] = parseNumber(cmp.Or(option(d.Args, "delay"), "0"), 0, maxCount)
-	if err := cmp.Or(errs[:]...); err != nil {
+	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
 	if slices.Contains(d.Args, "nodelay") {

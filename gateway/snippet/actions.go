@@ -102,7 +102,7 @@ func (b block) rewrite(d directive) error {
 	a.Pattern, errs[0] = b.pattern("~", d.Args[0])
 	a.Value, errs[1] = b.template(path)
 	a.Query, errs[2] = b.template(query)
-	if err := cmp.Or(errs[:]...); err != nil {
+	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
 	b.act(a)

@@ -224,7 +224,7 @@ func (b block) cookieFlags(d directive) (err error) {
 func (b block) replace(d directive) error {
 	from, err := b.template(d.Args[0])
 	to, wrong := b.template(d.Args[1])
-	if err = cmp.Or(err, wrong); err != nil {
+	if err = cmp.Or(err, wrong); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
 	const longest = 255 // see lua/headgate/rules/response.lua

@@ -259,7 +259,7 @@ func (k *Keeper) Problems(s *snapshot.Snapshot) []problem.Problem {
 // objectOf finds the UID that Events need.
 func objectOf(key relay.Key, s *snapshot.Snapshot) problem.Object {
 	for _, kind := range snapshot.Kinds() {
-		if o := kind.List.Find(s, snapshot.Key{Namespace: key.Namespace, Name: key.Name}); kind.Name == key.Kind && o != nil {
+		if o := kind.Find(s, snapshot.Key{Namespace: key.Namespace, Name: key.Name}); kind.Name == key.Kind && o != nil {
 			return problem.ObjectOf(key.Kind, o.Metadata())
 		}
 	}

@@ -43,7 +43,7 @@ func govern(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	for id := <-thread; len(ended) == 0; time.Sleep(time.Millisecond) { // again, in case it was not asleep yet
+	for id := <-thread; len(ended) == 0; time.Sleep(time.Millisecond) { //nolint:forbidigo // again, in case it was not asleep yet
 		_ = unix.Tgkill(os.Getpid(), id, unix.SIGWINCH) // ends its sleep; Go ignores the signal
 	}
 	return <-ended
@@ -83,7 +83,7 @@ func awaitBurst() bool {
 	begin, usedBefore := processClock()
 	t := unix.NsecToTimespec(int64(burst))
 	if unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil) != nil {
-		time.Sleep(time.Millisecond) // never spin at this priority
+		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
 	}
 	end, used := processClock()
 	return 2*(used-usedBefore) > end-begin

@@ -17,7 +17,7 @@ import (
 func removeServices(p Paths) error {
 	_, stored := os.Stat(p.Services)
 	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
-		return nil //nolint:nilerr // there have been none
+		return nil // there have been none
 	}
 	// Without its rules, a service address would expose all ports of the host.
 	kept, err := flows.New(flows.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})

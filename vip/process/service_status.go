@@ -83,7 +83,7 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 	}
 	occupied := s.occupied()
 	for key := range v.desired.Services {
-		if err := cmp.Or(v.err, v.faults[key], occupied[key.Address.Addr().String()]); err != nil {
+		if err := cmp.Or(v.err, v.faults[key], occupied[key.Address.Addr().String()]); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 			f := all[key]
 			f.Error = err.Error()
 			all[key] = f
