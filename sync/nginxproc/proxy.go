@@ -175,6 +175,9 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	running, err = p.usable(ctx)
+	if running && p.cfg.Mode == Managed {
+		p.finishHandover(ctx)
+	}
 	if running || errors.Is(err, ErrSocketGone) {
 		return running, nil
 	}
