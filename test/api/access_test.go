@@ -40,7 +40,7 @@ func TestWhoMayLook(t *testing.T) {
 			route := o.Method + " " + regexp.MustCompile(`\{.*?\}`).ReplaceAllString(o.Path, "x")
 			h.call(t, 401, route, "", noToken)
 			h.call(t, 401, route, "", bearer(h.token+"x"))
-			if o.Method != http.MethodGet && !strings.Contains("/explain /diff /session", o.Path) {
+			if o.Method != http.MethodGet && !strings.Contains("/explain /session", o.Path) {
 				h.call(t, 403, route, "", bearer(viewer))
 			}
 		}

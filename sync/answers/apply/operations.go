@@ -59,7 +59,7 @@ type versions = api.Page[manifeststore.Version]
 // Operations returns the rows for the table of the API. Only their handlers use the fields of s.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
-		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf),
+		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf).For(api.Admin),
 		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
 		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.", s.get).For(api.Admin),
 		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The versions that are kept of a manifest, newest first.", s.history),
