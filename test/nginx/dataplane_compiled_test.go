@@ -13,14 +13,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// watcher has LuaJIT write to a file where a trace began that it gave up, and why and where it did.
+// watcher has LuaJIT write to a file where a trace began that it gave up, and why and where it did. Timers are left out: they are not
+// part of a request, and a trace begins in one by chance, because functions share LuaJIT's counters.
 const watcher = `do
     local reasons, info = dofile(%q).traceerr, require("jit.util").funcinfo
     local from
     require("jit").attach(function(what, _, func, pc, code)
         if what == "start" then
-            from = info(func, pc)
-        elseif what == "abort" then
+            from = select(2, pcall(ngx.get_phase)) ~= "timer" and info(func, pc)
+        elseif what == "abort" and from then
             local file = assert(io.open(%q, "a"))
             file:write(("%%s:%%s %%s at %%s\n"):format(from.source, from.currentline, reasons[code],
                 info(func, pc).loc or "a built-in"))
