@@ -190,10 +190,6 @@ Change a manifest in a second terminal and ask again; it is served at once, with
     curl -i http://blog.localhost:8080/news
     sed -i 's#/news#/feed#' $manifests/blog.yaml
 
-This prints a link to the dashboard:
-
-    $headgate dashboard --config $dir/headgate.yaml
-
 What headgate does about a change appears below. Ctrl-C ends everything and removes $dir.
 
 EOF
