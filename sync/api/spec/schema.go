@@ -59,6 +59,8 @@ func (r registry) notNull(t reflect.Type) *schema {
 		return &schema{Type: "string"}
 	case k == reflect.Bool:
 		return &schema{Type: "boolean"}
+	case k == reflect.Uint64:
+		return &schema{Type: "integer", Format: "uint64"}
 	case zero.CanInt(), zero.CanUint():
 		return &schema{Type: "integer", Format: "int64"}
 	case zero.CanFloat():
