@@ -9,11 +9,17 @@ import (
 // maxConfigMapBytes bounds what is kept of a ConfigMap that an Ingress names.
 const maxConfigMapBytes = 64 << 10
 
+// A bundle of all public CAs has about 220 KiB.
+const (
+	caBundleKey      = "ca.crt"
+	maxCABundleBytes = 256 << 10
+)
+
 // ConfigMap is a v1 ConfigMap, or a placeholder for one that cannot be read.
 type ConfigMap struct {
 	Meta
 	Data map[string]string
-	// TooLarge is set if Data was dropped.
+	// TooLarge is set if Data was dropped, except for a CA bundle.
 	TooLarge bool
 	// Unreadable says why nothing is known of the object, and what to do. Forbidden is set if the roles are the cause.
 	Unreadable string
@@ -31,10 +37,14 @@ func (c *ConfigMap) Bounded() *ConfigMap {
 	for key, value := range c.Data {
 		size += len(key) + len(value)
 	}
-	if size > maxConfigMapBytes {
-		return &ConfigMap{Meta: c.Meta, TooLarge: true}
+	if size <= maxConfigMapBytes {
+		return c
 	}
-	return c
+	out := &ConfigMap{Meta: c.Meta, TooLarge: true}
+	if bundle := c.Data[caBundleKey]; bundle != "" && len(bundle) <= maxCABundleBytes {
+		out.Data = map[string]string{caBundleKey: bundle}
+	}
+	return out
 }
 
 // ConfigMap returns the ConfigMap with this key, or nil.

@@ -264,6 +264,7 @@ func fromServicePort(in *corev1.ServicePort) ServicePort {
 		TargetName:   intern(in.TargetPort.StrVal),
 		Protocol:     fromProtocol(in.Protocol),
 		NodePort:     portNumber(in.NodePort),
+		AppProtocol:  intern(value(in.AppProtocol)),
 	}
 }
 

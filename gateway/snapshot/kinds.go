@@ -10,7 +10,7 @@ import (
 // Kinds is the only list of what headgate reads. Watches, manifests, roles, permission checks, Events and the loss guard
 // all follow from it. Roles are printed in this order.
 func Kinds() []Kind {
-	return []Kind{{
+	return append([]Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
 		Why:  "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
 		List: listOf(always(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
@@ -59,14 +59,16 @@ func Kinds() []Kind {
 		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, Custom: true, Feature: MetalLBPools,
 		Why:  "Which pools of MetalLB are announced on the local network.",
 		List: listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
-	}}
+	}}, gatewayKinds()...)
 }
 
 // Kind describes one kind of Kubernetes object, and gives access to its list in a Snapshot.
 type Kind struct {
 	Name, Group, Version, Resource string // Group is "" for the core group
 	Namespaced                     bool
-	// Custom is true for a custom resource. It may not be installed, and its Go type has only the fields that are read.
+	// Older are versions with the same fields, newest first. One of them is read from a cluster that lacks Version.
+	Older []string
+	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
 	Custom bool
 	// Selector is a field selector that limits what is watched; "" means everything.
 	Selector string
@@ -90,6 +92,7 @@ const (
 	PodBlocks       Feature = "PodBlocks"       // programming routes to the pod networks that a CNI assigns itself
 	NamespaceLabels Feature = "NamespaceLabels" // address pools with selectors for namespaces
 	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
+	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 )
 
 // KindsFor returns the required kinds and those of the features.

@@ -68,15 +68,19 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 			out.Status.Named = true
 		}
 	}
-	// The list is atomic, so whoever changed it last is its only manager.
-	out.Status.Ours = slices.ContainsFunc(in.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+	out.Status.Ours = wroteStatus(in.ManagedFields, "ingress")
+	return out
+}
+
+// wroteStatus reports whether headgate wrote a list in the status. The list is atomic, so whoever changed it last is its only manager.
+func wroteStatus(managers []metav1.ManagedFieldsEntry, list string) bool {
+	return slices.ContainsFunc(managers, func(m metav1.ManagedFieldsEntry) bool {
 		if m.Manager != FieldManager || m.Subresource != "status" || m.FieldsV1 == nil {
 			return false
 		}
 		fields, err := m.FieldsV1.MarshalJSON()
-		return err == nil && bytes.Contains(fields, []byte(`"f:ingress"`))
+		return err == nil && bytes.Contains(fields, []byte(`"f:`+list+`"`))
 	})
-	return out
 }
 
 // Namespace is a core/v1 Namespace.

@@ -57,6 +57,17 @@ type Snapshot struct {
 	Namespaces       []*Namespace
 	IPAddressPools   []*IPAddressPool
 	L2Advertisements []*L2Advertisement
+	// The objects of Gateway API. From a cluster, all but the classes are read only while a class is ours.
+	GatewayClasses     []*GatewayClass
+	Gateways           []*Gateway
+	ListenerSets       []*ListenerSet
+	HTTPRoutes         []*HTTPRoute
+	GRPCRoutes         []*GRPCRoute
+	TLSRoutes          []*TLSRoute
+	TCPRoutes          []*TCPRoute
+	UDPRoutes          []*UDPRoute
+	ReferenceGrants    []*ReferenceGrant
+	BackendTLSPolicies []*BackendTLSPolicy
 	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.
 	Unread []Unread
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
@@ -173,6 +184,7 @@ type ServicePort struct {
 	TargetName   string
 	Protocol     string // "TCP", "UDP", "SCTP"; a nil protocol was read as "TCP"
 	NodePort     uint16
+	AppProtocol  string // as written, such as "kubernetes.io/h2c"
 }
 
 // EndpointSlice is a discovery.k8s.io/v1 EndpointSlice of address type IPv4 or IPv6

@@ -25,7 +25,7 @@ type kind struct {
 // kindOf gives nil for a kind that is not one of ours, and a message for one that was meant to be.
 func kindOf(apiVersion, name string) (*kind, string) {
 	known, ok := snapshot.KindNamed(name)
-	if ok && apiVersion == known.APIVersion() {
+	if group, version, _ := strings.Cut(apiVersion, "/"); ok && (apiVersion == known.APIVersion() || group == known.Group && slices.Contains(known.Older, version)) {
 		return &kind{known, func(raw []byte) (snapshot.Object, []finding) { return readObject(known, raw) }}, ""
 	}
 	switch apiVersion + " " + name {
@@ -39,7 +39,7 @@ func kindOf(apiVersion, name string) (*kind, string) {
 
 func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	in, decode := k.New(), strict
-	if k.Custom {
+	if k.Custom && k.Group != snapshot.GatewayGroup {
 		decode = lenient
 	}
 	if findings := decode(raw, in); len(findings) > 0 {

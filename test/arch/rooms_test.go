@@ -35,7 +35,7 @@ func rooms() []room {
 		{path: "cmd/metallb", uses: []string{"gateway", "sync/config", "go.yaml.in/yaml/v3"}, closed: impure()},
 		{path: "cmd/keepalived", uses: []string{"sync/config"}, closed: impure()},
 
-		{path: "gateway/snapshot", uses: []string{apis, quanta}, closed: impure()},
+		{path: "gateway/snapshot", uses: []string{apis, quanta, "sigs.k8s.io/gateway-api/apis"}, closed: impure()},
 		{path: "gateway/model", closed: impure()},
 		{path: "gateway/annotations", uses: []string{"gateway/snippet", "gateway/claim", "gateway/model", "gateway/problem", "gateway/spelling"}, closed: impure()},
 		{path: "gateway/spelling", closed: impure()},

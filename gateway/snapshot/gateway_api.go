@@ -1,0 +1,186 @@
+package snapshot
+
+import (
+	"net/netip"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// GatewayGroup is the API group of Gateway API. Its objects are kept without status and resource version, so that
+// writing a status rebuilds nothing. Those from manifests lack the defaults of the CRDs.
+const GatewayGroup = gatewayv1.GroupName
+
+// Gateway is a gateway.networking.k8s.io/v1 Gateway.
+type Gateway struct {
+	Meta
+	Spec                gatewayv1.GatewaySpec
+	Labels, Annotations map[string]string
+	// Status is status.addresses: the only part of a status that makes a new version of the object.
+	Status AddressStatus
+}
+
+// GatewayClass is a gateway.networking.k8s.io/v1 GatewayClass.
+type GatewayClass struct {
+	Meta
+	Spec gatewayv1.GatewayClassSpec
+}
+
+// ListenerSet is a gateway.networking.k8s.io/v1 ListenerSet.
+type ListenerSet struct {
+	Meta
+	Spec gatewayv1.ListenerSetSpec
+}
+
+// HTTPRoute is a gateway.networking.k8s.io/v1 HTTPRoute.
+type HTTPRoute struct {
+	Meta
+	Spec gatewayv1.HTTPRouteSpec
+}
+
+// GRPCRoute is a gateway.networking.k8s.io/v1 GRPCRoute.
+type GRPCRoute struct {
+	Meta
+	Spec gatewayv1.GRPCRouteSpec
+}
+
+// TLSRoute is a gateway.networking.k8s.io/v1 TLSRoute.
+type TLSRoute struct {
+	Meta
+	Spec gatewayv1.TLSRouteSpec
+}
+
+// TCPRoute is a gateway.networking.k8s.io/v1 TCPRoute.
+type TCPRoute struct {
+	Meta
+	Spec gatewayv1.TCPRouteSpec
+}
+
+// UDPRoute is a gateway.networking.k8s.io/v1 UDPRoute.
+type UDPRoute struct {
+	Meta
+	Spec gatewayv1.UDPRouteSpec
+}
+
+// ReferenceGrant is a gateway.networking.k8s.io/v1 ReferenceGrant.
+type ReferenceGrant struct {
+	Meta
+	Spec gatewayv1.ReferenceGrantSpec
+}
+
+// BackendTLSPolicy is a gateway.networking.k8s.io/v1 BackendTLSPolicy.
+type BackendTLSPolicy struct {
+	Meta
+	Spec gatewayv1.BackendTLSPolicySpec
+}
+
+func gatewayKinds() []Kind {
+	kinds := []Kind{{
+		Name: "GatewayClass", Resource: "gatewayclasses", Older: []string{"v1beta1"},
+		Why:  "Which Gateways are ours: the controller of their GatewayClass.",
+		List: listOf(always(fromGatewayClass), func(s *Snapshot) *[]*GatewayClass { return &s.GatewayClasses }),
+	}, {
+		Name: "Gateway", Resource: "gateways", Namespaced: true, Older: []string{"v1beta1"},
+		Why:  "Listeners and addresses.",
+		List: listOf(always(fromGateway), func(s *Snapshot) *[]*Gateway { return &s.Gateways }),
+	}, {
+		Name: "ListenerSet", Resource: "listenersets", Namespaced: true,
+		Why:  "More listeners of a Gateway.",
+		List: listOf(always(fromListenerSet), func(s *Snapshot) *[]*ListenerSet { return &s.ListenerSets }),
+	}, {
+		Name: "HTTPRoute", Resource: "httproutes", Namespaced: true, Older: []string{"v1beta1"},
+		Why:  "Matches, filters and backends for HTTP.",
+		List: listOf(always(fromHTTPRoute), func(s *Snapshot) *[]*HTTPRoute { return &s.HTTPRoutes }),
+	}, {
+		Name: "GRPCRoute", Resource: "grpcroutes", Namespaced: true, Older: []string{"v1alpha2"},
+		Why:  "Matches, filters and backends for gRPC.",
+		List: listOf(always(fromGRPCRoute), func(s *Snapshot) *[]*GRPCRoute { return &s.GRPCRoutes }),
+	}, {
+		Name: "TLSRoute", Resource: "tlsroutes", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
+		Why:  "Backends by TLS server name.",
+		List: listOf(always(fromTLSRoute), func(s *Snapshot) *[]*TLSRoute { return &s.TLSRoutes }),
+	}, {
+		Name: "TCPRoute", Resource: "tcproutes", Namespaced: true, Older: []string{"v1alpha2"},
+		Why:  "Backends for TCP.",
+		List: listOf(always(fromTCPRoute), func(s *Snapshot) *[]*TCPRoute { return &s.TCPRoutes }),
+	}, {
+		Name: "UDPRoute", Resource: "udproutes", Namespaced: true, Older: []string{"v1alpha2"},
+		Why:  "Backends for UDP.",
+		List: listOf(always(fromUDPRoute), func(s *Snapshot) *[]*UDPRoute { return &s.UDPRoutes }),
+	}, {
+		Name: "ReferenceGrant", Resource: "referencegrants", Namespaced: true, Older: []string{"v1beta1", "v1alpha2"},
+		Why:  "Which references may lead into another namespace.",
+		List: listOf(always(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
+	}, {
+		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, Older: []string{"v1alpha3"},
+		Why:  "TLS to backends.",
+		List: listOf(always(fromBackendTLSPolicy), func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }),
+	}}
+	for i := range kinds {
+		k := &kinds[i]
+		k.Group, k.Version, k.Custom, k.Feature = GatewayGroup, "v1", true, GatewayAPI
+	}
+	return kinds
+}
+
+// UsesGateways reports whether a GatewayClass names the controller.
+func (s *Snapshot) UsesGateways(controller string) bool {
+	return slices.ContainsFunc(s.GatewayClasses, func(c *GatewayClass) bool { return string(c.Spec.ControllerName) == controller })
+}
+
+func fromGateway(in *gatewayv1.Gateway) *Gateway {
+	out := &Gateway{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec, Labels: in.Labels, Annotations: copyAnnotations(in.Annotations)}
+	for _, entry := range in.Status.Addresses {
+		if a, err := netip.ParseAddr(entry.Value); err == nil {
+			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
+		} else {
+			out.Status.Named = true
+		}
+	}
+	out.Status.Ours = wroteStatus(in.ManagedFields, "addresses")
+	return out
+}
+
+func fromGatewayClass(in *gatewayv1.GatewayClass) *GatewayClass {
+	return &GatewayClass{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromListenerSet(in *gatewayv1.ListenerSet) *ListenerSet {
+	return &ListenerSet{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromHTTPRoute(in *gatewayv1.HTTPRoute) *HTTPRoute {
+	return &HTTPRoute{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromGRPCRoute(in *gatewayv1.GRPCRoute) *GRPCRoute {
+	return &GRPCRoute{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromTLSRoute(in *gatewayv1.TLSRoute) *TLSRoute {
+	return &TLSRoute{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromTCPRoute(in *gatewayv1.TCPRoute) *TCPRoute {
+	return &TCPRoute{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromUDPRoute(in *gatewayv1.UDPRoute) *UDPRoute {
+	return &UDPRoute{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromReferenceGrant(in *gatewayv1.ReferenceGrant) *ReferenceGrant {
+	return &ReferenceGrant{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+func fromBackendTLSPolicy(in *gatewayv1.BackendTLSPolicy) *BackendTLSPolicy {
+	return &BackendTLSPolicy{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+}
+
+// specMeta keeps the generation, which changes only with the spec.
+func specMeta(in *metav1.ObjectMeta) Meta {
+	m := fromMeta(in)
+	m.ResourceVersion = ""
+	return m
+}
