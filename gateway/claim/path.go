@@ -32,6 +32,10 @@ type Path struct {
 	Filters  *Filters
 	Settings *Settings
 	Backend  Backend
+	// Variant is set where a rule has several backends: each has a Path of its own, with the same Position and Match.
+	Variant model.Variant
+	// Broken says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
+	Broken string
 }
 
 // Position says where a path stands in its object. It orders the paths of one claim, and Object turns it into a field name.
@@ -52,6 +56,10 @@ type Match struct {
 	Unreadable string
 	Exact      bool
 	Regex      bool // Value is a PCRE
+	// GRPC marks the match of a GRPCRoute.
+	GRPC bool
+	// When is nil if the path is all.
+	When *model.Conditions
 }
 
 // Plain reports whether Value is certain to compile as a regular expression, so that the proxy need not check it.
@@ -125,12 +133,13 @@ type Rewrite struct {
 	Parts  []model.RewritePart
 }
 
-// Backend is a port of a Service in the namespace of the claim.
+// Backend is a port of a Service.
 type Backend struct {
+	Namespace  string // "" for that of the claim; the source has checked that it may be named
 	Service    string
 	PortName   string
 	PortNumber uint16
-	// Invalid says why there is no such backend; the path answers 503.
+	// Invalid says why there is no such backend; the path answers 503, that of an HTTPRoute 500.
 	Invalid string
 }
 

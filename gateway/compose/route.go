@@ -127,7 +127,7 @@ func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
 	if ref.Invalid != "" {
 		return upstreamRef{}, false, ref.Invalid
 	}
-	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: ref.Service}
+	key := snapshot.Key{Namespace: cmp.Or(ref.Namespace, c.version.Meta.Namespace), Name: ref.Service}
 	h.seenServices = appendChanged(h.seenServices, key)
 	service := h.inputs.services[key]
 	if service == nil {

@@ -140,7 +140,7 @@ type Host struct {
 type PathType string
 
 // The path types. Prefix compares whole path elements: /a matches /a, /a/ and /a/b, not /ab.
-// Regex is a PCRE, anchored at the start, case-insensitive.
+// Regex is a PCRE, anchored at the start, case-insensitive; in a host of a Gateway's listener it is run as WholeRegex writes it.
 const (
 	PathExact  PathType = "exact"
 	PathPrefix PathType = "prefix"
@@ -156,14 +156,20 @@ type PathMatch struct {
 	Under string
 }
 
-// Match is the condition of a route. More conditions (method, headers, query) join with Gateway API.
+// Match is the condition of a route. Compare two with Equal.
 type Match struct {
 	Path PathMatch
+	// When is nil if the path is all.
+	When *Conditions `json:",omitempty"`
+	// Vague marks the stand-in for a rule whose match cannot be run. It covers all that the rule may have meant, but takes no
+	// request from a route of another namespace.
+	Vague bool `json:",omitzero"`
 }
 
 // Route sends the requests that match to its backends, through its filters, in a profile.
 type Route struct {
 	Match   Match
+	Variant Variant `json:",omitzero"`
 	Filters []Filter
 	// Steps need Profile.Steps.
 	Steps []Step
@@ -172,8 +178,10 @@ type Route struct {
 	// Unavailable answers 503 without a look at Backends: the object behind it is broken and has no
 	// last good version. The text is for people (explain, status), never for the client.
 	Unavailable string
-	Timeouts    Timeouts
-	Retry       Retry
+	// Invalid makes an Unavailable route answer 500, as Gateway API demands for a backend or filter that is not resolved.
+	Invalid  bool `json:",omitzero"`
+	Timeouts Timeouts
+	Retry    Retry
 	// MaxBodyBytes caps the request body (413 above); 0 means no limit.
 	MaxBodyBytes int64
 	Profile      Profile

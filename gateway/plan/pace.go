@@ -125,7 +125,8 @@ func previousRoute(before *model.Model, host model.HostName, r *model.Route) *mo
 		}
 		for _, old := range h.Routes {
 			s := &old.Source
-			if old.Match == r.Match && s.Kind == r.Source.Kind && s.Namespace == r.Source.Namespace && s.Name == r.Source.Name && old.Unavailable == "" {
+			if old.Match.Equal(r.Match) && old.Variant.Number == r.Variant.Number &&
+				s.Kind == r.Source.Kind && s.Namespace == r.Source.Namespace && s.Name == r.Source.Name && old.Unavailable == "" {
 				return old
 			}
 		}
