@@ -37,3 +37,9 @@ type ClientLimits struct {
 	// Allowlist are the clients that are not counted; nil means none.
 	Allowlist *model.Clients
 }
+
+// AuthzCheck asks a backend about each request. gateway/compose adds To to the embedded settings.
+type AuthzCheck struct {
+	model.AuthzCheck
+	Backend Backend
+}

@@ -1,8 +1,16 @@
 package claim
 
+import "headgate/gateway/model"
+
 // Mirror asks for a copy of each request.
 type Mirror struct {
 	URL    *URL
 	Host   string // "" is the host of the URL
 	NoBody bool
+}
+
+// Copy asks for copies of requests to a backend. gateway/compose adds To to the embedded settings.
+type Copy struct {
+	model.Copy
+	Backend Backend
 }

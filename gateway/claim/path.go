@@ -92,6 +92,11 @@ type Filters struct {
 	Firewall *model.Firewall
 	// Mirror is nil if requests are not copied.
 	Mirror *Mirror
+	// Copies and Checks are mirrors and authentication servers that are named as backends.
+	Copies []Copy
+	Checks []AuthzCheck
+	// Invalid says why a filter cannot be applied. The requests get 500.
+	Invalid string
 	// Rules is nil without snippets.
 	Rules *Rules
 	// Steps are those that depend on no other object.

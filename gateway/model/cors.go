@@ -9,6 +9,9 @@ type CORS struct {
 	Methods, Headers, Expose string
 	Credentials              bool
 	MaxAge                   int // seconds
+	// Strict follows Gateway API instead of ingress-nginx: a wildcard stands for any number of labels, or for a whole host; with
+	// Credentials, each "*" is spelled out; only real preflight requests are answered; and the peer's own CORS headers are removed.
+	Strict bool `json:",omitzero"`
 }
 
 // Kind implements Step.

@@ -35,6 +35,8 @@ type RequestHeaders struct {
 	Set []Header
 	// Connection is sent unless the request asks for an upgrade; "" sends none.
 	Connection string
+	// Edits are applied in order. Those of headers with a HeaderVariable need Tuning.Headers.
+	Edits []HeaderEdit `json:",omitzero"`
 }
 
 // Kind implements Step.
@@ -46,6 +48,8 @@ func (RequestHeaders) optional() {}
 type ResponseHeaders struct {
 	// Set holds literal values. An empty one removes the header.
 	Set []Header
+	// Edits are applied in order.
+	Edits []HeaderEdit `json:",omitzero"`
 }
 
 // Kind implements Step.

@@ -5,6 +5,8 @@ type Mirror struct {
 	// Remote has an upstream and a host.
 	Remote
 	Body bool
+	// Copies stand in place of Remote: these backends get the request with its own host and path.
+	Copies []Copy `json:",omitzero"`
 	// Namespace is charged for the copies that are under way.
 	Namespace string
 }

@@ -47,6 +47,8 @@ type Profile struct {
 	AutoHTTP bool
 	Firewall Firewall
 	Tuning   Tuning
+	// Calls marks the profile of a Callee. It serves no clients.
+	Calls bool `json:",omitzero"`
 }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.

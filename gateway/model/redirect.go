@@ -9,6 +9,8 @@ type Redirect struct {
 	Relative bool
 	// Host is set instead of To where only the host of the URL changes.
 	Host HostName
+	// URL is set instead of both where any parts of the URL change.
+	URL *URLChange `json:",omitzero"`
 }
 
 // Kind implements Step.

@@ -24,6 +24,9 @@ func AllOptional(steps []Step) bool {
 		if rules, ok := s.(Rules); ok && !rules.Restricts && !rules.Routes && len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) == 0 {
 			continue // the backend may trust a request header that they set
 		}
+		if headers, ok := s.(RequestHeaders); ok && len(headers.Edits) > 0 {
+			return false
+		}
 		if _, ok := s.(interface{ optional() }); !ok {
 			return false
 		}

@@ -7,7 +7,7 @@ import (
 // MaxReplacements is how many texts a route can replace in response bodies.
 const MaxReplacements = 16
 
-// Tuning is the part of a Profile that only snippets ask for. It holds numbers and flags, never their text. A zero field inherits.
+// Tuning is the part of a Profile that only snippets and filters ask for. It holds numbers and flags, never their text. A zero field inherits.
 type Tuning struct {
 	// Headers lets Rules replace the headers that have a HeaderVariable.
 	Headers bool
