@@ -38,6 +38,8 @@ type Claim struct {
 	Streams []Stream
 	// Addresses is nil for a claim that needs none of its own.
 	Addresses *Addresses
+	// Gateway is nil for a claim without listeners of its own. It needs Addresses.
+	Gateway *Gateway
 	// Clients are the only addresses that the paths and streams are open to; nil means all.
 	Clients *model.Clients
 	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.

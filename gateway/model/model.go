@@ -32,6 +32,8 @@ type Model struct {
 	Users []*Users
 	// Streams are sorted by address, transport and server name.
 	Streams []*Stream `json:",omitempty"`
+	// Gateways is nil without any. It keeps its pointer while it stays the same.
+	Gateways *Gateways `json:",omitempty"`
 	// ServiceAddresses are sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted

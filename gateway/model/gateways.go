@@ -1,0 +1,81 @@
+package model
+
+import (
+	"net/netip"
+	"strings"
+)
+
+// ListenerID names one listener: "namespace/gateway/listener", or "namespace/set/listener/set" for one of a ListenerSet.
+type ListenerID string
+
+// NewListenerID names a listener of an object of kind Gateway or ListenerSet.
+func NewListenerID(kind, namespace, name, listener string) ListenerID {
+	id := ListenerID(namespace + "/" + name + "/" + listener)
+	if kind != "Gateway" {
+		id += "/set"
+	}
+	return id
+}
+
+// On scopes a name to a listener: "name/listener". No request can ask for that, because nginx refuses a Host with a slash.
+func (h HostName) On(listener ListenerID) HostName { return h + "/" + HostName(listener) }
+
+// Split undoes On. The listener is "" for a name that is not scoped.
+func (h HostName) Split() (HostName, ListenerID) {
+	name, listener, _ := strings.Cut(string(h), "/")
+	return HostName(name), ListenerID(listener)
+}
+
+// Scoped reports whether the name belongs to a listener of a Gateway.
+func (h HostName) Scoped() bool { return strings.Contains(string(h), "/") }
+
+// Gateways is where the proxy serves the listeners of Gateways. Those of the protocols TCP and UDP are Streams.
+type Gateways struct {
+	// Addresses belong to Gateways alone: nothing but Ports is served on them. Sorted.
+	Addresses []netip.Addr
+	// Ports are sorted by address, and Listeners by ID.
+	Ports     []*Port
+	Listeners []*PortListener
+	// Servers are what the proxy needs for Ports beside Model.Listeners, sorted by address.
+	Servers []Listener
+}
+
+// Port is one address and port with the listeners that share it.
+type Port struct {
+	// Address is unspecified for all addresses of the family that have no Port of this number and are not among Gateways.Addresses.
+	Address netip.AddrPort
+	Scheme  Scheme
+	// Shared is true if one of Model.Listeners serves its hosts here, too. They go first.
+	Shared bool
+	// Listeners has each listener under its host name. A wildcard stands for one or more labels.
+	Listeners map[HostName]ListenerID
+}
+
+// PortListener is a listener of the protocol HTTP, HTTPS or TLS.
+type PortListener struct {
+	ID     ListenerID
+	Source Source
+	// Closed keeps the host name from less specific listeners, and serves nothing.
+	Closed bool
+	// Stream hands connections to the stream process: the protocol is TLS.
+	Stream bool
+	// Certificates are in the order of the object.
+	Certificates []NamedCertificate
+	// Clients is nil if they are not asked for a certificate.
+	Clients *ClientAuthorities
+}
+
+// NamedCertificate is a certificate and the names that it is made for. They are left out if there is no other to choose.
+type NamedCertificate struct {
+	ID    CertificateID
+	Names []HostName
+}
+
+// ClientAuthorities verify the clients of a listener.
+type ClientAuthorities struct {
+	// ID is a hash of PEM: 32 hex digits.
+	ID  string
+	PEM string
+	// Optional also admits clients without a valid certificate.
+	Optional bool
+}
