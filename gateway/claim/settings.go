@@ -20,6 +20,9 @@ type Settings struct {
 	Proxying  *Proxying
 	Balancing *Balancing
 	PeerTLS   *PeerTLS
+	Delivery  *model.Delivery
+	// Patient lets a peer be silent for as long as Delivery allows, or for ever.
+	Patient bool
 }
 
 // Proxying is how one request is sent to a peer. The zero value of a field, or nil, means that it is not set.

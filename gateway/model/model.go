@@ -30,6 +30,8 @@ type Model struct {
 	HostTLS HostTLS
 	// Users are the accounts that steps name, sorted by ID.
 	Users []*Users
+	// BackendTLS are those that steps name, sorted by ID.
+	BackendTLS []*BackendTLS `json:",omitempty"`
 	// Streams are sorted by address, transport and server name.
 	Streams []*Stream `json:",omitempty"`
 	// Gateways is nil without any. It keeps its pointer while it stays the same.

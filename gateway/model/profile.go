@@ -49,6 +49,8 @@ type Profile struct {
 	Tuning   Tuning
 	// Calls marks the profile of a Callee. It serves no clients.
 	Calls bool `json:",omitzero"`
+	// Supervised leaves retries and TLS to the step Delivery. Without that step, every handshake fails.
+	Supervised bool `json:",omitzero"`
 }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.
@@ -155,6 +157,8 @@ func (p Profile) Pool() string {
 		return ""
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // whose connections are not kept
+	case p.Supervised && p.Protocol != ProtocolGRPC:
+		return "headgate_https_unkept" // until the step has chosen one
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)
 	}
