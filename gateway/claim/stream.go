@@ -24,6 +24,21 @@ type Stream struct {
 	Options StreamOptions
 	// OnlyWithPeers keeps the port closed while the backend has no endpoints.
 	OnlyWithPeers bool
+
+	// With OnGateway, Listener stands in place of Port, and Backends in place of Backend.
+	Listener model.ListenerID
+	Backends []StreamBackend
+	// ServerNames are for a TLS listener, and sorted. See model.ServerNamePatterns.
+	ServerNames []model.HostName
+}
+
+// StreamBackend asks for a share of the connections. That of an invalid backend is refused.
+type StreamBackend struct {
+	Backend
+	Field  string
+	Weight uint32 // ≥ 1
+	// PeerTLS is nil if the gateway speaks no TLS to the peers.
+	PeerTLS *PeerTLS
 }
 
 // Place says on which addresses a stream is served.
@@ -34,6 +49,7 @@ const (
 	OnAllocated Place = iota // those that Claim.Addresses gets
 	OnListeners              // those of the proxy's listeners
 	OnHTTPS                  // the https listeners themselves, by SNI; gateway/compose makes these from Listener.Passthrough
+	OnGateway                // those of a listener of a Gateway
 )
 
 // StreamOptions are the features that need to see the bytes of a TCP connection. See model.Stream.

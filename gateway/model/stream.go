@@ -1,6 +1,11 @@
 package model
 
-import "net/netip"
+import (
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+)
 
 // Stream is a TCP or UDP service: what arrives at one address and port goes to the peers of an upstream.
 type Stream struct {
@@ -9,7 +14,7 @@ type Stream struct {
 	// Address is where clients connect. The unspecified address of a family means all addresses of the host, VIPs included.
 	Address   netip.AddrPort
 	Transport Transport
-	// ServerName selects TLS connections by SNI, and passes them through. With "", the stream has its port to itself.
+	// ServerName selects TLS connections by SNI. With "", the stream has its port to itself.
 	ServerName HostName
 	// Upstream is in Model.Upstreams, and its ClientIP is the session affinity. With "", connections are refused.
 	Upstream UpstreamID
@@ -23,6 +28,62 @@ type Stream struct {
 	// Retry tries another peer when a connection cannot be made.
 	Retry     bool
 	AccessLog bool
+
+	// Listener is set for the route of a Gateway. That has Backends in place of Upstream and SendProxy.
+	Listener ListenerID      `json:",omitempty"`
+	Backends []StreamBackend `json:",omitempty"`
+	// ServerNames are all that a route has on a TLS listener, sorted; see ServerNamePatterns. ServerName is the first.
+	ServerNames []HostName `json:",omitempty"`
+	// Certificates are in Model.Certificates. With any, TLS ends at the gateway.
+	Certificates []CertificateID `json:",omitempty"`
+}
+
+// StreamBackend gets a share of the connections of a stream. A stream names each upstream once.
+type StreamBackend struct {
+	// Upstream is "" for a share that is refused. That of an upstream without peers is refused, too.
+	Upstream  UpstreamID
+	Weight    uint32 // ≥ 1
+	SendProxy uint8  `json:",omitzero"`
+	// Identity is in Model.StreamIdentities. With "", the gateway speaks no TLS to the peers.
+	Identity IdentityID `json:",omitzero"`
+}
+
+// AllBackends returns Backends, or else the one that Upstream stands for.
+func (s *Stream) AllBackends() []StreamBackend {
+	if len(s.Backends) > 0 {
+		return s.Backends
+	}
+	return []StreamBackend{{Upstream: s.Upstream, Weight: 1, SendProxy: s.SendProxy}}
+}
+
+// AnyServerName matches every TLS connection, also one without SNI.
+const AnyServerName HostName = "*"
+
+// ServerNamePatterns yields what matches a name on a TLS listener, the most specific first: "a.b.c", "*.b.c", "*.c", "*".
+func ServerNamePatterns(name string) iter.Seq[HostName] {
+	return func(yield func(HostName) bool) {
+		rest := asciiLower(name)
+		if len(rest) > maxHostNameBytes || rest != "" && !yield(HostName(rest)) {
+			return
+		}
+		for {
+			if _, rest, _ = strings.Cut(rest, "."); rest == "" {
+				yield(AnyServerName)
+				return
+			}
+			if !yield(HostName("*." + rest)) {
+				return
+			}
+		}
+	}
+}
+
+// UpstreamNamed returns an empty upstream if the model has none of that ID.
+func (m *Model) UpstreamNamed(id UpstreamID) *Upstream {
+	if at, found := slices.BinarySearchFunc(m.Upstreams, id, func(u *Upstream, id UpstreamID) int { return strings.Compare(string(u.ID), string(id)) }); found {
+		return m.Upstreams[at]
+	}
+	return &Upstream{}
 }
 
 // Transport is "tcp" or "udp".
@@ -36,7 +97,8 @@ const (
 
 // InKernel reports whether the kernel can forward the stream, because nothing has to see its bytes. It forwards nothing from loopback.
 func (s *Stream) InKernel() bool {
-	return s.ServerName == "" && !s.AcceptProxy && s.SendProxy == 0 && !s.Retry && !s.AccessLog && !s.Address.Addr().IsLoopback()
+	return s.ServerName == "" && !s.AcceptProxy && s.SendProxy == 0 && !s.Retry && !s.AccessLog && !s.Address.Addr().IsLoopback() &&
+		!slices.ContainsFunc(s.Backends, func(b StreamBackend) bool { return b.SendProxy != 0 || b.Identity != "" })
 }
 
 // ServiceAddress is an address from a pool, which the edge hosts share like a VIP of the configuration.
