@@ -6,6 +6,8 @@ local _M = {}
 
 -- RFC 8446 section 5.1.
 local HANDSHAKE_RECORD, MAX_RECORD = "\22\3\1", 16384
+-- Begins the name of a recipient that is a listener, and not a host.
+local LISTENER = "@"
 
 local function normal(name)
     return (gsub(lower(name or ""), "%.$", ""))
@@ -29,29 +31,63 @@ function _M.misdirected(get, name)
     return get("https") == "on" and normal(get("ssl_server_name")) ~= name
 end
 
+--- Make the function that gives the connection at hand away, and ends its handshake.
+local function giver(o)
+    local handshake = require "headgate.passthrough.handshake"
+    local descriptor = require "headgate.passthrough.descriptor"
+    local ngx, logged = o.ngx, 0
+
+    --- @treturn string|nil what went wrong
+    local function hand_over(ssl, recipient)
+        handshake.read_hellos_alone(ssl)
+        local fd = handshake.socket(ssl)
+        if not fd then
+            return nil -- QUIC: the client falls back to TCP
+        end
+        if recipient == LISTENER then -- nobody
+            return handshake.mute(ssl)
+        end
+        local hello, err = handshake.client_hello(ssl)
+        if not hello then
+            return err
+        end
+        local message = recipient .. handshake.proxy_addresses(ssl) .. "\n" .. records(hello)
+        handshake.mute(ssl)
+        return descriptor.give(o.socket, fd, message)
+    end
+
+    return function(recipient)
+        local ssl = handshake.current()
+        local err = "this build of nginx or its TLS library is not supported"
+        if ssl then
+            err = hand_over(ssl, recipient)
+        end
+        if err and logged ~= ngx.time() then
+            logged = ngx.time()
+            ngx.log(ngx.ERR, "ssl-passthrough for ", recipient, ": ", err)
+        end
+        return ngx.exit(ngx.ERROR) -- nginx closes its copy of the socket
+    end
+end
+
+--- Make the function that hands a connection to a TLS listener of a Gateway, given its ID. With
+-- "" it closes the connection without an alert. It runs in ssl_client_hello_by_lua.
+-- @tparam table o ngx; socket: path of the stream process's
+-- @treturn function
+function _M.to_listener(o)
+    local give = giver(o)
+    return function(id)
+        return give(LISTENER .. id)
+    end
+end
+
 --- Make the function of ssl_client_hello_by_lua.
 -- @tparam table o ngx; router, state: of this worker; socket: path of the stream process's
 -- @treturn function
 function _M.new(o)
     local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
     local handshake = require "headgate.passthrough.handshake"
-    local descriptor = require "headgate.passthrough.descriptor"
-    local ngx, logged = o.ngx, 0
-
-    --- @treturn string|nil what went wrong
-    local function hand_over(ssl, host)
-        local fd = handshake.socket(ssl)
-        if not fd then
-            return nil -- QUIC: the client falls back to TCP
-        end
-        local hello, err = handshake.client_hello(ssl)
-        if not hello then
-            return err
-        end
-        local message = host.name .. handshake.proxy_addresses(ssl) .. "\n" .. records(hello)
-        handshake.mute(ssl)
-        return descriptor.give(o.socket, fd, message)
-    end
+    local give = giver(o)
 
     return function()
         local ssl = handshake.current()
@@ -59,18 +95,9 @@ function _M.new(o)
             handshake.read_hellos_alone(ssl)
         end
         local host = o.router:host(normal(server_name()), o.state:stamp())
-        if not (host and host.paths.passthrough) then
-            return
+        if host and host.paths.passthrough then
+            return give(host.name)
         end
-        local err = "this build of nginx or its TLS library is not supported"
-        if ssl then
-            err = hand_over(ssl, host)
-        end
-        if err and logged ~= ngx.time() then
-            logged = ngx.time()
-            ngx.log(ngx.ERR, "ssl-passthrough for ", host.name, ": ", err)
-        end
-        return ngx.exit(ngx.ERROR) -- nginx closes its copy of the socket
     end
 end
 
