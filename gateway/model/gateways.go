@@ -36,8 +36,6 @@ type Gateways struct {
 	// Ports are sorted by address, and Listeners by ID.
 	Ports     []*Port
 	Listeners []*PortListener
-	// Servers are what the proxy needs for Ports beside Model.Listeners, sorted by address.
-	Servers []Listener
 }
 
 // Port is one address and port with the listeners that share it.
@@ -45,7 +43,7 @@ type Port struct {
 	// Address is unspecified for all addresses of the family that have no Port of this number and are not among Gateways.Addresses.
 	Address netip.AddrPort
 	Scheme  Scheme
-	// Shared is true if one of Model.Listeners serves its hosts here, too. They go first.
+	// Shared is true if a listener of the configuration serves its hosts here, too. They go first.
 	Shared bool
 	// Listeners has each listener under its host name. A wildcard stands for one or more labels.
 	Listeners map[HostName]ListenerID
@@ -65,10 +63,11 @@ type PortListener struct {
 	Clients *ClientAuthorities
 }
 
-// NamedCertificate is a certificate and the names that it is made for. They are left out if there is no other to choose.
+// NamedCertificate is a certificate and what it is chosen by. That is left out if the listener has no other.
 type NamedCertificate struct {
 	ID    CertificateID
 	Names []HostName
+	Key   string // "RSA", "ECDSA" or "Ed25519"
 }
 
 // ClientAuthorities verify the clients of a listener.
@@ -78,4 +77,14 @@ type ClientAuthorities struct {
 	PEM string
 	// Optional also admits clients without a valid certificate.
 	Optional bool
+}
+
+// Covers reports whether the socket of the listener accepts the connections to an address.
+func (l Listener) Covers(a netip.AddrPort) bool {
+	return l.Address == a || l.Address == AllAddresses(a)
+}
+
+// AllAddresses returns the same port on the unspecified address of the family.
+func AllAddresses(a netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(netip.PrefixFrom(a.Addr(), 0).Masked().Addr(), a.Port())
 }

@@ -116,6 +116,8 @@ type Listener struct {
 	HTTP3   bool // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
 	// ProxyProtocol expects a header of the PROXY protocol on each TCP connection. That of Settings.TrustedProxies names the client.
 	ProxyProtocol bool `json:",omitempty"`
+	// OpenedBy is "" for a listener of the configuration. Any other serves only Gateways, and has the namespace that asked first.
+	OpenedBy string `json:",omitempty"`
 }
 
 // HostName is a lower-case DNS name, "*." and a DNS name (one label), or "" for any host that
