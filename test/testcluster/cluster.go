@@ -159,6 +159,8 @@ func runPods(ctx context.Context, args []string) error {
 	flags := pflag.NewFlagSet("testcluster pods", pflag.ContinueOnError)
 	kubeconfig := flags.String("kubeconfig", "", "`FILE` with the cluster's admin credentials")
 	dir := flags.String("dir", "", "keep pod logs below `DIR` (default: the kubeconfig's folder)")
+	nodeIP := flags.String("node-ip", "", "the `ADDRESS` of the node (default: 10.244.255.254)")
+	isolate := flags.Bool("isolate", false, "give each pod a network namespace and its volumes, and serve logs")
 	list := imageFlag(flags)
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -171,6 +173,7 @@ func runPods(ctx context.Context, args []string) error {
 		return err
 	}
 	cfg := podConfig(client, *dir, *list)
+	cfg.NodeIP, cfg.Isolate = *nodeIP, *isolate
 	cfg.Ready = func() { fmt.Println("READY pods") }
 	return pods.Run(ctx, cfg)
 }

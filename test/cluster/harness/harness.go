@@ -50,21 +50,21 @@ type Cluster struct {
 	// URL is where the API server listens, on 127.0.0.1.
 	URL string
 
-	dir    string
-	binary string
-	flags  []string
-	images []string
-	api    *process
-	pods   *process
+	dir      string
+	binary   string
+	flags    []string
+	podFlags []string
+	api      *process
+	pods     *process
 }
 
 // Option changes what Start starts.
 type Option func(*options)
 
 type options struct {
-	pods   bool
-	flags  []string
-	images []string
+	pods     bool
+	flags    []string
+	podFlags []string
 }
 
 // WithPods runs pods as local processes, in a child of their own so that they outlive the API server. Images
@@ -78,7 +78,16 @@ func WithDualStack() Option { return func(o *options) { o.flags = append(o.flags
 func WithImage(pattern, binary string) Option {
 	return func(o *options) {
 		o.pods = true
-		o.images = append(o.images, "--image", pattern+"="+binary)
+		o.podFlags = append(o.podFlags, "--image", pattern+"="+binary)
+	}
+}
+
+// WithIsolatedPods gives each pod a network namespace and its Secret and ConfigMap volumes, and serves logs. The namespace of
+// the test is the node: it must have nodeIP, and no longer the local route of Main. Programs must be linked statically.
+func WithIsolatedPods(nodeIP string) Option {
+	return func(o *options) {
+		o.pods = true
+		o.podFlags = append(o.podFlags, "--isolate", "--node-ip", nodeIP)
 	}
 }
 
@@ -106,7 +115,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.images = append(o.images, "--image", EchoImage+":*="+self)
+		c.podFlags = append(o.podFlags, "--image", EchoImage+":*="+self)
 		c.startPods(t)
 	}
 	return c
@@ -171,7 +180,7 @@ func (c *Cluster) Restart(t testing.TB) {
 
 func (c *Cluster) startPods(t testing.TB) {
 	t.Helper()
-	args := append([]string{"pods", "--kubeconfig", c.KubeconfigPath}, c.images...)
+	args := append([]string{"pods", "--kubeconfig", c.KubeconfigPath}, c.podFlags...)
 	p, _, err := startProcess(c.binary, filepath.Join(c.dir, "pods.log"), args...)
 	if err != nil {
 		t.Fatalf("start pod runner: %v", err)
@@ -274,7 +283,7 @@ func (p *process) end(sig syscall.Signal) error {
 	}
 }
 
-// Build brings bin/testcluster or bin/testflannel up to date and returns its path.
+// Build brings a program of the tests, such as bin/testcluster, up to date and returns its path.
 func Build(ctx context.Context, name string) (string, error) {
 	root, err := repositoryRoot()
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 
 // registerNode creates the node, or takes over the one of an earlier start, and says it is ready. Nobody watches
 // heartbeats here, so none are sent.
-func registerNode(ctx context.Context, client kubernetes.Interface) error {
+func registerNode(ctx context.Context, client kubernetes.Interface, status corev1.NodeStatus) error {
 	node := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: NodeName, Labels: map[string]string{corev1.LabelHostname: NodeName}},
 		Spec:       corev1.NodeSpec{PodCIDR: podCIDR, PodCIDRs: []string{podCIDR}},
@@ -28,14 +28,14 @@ func registerNode(ctx context.Context, client kubernetes.Interface) error {
 	if err != nil {
 		return fmt.Errorf("register node: %w", err)
 	}
-	current.Status = nodeStatus()
+	current.Status = status
 	if _, err := nodes.UpdateStatus(ctx, current, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update node status: %w", err)
 	}
 	return nil
 }
 
-func nodeStatus() corev1.NodeStatus {
+func nodeStatus(ip string) corev1.NodeStatus {
 	capacity := corev1.ResourceList{
 		corev1.ResourceCPU:    resource.MustParse("2"),
 		corev1.ResourceMemory: resource.MustParse("4Gi"),
@@ -45,7 +45,7 @@ func nodeStatus() corev1.NodeStatus {
 		Capacity:    capacity,
 		Allocatable: capacity,
 		Addresses: []corev1.NodeAddress{
-			{Type: corev1.NodeInternalIP, Address: hostIP},
+			{Type: corev1.NodeInternalIP, Address: ip},
 			{Type: corev1.NodeHostName, Address: NodeName},
 		},
 		Conditions: []corev1.NodeCondition{{

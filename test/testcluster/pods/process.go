@@ -21,7 +21,7 @@ import (
 type starter chan<- startRequest
 
 type startRequest struct {
-	cmd *exec.Cmd
+	run func() error
 	err chan error
 }
 
@@ -32,7 +32,7 @@ func newStarter(ctx context.Context) starter {
 		for {
 			select {
 			case r := <-requests:
-				r.err <- r.cmd.Start()
+				r.err <- r.run()
 			case <-ctx.Done():
 				return
 			}
@@ -41,8 +41,9 @@ func newStarter(ctx context.Context) starter {
 	return requests
 }
 
-func (s starter) start(cmd *exec.Cmd) error {
-	r := startRequest{cmd: cmd, err: make(chan error, 1)}
+// do calls run on the thread.
+func (s starter) do(run func() error) error {
+	r := startRequest{run: run, err: make(chan error, 1)}
 	s <- r
 	return <-r.err
 }
@@ -53,19 +54,22 @@ func startContainer(start starter, cfg Config, pod *corev1.Pod, c corev1.Contain
 	if !ok {
 		return nil, fmt.Errorf("no program for image %q", c.Image)
 	}
-	log, err := os.OpenFile(filepath.Join(cfg.LogDir, pod.Namespace+"_"+pod.Name+"_"+c.Name+".log"),
+	log, err := os.OpenFile(filepath.Join(cfg.LogDir, logName(pod.Namespace, pod.Name, c.Name)),
 		os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = log.Close() }()
-	env := containerEnv(pod, c, ip)
+	env := containerEnv(pod, c, ip, cfg.NodeIP)
 	cmd := exec.Command(binary, containerArgs(c, env)...)
 	cmd.Dir = "/"
 	cmd.Env = env
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	if err := start.start(cmd); err != nil {
+	if cfg.Isolate {
+		cmd.Path, cmd.SysProcAttr.Chroot = program, rootOf(cfg, pod, c)
+	}
+	if err := start.do(cmd.Start); err != nil {
 		return nil, err
 	}
 	return cmd, nil
@@ -82,7 +86,7 @@ func binaryFor(images []Image, name string) (string, bool) {
 
 // containerEnv is what the pod asks for and what every program here may rely on. POD_IP says where to listen,
 // POD_IMAGE and POD_PORTS (comma-separated containerPorts) let one binary play many roles.
-func containerEnv(pod *corev1.Pod, c corev1.Container, ip string) []string {
+func containerEnv(pod *corev1.Pod, c corev1.Container, ip, nodeIP string) []string {
 	ports := make([]string, 0, len(c.Ports))
 	for _, p := range c.Ports {
 		ports = append(ports, strconv.Itoa(int(p.ContainerPort)))
@@ -96,14 +100,14 @@ func containerEnv(pod *corev1.Pod, c corev1.Container, ip string) []string {
 	for _, v := range c.Env {
 		value := v.Value
 		if v.ValueFrom != nil && v.ValueFrom.FieldRef != nil {
-			value = fieldValue(pod, v.ValueFrom.FieldRef.FieldPath, ip)
+			value = fieldValue(pod, v.ValueFrom.FieldRef.FieldPath, ip, nodeIP)
 		}
 		env = append(env, v.Name+"="+value)
 	}
 	return env
 }
 
-func fieldValue(pod *corev1.Pod, field, ip string) string {
+func fieldValue(pod *corev1.Pod, field, ip, nodeIP string) string {
 	switch field {
 	case "metadata.name":
 		return pod.Name
@@ -118,7 +122,7 @@ func fieldValue(pod *corev1.Pod, field, ip string) string {
 	case "status.podIP", "status.podIPs":
 		return ip
 	case "status.hostIP":
-		return hostIP
+		return nodeIP
 	default:
 		return ""
 	}

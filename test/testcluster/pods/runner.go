@@ -5,13 +5,18 @@
 // (ip route add local 10.244.0.0/16 dev lo). All pods share that namespace, so a program has to listen on the address
 // it finds in POD_IP, not on the wildcard.
 //
-// What it does not do: pull images, mount volumes, give a pod its own network, file system or user, honour limits, run
-// init containers, exec and gRPC probes, liveness and startup probes or post-start hooks, serve logs and exec (logs are
-// files in LogDir), or take environment from Secrets and ConfigMaps. A pod that needs an image nobody mapped, an init
+// With Config.Isolate, which needs that route to be absent, each pod has a network namespace and is not ready before it
+// has a socket. Each container has a root folder with its static executable and its Secret and ConfigMap volumes as they
+// were at the start. The API server can then read the logs, which are always files in LogDir.
+//
+// What it does not do: pull images, give a pod its own user, honour limits, run
+// init containers, exec and gRPC probes, liveness and startup probes or post-start hooks, serve exec,
+// or take environment from Secrets and ConfigMaps. A pod that needs an image nobody mapped, an init
 // container or such an environment stays Pending, with the reason in its PodScheduled condition.
 package pods
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -58,25 +63,34 @@ func ParseImage(s string) (Image, error) {
 	return Image{Pattern: pattern, Binary: binary}, nil
 }
 
-// Config says what to run where. All fields but Ready are needed.
+// Config says what to run where. Client, Images and LogDir are needed.
 type Config struct {
-	Client kubernetes.Interface
-	Images []Image
-	LogDir string
-	Ready  func() // called once the node is registered; nil: nobody is notified
+	Client  kubernetes.Interface
+	Images  []Image
+	LogDir  string
+	NodeIP  string // an address of this network namespace; empty: 10.244.255.254
+	Isolate bool
+	Ready   func() // called once the node is registered; nil: nobody is notified
 }
 
 // Run runs pods until ctx ends; then it kills their processes and leaves the objects to a later start.
 func Run(ctx context.Context, cfg Config) error {
-	probe, err := net.Listen("tcp", net.JoinHostPort(hostIP, "0"))
+	cfg.NodeIP = cmp.Or(cfg.NodeIP, hostIP)
+	listener, err := net.Listen("tcp", net.JoinHostPort(cfg.NodeIP, "0"))
 	if err != nil {
 		return fmt.Errorf("pods need local addresses (ip route add local 10.244.0.0/16 dev lo): %w", err)
 	}
-	_ = probe.Close()
+	status := nodeStatus(cfg.NodeIP)
+	if cfg.Isolate {
+		defer serveLogs(listener, cfg.LogDir)()
+		status.DaemonEndpoints.KubeletEndpoint.Port = int32(listener.Addr().(*net.TCPAddr).Port)
+	} else {
+		_ = listener.Close()
+	}
 	if err := os.MkdirAll(cfg.LogDir, 0o755); err != nil {
 		return err
 	}
-	if err := registerNode(ctx, cfg.Client); err != nil {
+	if err := registerNode(ctx, cfg.Client, status); err != nil {
 		return err
 	}
 	r := &runner{

@@ -9,8 +9,8 @@ import (
 func (w *worker) status() corev1.PodStatus {
 	status := corev1.PodStatus{
 		Phase:     w.phase(),
-		HostIP:    hostIP,
-		HostIPs:   []corev1.HostIP{{IP: hostIP}},
+		HostIP:    w.cfg.NodeIP,
+		HostIPs:   []corev1.HostIP{{IP: w.cfg.NodeIP}},
 		PodIP:     w.ip,
 		PodIPs:    []corev1.PodIP{{IP: w.ip}},
 		StartTime: &w.started,

@@ -99,12 +99,46 @@ func (w *worker) run(ctx context.Context) {
 	}
 	defer w.ips.release(w.ip)
 	w.started = metav1.Now()
+	if w.cfg.Isolate {
+		sandbox, leave := context.WithCancel(context.WithoutCancel(ctx)) // a starter must outlive its callers
+		defer leave()
+		var err error
+		if w.start, err = isolate(sandbox, w.ip, w.cfg.NodeIP); err != nil {
+			klog.FromContext(ctx).Error(err, "Pod has no network", "pod", klog.KObj(w.pod))
+			return
+		}
+		if !w.awaitVolumes(ctx) {
+			return
+		}
+	}
 	if w.pod.DeletionTimestamp == nil {
 		for i := range w.containers {
 			w.startContainer(ctx, i)
 		}
 	}
 	w.loop(ctx)
+}
+
+// awaitVolumes waits until the containers have their files or the pod is being deleted; false means as for wait.
+func (w *worker) awaitVolumes(ctx context.Context) bool {
+	for logged := ""; w.pod.DeletionTimestamp == nil; {
+		err := writeRoots(ctx, w.cfg, w.pod)
+		if err == nil {
+			break
+		}
+		if err.Error() != logged {
+			logged = err.Error()
+			klog.FromContext(ctx).Error(err, "Pod waits for its files", "pod", klog.KObj(w.pod))
+		}
+		if !w.wait(ctx) {
+			return false
+		}
+		select {
+		case w.pod = <-w.pods:
+		default:
+		}
+	}
+	return true
 }
 
 // loop follows processes and object until the pod has ended.
@@ -183,6 +217,9 @@ func (w *worker) startContainer(ctx context.Context, index int) {
 		w.send(ctx, event{index: index, ended: cmd})
 	})
 	w.wg.Go(func() {
+		if w.cfg.Isolate {
+			awaitSocket(probeCtx, cmd.Process.Pid)
+		}
 		probe(probeCtx, c.spec, w.ip, func(ready bool) { w.send(probeCtx, event{index: index, ready: &ready}) })
 	})
 }

@@ -1,0 +1,24 @@
+package pods
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+)
+
+func logName(namespace, pod, container string) string {
+	return namespace + "_" + pod + "_" + container + ".log"
+}
+
+// serveLogs answers the API server's requests for logs, always with the whole log. The API server does not verify the
+// certificate of a kubelet.
+func serveLogs(listener net.Listener, dir string) (stop func()) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", func(w http.ResponseWriter, r *http.Request) {
+		http.ServeFileFS(w, r, os.DirFS(dir), logName(r.PathValue("namespace"), r.PathValue("pod"), r.PathValue("container")))
+	})
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
+	server.StartTLS()
+	return server.Close
+}

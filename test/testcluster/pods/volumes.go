@@ -1,0 +1,109 @@
+package pods
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+)
+
+// program is where an isolated container finds its executable.
+const program = "/program"
+
+// rootOf is the root folder of an isolated container.
+func rootOf(cfg Config, pod *corev1.Pod, c corev1.Container) string {
+	return filepath.Join(cfg.LogDir, string(pod.UID), c.Name)
+}
+
+// writeRoots gives each container its program and the files of its volumes. It fails while an object of a volume is missing.
+func writeRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err error) {
+	volumes := map[string]map[string][]byte{}
+	for _, v := range pod.Spec.Volumes {
+		if volumes[v.Name], err = volumeFiles(ctx, cfg.Client, pod.Namespace, v); err != nil {
+			return fmt.Errorf("volume %s: %w", v.Name, err)
+		}
+	}
+	for _, c := range pod.Spec.Containers {
+		root := rootOf(cfg, pod, c)
+		if err := os.RemoveAll(root); err != nil {
+			return err
+		}
+		binary, _ := binaryFor(cfg.Images, c.Image)
+		if err := install(binary, root); err != nil {
+			return err
+		}
+		for _, mount := range c.VolumeMounts {
+			for name, content := range volumes[mount.Name] {
+				path := filepath.Join(root, filepath.Join("/", mount.MountPath, name))
+				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+					return err
+				}
+				if err := os.WriteFile(path, content, 0o644); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// volumeFiles gives the files of a Secret or ConfigMap volume by their paths. Other volumes are empty.
+func volumeFiles(ctx context.Context, client kubernetes.Interface, namespace string, v corev1.Volume) (map[string][]byte, error) {
+	data := map[string][]byte{}
+	var items []corev1.KeyToPath
+	switch {
+	case v.Secret != nil:
+		secret, err := client.CoreV1().Secrets(namespace).Get(ctx, v.Secret.SecretName, metav1.GetOptions{})
+		if err != nil {
+			return nil, err
+		}
+		data, items = secret.Data, v.Secret.Items
+	case v.ConfigMap != nil:
+		configMap, err := client.CoreV1().ConfigMaps(namespace).Get(ctx, v.ConfigMap.Name, metav1.GetOptions{})
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(data, configMap.BinaryData)
+		for key, value := range configMap.Data {
+			data[key] = []byte(value)
+		}
+		items = v.ConfigMap.Items
+	}
+	if len(items) == 0 {
+		return data, nil
+	}
+	files := map[string][]byte{}
+	for _, item := range items {
+		content, ok := data[item.Key]
+		if !ok {
+			return nil, fmt.Errorf("no key %q", item.Key)
+		}
+		files[item.Path] = content
+	}
+	return files, nil
+}
+
+// install links an executable into a root folder, or copies it from another file system.
+func install(binary, root string) error {
+	if err := os.MkdirAll(root, 0o755); err != nil {
+		return err
+	}
+	binary, err := filepath.EvalSymlinks(binary)
+	if err != nil || os.Link(binary, root+program) == nil {
+		return err
+	}
+	content, err := os.ReadFile(binary)
+	if err != nil {
+		return err
+	}
+	// A child that is forked meanwhile would hold the file open for writing, and its exec would fail.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(root+program, content, 0o755)
+}
