@@ -34,16 +34,21 @@ func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 			continue
 		}
 		c.Apply(t, CRD(kind))
-		Eventually(t, readyTimeout, func() error {
-			_, lists, _ := c.Client.Discovery().ServerGroupsAndResources()
-			for _, list := range lists {
-				for _, r := range list.APIResources {
-					if list.GroupVersion == kind.APIVersion() && r.Name == kind.Resource {
-						return nil
-					}
+		c.awaitResource(t, kind.APIVersion(), kind.Resource)
+	}
+}
+
+func (c *Cluster) awaitResource(t testing.TB, apiVersion, resource string) {
+	t.Helper()
+	Eventually(t, readyTimeout, func() error {
+		_, lists, _ := c.Client.Discovery().ServerGroupsAndResources()
+		for _, list := range lists {
+			for _, r := range list.APIResources {
+				if list.GroupVersion == apiVersion && r.Name == resource {
+					return nil
 				}
 			}
-			return fmt.Errorf("discovery does not list %s", kind.Resource)
-		})
-	}
+		}
+		return fmt.Errorf("discovery does not list %s", resource)
+	})
 }

@@ -1,0 +1,74 @@
+package harness
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/dynamic"
+)
+
+const gatewayGroup = "gateway.networking.k8s.io"
+
+// Channel is a release channel of Gateway API.
+type Channel string
+
+// The CRDs of the standard channel silently drop experimental fields, such as retry.
+const (
+	Standard     Channel = "standard"
+	Experimental Channel = "experimental"
+)
+
+// GatewayCRDs gives the official CRDs of resources such as "httproutes", or of all if none is named. They come from the
+// Go module that the product is built with.
+func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
+	t.Helper()
+	module, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Module.Dir}}", "-find", "sigs.k8s.io/gateway-api/apis/v1").Output()
+	if err != nil {
+		t.Fatalf("find the module sigs.k8s.io/gateway-api: %v", err)
+	}
+	if len(resources) == 0 {
+		resources = []string{"*"}
+	}
+	var crds []string
+	for _, resource := range resources {
+		pattern := filepath.Join(strings.TrimSpace(string(module)), "config", "crd", string(channel), gatewayGroup+"_"+resource+".yaml")
+		files, _ := filepath.Glob(pattern)
+		if len(files) == 0 {
+			t.Fatalf("no file %s", pattern)
+		}
+		// That admission policy would forbid a change of the channel.
+		for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_vap_safeupgrades.yaml") }) {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			crds = append(crds, string(text))
+		}
+	}
+	return strings.Join(crds, "\n---\n")
+}
+
+// InstallGatewayAPI creates or replaces GatewayCRDs, and waits until discovery lists them.
+func (c *Cluster) InstallGatewayAPI(t testing.TB, channel Channel, resources ...string) {
+	t.Helper()
+	var installed []string
+	c.each(t, GatewayCRDs(t, channel, resources...), func(ctx context.Context, client dynamic.ResourceInterface, crd *unstructured.Unstructured) error {
+		installed = append(installed, strings.TrimSuffix(crd.GetName(), "."+gatewayGroup))
+		_, err := client.Create(ctx, crd, metav1.CreateOptions{})
+		if apierrors.IsAlreadyExists(err) {
+			_, err = client.Apply(ctx, crd.GetName(), crd, metav1.ApplyOptions{FieldManager: "harness", Force: true})
+		}
+		return err
+	})
+	for _, resource := range installed {
+		c.awaitResource(t, gatewayGroup+"/v1", resource)
+	}
+}
