@@ -109,9 +109,15 @@ func (g *Gateway) Start(binary string) {
 // nor an object may cause.
 func Run(tb testing.TB, cmd *exec.Cmd, dir string) *Log {
 	tb.Helper()
+	return RunWith(tb, (*exec.Cmd).Start, cmd, dir)
+}
+
+// RunWith is Run with another way to start the process, such as inside a network namespace.
+func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) *Log {
+	tb.Helper()
 	log := &Log{}
 	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
+	if err := start(cmd); err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {

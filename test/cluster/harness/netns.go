@@ -16,10 +16,10 @@ import (
 // inside marks the re-executed test binary.
 const inside = "HEADGATE_TEST_NETNS"
 
-// Main is for TestMain. It builds bin/testcluster while there is still a network to fetch modules from, then runs the
+// Main is for TestMain. It builds bin/testcluster and the other programs while there is still a network to fetch modules from, then runs the
 // tests in a network namespace of their own with loopback up and 10.244.0.0/16 local. It needs root and iproute2;
 // without root the package is skipped, which CI=true turns into a failure. It does not return.
-func Main(m *testing.M) {
+func Main(m *testing.M, programs ...string) {
 	if image := os.Getenv("POD_IMAGE"); strings.HasPrefix(image, EchoImage+":") {
 		os.Exit(report(echo()))
 	}
@@ -33,8 +33,10 @@ func Main(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	if _, err := Build(context.Background(), "testcluster"); err != nil {
-		os.Exit(report(err))
+	for _, name := range append(programs, "testcluster") {
+		if _, err := Build(context.Background(), name); err != nil {
+			os.Exit(report(err))
+		}
 	}
 	os.Exit(reexecute())
 }

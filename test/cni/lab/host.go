@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -154,26 +153,7 @@ func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https
 
 // relayAPI makes the API server answer at an address of a host.
 func (l *Lab) relayAPI(h *Host, address string) {
-	listener, api, ctx := h.listen(address), l.loopbackAPI(), l.t.Context()
-	pipe := func(to, from net.Conn) {
-		_, _ = io.Copy(to, from)
-		_ = to.Close()
-	}
-	go func() {
-		for {
-			in, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			out, err := new(net.Dialer).DialContext(context.WithoutCancel(ctx), "tcp", api)
-			if err != nil {
-				_ = in.Close()
-				continue
-			}
-			go pipe(in, out)
-			go pipe(out, in)
-		}
-	}()
+	l.API.Relay(l.t, h.listen(address))
 }
 
 // MonitorRoutes starts a process whose log lists every change of the host's IPv4 routes from now on.

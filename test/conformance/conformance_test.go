@@ -1,0 +1,103 @@
+// Package conformance runs the official conformance suite of Gateway API against headgate as users run it.
+package conformance
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/cluster/harness"
+)
+
+// results is the folder for the logs and the report.
+const results = "../../build/conformance"
+
+// quick has tests of each profile.
+const quick = "HTTPRouteMatching|HTTPRouteHTTPSListener|HTTPRouteRequestMirror|BackendTLSPolicy|GRPCExactMethodMatching|" +
+	"TLSRouteSimpleSameNamespace|TCPRouteWeightedRouting|UDPRoute"
+
+var (
+	tests      = flag.String("tests", "quick", `"all", "quick", or a regular expression for whole names of the suite's tests`)
+	suiteFlags = flag.String("suite-flags", "", "further flags of the suite, separated by spaces")
+	update     = flag.Bool("update", false, "with -tests all: replace the report in docs/conformance")
+)
+
+func TestMain(m *testing.M) { harness.Main(m, "testconformance") }
+
+func TestGatewayAPI(t *testing.T) {
+	l := newLab(t)
+	l.api.Apply(t, `
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: headgate}
+spec: {controllerName: headgate.io/ingress}`)
+	t.Run("suite", func(t *testing.T) {
+		switch *tests {
+		case "all":
+			l.runAll(t)
+		case "quick":
+			l.runSuite(t, "-test.run", "/^("+quick+")$")
+		default:
+			l.runSuite(t, "-test.run", "/^("+*tests+")$")
+		}
+	})
+}
+
+// runSuite names no feature, so the suite takes them from the status of the GatewayClass.
+func (l *lab) runSuite(t *testing.T, arguments ...string) {
+	ctx := t.Context()
+	if deadline, ok := t.Deadline(); ok { // leave time to show the log and to stop all processes
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Minute))
+		defer cancel()
+	}
+	cmd := exec.CommandContext(ctx, filepath.Join(l.programs, "suite"), "-test.v", "-test.parallel=8", "-gateway-class=headgate",
+		"-conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC,GATEWAY-TLS,GATEWAY-TCP,GATEWAY-UDP",
+		"-usable-address="+usable, "-unusable-address="+unusable, "-cleanup-base-resources=false")
+	cmd.Args = append(append(cmd.Args, arguments...), strings.Fields(*suiteFlags)...)
+	cmd.Env = []string{"KUBECONFIG=" + l.api.KubeconfigPath}
+	file, err := os.Create(filepath.Join(results, "suite.log"))
+	must(t, err)
+	defer func() { _ = file.Close() }()
+	cmd.Stdout, cmd.Stderr = file, file
+	failure := l.client.Do(cmd.Run)
+
+	log, err := os.ReadFile(file.Name())
+	must(t, err)
+	passed := strings.Count(string(log), "\n    --- PASS: ")
+	t.Logf("%d tests passed; the logs are in build/conformance", passed)
+	if failure != nil || passed == 0 {
+		t.Fatalf("the suite failed or ran no test: %v\n%s", failure, failures(string(log)))
+	}
+}
+
+var (
+	heading = regexp.MustCompile(`^=== \w+ +(\S+)`)
+	verdict = regexp.MustCompile(`^ *--- (\w+): (\S+)`)
+)
+
+// failures gives the last lines of each test that failed. If there is no verdict, it gives the end of the log.
+func failures(log string) string {
+	var text strings.Builder
+	lines, current := map[string][]string{}, ""
+	for line := range strings.Lines(log) {
+		if m := heading.FindStringSubmatch(line); m != nil {
+			current = m[1]
+		} else if m := verdict.FindStringSubmatch(line); m == nil {
+			lines[current] = append(lines[current], fmt.Sprintf("%.500s\n", strings.TrimRight(line, "\n")))
+		} else if own := lines[m[2]]; m[1] == "FAIL" {
+			text.WriteString(line + strings.Join(own[max(0, len(own)-15):], ""))
+		}
+	}
+	if text.Len() == 0 {
+		return log[max(0, len(log)-16_000):]
+	}
+	return text.String()
+}

@@ -1,0 +1,135 @@
+package conformance
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	kernel "github.com/vishvananda/netns"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+const (
+	nodeIP = "192.0.2.2"
+	pool   = "192.0.2.20-192.0.2.199"
+	// usable is in a pool that only serves those who ask for it; unusable is in none.
+	usable, unusable = "192.0.2.200", "198.51.100.1"
+)
+
+// lab is one Ethernet with a node, a client and edge hosts. The node is the network namespace of the test. Its pods are
+// behind it, and headgate has to add the route to them.
+type lab struct {
+	api      *harness.Cluster
+	lan      *netns.LAN
+	client   *netns.Namespace
+	programs string // the folder of the suite and of its pods
+	headgate string
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newLab(t *testing.T) *lab {
+	product.LookAt(t, "test/testconformance", "test/testcluster")
+	programs, err := harness.Build(t.Context(), "testconformance")
+	must(t, err)
+	l := &lab{lan: netns.NewLAN(t), programs: programs, headgate: filepath.Join(product.PublicDir(t), "headgate")}
+	must(t, product.Build(l.headgate))
+	must(t, os.RemoveAll(results))
+	must(t, os.MkdirAll(results, 0o755))
+
+	l.joinNode(t)
+	l.api = harness.Start(t, harness.WithIsolatedPods(nodeIP),
+		harness.WithImage("*/gateway-api/echo-basic:*", filepath.Join(programs, "echo-basic")),
+		harness.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
+	l.api.InstallGatewayAPI(t, harness.Experimental)
+	l.client = l.newHost(t, "192.0.2.3")
+	l.startEdge(t, "192.0.2.11")
+	return l
+}
+
+func (l *lab) joinNode(t *testing.T) {
+	own, err := kernel.Get()
+	must(t, err)
+	defer func() { _ = own.Close() }()
+	spare := netns.New(t)
+	l.lan.Join(t, spare, "eth0")
+	must(t, spare.Netlink().LinkSetNsFd(spare.Link(t, "eth0"), int(own)))
+	const script = `ip route del local 10.244.0.0/16 dev lo
+ip link set eth0 up
+ip address add ` + nodeIP + `/24 dev eth0
+echo 1 >/proc/sys/net/ipv4/ip_forward`
+	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+		t.Fatalf("configure the node: %v\n%s", err, out)
+	}
+}
+
+// newHost makes a host on whose loopback the API server answers, so that its kubeconfigs are valid there.
+func (l *lab) newHost(t *testing.T, ip string) *netns.Namespace {
+	host := netns.New(t)
+	l.lan.Join(t, host, "eth0", netip.MustParsePrefix(ip+"/24"))
+	must(t, host.Do(func() error {
+		listener, err := net.Listen("tcp", strings.TrimPrefix(l.api.URL, "https://"))
+		if err == nil {
+			l.api.Relay(t, listener)
+		}
+		return err
+	}))
+	return host
+}
+
+// startEdge runs the VIP process and the daemon, which starts nginx and the stream process.
+func (l *lab) startEdge(t *testing.T, ip string) {
+	host, dir := l.newHost(t, ip), product.PublicDir(t)
+	host.Sysctl(t, "net/ipv4/ip_forward", "0")       // a new namespace inherits it
+	host.Sysctl(t, "net/ipv4/ip_nonlocal_bind", "1") // as the package sets it
+	host.Sysctl(t, "net/ipv6/ip_nonlocal_bind", "1")
+	config := filepath.Join(dir, "headgate.yaml")
+	must(t, os.WriteFile(config, fmt.Appendf(nil, `
+kubeconfig: %[1]s/kubeconfig
+stateDir: %[1]s/state
+runtimeDir: %[1]s/run
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2}
+loadBalancer:
+  pools:
+  - {name: lan, addresses: [%[2]s]}
+  - {name: static, addresses: [%[3]s], autoAssign: false}
+`, dir, pool, usable), 0o600))
+	command := func(arguments ...string) *exec.Cmd {
+		cmd := exec.Command(l.headgate, append(arguments, "--config", config)...)
+		cmd.Env = product.Environment()
+		return cmd
+	}
+	l.api.Apply(t, output(t, host, command("rbac")))
+	must(t, os.Rename(l.api.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), filepath.Join(dir, "kubeconfig")))
+
+	vip := product.RunWith(t, host.Start, command("vip", "run"), dir)
+	daemon := product.RunWith(t, host.Start, command("run"), dir)
+	t.Cleanup(func() {
+		for name, log := range map[string]string{"vip": vip.String(), "daemon": daemon.String(), "nginx": product.ErrorLogs(dir)} {
+			must(t, os.WriteFile(filepath.Join(results, ip+"-"+name+".log"), []byte(log), 0o644))
+		}
+	})
+}
+
+func output(t *testing.T, host *netns.Namespace, cmd *exec.Cmd) string {
+	t.Helper()
+	var stdout, stderr strings.Builder
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := host.Do(cmd.Run); err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, &stdout, &stderr)
+	}
+	return stdout.String()
+}

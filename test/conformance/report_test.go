@@ -1,0 +1,64 @@
+package conformance
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"sigs.k8s.io/yaml"
+)
+
+const published = "../../docs/conformance"
+
+// runAll runs the whole suite, and compares its report with the published one.
+func (l *lab) runAll(t *testing.T) {
+	version := "unknown"
+	if out, err := exec.Command("git", "describe", "--tags", "--always", "--dirty").Output(); err == nil {
+		version = strings.TrimSpace(string(out))
+	}
+	name := "experimental-" + version + "-default-report.yaml"
+	report := filepath.Join(results, name)
+	// The suite writes no report without a URL and a contact. -suite-flags overrides them.
+	l.runSuite(t, "-report-output="+report, "-organization=headgate", "-project=headgate", "-version="+version, "-url=none", "-contact=none")
+
+	old, err := filepath.Glob(filepath.Join(published, "*-report.yaml"))
+	must(t, err)
+	if *update {
+		for _, file := range old {
+			must(t, os.Remove(file))
+		}
+		must(t, os.WriteFile(filepath.Join(published, name), read(t, report), 0o644))
+		return
+	}
+	const fix = "run make test-conformance UPDATE=1, then make generate"
+	if len(old) != 1 {
+		t.Fatalf("docs/conformance has %d reports, want 1: %s", len(old), fix)
+	}
+	if diff := cmp.Diff(outcome(t, old[0]), outcome(t, report)); diff != "" {
+		t.Errorf("the report in docs/conformance is outdated: %s\n%s", fix, diff)
+	}
+}
+
+// outcome is what two reports of the same behaviour have in common.
+func outcome(t *testing.T, path string) map[string]any {
+	var report struct {
+		GatewayAPIVersion string
+		Profiles          []map[string]any // in no particular order
+	}
+	must(t, yaml.Unmarshal(read(t, path), &report))
+	all := map[string]any{"version": report.GatewayAPIVersion}
+	for _, profile := range report.Profiles {
+		all[profile["name"].(string)] = profile
+	}
+	return all
+}
+
+func read(t *testing.T, path string) []byte {
+	t.Helper()
+	content, err := os.ReadFile(path)
+	must(t, err)
+	return content
+}
