@@ -25,7 +25,7 @@ GOTEST := go test -vet=off -race -shuffle=on
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
-.PHONY: help run build package test test-boot test-chaos-long check lint unit arch lua-lint lua-test shell-lint generate \
+.PHONY: help run build package test test-boot test-conformance test-chaos-long check lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach bench-l4
 
@@ -47,7 +47,14 @@ test: ## run every test; installs and builds what is missing (root, Debian)
 	@scripts/install-deps.sh test
 	@$(MAKE) build testcluster testflannel testcollector
 	@$(MAKE) lint lua-test generate-check tidy-check vulncheck
-	$(GOTEST) -timeout 40m ./...
+	$(GOTEST) -timeout 40m $$(go list ./... | grep -vx headgate/test/conformance)
+	@$(MAKE) test-conformance TESTS=$(if $(filter true,$(CI)),all,quick)
+
+# The suite has time-outs that may not be raised, so nothing runs beside it.
+test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
+	@scripts/install-deps.sh test
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
+	$(if $(UPDATE),$(PLAIN) go generate ./test/conformance/...)
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root)
 	@scripts/install-deps.sh test
@@ -64,6 +71,7 @@ lint: lua-lint shell-lint web-lint ## run golangci-lint, luacheck, shellcheck, t
 	$(PLAIN) $(TOOL) golangci-lint run --allow-parallel-runners ./...
 	cd test/testflannel && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
 	cd test/testcollector && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
+	cd test/testconformance && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
 
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi
@@ -107,6 +115,7 @@ tidy-check: ## fail when a go.mod or go.sum is not tidy
 	cd tools && go mod tidy -diff
 	cd test/testflannel && go mod tidy -diff
 	cd test/testcollector && go mod tidy -diff
+	cd test/testconformance && go mod tidy -diff
 
 vulncheck: ## look for known vulnerabilities that our code calls
 	cd tools && go test ./...

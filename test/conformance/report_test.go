@@ -33,7 +33,7 @@ func (l *lab) runAll(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(published, name), read(t, report), 0o644))
 		return
 	}
-	const fix = "run make test-conformance UPDATE=1, then make generate"
+	const fix = "run make test-conformance UPDATE=1"
 	if len(old) != 1 {
 		t.Fatalf("docs/conformance has %d reports, want 1: %s", len(old), fix)
 	}
