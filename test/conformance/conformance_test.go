@@ -33,6 +33,7 @@ func TestMain(m *testing.M) { harness.Main(m, "testconformance") }
 
 func TestGatewayAPI(t *testing.T) {
 	l := newLab(t)
+	t.Run("first Gateway", l.firstGateway)
 	l.api.Apply(t, `
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -50,7 +51,8 @@ spec: {controllerName: headgate.io/ingress}`)
 	})
 }
 
-// runSuite names no feature, so the suite takes them from the status of the GatewayClass.
+// runSuite names no feature, so the suite takes them from the status of the GatewayClass. Only subtests run in parallel:
+// the tests share namespaces, so one sees the ReferenceGrants of another and waits for its broken Gateways.
 func (l *lab) runSuite(t *testing.T, arguments ...string) {
 	ctx := t.Context()
 	if deadline, ok := t.Deadline(); ok { // leave time to show the log and to stop all processes
@@ -58,7 +60,7 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Minute))
 		defer cancel()
 	}
-	cmd := exec.CommandContext(ctx, filepath.Join(l.programs, "suite"), "-test.v", "-test.parallel=8", "-gateway-class=headgate",
+	cmd := exec.CommandContext(ctx, filepath.Join(l.programs, "suite"), "-test.v", "-test.parallel=8", "-disable-parallel-tests", "-gateway-class=headgate",
 		"-conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC,GATEWAY-TLS,GATEWAY-TCP,GATEWAY-UDP",
 		"-usable-address="+usable, "-unusable-address="+unusable, "-cleanup-base-resources=false")
 	cmd.Args = append(append(cmd.Args, arguments...), strings.Fields(*suiteFlags)...)

@@ -1,0 +1,63 @@
+package conformance
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/client-go/util/cert"
+
+	"headgate/test/cluster/harness"
+)
+
+// shop is what the how-to expects to exist.
+const shop = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: shop}
+---
+apiVersion: v1
+kind: Secret
+metadata: {namespace: shop, name: shop-tls}
+type: kubernetes.io/tls
+stringData: {tls.crt: %q, tls.key: %q}
+---
+apiVersion: v1
+kind: Service
+metadata: {namespace: shop, name: web}
+spec: {selector: {app: web}, ports: [{port: 80, targetPort: 3000}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {namespace: shop, name: web, labels: {app: web}}
+spec: {containers: [{name: web, image: "headgate.test/gateway-api/echo-basic:1"}]}`
+
+// firstGateway applies the manifests of the how-to and runs its curl command.
+func (l *lab) firstGateway(t *testing.T) {
+	chain, key, err := cert.GenerateSelfSignedCertKey("shop.example.com", nil, nil)
+	must(t, err)
+	authority := filepath.Join(t.TempDir(), "ca.crt")
+	must(t, os.WriteFile(authority, chain, 0o600))
+	l.api.Apply(t, fmt.Sprintf(shop, chain, key))
+
+	page := string(read(t, "../../docs/howto/first-gateway.md"))
+	for _, block := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllStringSubmatch(page, -1) {
+		l.api.Apply(t, block[1])
+	}
+	arguments := strings.Fields(regexp.MustCompile(`(?m)^curl (.*)$`).FindStringSubmatch(page)[1])
+	arguments = append(arguments, "--no-progress-meter", "--noproxy", "*", "--max-time", "10", "--cacert", authority, "--write-out", "%{url_effective}")
+	harness.Eventually(t, 2*time.Minute, func() error {
+		return l.client.Do(func() error {
+			out, _ := exec.Command("curl", arguments...).CombinedOutput()
+			if answer := string(out); !strings.Contains(answer, `"pod": "web"`) || !strings.HasSuffix(answer, "https://shop.example.com/cart") {
+				return fmt.Errorf("curl printed: %s", answer)
+			}
+			return nil
+		})
+	})
+}
