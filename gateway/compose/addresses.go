@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -24,10 +25,12 @@ func (b *Builder) allocate() {
 	s := b.inputs.last
 	in := ipam.Input{Config: b.options.Addresses, Previous: b.memory.leases, Namespaces: s.Namespaces, VIPs: b.options.VIPs, Reserved: b.reserved()}
 	pools, poolProblems := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
-	in.Pools = pools
+	in.Pools, b.gateways.sites = pools, map[claim.Key]*site{}
 	for _, e := range slices.SortedFunc(maps.Keys(b.inputs.withStreams), compareAge) {
 		switch {
 		case e.parsed.Addresses == nil:
+		case e.ours && e.parsed.Gateway != nil:
+			b.locate(e, &in)
 		case e.ours:
 			in.Claims = append(in.Claims, e.parsed.Claim)
 		default:
@@ -42,7 +45,7 @@ func (b *Builder) allocate() {
 		leases, problems = ipam.Allocate(in)
 	}
 	b.memory.leases, b.streams.pools = leases, pools
-	b.notes.set("addresses", "", append(problems, poolProblems...))
+	b.notes.set("addresses", "", append(b.takeLeases(leases, problems), poolProblems...))
 
 	byAddress := map[netip.Addr]model.ServiceAddress{}
 	for _, l := range leases {
@@ -59,6 +62,8 @@ func (b *Builder) allocate() {
 	}
 }
 
+const edgeHost = "an edge host"
+
 // reserved names the owners of addresses that a pool may cover by mistake.
 func (b *Builder) reserved() map[netip.Addr]string {
 	o, owners := &b.options, map[netip.Addr]string{}
@@ -67,7 +72,7 @@ func (b *Builder) reserved() map[netip.Addr]string {
 			owners[a] = owner
 		}
 	}
-	reserve("an edge host", o.OwnAddresses...)
+	reserve(edgeHost, o.OwnAddresses...)
 	// The host also has the addresses of leases, until a moment after they have ended.
 	leased := slices.Clone(b.memory.leasedHere)
 	for _, l := range b.memory.leases {
@@ -80,7 +85,7 @@ func (b *Builder) reserved() map[netip.Addr]string {
 			delete(owners, a)
 		}
 	}
-	reserve("an edge host", slices.Concat(o.EdgeAddresses, o.PublicAddresses)...)
+	reserve(edgeHost, slices.Concat(o.EdgeAddresses, o.PublicAddresses)...)
 	reserve("the API server", o.APIServers...)
 	for _, n := range b.inputs.last.Nodes {
 		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)

@@ -78,6 +78,8 @@ type Result struct {
 	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
+	// RefusedPorts are those of RefusePorts that a listener still needs.
+	RefusedPorts []netip.AddrPort
 	// ClosedStreams are not in the model until they have peers.
 	ClosedStreams []*model.Stream
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
@@ -130,6 +132,8 @@ type memory struct {
 	// leasedHere are the addresses of this host that come from leases, present or past. Neither list is changed in place.
 	leases     []ipam.Lease
 	leasedHere []netip.Addr
+	// refusedPorts is what RefusePorts said; it is not changed in place.
+	refusedPorts map[netip.AddrPort]string
 }
 
 func newMemory() memory {
@@ -148,7 +152,7 @@ func (m memory) clone() memory {
 	return memory{
 		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
 		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
-		leases: m.leases, leasedHere: m.leasedHere,
+		leases: m.leases, leasedHere: m.leasedHere, refusedPorts: m.refusedPorts,
 	}
 }
 
@@ -187,6 +191,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.buildHosts()
 	b.limitServers()
 	b.limitProfiles()
+	b.placeListeners()
 	b.buildStreams()
 	b.buildUpstreams()
 	b.sharePeers()

@@ -18,6 +18,8 @@ type outputs struct {
 	notes   notes
 	streams streamOutputs
 
+	gateways gatewayOutputs
+
 	hosts            map[model.HostName]*hostOutput
 	hostList         []*model.Host
 	changedHosts     map[model.HostName]*model.Host // nil: gone
@@ -106,7 +108,8 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	return &Result{
 		Model: &model.Model{
 			Settings:     b.settings,
-			Listeners:    b.options.Listeners,
+			Listeners:    b.modelListeners(),
+			Gateways:     b.gateways.model,
 			Hosts:        b.hostList,
 			Upstreams:    b.upstreamList,
 			Certificates: b.certificates,
@@ -123,6 +126,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Served:         b.inputs.served.sorted(),
 		Leases:         b.memory.leases,
 		Pools:          b.streams.pools,
+		RefusedPorts:   b.gateways.refused,
 		ClosedStreams:  closed,
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
 		Backends:       b.backendList,

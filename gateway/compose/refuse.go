@@ -33,6 +33,7 @@ func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 func (b *Builder) renewDenyList() {
 	o := b.options
 	o.VIPs = slices.Concat(o.VIPs, ipam.Addresses(b.streams.addresses))
+	o.GatewayPorts = slices.Concat(o.GatewayPorts, b.gateways.portNumbers)
 	b.refuse = o.refuse()
 	for id, out := range b.upstreams {
 		if out.ref.policy == byURL {

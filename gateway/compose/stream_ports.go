@@ -86,6 +86,10 @@ func (s *streamBuild) portIsFree(e *entry, c *claim.Stream, stream *model.Stream
 		s.report(e, c, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two", what, owner.Kind, owner.Namespace, owner.Name)
 		return false
 	}
+	if owner := s.gateways.slots.listenerAt(stream, pooled); owner != "" && (c.On == claim.OnAllocated || c.On == claim.OnListeners) {
+		s.report(e, c, problem.PortConflict, "port %d/%s belongs to %s; write another port", c.Port, c.Transport, owner)
+		return false
+	}
 	if c.On == claim.OnHTTPS || pooled && stream.InKernel() { // the kernel takes the packets before any listener sees them
 		return true
 	}

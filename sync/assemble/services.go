@@ -19,8 +19,9 @@ func withServices(c config.Config, o compose.Options) compose.Options {
 	tcp, hasTCP := config.ParseKey(c.Compat.IngressNginx.TCPServices)
 	udp, hasUDP := config.ParseKey(c.Compat.IngressNginx.UDPServices)
 	if hasTCP || hasUDP {
-		o.Sources, o.HostPorts = append(o.Sources, services.PortMaps{TCP: tcp, UDP: udp}), hostPorts(c)
+		o.Sources = append(o.Sources, services.PortMaps{TCP: tcp, UDP: udp})
 	}
+	o.HostPorts = hostPorts(c)
 	return o
 }
 

@@ -1,0 +1,137 @@
+package compose
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// site is where the listeners of a Gateway are opened.
+type site struct {
+	claim.Placement              // without Faults
+	served          []netip.Addr // unless everywhere
+	everywhere      bool         // on the addresses of the configured listeners
+	pooled          bool
+}
+
+// locate decides whether a Gateway is served on the hosts' addresses, and otherwise adds it to those who ask the pools.
+func (b *Builder) locate(e *entry, in *ipam.Input) {
+	s, asked := &site{}, *e.parsed.Addresses
+	b.gateways.sites[e.parsed.Key()] = s
+	recorded := asked.Status.Addresses
+	leased := leasedTo(e.parsed.Key(), in.Previous)
+	ofHosts := func(a netip.Addr) bool {
+		return !slices.Contains(leased, a) && (b.configured(a) || in.Reserved[a] == edgeHost)
+	}
+	// The status of a Gateway of our class is ours to replace, whoever wrote it. It may hold addresses that are no leases.
+	asked.Status = snapshot.AddressStatus{Ours: asked.Status.Ours, Addresses: slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool {
+		inPool := slices.ContainsFunc(in.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
+		return b.bindable(a) || !slices.Contains(leased, a) && (!inPool || b.configured(a) || slices.Contains(b.options.EdgeAddresses, a))
+	})}
+	hasLease := len(leased)+len(asked.Status.Addresses) > 0
+	switch {
+	case asked.Unreadable || asked.Pool != "":
+	case len(asked.Wanted) > 0 && !slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !b.configured(a) }):
+		s.Addresses, s.served = asked.Wanted, slices.Compact(slices.SortedFunc(slices.Values(asked.Wanted), netip.Addr.Compare))
+		s.everywhere = slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !b.bindable(a) })
+		return
+	case len(asked.Wanted) == 0 && !hasLease && (slices.ContainsFunc(recorded, ofHosts) || !in.Offers(e.parsed.Claim)):
+		s.OnHosts, s.everywhere = true, true // a new pool does not move a Gateway that DNS may point to
+		return
+	}
+	s.pooled, s.AddressError = true, completeWish(&asked, e.parsed.Meta.Namespace)
+	if at := slices.IndexFunc(asked.Wanted, b.configured); at >= 0 && !asked.Unreadable {
+		asked.Unreadable = true
+		s.AddressError = fmt.Sprintf("%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", asked.Wanted[at])
+	}
+	c := *e.parsed.Claim
+	c.Addresses = &asked
+	in.Claims = append(in.Claims, &c)
+}
+
+func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
+	if at := slices.IndexFunc(leases, func(l ipam.Lease) bool { return l.Owner == owner }); at >= 0 {
+		return ipam.Addresses(leases[at].Served)
+	}
+	return nil
+}
+
+// bindable reports whether the configuration names an address at which connections arrive.
+func (b *Builder) bindable(a netip.Addr) bool {
+	return slices.Contains(b.options.VIPs, a) ||
+		!a.IsUnspecified() && slices.ContainsFunc(b.options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
+}
+
+// configured also counts published addresses, which may be those of a router in front.
+func (b *Builder) configured(a netip.Addr) bool {
+	return b.bindable(a) || slices.Contains(b.options.PublicAddresses, a)
+}
+
+// completeWish sets the families, and says what is wrong with the wish. Gateways of one namespace that name the same addresses
+// share them.
+func completeWish(asked *claim.Addresses, namespace string) string {
+	if len(asked.Wanted) == 0 {
+		asked.Families, asked.AnyFamily = []snapshot.Family{snapshot.IPv4, snapshot.IPv6}, true
+		return ""
+	}
+	if asked.SharingKey == "" {
+		asked.SharingKey = "\x00" + namespace
+	}
+	asked.Families = nil
+	for _, a := range asked.Wanted {
+		family := snapshot.FamilyOf(a)
+		if slices.Contains(asked.Families, family) {
+			asked.Unreadable = true
+			return fmt.Sprintf("%v cannot all be used; write one %s address of a pool, or only VIPs of the edge hosts", asked.Wanted, family)
+		}
+		asked.Families = append(asked.Families, family)
+	}
+	return ""
+}
+
+// takeLeases completes the sites from an allocation, and returns its problems together with theirs.
+func (b *Builder) takeLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
+	for key, s := range b.gateways.sites {
+		if v := b.inputs.entries[key].parsed; s.AddressError != "" {
+			problems = append(problems, v.Problem(v.Addresses.Field, problem.AllocationFailed, s.AddressError))
+		}
+	}
+	for _, l := range leases {
+		if s := b.gateways.sites[l.Owner]; s != nil {
+			s.Addresses, s.served = ipam.Addresses(l.Assigned), ipam.Addresses(l.Served)
+			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.served, a) })
+		}
+	}
+	for _, p := range problems {
+		s := b.gateways.sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
+		if s != nil && (p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus) {
+			s.AddressError = p.Message
+		}
+	}
+	return problems
+}
+
+// addressesAt lists where one port of a site is opened.
+func (b *Builder) addressesAt(s *site, port uint16) []netip.AddrPort {
+	var all []netip.AddrPort
+	if !s.everywhere {
+		for _, a := range s.served {
+			all = append(all, netip.AddrPortFrom(a, port))
+		}
+		return all
+	}
+	known := slices.ContainsFunc(b.options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
+	for _, l := range b.options.Listeners { // sorted: an unspecified address is the first of its family
+		a := netip.AddrPortFrom(l.Address.Addr(), port)
+		if (!known || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
+			all = append(all, a)
+		}
+	}
+	return all
+}
