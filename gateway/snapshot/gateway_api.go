@@ -75,6 +75,19 @@ type BackendTLSPolicy struct {
 	Spec gatewayv1.BackendTLSPolicySpec
 }
 
+// Observed is the status of an object of Gateway API as the cluster has it. It is not part of a Snapshot.
+type Observed struct {
+	Meta
+	Version string // of the API
+	Status  []byte // JSON
+}
+
+// ForGateways reports whether the kind is read once a GatewayClass is ours.
+func (k Kind) ForGateways() bool { return k.Group == GatewayGroup || k.Feature == NamespaceLabels }
+
+// HasGatewayStatus reports whether the kind belongs to Gateway API and has a status.
+func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name != "ReferenceGrant" }
+
 func gatewayKinds() []Kind {
 	kinds := []Kind{{
 		Name: "GatewayClass", Resource: "gatewayclasses", Older: []string{"v1beta1"},
@@ -121,12 +134,13 @@ func gatewayKinds() []Kind {
 		k := &kinds[i]
 		k.Group, k.Version, k.Custom, k.Feature = GatewayGroup, "v1", true, GatewayAPI
 	}
+	kinds[0].Feature = GatewayClasses
 	return kinds
 }
 
-// UsesGateways reports whether a GatewayClass names the controller.
-func (s *Snapshot) UsesGateways(controller string) bool {
-	return slices.ContainsFunc(s.GatewayClasses, func(c *GatewayClass) bool { return string(c.Spec.ControllerName) == controller })
+// UsesGateways reports whether a GatewayClass names one of the controllers.
+func (s *Snapshot) UsesGateways(controllers ...string) bool {
+	return slices.ContainsFunc(s.GatewayClasses, func(c *GatewayClass) bool { return slices.Contains(controllers, string(c.Spec.ControllerName)) })
 }
 
 func fromGateway(in *gatewayv1.Gateway) *Gateway {

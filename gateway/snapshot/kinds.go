@@ -49,7 +49,7 @@ func Kinds() []Kind {
 		List: listOf(always(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
 	}, {
 		Name: "Namespace", Version: "v1", Resource: "namespaces", Feature: NamespaceLabels,
-		Why:  "Labels of namespaces, for address pools that select by them.",
+		Why:  "Labels of namespaces, for address pools and Gateways that select by them.",
 		List: listOf(always(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
 	}, {
 		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, Custom: true, Feature: MetalLBPools,
@@ -92,6 +92,7 @@ const (
 	PodBlocks       Feature = "PodBlocks"       // programming routes to the pod networks that a CNI assigns itself
 	NamespaceLabels Feature = "NamespaceLabels" // address pools with selectors for namespaces
 	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
+	GatewayClasses  Feature = "GatewayClasses"  // noticing that Gateway API is in use
 	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 )
 

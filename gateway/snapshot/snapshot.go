@@ -57,7 +57,7 @@ type Snapshot struct {
 	Namespaces       []*Namespace
 	IPAddressPools   []*IPAddressPool
 	L2Advertisements []*L2Advertisement
-	// The objects of Gateway API. From a cluster, all but the classes are read only while a class is ours.
+	// The objects of Gateway API. From a cluster, all but the classes are read only once a class is ours.
 	GatewayClasses     []*GatewayClass
 	Gateways           []*Gateway
 	ListenerSets       []*ListenerSet
