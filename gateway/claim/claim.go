@@ -21,14 +21,17 @@ type Key struct {
 // String gives "Kind namespace/name".
 func (k Key) String() string { return k.Kind + " " + k.Key.String() }
 
-// Claim is what one version of an object asks for. It depends on nothing but that version and the configuration of its source,
-// and is never changed once it is made.
+// Claim is what one version of an object asks for. Unless it is Derived, it depends on nothing but that version and the
+// configuration of its source. It is never changed once it is made.
 type Claim struct {
 	// Kind and Meta say who asks, and since when.
 	Kind string
 	Meta *snapshot.Meta
 	// Object is the version that the claim was read from.
 	Object Object
+	// Derived is set if the claim also depends on what other objects permit. It has no last good version, which could keep alive
+	// what they have withdrawn.
+	Derived bool
 
 	Listener Listener
 	// Hosts are sorted by name and hold each name once.
@@ -87,7 +90,15 @@ func (c *Claim) Warning(field string, reason problem.Reason, message string) pro
 }
 
 // CompareAge puts the oldest claim first. Claims of the same age are ordered by kind, then by descending key, as ingress-nginx
-// orders Ingresses.
+// orders Ingresses; derived ones by ascending "namespace/name", as Gateway API demands.
 func CompareAge(a, b *Claim) int {
-	return cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind), b.Meta.Compare(a.Meta.Key))
+	switch order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind)); {
+	case order != 0:
+		return order
+	case !a.Derived:
+		return b.Meta.Compare(a.Meta.Key)
+	case a.Meta.Namespace != b.Meta.Namespace:
+		return cmp.Compare(a.Meta.Namespace+"/", b.Meta.Namespace+"/")
+	}
+	return cmp.Compare(a.Meta.Name, b.Meta.Name)
 }

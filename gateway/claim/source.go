@@ -7,7 +7,7 @@ import (
 
 // Source is a kind of object that makes claims, together with its configuration. It has no state.
 type Source interface {
-	// Kind is the kind of its objects. No two sources have the same one.
+	// Kind is the kind of its objects, or the main one of several. No two sources share a kind.
 	Kind() string
 	NewReader() Reader
 }
@@ -16,7 +16,7 @@ type Source interface {
 type Reader interface {
 	// Read calls change for each object that differs from the previous snapshot; the claim of a deleted object is nil. It reports
 	// whether Owns may now answer differently for unchanged objects.
-	Read(s *snapshot.Snapshot, change func(snapshot.Key, *Claim)) (ownersChanged bool)
+	Read(s *snapshot.Snapshot, change func(Key, *Claim)) (ownersChanged bool)
 	// Owns reports whether the object is meant for this gateway. lastGood is the version that was served of it, or nil.
 	Owns(c, lastGood *Claim) (bool, []problem.Problem)
 	// Keep stores the objects behind its own claims, and whatever else the Reader must remember over a restart.

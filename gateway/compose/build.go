@@ -75,6 +75,8 @@ type Result struct {
 	Problems []problem.Problem
 	// Served are the objects that are meant for this gateway, by kind and sorted: their status is ours.
 	Served map[string][]snapshot.Key
+	// Report holds the statuses of the source that is a claim.Reporter, or is nil.
+	Report claim.Report
 	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
@@ -199,6 +201,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.forget()
 	b.forgetUsers()
 	r := b.result(s)
+	b.addReport(r)
 	if len(r.UnknownRegexes) == 0 { // else an object is held back that may name a Secret
 		b.forgetPeers()
 	}

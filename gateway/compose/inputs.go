@@ -47,6 +47,8 @@ type inputs struct {
 
 // entry is one object of the snapshot.
 type entry struct {
+	// source is the key of its reader in Builder.readers.
+	source string
 	// parsed is the newest version.
 	parsed *version
 	ours   bool
@@ -126,24 +128,24 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 
 // takeClaims takes in what has changed for one source.
 func (b *Builder) takeClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
-	ownersChanged := reader.Read(s, func(key snapshot.Key, c *claim.Claim) { b.takeClaim(claim.Key{Kind: kind, Key: key}, c) })
+	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { b.takeClaim(kind, key, c) })
 	if !ownersChanged {
 		return
 	}
-	for key, e := range b.inputs.entries {
-		if key.Kind == kind {
+	for _, e := range b.inputs.entries {
+		if e.source == kind {
 			b.inputs.unsettled[e] = struct{}{}
 		}
 	}
 }
 
 // takeClaim replaces the claim of an object; c is nil if the object was deleted.
-func (b *Builder) takeClaim(key claim.Key, c *claim.Claim) {
+func (b *Builder) takeClaim(source string, key claim.Key, c *claim.Claim) {
 	in := &b.inputs
 	old := in.entries[key]
 	var next *entry
 	if c != nil {
-		next = &entry{parsed: newVersion(c), ours: old != nil && old.ours} // as inputs.served has it; settle decides
+		next = &entry{source: source, parsed: newVersion(c), ours: old != nil && old.ours} // as inputs.served has it; settle decides
 		in.unsettled[next] = struct{}{}
 	}
 	put(in.entries, key, next)

@@ -19,9 +19,9 @@ type routeSource map[snapshot.Key]*claim.Claim
 func (routeSource) Kind() string              { return "Route" }
 func (s routeSource) NewReader() claim.Reader { return s }
 
-func (s routeSource) Read(_ *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	for key, c := range s {
-		change(key, c)
+		change(claim.Key{Kind: s.Kind(), Key: key}, c)
 	}
 	clear(s)
 	return false

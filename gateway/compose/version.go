@@ -76,7 +76,7 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		lastClaim = last.Claim
 	}
 	var problems []problem.Problem
-	e.ours, problems = b.readers[e.parsed.Kind].Owns(e.parsed.Claim, lastClaim)
+	e.ours, problems = b.readers[e.source].Owns(e.parsed.Claim, lastClaim)
 	if d := b.options.Dashboard; e.ours && d.refuses(e.parsed) {
 		e.ours, problems = false, append(problems, d.conflict(e.parsed))
 	}
@@ -89,6 +89,8 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	problems = append(problems, e.parsed.Problems...) // a copy: messages change below
 	problems = append(problems, b.regexProblems(e.parsed)...)
 	switch {
+	case e.parsed.Derived:
+		e.served = e.parsed
 	case e.parsed.Withheld != "":
 		// The last good version may let in whom this one keeps out: it is no substitute.
 		delete(b.memory.lastGood, id)
@@ -128,7 +130,7 @@ func (e *entry) meanwhile(r problem.Reason) string {
 		return ""
 	}
 	switch {
-	case e.served == nil:
+	case e.served == nil || e.served.Derived:
 		return ""
 	case e.served.Meta != e.parsed.Meta:
 		return "; until then the last good version of the " + e.parsed.Kind + " is served"

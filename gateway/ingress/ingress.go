@@ -77,7 +77,7 @@ type reader struct {
 	classless   classless
 }
 
-func (r *reader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	last := r.last
 	r.last = s
 	newClasses := !slices.Equal(last.IngressClasses, s.IngressClasses)
@@ -87,9 +87,9 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Cla
 	keyOf := func(in *snapshot.Ingress) snapshot.Key { return in.Key }
 	snapshot.EachChange(last.Ingresses, s.Ingresses, keyOf, func(key snapshot.Key, _, next *snapshot.Ingress) {
 		if next == nil {
-			change(key, nil)
+			change(claim.Key{Kind: Kind, Key: key}, nil)
 		} else {
-			change(key, r.parse(next))
+			change(claim.Key{Kind: Kind, Key: key}, r.parse(next))
 		}
 	})
 	return newClasses || !last.Classless.Equal(s.Classless)

@@ -17,6 +17,18 @@ func NewListenerID(kind, namespace, name, listener string) ListenerID {
 	return id
 }
 
+// Owner undoes NewListenerID.
+func (id ListenerID) Owner() (owner Source, listener string) {
+	var rest string
+	owner.Namespace, rest, _ = strings.Cut(string(id), "/")
+	owner.Name, rest, _ = strings.Cut(rest, "/")
+	listener, _, ofSet := strings.Cut(rest, "/")
+	if owner.Kind = "Gateway"; ofSet {
+		owner.Kind = "ListenerSet"
+	}
+	return owner, listener
+}
+
 // On scopes a name to a listener: "name/listener". No request can ask for that, because nginx refuses a Host with a slash.
 func (h HostName) On(listener ListenerID) HostName { return h + "/" + HostName(listener) }
 

@@ -37,12 +37,12 @@ type serviceReader struct {
 	last []*snapshot.Service
 }
 
-func (r *serviceReader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+func (r *serviceReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key }, func(key snapshot.Key, old, next *snapshot.Service) {
 		if next != nil && next.LoadBalancer != nil {
-			change(key, claimOf(next))
+			change(claim.Key{Kind: Kind, Key: key}, claimOf(next))
 		} else if old != nil && old.LoadBalancer != nil {
-			change(key, nil)
+			change(claim.Key{Kind: Kind, Key: key}, nil)
 		}
 	})
 	r.last = s.Services

@@ -37,19 +37,19 @@ type portReader struct {
 	good map[snapshot.Key]*snapshot.ConfigMap
 }
 
-func (r *portReader) Read(s *snapshot.Snapshot, change func(snapshot.Key, *claim.Claim)) bool {
+func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	for _, key := range r.keys() {
 		next := s.ConfigMap(key)
 		last, seen := r.last[key]
 		switch r.last[key] = next; {
 		case seen && next == last:
 		case next != nil:
-			change(key, r.claimOf(next))
+			change(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
 		default:
 			delete(r.good, key)
 			c := r.emptyClaim(&snapshot.Meta{Key: key})
 			c.Problems = append(c.Problems, c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
-			change(key, c)
+			change(claim.Key{Kind: r.Kind(), Key: key}, c)
 		}
 	}
 	return false

@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -233,7 +234,7 @@ func Build(c config.Config) compose.Options {
 			IgnoreSnippets:       c.Snippets == config.IgnoreSnippets,
 			TypedResponseHeaders: c.AllowedResponseHeaders,
 			GlobalSnippets:       snippet.Global{HTTP: c.GlobalSnippets.HTTP, Server: c.GlobalSnippets.Server, Location: c.GlobalSnippets.Location},
-		}},
+		}, gatewayapi.Source{ControllerNames: c.ControllerNames}},
 		Dashboard:           dashboard(c.Dashboard),
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,

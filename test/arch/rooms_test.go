@@ -49,6 +49,7 @@ func rooms() []room {
 		// Sources know neither one another nor compose, and compose knows no source.
 		{path: "gateway/ingress", uses: []string{"gateway/snippet", "gateway/annotations", "gateway/claim", "gateway/model", "gateway/problem", "gateway/snapshot", apis}, closed: impure()},
 		{path: "gateway/services", uses: []string{"gateway/annotations", "gateway/claim", "gateway/model", "gateway/problem", "gateway/snapshot"}, closed: impure()},
+		{path: "gateway/gatewayapi", uses: []string{"gateway/annotations", "gateway/claim", "gateway/model", "gateway/problem", "gateway/snapshot", apis, quanta, "sigs.k8s.io/gateway-api"}, closed: impure()},
 		{path: "gateway/ipam", uses: []string{"gateway/claim", "gateway/model", "gateway/problem", "gateway/snapshot", quanta}, closed: impure()},
 		{path: "gateway/compose", uses: []string{"gateway/ipam", "gateway/claim", "gateway/problem", "gateway/fairshare", "gateway/htpasswd", "gateway/luastate", "gateway/snapshot", "gateway/annotations", "gateway/model", "gateway/reach"}, closed: impure()},
 		{path: "gateway/compose/composetest", uses: []string{"gateway", apis, quanta, yaml, "github.com/rogpeppe/go-internal"}},

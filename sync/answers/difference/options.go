@@ -6,6 +6,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ingress"
 	"headgate/gateway/services"
 )
@@ -22,6 +23,7 @@ type sentOptions struct {
 	ingress.Source
 	LoadBalancers *services.LoadBalancers `json:",omitempty"`
 	PortMaps      *services.PortMaps      `json:",omitempty"`
+	GatewayAPI    *gatewayapi.Source      `json:",omitempty"`
 	// These hide the fields of compose.Options that JSON cannot carry.
 	Sources, ProfileName *struct{} `json:",omitempty"`
 }
@@ -37,6 +39,8 @@ func (o Options) MarshalJSON() ([]byte, error) {
 			sent.LoadBalancers = &source
 		case services.PortMaps:
 			sent.PortMaps = &source
+		case gatewayapi.Source:
+			sent.GatewayAPI = &source
 		default:
 			return nil, fmt.Errorf("the source of kind %s has no field in sentOptions", source.Kind())
 		}
@@ -52,6 +56,9 @@ func (o *Options) UnmarshalJSON(text []byte) error {
 	}
 	o.Options = sent.Options
 	o.Sources = []claim.Source{sent.Source}
+	if sent.GatewayAPI != nil {
+		o.Sources = append(o.Sources, *sent.GatewayAPI)
+	}
 	if sent.LoadBalancers != nil {
 		o.Sources = append(o.Sources, *sent.LoadBalancers)
 	}

@@ -1,0 +1,63 @@
+package gatewayapi
+
+import (
+	"maps"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+)
+
+// maxAncestors is how many the status of a policy holds.
+const maxAncestors = 16
+
+// serviceUse says that a route leads from a Gateway to a Service.
+type serviceUse struct {
+	service, gateway snapshot.Key
+}
+
+func (r *reader) countUses(uses []serviceUse, delta int) {
+	for _, use := range uses {
+		if r.routed[use.service] == nil {
+			r.routed[use.service] = map[snapshot.Key]int{}
+		}
+		counts := r.routed[use.service]
+		if counts[use.gateway] += delta; counts[use.gateway] == 0 {
+			delete(counts, use.gateway)
+		}
+		if len(counts) == 0 {
+			delete(r.routed, use.service)
+		}
+		r.changed(gatewaysOf, use.service)
+	}
+}
+
+// readAncestors gives a BackendTLSPolicy a status for each Gateway of ours that routes to one of its targets.
+func (r *reader) readAncestors(key snapshot.Key) {
+	l, policy := r.begin(keyOf(KindBackendTLSPolicy, key)), find(r.last.BackendTLSPolicies, key)
+	ancestors := map[snapshot.Key]int{}
+	for _, service := range targetedServices(policy) {
+		l.dependOn(gatewaysOf, service)
+		maps.Copy(ancestors, r.routed[service])
+	}
+	if len(ancestors) == 0 {
+		r.publish(l.reader, nil)
+		r.board.policies.set(key, nil)
+		return
+	}
+	conditions, problems := policyConditions(l, policy)
+	for i := range conditions {
+		conditions[i].ObservedGeneration = policy.Generation
+	}
+	status := &Status[gatewayv1.PolicyStatus]{Meta: &policy.Meta}
+	for _, gateway := range slices.SortedFunc(maps.Keys(ancestors), snapshot.Key.Compare)[:min(len(ancestors), maxAncestors)] {
+		status.Status.Ancestors = append(status.Status.Ancestors, gatewayv1.PolicyAncestorStatus{
+			AncestorRef: refToGateway(gateway), ControllerName: r.gateways[gateway].controller, Conditions: conditions,
+		})
+	}
+	c := newClaim(KindBackendTLSPolicy, &policy.Meta)
+	c.Problems = problems
+	r.publish(l.reader, c)
+	r.board.policies.set(key, status)
+}

@@ -1,0 +1,220 @@
+package gatewayapi
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// The bounds of one route. Within the limits of the CRDs, it could ask for 67 million paths.
+const (
+	maxParents    = 32    // as many as a status holds
+	maxRouteHosts = 1024  // listeners × host names
+	maxRoutePaths = 16384 // that × matches × backends
+)
+
+// binding is the verdict on one parent of a route.
+type binding struct {
+	field      string
+	ref        gatewayv1.ParentReference // as written
+	gateway    *snapshot.Gateway
+	controller gatewayv1.GatewayController
+	// offered are the listeners that admit the route; without any, unmatched says why.
+	offered   []attachment
+	unmatched *fault
+	// attached is what conflicts and bounds leave of those; without any, refused says why.
+	attached          []attachment
+	refused, conflict *fault
+	ruleFaults
+}
+
+// attachment is a listener, and the host names that it has in common with a route: sorted, at least one.
+type attachment struct {
+	listener *listener
+	hosts    []model.HostName
+}
+
+func countHosts(list []attachment) int {
+	n := 0
+	for _, a := range list {
+		n += len(a.hosts)
+	}
+	return n
+}
+
+// bind gives a route a binding for each parent of ours.
+func (r *reader) bind(t *route) {
+	names, invalid := readHostnames(t.hostnames)
+	room := maxRouteHosts
+	offer := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
+		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
+		if b.offered, b.unmatched = t.match(&b, p, names); invalid != nil && b.unmatched == nil {
+			b.offered, b.unmatched = nil, invalid
+		}
+		return b
+	}
+	add := func(b binding) {
+		if len(t.bindings) == maxParents || slices.ContainsFunc(t.bindings, func(o binding) bool { return reflect.DeepEqual(o.ref, b.ref) }) {
+			return
+		}
+		if countHosts(b.offered) > room {
+			b.offered, b.unmatched = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
+				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", maxRouteHosts))
+		}
+		t.bindings, room = append(t.bindings, b), room-countHosts(b.offered)
+	}
+	if len(t.common.ParentRefs) > maxParents {
+		invalid = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf("there are too many parents; write at most %d", maxParents))
+	}
+	var explicit []*parent
+	for i, ref := range t.common.ParentRefs {
+		field := fmt.Sprintf("spec.parentRefs[%d]", i)
+		if p := r.parentOf(t, field, ref); p != nil {
+			explicit = append(explicit, p)
+			add(offer(field, ref, p))
+		}
+	}
+	if t.common.UseDefaultGateways != gatewayv1.GatewayDefaultScopeAll {
+		return
+	}
+	const field = "spec.useDefaultGateways"
+	t.lookup.dependOn(defaultGateways, snapshot.Key{})
+	for _, key := range r.defaults {
+		ref := refToGateway(key)
+		if p := r.parentOf(t, field, ref); !slices.Contains(explicit, p) {
+			// A default Gateway that does not admit the route does not claim it either.
+			if b := offer(field, ref, p); b.unmatched == nil || b.unmatched == invalid {
+				add(b)
+			}
+		}
+	}
+	if len(t.bindings) == 0 && t.missing == nil {
+		t.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, "no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
+	}
+}
+
+func refToGateway(key snapshot.Key) gatewayv1.ParentReference {
+	return gatewayv1.ParentReference{
+		Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: new(gatewayv1.Kind(KindGateway)),
+		Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name),
+	}
+}
+
+// ParentKey names the parent that a route in a namespace refers to.
+func ParentKey(namespace string, ref gatewayv1.ParentReference) claim.Key {
+	return keyOf(string(value(ref.Kind, KindGateway)), named(namespace, ref.Namespace, ref.Name))
+}
+
+// parentOf returns nil for a parent that is not ours.
+func (r *reader) parentOf(t *route, field string, ref gatewayv1.ParentReference) *parent {
+	key := ParentKey(t.meta.Namespace, ref)
+	if value(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || key.Kind != KindGateway && key.Kind != KindListenerSet {
+		return nil
+	}
+	t.lookup.dependOn(key.Kind, key.Key)
+	exists := key.Kind == KindGateway && find(r.last.Gateways, key.Key) != nil || key.Kind == KindListenerSet && find(r.last.ListenerSets, key.Key) != nil
+	if !exists && t.missing == nil {
+		t.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
+	}
+	return r.parents[key]
+}
+
+// match finds the listeners of a parent that admit the route. Without any, the fault is that of the listener that came closest.
+func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
+	var offered []attachment
+	var selected, ofKind, admitted bool
+	for _, l := range p.listeners {
+		if value(b.ref.SectionName, l.spec.Name) != l.spec.Name || value(b.ref.Port, l.spec.Port) != l.spec.Port {
+			continue
+		}
+		if selected = true; !slices.Contains(l.kinds, t.kind) {
+			continue
+		}
+		if ofKind = true; !t.lookup.admits(l.namespaces, t.meta) {
+			continue
+		}
+		admitted = true
+		if hosts := intersect(l.host, names); len(hosts) > 0 {
+			offered = append(offered, attachment{listener: l, hosts: hosts})
+		}
+	}
+	fail := func(reason gatewayv1.RouteConditionReason, format string, more ...any) ([]attachment, *fault) {
+		return nil, newFault(b.field, reason, p.key().String()+fmt.Sprintf(format, more...))
+	}
+	switch {
+	case len(offered) > 0:
+		return offered, nil
+	case admitted:
+		return fail(gatewayv1.RouteReasonNoMatchingListenerHostname, " has no listener for any of spec.hostnames; write a name that the hostname of a listener covers")
+	case ofKind:
+		return fail(gatewayv1.RouteReasonNotAllowedByListeners, " does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", t.meta.Namespace)
+	case selected:
+		return fail(gatewayv1.RouteReasonNotAllowedByListeners, " does not admit the kind %s there; name a listener that has it in supportedKinds", t.kind)
+	case len(p.listeners) == 0:
+		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
+	}
+	return fail(gatewayv1.RouteReasonNoMatchingParent, " has no listener with this sectionName and port; correct them, or leave them out")
+}
+
+// settle takes the listeners out that the route has lost to one of the other kind.
+func (b *binding) settle(t *route) {
+	b.attached, b.refused, b.conflict = nil, b.unmatched, nil
+	for _, a := range b.offered {
+		host, lost := t.lost[a.listener.id]
+		if !lost {
+			b.attached = append(b.attached, a)
+			continue
+		}
+		b.conflict = newFault(b.field, gatewayv1.ListenerReasonHostnameConflict, fmt.Sprintf(
+			"an older %s has the host name %s on listener %s, and the two kinds cannot share one; write another host name, or use HTTPRoutes for both",
+			rivalKind(t.kind), problem.Quote(host.String()), a.listener.spec.Name))
+	}
+	if len(b.attached) == 0 && b.refused == nil {
+		b.refused = b.conflict
+	}
+}
+
+func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
+	var names []model.HostName
+	for i, text := range written {
+		name, err := model.ParseHostName(string(text))
+		if err == nil && name == model.AnyHost {
+			err = fmt.Errorf("%w: it is empty; write a name such as shop.example.org", model.ErrHostName)
+		}
+		if err != nil {
+			return nil, newFault(fmt.Sprintf("spec.hostnames[%d]", i), gatewayv1.RouteReasonUnsupportedValue, err.Error())
+		}
+		names = append(names, name)
+	}
+	return names, nil
+}
+
+// intersect returns the names that a listener and a route both serve.
+func intersect(listener model.HostName, names []model.HostName) []model.HostName {
+	if len(names) == 0 {
+		return []model.HostName{listener}
+	}
+	var both []model.HostName
+	for _, name := range names {
+		if includes(listener, name) {
+			both = append(both, name)
+		} else if includes(name, listener) {
+			both = append(both, listener)
+		}
+	}
+	slices.Sort(both)
+	return slices.Compact(both)
+}
+
+// includes reports whether wide stands for all that narrow does. A wildcard stands for one label or more.
+func includes(wide, narrow model.HostName) bool {
+	return wide == model.AnyHost || wide == narrow || wide.Wildcard() && strings.HasSuffix(string(narrow), string(wide[1:]))
+}

@@ -1,0 +1,50 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+	"sigs.k8s.io/gateway-api/pkg/features"
+
+	"headgate/gateway/snapshot"
+)
+
+const noParameters = "headgate has no parameters of any kind; remove the reference, and write settings into headgate.yaml"
+
+func (s Source) controls(class *snapshot.GatewayClass) bool {
+	return class != nil && slices.Contains(s.ControllerNames, string(class.Spec.ControllerName))
+}
+
+func (r *reader) readClass(key snapshot.Key) {
+	r.changed(KindGatewayClass, key)
+	class := find(r.last.GatewayClasses, key)
+	if !r.controls(class) {
+		r.publish(keyOf(KindGatewayClass, key), nil)
+		r.board.classes.set(key, nil)
+		return
+	}
+	var refused *fault
+	if class.Spec.ParametersRef != nil {
+		refused = newFault("spec.parametersRef", gatewayv1.GatewayClassReasonInvalidParameters, noParameters)
+	}
+	c := newClaim(KindGatewayClass, &class.Meta)
+	addProblems(c, refused)
+	r.publish(c.Key(), c)
+	r.board.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: c.Meta, Status: gatewayv1.GatewayClassStatus{
+		Conditions:        []metav1.Condition{holdsUnless(c.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)},
+		SupportedFeatures: supportedFeatures(),
+	}})
+}
+
+// supportedFeatures are all but those of meshes, sorted. The conformance suite runs the tests of each, so a new version of the
+// module cannot add one unnoticed.
+func supportedFeatures() []gatewayv1.SupportedFeature {
+	var list []gatewayv1.SupportedFeature
+	for f := range features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures) {
+		list = append(list, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(f.Name)})
+	}
+	slices.SortFunc(list, func(a, b gatewayv1.SupportedFeature) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}

@@ -1,0 +1,103 @@
+package gatewayapi
+
+import (
+	"fmt"
+	"math"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// routeContext is where the rules of one route are translated for one Gateway. Fields are named in full: "spec.rules[0].filters[1]".
+type routeContext struct {
+	*lookup
+	kind string
+	meta *snapshot.Meta
+	// Of gateway, only the key and spec.tls are current: other changes do not translate routes again.
+	gateway *snapshot.Gateway
+
+	claim    *claim.Claim
+	faults   ruleFaults
+	services []snapshot.Key
+}
+
+// ruleFaults is what the translation of rules has found.
+type ruleFaults struct {
+	unresolved *fault // the first
+	invalid    []*fault
+}
+
+// backend resolves a reference. If it cannot, it reports why, sets Backend.Invalid and returns no port.
+func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReference) (claim.Backend, *snapshot.ServicePort) {
+	fail := func(reason gatewayv1.RouteConditionReason, message string) (claim.Backend, *snapshot.ServicePort) {
+		c.unresolved(field, reason, message)
+		return claim.Backend{Invalid: message}, nil
+	}
+	if group, kind := value(ref.Group, ""), value(ref.Kind, kindService); group != "" || kind != kindService {
+		return fail(gatewayv1.RouteReasonInvalidKind, wrongKind(group, kind, kindService))
+	}
+	key := named(c.meta.Namespace, ref.Namespace, ref.Name)
+	if why := c.lacksGrant(c.kind, c.meta.Namespace, kindService, key); why != "" {
+		return fail(gatewayv1.RouteReasonRefNotPermitted, why)
+	}
+	c.services = append(c.services, key)
+	service, number := c.service(key), value(ref.Port, 0)
+	if service == nil {
+		return fail(gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("there is no Service %s; create it, or name another one", key))
+	}
+	if number < 1 || number > math.MaxUint16 {
+		return fail(gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("port is missing or out of range; write the number of a port of Service %s", key))
+	}
+	backend, protocol := claim.Backend{Namespace: key.Namespace, Service: key.Name, PortNumber: uint16(number)}, "TCP"
+	if c.kind == KindUDPRoute {
+		protocol = "UDP"
+	}
+	var others []uint16
+	for i := range service.Ports {
+		if port := &service.Ports[i]; port.Protocol == protocol {
+			if port.Number == backend.PortNumber {
+				return backend, port
+			}
+			others = append(others, port.Number)
+		}
+	}
+	if service.Type == snapshot.ServiceExternalName { // it need not list its ports
+		return backend, &snapshot.ServicePort{Number: backend.PortNumber, Protocol: protocol}
+	}
+	message := fmt.Sprintf("Service %s has no %s port %d; add it", key, protocol, number)
+	if len(others) > 0 {
+		message += fmt.Sprintf(", or write one of %v", others[:min(len(others), 8)])
+	}
+	return fail(gatewayv1.RouteReasonBackendNotFound, message)
+}
+
+// unresolved makes ResolvedRefs false.
+func (c *routeContext) unresolved(field string, reason gatewayv1.RouteConditionReason, message string) {
+	f := newFault(field, reason, message)
+	addProblems(c.claim, f)
+	if c.faults.unresolved == nil {
+		c.faults.unresolved = f
+	}
+}
+
+// unsupported and incompatible make the rule of the field invalid. Its paths are served as the caller returns them.
+func (c *routeContext) unsupported(field, message string) {
+	c.invalidate(newFault(field, gatewayv1.RouteReasonUnsupportedValue, message))
+}
+
+func (c *routeContext) incompatible(field, message string) {
+	c.invalidate(newFault(field, gatewayv1.RouteReasonIncompatibleFilters, message))
+}
+
+func (c *routeContext) invalidate(f *fault) {
+	addProblems(c.claim, f)
+	c.faults.invalid = append(c.faults.invalid, f)
+}
+
+// warn reports something that changes no condition.
+func (c *routeContext) warn(field, message string) {
+	c.claim.Problems = append(c.claim.Problems, c.claim.Warning(field, problem.DoubtfulInput, message))
+}

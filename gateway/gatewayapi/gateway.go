@@ -1,0 +1,202 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// parent is what routes attach to: a Gateway of ours, or a ListenerSet that names one.
+type parent struct {
+	claim      *claim.Claim
+	gateway    *snapshot.Gateway
+	controller gatewayv1.GatewayController
+	// refused says why it is not accepted, whatever its listeners are. A refused ListenerSet has none.
+	refused   *fault
+	listeners []*listener
+}
+
+func (p *parent) key() claim.Key { return p.claim.Key() }
+
+// sameForRoutes reports whether routes would attach to both alike.
+func (p *parent) sameForRoutes(o *parent) bool {
+	return o != nil && p.controller == o.controller && p.gateway.Key == o.gateway.Key && reflect.DeepEqual(p.gateway.Spec.TLS, o.gateway.Spec.TLS) &&
+		slices.EqualFunc(p.listeners, o.listeners, func(a, b *listener) bool { return reflect.DeepEqual(a.spec, b.spec) })
+}
+
+// gateway is a Gateway together with its ListenerSets.
+type gateway struct {
+	*parent
+	// members are the Gateway and then its sets, in the order of precedence.
+	members []*parent
+	// unresolved is about the client certificate for backends.
+	unresolved *fault
+	wishes     []addressWish
+	frontends  map[gatewayv1.PortNumber]*frontend
+}
+
+func (r *reader) readGateways() {
+	stale := r.stale.take(KindGateway)
+	if len(stale) == 0 {
+		return
+	}
+	// A set may move from one Gateway to another, so all leave before any comes back.
+	before := map[claim.Key]*parent{}
+	for key := range stale {
+		if g := r.gateways[key]; g != nil {
+			for _, p := range g.members {
+				before[p.key()] = p
+				delete(r.parents, p.key())
+			}
+		}
+		delete(r.gateways, key)
+		r.board.staleGateways[key] = struct{}{}
+	}
+	for key := range stale {
+		g, warning := r.readGateway(key)
+		if g == nil {
+			delete(before, keyOf(KindGateway, key))
+			r.dropParent(keyOf(KindGateway, key), warning)
+			continue
+		}
+		r.gateways[key] = g
+		for _, p := range g.members {
+			r.parents[p.key()] = p
+			r.publish(p.key(), p.claim)
+			if !p.sameForRoutes(before[p.key()]) {
+				r.changed(p.claim.Kind, p.claim.Meta.Key)
+			}
+			delete(before, p.key())
+		}
+	}
+	for key := range before {
+		r.dropParent(key, nil)
+	}
+	r.listDefaults()
+}
+
+func (r *reader) dropParent(key claim.Key, warning *claim.Claim) {
+	r.publish(key, warning)
+	r.changed(key.Kind, key.Key)
+	r.board.staleParents[key] = struct{}{}
+}
+
+func (r *reader) listDefaults() {
+	var defaults []snapshot.Key
+	for key, g := range r.gateways {
+		if g.isDefault() {
+			defaults = append(defaults, key)
+		}
+	}
+	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
+	if !slices.Equal(defaults, r.defaults) {
+		r.defaults = defaults
+		r.changed(defaultGateways, snapshot.Key{})
+	}
+}
+
+func (g *gateway) isDefault() bool {
+	return g.gateway.Spec.DefaultScope == gatewayv1.GatewayDefaultScopeAll
+}
+
+// readGateway returns no gateway for one that is not ours.
+func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
+	l, o := r.begin(keyOf(KindGateway, key)), find(r.last.Gateways, key)
+	if o == nil {
+		return nil, nil
+	}
+	className := snapshot.Key{Name: string(o.Spec.GatewayClassName)}
+	l.dependOn(KindGatewayClass, className)
+	class := find(r.last.GatewayClasses, className)
+	if !r.controls(class) {
+		return nil, orphan(KindGateway, &o.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, fmt.Sprintf(
+			"headgate has no GatewayClass %s; create it with the controllerName %s", problem.Quote(className.Name), cmp.Or(r.ControllerNames...))))
+	}
+	c := newClaim(KindGateway, &o.Meta)
+	g = &gateway{parent: &parent{claim: c, gateway: o, controller: class.Spec.ControllerName}, frontends: map[gatewayv1.PortNumber]*frontend{}}
+	g.members = []*parent{g.parent}
+	addresses, unsupported := g.readAddresses()
+	g.refused = cmp.Or(unsupported, checkParameters(class, o), countListeners(o.Spec.Listeners))
+	// Addresses of ours in the status show that the Gateway has been served: a wrong edit does not take it down.
+	if g.refused == nil || o.Status.Ours && len(o.Status.Addresses) > 0 {
+		c.Addresses, c.Gateway = addresses, &claim.Gateway{}
+		if g.refused != nil {
+			g.refused.message += "; until then the Gateway goes on serving on its addresses"
+		}
+	}
+	_, g.unresolved = l.checkClientCertificate(o)
+	addProblems(c, g.unresolved)
+	g.readListeners(l, g.parent, o.Spec.Listeners)
+	g.readSets(l)
+	g.findConflicts()
+	g.findOverlaps()
+	for _, p := range g.members {
+		addProblems(p.claim, p.refused)
+		for _, one := range p.listeners {
+			addProblems(p.claim, one.refused, one.conflict)
+			if c.Gateway != nil && one.port != nil {
+				c.Gateway.Listeners = append(c.Gateway.Listeners, *one.port)
+			}
+		}
+	}
+	return g, nil
+}
+
+func checkParameters(class *snapshot.GatewayClass, o *snapshot.Gateway) *fault {
+	switch {
+	case o.Spec.Infrastructure != nil && o.Spec.Infrastructure.ParametersRef != nil:
+		return newFault("spec.infrastructure.parametersRef", gatewayv1.GatewayReasonInvalidParameters, noParameters)
+	case class.Spec.ParametersRef != nil:
+		return newFault("spec.gatewayClassName", gatewayv1.GatewayReasonInvalidParameters, "GatewayClass "+class.Name+" is not accepted; remove its parametersRef")
+	}
+	return nil
+}
+
+func countListeners(listeners []gatewayv1.Listener) *fault {
+	if n := len(listeners); n == 0 || n > maxListeners {
+		return newFault("spec.listeners", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("there are %d listeners; write 1 to %d, and more in ListenerSets", n, maxListeners))
+	}
+	return nil
+}
+
+func (g *gateway) readSets(l *lookup) {
+	var allowed namespaceFilter
+	if a := g.gateway.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
+		var f *fault
+		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gateway.Namespace, value(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
+		addProblems(g.claim, f)
+	}
+	used := map[string]int{}
+	for _, set := range slices.SortedFunc(maps.Keys(l.index.sets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }) {
+		p := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
+		g.members = append(g.members, p)
+		specs := make([]gatewayv1.Listener, len(set.Spec.Listeners))
+		for i, entry := range set.Spec.Listeners {
+			specs[i] = gatewayv1.Listener(entry)
+		}
+		switch {
+		case !l.admits(allowed, &set.Meta):
+			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
+				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
+		case g.claim.Gateway == nil:
+			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted, g.key().String()+" is not accepted; see its status")
+		case used[set.Namespace]+len(specs) > maxSetListeners:
+			p.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(
+				"the ListenerSets of a namespace may add %d listeners to a Gateway; use wildcards, or another Gateway", maxSetListeners))
+		default:
+			p.refused = countListeners(specs)
+		}
+		if p.refused == nil {
+			used[set.Namespace] += len(specs)
+			g.readListeners(l, p, specs)
+		}
+	}
+}

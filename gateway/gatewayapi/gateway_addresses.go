@@ -1,0 +1,138 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// maxAddresses is how many the status of a Gateway holds.
+const maxAddresses = 16
+
+// addressWish is an entry of spec.addresses. Without ip, name and fault, it asks for any address.
+type addressWish struct {
+	ip    netip.Addr
+	name  model.HostName // published, never resolved
+	fault *fault
+}
+
+func readAddress(field string, a gatewayv1.GatewaySpecAddress) addressWish {
+	var wish addressWish
+	fail := func(format, written string) addressWish {
+		wish.fault = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, fmt.Sprintf(format, problem.Quote(written)))
+		return wish
+	}
+	switch kind := value(a.Type, gatewayv1.IPAddressType); {
+	case kind == gatewayv1.HostnameAddressType:
+		name, err := model.ParseHostName(a.Value)
+		if err != nil || name == model.AnyHost {
+			return fail("%s is not a DNS name, and headgate assigns none; write one such as edge.example.org", a.Value)
+		}
+		wish.name = name
+	case kind != gatewayv1.IPAddressType:
+		return fail("the type %s is not supported; write IPAddress or Hostname", string(kind))
+	case a.Value != "":
+		ip, err := netip.ParseAddr(a.Value)
+		if err != nil || ip.Zone() != "" {
+			return fail("%s is not an IP address; write one such as 192.0.2.20, or no value for any", a.Value)
+		}
+		wish.ip = ip.Unmap()
+	}
+	return wish
+}
+
+// readAddresses also reads the annotations by which Services choose theirs, from spec.infrastructure or from the Gateway itself.
+func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
+	o := g.gateway
+	out = &claim.Addresses{Field: "spec.addresses", Labels: o.Labels, Status: o.Status}
+	out.Status.Named = false // the class says whose Gateway it is, and names in the status come from its spec
+	var values annotations.Values
+	for _, a := range annotations.OfAddresses() {
+		name := snapshot.ServicePrefix + a.Name
+		field, text := annotations.Field(name), o.Annotations[name]
+		if inner := value(o.Spec.Infrastructure, gatewayv1.GatewayInfrastructure{}).Annotations[gatewayv1.AnnotationKey(name)]; inner != "" {
+			field, text = "spec.infrastructure.annotations["+name+"]", string(inner)
+		}
+		if text == "" {
+			continue
+		}
+		if err := a.Parse(strings.TrimSpace(text), &values); err != nil {
+			unsupported = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, err.Error())
+		}
+	}
+	out.AddressWish = values.Addresses
+	for i, a := range o.Spec.Addresses {
+		wish := readAddress(fmt.Sprintf("spec.addresses[%d]", i), a)
+		if unsupported != nil {
+			addProblems(g.claim, wish.fault)
+		}
+		g.wishes, unsupported = append(g.wishes, wish), cmp.Or(unsupported, wish.fault)
+		if wish.ip.IsValid() && !slices.Contains(out.Wanted, wish.ip) {
+			out.Wanted = append(out.Wanted, wish.ip)
+		}
+	}
+	out.Unreadable = unsupported != nil
+	return out, unsupported
+}
+
+// AddressVerdict is what became of one entry of spec.addresses.
+type AddressVerdict struct {
+	Value string // as written
+	// Refused says why the Gateway does not have it, or is "".
+	Refused string
+}
+
+func (g *gateway) addressVerdicts(at *claim.Placement) []AddressVerdict {
+	var verdicts []AddressVerdict
+	for i, wish := range g.wishes {
+		v := AddressVerdict{Value: g.gateway.Spec.Addresses[i].Value}
+		switch {
+		case wish.fault != nil:
+			v.Refused = wish.fault.message
+		case g.claim.Gateway == nil:
+			v.Refused = "the Gateway is not accepted"
+		case wish.name == "" && !slices.Contains(at.Addresses, wish.ip):
+			v.Refused = at.AddressError
+		}
+		verdicts = append(verdicts, v)
+	}
+	return verdicts
+}
+
+func (g *gateway) statusAddresses(at *claim.Placement) []gatewayv1.GatewayStatusAddress {
+	var list []gatewayv1.GatewayStatusAddress
+	for _, ip := range at.Addresses {
+		list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: ip.String()})
+	}
+	for _, wish := range g.wishes {
+		if wish.name != "" && (len(at.Addresses) > 0 || at.OnHosts) {
+			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(wish.name)})
+		}
+	}
+	return list[:min(len(list), maxAddresses)]
+}
+
+// addressFault says why the addresses keep the Gateway from being programmed.
+func (g *gateway) addressFault(at *claim.Placement) *fault {
+	switch {
+	case g.claim.Gateway == nil:
+		return newFault("", gatewayv1.GatewayReasonInvalid, "the Gateway is not accepted")
+	case at.AddressError != "" && len(g.claim.Addresses.Wanted) > 0:
+		return newFault("spec.addresses", gatewayv1.GatewayReasonAddressNotUsable, at.AddressError)
+	case at.AddressError != "" || len(at.Addresses) == 0 && !at.OnHosts:
+		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, cmp.Or(at.AddressError, "the Gateway has no address"))
+	case at.Pending:
+		return newFault("", gatewayv1.GatewayReasonPending, "the address is served once it stands in the status")
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+package gatewayapi
+
+import (
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// index is the newest snapshot, with the lookups that its sorted lists do not offer.
+type index struct {
+	dependencies
+	last     *snapshot.Snapshot
+	grants   relation[string, *snapshot.ReferenceGrant]         // by namespace
+	targeted relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
+	sets     relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
+	keyPairs map[snapshot.Key]bool                              // by Secret: whether it holds a certificate and its key
+}
+
+func newIndex() *index {
+	return &index{
+		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairs: map[snapshot.Key]bool{},
+		grants:   relation[string, *snapshot.ReferenceGrant]{},
+		targeted: relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},
+		sets:     relation[snapshot.Key, *snapshot.ListenerSet]{},
+	}
+}
+
+// listed is a pointer to an object of a snapshot.
+type listed[T any] interface {
+	*T
+	Metadata() *snapshot.Meta
+}
+
+func find[T any, P listed[T]](list []*T, key snapshot.Key) *T {
+	at, found := slices.BinarySearchFunc(list, key, func(o *T, key snapshot.Key) int { return P(o).Metadata().Compare(key) })
+	if !found {
+		return nil
+	}
+	return list[at]
+}
+
+func eachChange[T any, P listed[T]](old, next []*T, change func(key snapshot.Key, old, next *T)) {
+	snapshot.EachChange(old, next, func(o *T) snapshot.Key { return P(o).Metadata().Key }, change)
+}
+
+func eachKey[T any, P listed[T]](kind string, old, next []*T, change func(kind string, key snapshot.Key)) {
+	eachChange[T, P](old, next, func(key snapshot.Key, _, _ *T) { change(kind, key) })
+}
+
+// takeIn marks what a snapshot makes stale.
+func (x *index) takeIn(s *snapshot.Snapshot) {
+	last := x.last
+	x.last = s
+	eachKey(KindGatewayClass, last.GatewayClasses, s.GatewayClasses, x.stale.add)
+	eachKey(KindGateway, last.Gateways, s.Gateways, x.stale.add)
+	eachKey(KindHTTPRoute, last.HTTPRoutes, s.HTTPRoutes, x.stale.add)
+	eachKey(KindGRPCRoute, last.GRPCRoutes, s.GRPCRoutes, x.stale.add)
+	eachKey(KindTLSRoute, last.TLSRoutes, s.TLSRoutes, x.stale.add)
+	eachKey(KindTCPRoute, last.TCPRoutes, s.TCPRoutes, x.stale.add)
+	eachKey(KindUDPRoute, last.UDPRoutes, s.UDPRoutes, x.stale.add)
+	eachChange(last.ListenerSets, s.ListenerSets, x.takeSet)
+	eachChange(last.ReferenceGrants, s.ReferenceGrants, x.takeGrant)
+	eachChange(last.BackendTLSPolicies, s.BackendTLSPolicies, x.takePolicy)
+	if len(x.reads) == 0 { // Gateway API is not in use
+		clear(x.keyPairs)
+		return
+	}
+	eachKey(kindService, last.Services, s.Services, x.changed)
+	eachKey(kindConfigMap, last.ConfigMaps, s.ConfigMaps, x.changed)
+	eachKey(kindNamespace, last.Namespaces, s.Namespaces, x.changed)
+	eachKey(kindSecret, last.Secrets, s.Secrets, func(kind string, key snapshot.Key) {
+		delete(x.keyPairs, key)
+		x.changed(kind, key)
+	})
+	if !slices.Equal(last.Unread, s.Unread) {
+		x.changed(unreadKinds, snapshot.Key{})
+	}
+}
+
+func (x *index) takeSet(key snapshot.Key, old, next *snapshot.ListenerSet) {
+	if gateway, ok := gatewayOfSet(old); ok {
+		x.sets.remove(gateway, old)
+		x.stale.add(KindGateway, gateway)
+	}
+	if gateway, ok := gatewayOfSet(next); ok {
+		x.sets.add(gateway, next)
+		x.stale.add(KindGateway, gateway)
+	}
+	x.changed(KindListenerSet, key)
+}
+
+func gatewayOfSet(set *snapshot.ListenerSet) (snapshot.Key, bool) {
+	if set == nil {
+		return snapshot.Key{}, false
+	}
+	ref := set.Spec.ParentRef
+	return named(set.Namespace, ref.Namespace, ref.Name), value(ref.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup && value(ref.Kind, KindGateway) == KindGateway
+}
+
+func (x *index) takeGrant(key snapshot.Key, old, next *snapshot.ReferenceGrant) {
+	x.grants.remove(key.Namespace, old)
+	if next != nil {
+		x.grants.add(key.Namespace, next)
+	}
+	x.changed(grantsIn, snapshot.Key{Name: key.Namespace})
+}
+
+func (x *index) takePolicy(key snapshot.Key, old, next *snapshot.BackendTLSPolicy) {
+	for _, service := range targetedServices(old) {
+		x.targeted.remove(service, old)
+		x.changed(policiesOf, service)
+	}
+	for _, service := range targetedServices(next) {
+		x.targeted.add(service, next)
+		x.changed(policiesOf, service)
+	}
+	x.stale.add(KindBackendTLSPolicy, key)
+}
+
+func targetedServices(p *snapshot.BackendTLSPolicy) []snapshot.Key {
+	if p == nil {
+		return nil
+	}
+	var services []snapshot.Key
+	for _, ref := range p.Spec.TargetRefs {
+		if ref.Group == "" && ref.Kind == kindService {
+			services = append(services, snapshot.Key{Namespace: p.Namespace, Name: string(ref.Name)})
+		}
+	}
+	return services
+}

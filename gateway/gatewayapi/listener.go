@@ -1,0 +1,118 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	maxListeners    = 64   // of one object, as in the CRDs
+	maxSetListeners = 2048 // that the ListenerSets of one namespace add to a Gateway
+)
+
+// listener is one entry of spec.listeners of a Gateway or ListenerSet.
+type listener struct {
+	// Routes may use only these, which follow from spec: they keep an older listener as long as that stays the same.
+	id         model.ListenerID
+	spec       gatewayv1.Listener
+	host       model.HostName
+	kinds      []string
+	namespaces namespaceFilter
+
+	field string
+	// port is nil for a listener that cannot be read or is in conflict.
+	port                                   *claim.PortListener
+	refused, unresolved, conflict, overlap *fault
+}
+
+func kindsOf(protocol gatewayv1.ProtocolType) []string {
+	switch protocol {
+	case gatewayv1.HTTPProtocolType, gatewayv1.HTTPSProtocolType:
+		return []string{KindHTTPRoute, KindGRPCRoute}
+	case gatewayv1.TLSProtocolType:
+		return []string{KindTLSRoute}
+	case gatewayv1.TCPProtocolType:
+		return []string{KindTCPRoute}
+	case gatewayv1.UDPProtocolType:
+		return []string{KindUDPRoute}
+	}
+	return nil
+}
+
+func (g *gateway) readListeners(look *lookup, p *parent, specs []gatewayv1.Listener) {
+	c := p.claim
+	for i, spec := range specs[:min(len(specs), maxListeners)] {
+		l := &listener{spec: spec, field: fmt.Sprintf("spec.listeners[%d]", i)}
+		if l.refused = l.readAddress(p.listeners); l.refused == nil {
+			l.id = model.NewListenerID(c.Kind, c.Meta.Namespace, c.Meta.Name, string(spec.Name))
+			l.port = &claim.PortListener{
+				ID: l.id, Owner: problem.ObjectOf(c.Kind, c.Meta), Field: l.field, Port: uint16(spec.Port), Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
+			}
+			l.readTLS(look, c)
+			g.verifyClients(look, l, c)
+			l.readAllowedRoutes(c)
+			l.port.Closed = l.port.Closed || l.refused != nil
+		}
+		p.listeners = append(p.listeners, l)
+	}
+}
+
+func (l *listener) unsupported(field, message string) *fault {
+	return newFault(l.field+field, gatewayv1.ListenerReasonUnsupportedValue, message)
+}
+
+func (l *listener) unresolve(c *claim.Claim, f *fault) {
+	addProblems(c, f)
+	l.unresolved = cmp.Or(l.unresolved, f)
+}
+
+// readAddress checks what identifies the listener: name, protocol, port and host name.
+func (l *listener) readAddress(earlier []*listener) *fault {
+	spec := &l.spec
+	host, err := model.ParseHostName(string(value(spec.Hostname, "")))
+	switch {
+	case len(validation.IsDNS1123Subdomain(string(spec.Name))) > 0:
+		return l.unsupported(".name", problem.Quote(string(spec.Name))+" is not a name; write lower-case letters, digits and dashes")
+	case slices.ContainsFunc(earlier, func(o *listener) bool { return o.spec.Name == spec.Name }):
+		return l.unsupported(".name", "another listener has the name "+string(spec.Name)+"; give each its own")
+	case kindsOf(spec.Protocol) == nil:
+		return newFault(l.field+".protocol", gatewayv1.ListenerReasonUnsupportedProtocol, problem.Quote(string(spec.Protocol))+" is not supported; write HTTP, HTTPS, TLS, TCP or UDP")
+	case spec.Port < 1 || spec.Port > math.MaxUint16:
+		return l.unsupported(".port", fmt.Sprintf("%d is not a port; write 1 to 65535", spec.Port))
+	case err != nil:
+		return l.unsupported(".hostname", err.Error())
+	case host != model.AnyHost && (spec.Protocol == gatewayv1.TCPProtocolType || spec.Protocol == gatewayv1.UDPProtocolType):
+		return l.unsupported(".hostname", string(spec.Protocol)+" carries no host name; leave it out")
+	}
+	l.host = host
+	return nil
+}
+
+func (l *listener) readAllowedRoutes(c *claim.Claim) {
+	allowed, possible := value(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{}), kindsOf(l.spec.Protocol)
+	from := value(allowed.Namespaces, gatewayv1.RouteNamespaces{})
+	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, value(from.From, gatewayv1.NamespacesFromSame), from.Selector)
+	l.namespaces, l.refused = filter, cmp.Or(l.refused, f)
+	if len(allowed.Kinds) == 0 {
+		l.kinds = possible
+	}
+	for i, k := range allowed.Kinds {
+		if kind := string(k.Kind); value(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
+			l.unresolve(c, newFault(fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i), gatewayv1.ListenerReasonInvalidRouteKinds, fmt.Sprintf(
+				"%s cannot attach to the protocol %s; write %s of group %s", problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)))
+		} else if !slices.Contains(l.kinds, kind) {
+			l.kinds = append(l.kinds, kind)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// place is a port, or a host name on it.
+type place struct {
+	udp  bool
+	port gatewayv1.PortNumber
+	host model.HostName
+}
+
+func (l *listener) place(host model.HostName) place {
+	return place{udp: l.spec.Protocol == gatewayv1.UDPProtocolType, port: l.spec.Port, host: host}
+}
+
+// clash says why a connection could not be assigned to one of two listeners. HTTPS and TLS share a port by server name.
+func (l *listener) clash(other *listener, who string) *fault {
+	switch {
+	case other == nil || other == l || other.port == nil || l.place("") != other.place(""):
+		return nil
+	case l.spec.Protocol != other.spec.Protocol && (!l.speaksTLS() || !other.speaksTLS()):
+		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict, fmt.Sprintf("%s has port %d with the protocol %s; write another port", who, l.spec.Port, other.spec.Protocol))
+	case l.host == other.host:
+		return newFault(l.field, gatewayv1.ListenerReasonHostnameConflict, fmt.Sprintf(
+			"%s has port %d for %s; write another host name or port", who, l.spec.Port, problem.Quote(l.host.String())))
+	}
+	return nil
+}
+
+// findConflicts lets the Gateway win against its sets, and an older set against a younger one. Within one object nobody wins. A
+// listener that has lost to another object harms no one.
+func (g *gateway) findConflicts() {
+	const earlier = "the Gateway or an older ListenerSet"
+	ports, hosts := map[place]*listener{}, map[place]*listener{}
+	for _, p := range g.members {
+		p.dropConflicted(func(l *listener) *fault {
+			return cmp.Or(l.clash(ports[l.place("")], earlier), l.clash(hosts[l.place(l.host)], earlier))
+		})
+		p.dropConflicted(func(l *listener) *fault {
+			for _, other := range p.listeners {
+				if f := l.clash(other, "another listener of this object"); f != nil {
+					return f
+				}
+			}
+			return nil
+		})
+		for _, l := range p.listeners {
+			if l.port != nil {
+				ports[l.place("")], hosts[l.place(l.host)] = l, l
+			}
+		}
+	}
+}
+
+func (p *parent) dropConflicted(conflict func(*listener) *fault) {
+	for _, l := range p.listeners {
+		if l.port != nil {
+			l.conflict = conflict(l)
+		}
+	}
+	for _, l := range p.listeners {
+		if l.conflict != nil {
+			l.port = nil
+		}
+	}
+}
+
+// findOverlaps marks the TLS listeners of a port where the host name of one includes that of another.
+func (g *gateway) findOverlaps() {
+	hosts := map[place]*listener{}
+	for _, p := range g.members {
+		for _, l := range p.listeners {
+			if l.port != nil && l.speaksTLS() {
+				hosts[l.place(l.host)] = l
+			}
+		}
+	}
+	overlap := newFault("", gatewayv1.ListenerReasonOverlappingHostnames,
+		"the host name overlaps with that of another listener on the port; a client that reuses a connection for the other one gets 421 and connects again")
+	for _, l := range hosts {
+		for name := l.host; name != model.AnyHost; {
+			name = wider(name)
+			if other := hosts[l.place(name)]; other != nil {
+				l.overlap, other.overlap = overlap, overlap
+			}
+		}
+	}
+}
+
+// wider returns the narrowest other name that includes this one.
+func wider(name model.HostName) model.HostName {
+	if _, rest, found := strings.Cut(strings.TrimPrefix(string(name), "*."), "."); found {
+		return model.HostName("*." + rest)
+	}
+	return model.AnyHost
+}

@@ -1,0 +1,149 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+func (l *listener) speaksTLS() bool {
+	return l.spec.Protocol == gatewayv1.HTTPSProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType
+}
+
+// readTLS resolves the certificates. One that resolves is enough to serve.
+func (l *listener) readTLS(look *lookup, c *claim.Claim) {
+	if !l.speaksTLS() {
+		if l.spec.TLS != nil {
+			l.refused = l.unsupported(".tls", "the protocol "+string(l.spec.Protocol)+" is not encrypted; write HTTPS or TLS, or remove tls")
+		}
+		return
+	}
+	tls := value(l.spec.TLS, gatewayv1.ListenerTLSConfig{})
+	if len(tls.Options) > 0 {
+		c.Problems = append(c.Problems, c.Warning(l.field+".tls.options", problem.Unsupported,
+			"headgate has no TLS options for a listener; remove them, and set versions and ciphers in headgate.yaml"))
+	}
+	switch mode := value(tls.Mode, gatewayv1.TLSModeTerminate); {
+	case mode == gatewayv1.TLSModePassthrough && l.spec.Protocol == gatewayv1.TLSProtocolType:
+		return
+	case mode != gatewayv1.TLSModeTerminate:
+		l.refused = l.unsupported(".tls.mode", problem.Quote(string(mode))+" is not supported here; write Terminate, or Passthrough with the protocol TLS")
+		return
+	}
+	const invalid = string(gatewayv1.ListenerReasonInvalidCertificateRef)
+	field := l.field + ".tls.certificateRefs"
+	if len(tls.CertificateRefs) == 0 {
+		l.unresolve(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
+	}
+	for i, ref := range tls.CertificateRefs {
+		if key, f := look.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid); f != nil {
+			l.unresolve(c, f)
+		} else if !slices.Contains(l.port.Certificates, key) {
+			l.port.Certificates = append(l.port.Certificates, key)
+		}
+	}
+	l.port.Closed = len(l.port.Certificates) == 0
+}
+
+// frontend is how the clients of one port are verified.
+type frontend struct {
+	claim.ClientAuthorities
+	unresolved *fault
+}
+
+// validationOf returns nil for a port whose clients are not verified.
+func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string, v *gatewayv1.FrontendTLSValidation) {
+	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
+		return "", nil
+	}
+	for i, one := range g.Spec.TLS.Frontend.PerPort {
+		if one.Port == port {
+			return fmt.Sprintf("spec.tls.frontend.perPort[%d].tls.validation", i), one.TLS.Validation
+		}
+	}
+	return "spec.tls.frontend.default.validation", g.Spec.TLS.Frontend.Default.Validation
+}
+
+// insecure reports whether some port admits clients without a valid certificate although it asks for one.
+func (g *gateway) insecure() bool {
+	f := value(value(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{}).Frontend, gatewayv1.FrontendTLSConfig{})
+	lenient := func(c gatewayv1.TLSConfig) bool {
+		return c.Validation != nil && c.Validation.Mode == gatewayv1.AllowInsecureFallback
+	}
+	return lenient(f.Default) || slices.ContainsFunc(f.PerPort, func(p gatewayv1.TLSPortConfig) bool { return lenient(p.TLS) })
+}
+
+// verifyClients applies spec.tls.frontend of the Gateway to a listener, also to one of a ListenerSet.
+func (g *gateway) verifyClients(look *lookup, l *listener, c *claim.Claim) {
+	field, v := validationOf(g.gateway, l.spec.Port)
+	if v == nil {
+		return
+	}
+	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
+		if len(l.port.Certificates) > 0 {
+			c.Problems = append(c.Problems, c.Warning(l.field, problem.Unsupported, "clients of this listener are not verified: "+
+				"spec.tls.frontend holds for HTTPS only; write the mode Passthrough and verify them in the backend, or exempt the port in perPort"))
+		}
+		return
+	}
+	f := g.frontends[l.spec.Port]
+	if f == nil {
+		f = g.readFrontend(look, field, v)
+		g.frontends[l.spec.Port] = f
+	}
+	l.port.Clients, l.unresolved = &f.ClientAuthorities, cmp.Or(l.unresolved, f.unresolved)
+	if len(f.Bundles) == 0 {
+		l.refused = cmp.Or(l.refused, newFault(l.field, gatewayv1.ListenerReasonNoValidCACertificate,
+			fmt.Sprintf("the listener is closed, because it cannot verify clients; correct %s.caCertificateRefs of %s", field, g.key())))
+	}
+}
+
+func (g *gateway) readFrontend(look *lookup, field string, v *gatewayv1.FrontendTLSValidation) *frontend {
+	f := &frontend{}
+	f.Optional = v.Mode == gatewayv1.AllowInsecureFallback
+	if !f.Optional && v.Mode != "" && v.Mode != gatewayv1.AllowValidOnly {
+		addProblems(g.claim, newFault(field+".mode", gatewayv1.ListenerReasonUnsupportedValue,
+			problem.Quote(string(v.Mode))+" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
+	}
+	for i, ref := range v.CACertificateRefs {
+		bundle, wrong := look.clientBundle(fmt.Sprintf("%s.caCertificateRefs[%d]", field, i), g.gateway.Namespace, ref)
+		if wrong == nil {
+			f.Bundles = append(f.Bundles, bundle)
+		}
+		addProblems(g.claim, wrong)
+		f.unresolved = cmp.Or(f.unresolved, wrong)
+	}
+	return f
+}
+
+func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
+	key := keyOf(string(ref.Kind), named(namespace, ref.Namespace, ref.Name))
+	bundle := claim.Bundle{From: key.String()}
+	if ref.Group != "" || key.Kind != kindConfigMap && key.Kind != kindSecret {
+		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKind(ref.Group, ref.Kind, "ConfigMap or Secret"))
+	}
+	if why := l.lacksGrant(KindGateway, namespace, key.Kind, key.Key); why != "" {
+		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
+	}
+	why := "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
+	if key.Kind == kindSecret {
+		if secret := l.secret(key.Key); secret != nil {
+			bundle.PEM = string(secret.Data["ca.crt"])
+		}
+	} else if configMap := l.configMap(key.Key); configMap != nil {
+		bundle.PEM, why = configMap.Data["ca.crt"], cmp.Or(configMap.Unreadable, why)
+		if configMap.TooLarge {
+			why = "it is too large; write only the authorities of the clients into ca.crt"
+		}
+	}
+	if bundle.PEM == "" {
+		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, why))
+	}
+	return bundle, nil
+}

@@ -1,0 +1,135 @@
+package gatewayapi
+
+import (
+	"crypto/tls"
+	"fmt"
+	"maps"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// lookup reads other objects on behalf of one, which is evaluated again when they change. A missing object is nil.
+type lookup struct {
+	index  *index
+	reader claim.Key
+}
+
+// begin starts a new evaluation of an object.
+func (x *index) begin(reader claim.Key) *lookup {
+	x.forget(reader)
+	return &lookup{index: x, reader: reader}
+}
+
+func (l *lookup) dependOn(kind string, key snapshot.Key) { l.index.record(l.reader, keyOf(kind, key)) }
+
+func (l *lookup) service(key snapshot.Key) *snapshot.Service {
+	l.dependOn(kindService, key)
+	return find(l.index.last.Services, key)
+}
+
+// secret and configMap also ask the watch for the object.
+func (l *lookup) secret(key snapshot.Key) *snapshot.Secret {
+	l.dependOn(kindSecret, key)
+	return find(l.index.last.Secrets, key)
+}
+
+func (l *lookup) configMap(key snapshot.Key) *snapshot.ConfigMap {
+	l.dependOn(kindConfigMap, key)
+	return l.index.last.ConfigMap(key)
+}
+
+// policies returns those that target a Service, the oldest first.
+func (l *lookup) policies(service snapshot.Key) []*snapshot.BackendTLSPolicy {
+	l.dependOn(policiesOf, service)
+	return slices.SortedFunc(maps.Keys(l.index.targeted[service]), func(a, b *snapshot.BackendTLSPolicy) int { return byAge(&a.Meta, &b.Meta) })
+}
+
+// unread reports whether the cluster may have objects of a kind that the snapshot lacks.
+func (l *lookup) unread(kind string) bool {
+	l.dependOn(unreadKinds, snapshot.Key{})
+	return slices.ContainsFunc(l.index.last.Unread, func(u snapshot.Unread) bool { return u.Kind == kind && u.Cause != snapshot.NotInstalled })
+}
+
+// permitted reports whether objects of a kind in a namespace may refer to an object of the core group.
+func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.Key) bool {
+	if fromNamespace == to.Namespace {
+		return true
+	}
+	l.dependOn(grantsIn, snapshot.Key{Name: to.Namespace})
+	from := gatewayv1.ReferenceGrantFrom{Group: snapshot.GatewayGroup, Kind: gatewayv1.Kind(fromKind), Namespace: gatewayv1.Namespace(fromNamespace)}
+	covers := func(t gatewayv1.ReferenceGrantTo) bool {
+		return t.Group == "" && string(t.Kind) == toKind && (t.Name == nil || string(*t.Name) == to.Name)
+	}
+	for grant := range l.index.grants[to.Namespace] {
+		if slices.Contains(grant.Spec.From, from) && slices.ContainsFunc(grant.Spec.To, covers) {
+			return true
+		}
+	}
+	return false
+}
+
+// lacksGrant says why a reference is not permitted, or "". It does not reveal whether the object exists.
+func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.Key) string {
+	switch {
+	case l.permitted(fromKind, fromNamespace, toKind, to):
+		return ""
+	case l.unread(KindReferenceGrant):
+		return fmt.Sprintf("%s %s is in another namespace, and headgate cannot read ReferenceGrants; have the administrator run `headgate doctor`", toKind, to)
+	}
+	return fmt.Sprintf("%s %s is in another namespace; create a ReferenceGrant in namespace %s from %s in namespace %s to this %[1]s",
+		toKind, to, to.Namespace, fromKind, fromNamespace)
+}
+
+// wrongKind words a reference to something else than the wanted kind.
+func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string {
+	return fmt.Sprintf(`kind %s of group %s is not supported; write kind %s and group ""`, problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
+}
+
+// tlsSecret follows a reference to a certificate. invalid is the reason of all faults but a missing grant.
+func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalid string) (snapshot.Key, *fault) {
+	key := named(from.Namespace, ref.Namespace, ref.Name)
+	if group, kind := value(ref.Group, ""), value(ref.Kind, kindSecret); group != "" || kind != kindSecret {
+		return key, newFault(field, invalid, wrongKind(group, kind, kindSecret))
+	}
+	if why := l.lacksGrant(from.Kind, from.Namespace, kindSecret, key); why != "" {
+		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
+	}
+	if l.secret(key) == nil {
+		return key, newFault(field, invalid, fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", key))
+	}
+	return key, nil
+}
+
+// clientCertificate returns the Secret that a Gateway shows to backends, if it has one, or why that cannot be used.
+func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, invalid string) {
+	secret, f := l.checkClientCertificate(g)
+	if f != nil {
+		return snapshot.Key{}, fmt.Sprintf("the client certificate of Gateway %s cannot be used", g.Key)
+	}
+	return secret, ""
+}
+
+func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fault) {
+	if g.Spec.TLS == nil || g.Spec.TLS.Backend == nil || g.Spec.TLS.Backend.ClientCertificateRef == nil {
+		return snapshot.Key{}, nil
+	}
+	const field, invalid = "spec.tls.backend.clientCertificateRef", string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
+	key, f := l.tlsSecret(keyOf(KindGateway, g.Key), field, *g.Spec.TLS.Backend.ClientCertificateRef, invalid)
+	if f != nil {
+		return key, f
+	}
+	if _, known := l.index.keyPairs[key]; !known {
+		data := l.secret(key).Data
+		_, err := tls.X509KeyPair(data["tls.crt"], data["tls.key"])
+		l.index.keyPairs[key] = err == nil
+	}
+	if !l.index.keyPairs[key] {
+		return key, newFault(field, invalid, fmt.Sprintf("Secret %s cannot be used; write a certificate into tls.crt and its key into tls.key, both in PEM", key))
+	}
+	return key, nil
+}

@@ -1,0 +1,55 @@
+package gatewayapi
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// namespaceFilter says from which namespaces objects may attach. The zero value admits none.
+type namespaceFilter struct {
+	all      bool
+	same     string
+	selector labels.Selector
+}
+
+func readNamespaces(field, own string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) (namespaceFilter, *fault) {
+	fail := func(name, message string) (namespaceFilter, *fault) {
+		return namespaceFilter{}, newFault(field+name, gatewayv1.ListenerReasonUnsupportedValue, message+"; until then nothing attaches")
+	}
+	switch from {
+	case gatewayv1.NamespacesFromNone:
+		return namespaceFilter{}, nil
+	case gatewayv1.NamespacesFromAll:
+		return namespaceFilter{all: true}, nil
+	case gatewayv1.NamespacesFromSame:
+		return namespaceFilter{same: own}, nil
+	case gatewayv1.NamespacesFromSelector:
+		parsed, err := metav1.LabelSelectorAsSelector(selector)
+		if err != nil || selector == nil {
+			return fail(".selector", "the selector is missing or invalid; write one such as {matchLabels: {team: shop}}")
+		}
+		return namespaceFilter{selector: parsed}, nil
+	}
+	return fail(".from", fmt.Sprintf("%s is not supported; write Same, All or Selector", problem.Quote(string(from))))
+}
+
+// admits reports whether the namespace of an object passes. A selector such as "without label x" would match a namespace that
+// has not been read, so none does. Only manifests need no Namespace object.
+func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
+	if f.selector == nil {
+		return f.all || f.same != "" && f.same == object.Namespace
+	}
+	key := snapshot.Key{Name: object.Namespace}
+	l.dependOn(kindNamespace, key)
+	if namespace := find(l.index.last.Namespaces, key); namespace != nil {
+		return f.selector.Matches(labels.Set(namespace.Labels))
+	}
+	return object.Origin != "" && !l.unread(kindNamespace) && f.selector.Matches(labels.Set{corev1.LabelMetadataName: key.Name})
+}

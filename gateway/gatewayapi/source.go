@@ -1,0 +1,67 @@
+// Package gatewayapi turns the objects of Gateway API into claims, and computes their status. Which listeners a route attaches to,
+// and which references it may follow, depends on other objects: each evaluation records what it reads, and runs again only when
+// some of that changes. The outcome depends on the newest snapshot alone, never on earlier ones.
+package gatewayapi
+
+import (
+	"cmp"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// The kinds of Gateway API.
+const (
+	KindGatewayClass     = "GatewayClass"
+	KindGateway          = "Gateway"
+	KindListenerSet      = "ListenerSet"
+	KindHTTPRoute        = "HTTPRoute"
+	KindGRPCRoute        = "GRPCRoute"
+	KindTLSRoute         = "TLSRoute"
+	KindTCPRoute         = "TCPRoute"
+	KindUDPRoute         = "UDPRoute"
+	KindReferenceGrant   = "ReferenceGrant"
+	KindBackendTLSPolicy = "BackendTLSPolicy"
+)
+
+const (
+	kindService   = "Service"
+	kindSecret    = "Secret"
+	kindConfigMap = "ConfigMap"
+	kindNamespace = "Namespace"
+)
+
+// Source is the claim.Source of all kinds of Gateway API.
+type Source struct {
+	// ControllerNames are the values of spec.controllerName that make a GatewayClass ours.
+	ControllerNames []string
+}
+
+// Kind implements claim.Source.
+func (Source) Kind() string { return KindGateway }
+
+// NewReader implements claim.Source.
+func (s Source) NewReader() claim.Reader { return newReader(s) }
+
+// value returns an optional field, or the default of its CRD.
+func value[T any](field *T, otherwise T) T {
+	if field == nil {
+		return otherwise
+	}
+	return *field
+}
+
+// named returns the key of the object that a reference in a namespace leads to.
+func named[N, O ~string](from string, namespace *N, name O) snapshot.Key {
+	return snapshot.Key{Namespace: cmp.Or(string(value(namespace, "")), from), Name: string(name)}
+}
+
+func keyOf(kind string, key snapshot.Key) claim.Key { return claim.Key{Kind: kind, Key: key} }
+
+// byAge is the order of precedence of Gateway API: the oldest first, then by "namespace/name".
+func byAge(a, b *snapshot.Meta) int {
+	if order := a.Created.Compare(b.Created); order != 0 {
+		return order
+	}
+	return cmp.Compare(a.String(), b.String())
+}

@@ -1,0 +1,152 @@
+package gatewayapi
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Statuses are the verdicts on all objects of ours, as they hold once the model is applied. They have only our entries, and no
+// transition times. Nothing is changed later; lists are sorted by key, and an entry keeps its pointer while it stays the same.
+type Statuses struct {
+	Controllers  []string
+	Classes      []*Status[gatewayv1.GatewayClassStatus]
+	Gateways     []*Status[gatewayv1.GatewayStatus]
+	ListenerSets []*Status[gatewayv1.ListenerSetStatus]
+	Routes       map[string][]*Status[gatewayv1.RouteStatus] // by kind
+	Policies     []*Status[gatewayv1.PolicyStatus]
+}
+
+// Status is the status of one version of an object.
+type Status[T any] struct {
+	*snapshot.Meta
+	Status T
+	// Parent is set for Gateways and ListenerSets.
+	*Parent
+	// On are the listeners that count a route as attached.
+	On []model.ListenerID
+}
+
+// Parent is what the status of a Gateway or ListenerSet does not say.
+type Parent struct {
+	// Gateway is the object itself, or the parent of the set.
+	Gateway *snapshot.Gateway
+	// Listeners belong to those of the status, one by one.
+	Listeners []gatewayv1.Listener
+	// OnHosts is set for a Gateway without an address of its own. The addresses of Ingresses belong before those in its status.
+	OnHosts bool
+	Wishes  []AddressVerdict
+}
+
+// StatusesOf takes compose.Result.Report. It never returns nil.
+func StatusesOf(report claim.Report) *Statuses {
+	if s, ok := report.(*Statuses); ok {
+		return s
+	}
+	return &Statuses{}
+}
+
+// statusList collects changes to a sorted list that others may hold.
+type statusList[T any] struct {
+	list    []*Status[T]
+	changes map[snapshot.Key]*Status[T]
+}
+
+// set replaces an entry; nil removes it.
+func (l *statusList[T]) set(key snapshot.Key, status *Status[T]) {
+	if reflect.DeepEqual(find(l.list, key), status) {
+		delete(l.changes, key)
+		return
+	}
+	if l.changes == nil {
+		l.changes = map[snapshot.Key]*Status[T]{}
+	}
+	l.changes[key] = status
+}
+
+// commit applies the changes to a copy, and sets changed if there are any.
+func (l *statusList[T]) commit(changed *bool) []*Status[T] {
+	if len(l.changes) == 0 {
+		return l.list
+	}
+	rest, next := l.list, make([]*Status[T], 0, len(l.list)+len(l.changes))
+	for _, key := range slices.SortedFunc(maps.Keys(l.changes), snapshot.Key.Compare) {
+		at, found := slices.BinarySearchFunc(rest, key, (*Status[T]).Compare)
+		if next, rest = append(next, rest[:at]...), rest[at:]; found {
+			rest = rest[1:]
+		}
+		if status := l.changes[key]; status != nil {
+			next = append(next, status)
+		}
+	}
+	l.list, l.changes, *changed = append(next, rest...), nil, true
+	if len(l.list) == 0 {
+		l.list = nil
+	}
+	return l.list
+}
+
+// board holds the statuses, and what they were made from.
+type board struct {
+	last     *Statuses
+	classes  statusList[gatewayv1.GatewayClassStatus]
+	gateways statusList[gatewayv1.GatewayStatus]
+	sets     statusList[gatewayv1.ListenerSetStatus]
+	routes   map[string]*statusList[gatewayv1.RouteStatus]
+	policies statusList[gatewayv1.PolicyStatus]
+
+	staleGateways             map[snapshot.Key]struct{} // with all their sets
+	staleParents, staleRoutes map[claim.Key]struct{}
+
+	outcomes map[snapshot.Key]*gatewayOutcome
+	attached map[model.ListenerID]int32
+	problems []problem.Problem
+	// rejected are the rules that gateway/compose or the proxy did not take.
+	rejected map[claim.Key][]*fault
+}
+
+func newBoard(s Source) board {
+	b := board{
+		last: &Statuses{Controllers: s.ControllerNames}, routes: map[string]*statusList[gatewayv1.RouteStatus]{},
+		staleGateways: map[snapshot.Key]struct{}{}, staleParents: map[claim.Key]struct{}{}, staleRoutes: map[claim.Key]struct{}{},
+		outcomes: map[snapshot.Key]*gatewayOutcome{}, attached: map[model.ListenerID]int32{},
+	}
+	for _, kind := range RouteKinds() {
+		b.routes[kind] = &statusList[gatewayv1.RouteStatus]{}
+	}
+	return b
+}
+
+// Report implements claim.Reporter.
+func (r *reader) Report(found claim.Findings) claim.Report {
+	b := &r.board
+	if len(r.routes) > 0 {
+		b.takeProblems(found.Problems)
+	}
+	r.reportRoutes()
+	r.reportParents(found.Placements)
+	changed := false
+	next := Statuses{
+		Controllers: r.ControllerNames, Classes: b.classes.commit(&changed), Gateways: b.gateways.commit(&changed),
+		ListenerSets: b.sets.commit(&changed), Policies: b.policies.commit(&changed),
+	}
+	for kind, routes := range b.routes {
+		if list := routes.commit(&changed); list != nil {
+			if next.Routes == nil {
+				next.Routes = map[string][]*Status[gatewayv1.RouteStatus]{}
+			}
+			next.Routes[kind] = list
+		}
+	}
+	if changed {
+		b.last = &next
+	}
+	return b.last
+}

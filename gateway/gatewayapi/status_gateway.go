@@ -1,0 +1,209 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// conditionDefault is defined by GEP-3793.
+const conditionDefault = "DefaultGateway"
+
+// gatewayOutcome is what the statuses of a Gateway and its sets have in common.
+type gatewayOutcome struct {
+	from *claim.Placement // nil for a Gateway that asks for nothing
+	claim.Placement
+	address *fault
+	sets    int32 // accepted
+}
+
+// listenerVerdict joins what the snapshot says about a listener with what gateway/compose has found.
+type listenerVerdict struct {
+	refused, unresolved, conflict *fault
+	// invalid says why it would not serve even on a usable address.
+	invalid *fault
+}
+
+func faultIf[R ~string](field string, reason R, message string) *fault {
+	if message == "" {
+		return nil
+	}
+	return newFault(field, reason, message)
+}
+
+func (o *gatewayOutcome) judge(l *listener) listenerVerdict {
+	found := o.Faults[l.id]
+	v := listenerVerdict{
+		conflict: cmp.Or(l.conflict,
+			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, found.Protocol), faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, found.Host)),
+		unresolved: cmp.Or(l.unresolved,
+			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, found.Certificate), faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, found.Authority)),
+	}
+	v.refused = cmp.Or(v.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, found.Port))
+	if found.NoAuthority {
+		v.refused = cmp.Or(v.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, found.Authority))
+	}
+	switch cause := cmp.Or(v.refused, v.unresolved); {
+	case v.conflict != nil:
+		v.invalid = v.conflict
+	case v.refused != nil || cause != nil && (l.port.Closed || found.Closed):
+		v.invalid = newFault(cause.field, gatewayv1.ListenerReasonInvalid, cause.message)
+	}
+	return v
+}
+
+// listenerSummary is the verdict on all listeners of one object.
+type listenerSummary struct {
+	accepted, valid     int
+	invalid, unresolved *fault
+}
+
+func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
+	var s listenerSummary
+	var invalid, unresolved []string
+	for _, l := range p.listeners {
+		v := o.judge(l)
+		if v.refused == nil {
+			s.accepted++
+		}
+		if v.invalid != nil {
+			invalid = append(invalid, string(l.spec.Name))
+		}
+		if v.unresolved != nil {
+			unresolved = append(unresolved, string(l.spec.Name))
+		}
+	}
+	s.valid = len(p.listeners) - len(invalid)
+	if len(invalid) > 0 {
+		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("%d of %d listeners are valid; see the status of %s", s.valid, len(p.listeners), strings.Join(invalid, ", ")))
+	}
+	if len(unresolved) > 0 {
+		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved, "see the status of the listeners "+strings.Join(unresolved, ", "))
+	}
+	return s
+}
+
+// waiting says why valid listeners do not serve. A Gateway that cannot have a new address goes on serving on its old one.
+func (o *gatewayOutcome) waiting() *fault {
+	if o.address == nil || !o.Pending && (o.OnHosts || len(o.Addresses) > 0) {
+		return nil
+	}
+	return newFault("", gatewayv1.ListenerReasonPending, o.address.message)
+}
+
+func (r *reader) reportParents(placements map[snapshot.Key]*claim.Placement) {
+	b := &r.board
+	for key := range b.staleGateways {
+		delete(b.outcomes, key)
+	}
+	clear(b.staleGateways)
+	for key, g := range r.gateways {
+		if o := b.outcomes[key]; o != nil && o.from == placements[key] {
+			continue
+		}
+		o := &gatewayOutcome{from: placements[key], Placement: value(placements[key], claim.Placement{})}
+		o.address, b.outcomes[key] = g.addressFault(&o.Placement), o
+		for _, p := range g.members {
+			b.staleParents[p.key()] = struct{}{}
+			if p != g.parent && o.summarize(p).valid > 0 {
+				o.sets++
+			}
+		}
+	}
+	for key := range b.staleParents {
+		if key.Kind == KindGateway {
+			b.gateways.set(key.Key, b.gatewayStatus(r.gateways[key.Key]))
+		} else {
+			b.sets.set(key.Key, b.setStatus(r.parents[key]))
+		}
+	}
+	clear(b.staleParents)
+}
+
+// acceptance is true with the reason ListenersNotValid where only some listeners are.
+func acceptance(meta *snapshot.Meta, refused, invalid *fault) metav1.Condition {
+	if refused == nil && invalid != nil {
+		return holdsBecause(meta, gatewayv1.GatewayConditionAccepted, invalid)
+	}
+	return holdsUnless(meta, gatewayv1.GatewayConditionAccepted, refused)
+}
+
+func (b *board) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
+	if g == nil {
+		return nil
+	}
+	meta, o := g.claim.Meta, b.outcomes[g.gateway.Key]
+	summary, refused, unprogrammed := o.summarize(g.parent), g.refused, o.address
+	if summary.accepted == 0 && o.sets == 0 {
+		refused = cmp.Or(refused, summary.invalid)
+	}
+	if summary.valid == 0 && o.sets == 0 {
+		unprogrammed = cmp.Or(unprogrammed, newFault("", gatewayv1.GatewayReasonInvalid, "no listener is valid"))
+	}
+	conditions := []metav1.Condition{
+		acceptance(meta, refused, summary.invalid),
+		holdsUnless(meta, gatewayv1.GatewayConditionProgrammed, unprogrammed),
+		holdsUnless(meta, gatewayv1.GatewayConditionResolvedRefs, cmp.Or(g.unresolved, summary.unresolved)),
+	}
+	if g.insecure() {
+		conditions = append(conditions, holdsBecause(meta, gatewayv1.GatewayConditionInsecureFrontendValidationMode,
+			newFault("spec.tls.frontend", gatewayv1.GatewayReasonConfigurationChanged, "AllowInsecureFallback admits clients without a valid certificate")))
+	}
+	if g.isDefault() {
+		conditions = append(conditions, holdsBecause(meta, conditionDefault, newFault("", conditionDefault, "the Gateway has the default scope All")))
+	}
+	s := &Status[gatewayv1.GatewayStatus]{
+		Meta: meta, Parent: &Parent{Gateway: g.gateway, OnHosts: o.OnHosts, Wishes: g.addressVerdicts(&o.Placement)},
+		Status: gatewayv1.GatewayStatus{Addresses: g.statusAddresses(&o.Placement), Conditions: conditions, AttachedListenerSets: new(o.sets)},
+	}
+	for _, l := range g.listeners {
+		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, b.listenerStatus(meta, l, o))
+	}
+	return s
+}
+
+func (b *board) setStatus(p *parent) *Status[gatewayv1.ListenerSetStatus] {
+	if p == nil {
+		return nil
+	}
+	meta, o := p.claim.Meta, b.outcomes[p.gateway.Key]
+	summary, refused := o.summarize(p), p.refused
+	if summary.valid == 0 {
+		refused = cmp.Or(refused, summary.invalid)
+	}
+	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gateway}}
+	s.Status.Conditions = []metav1.Condition{
+		acceptance(meta, refused, summary.invalid), holdsUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, o.waiting())),
+	}
+	for _, l := range p.listeners {
+		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, o)))
+	}
+	return s
+}
+
+func (b *board) listenerStatus(meta *snapshot.Meta, l *listener, o *gatewayOutcome) gatewayv1.ListenerStatus {
+	v := o.judge(l)
+	conflicted := holdsUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
+	if v.conflict != nil {
+		conflicted = holdsBecause(meta, gatewayv1.ListenerConditionConflicted, v.conflict)
+	}
+	s := gatewayv1.ListenerStatus{Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
+		holdsUnless(meta, gatewayv1.ListenerConditionAccepted, v.refused),
+		holdsUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(v.invalid, o.waiting())),
+		holdsUnless(meta, gatewayv1.ListenerConditionResolvedRefs, v.unresolved),
+		conflicted,
+	}}
+	if l.overlap != nil {
+		s.Conditions = append(s.Conditions, holdsBecause(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, l.overlap))
+	}
+	for _, kind := range l.kinds {
+		s.SupportedKinds = append(s.SupportedKinds, gatewayv1.RouteGroupKind{Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: gatewayv1.Kind(kind)})
+	}
+	return s
+}

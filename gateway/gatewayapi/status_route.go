@@ -1,0 +1,117 @@
+package gatewayapi
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// takeProblems finds the rules that failed after their translation.
+func (b *board) takeProblems(problems []problem.Problem) {
+	if len(problems) == len(b.problems) && (len(problems) == 0 || &problems[0] == &b.problems[0]) {
+		return
+	}
+	closing := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}
+	rejected := map[claim.Key][]*fault{}
+	for i := range problems {
+		if p := &problems[i]; !p.Warning && slices.Contains(closing, p.Reason) && b.routes[p.Object.Kind] != nil {
+			key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name})
+			rejected[key] = append(rejected[key], newFault(p.Field, gatewayv1.RouteReasonUnsupportedValue, p.Message))
+		}
+	}
+	for _, keys := range []map[claim.Key][]*fault{rejected, b.rejected} {
+		for key := range keys {
+			if !reflect.DeepEqual(rejected[key], b.rejected[key]) {
+				b.staleRoutes[key] = struct{}{}
+			}
+		}
+	}
+	b.problems, b.rejected = problems, rejected
+}
+
+func (r *reader) reportRoutes() {
+	b := &r.board
+	if len(b.staleRoutes) == 0 {
+		return
+	}
+	moved := map[model.ListenerID]int32{}
+	for key := range b.staleRoutes {
+		list := b.routes[key.Kind]
+		if old := find(list.list, key.Key); old != nil {
+			for _, id := range old.On {
+				moved[id]--
+			}
+		}
+		var status *Status[gatewayv1.RouteStatus]
+		if t := r.routes[key]; t != nil {
+			status = t.status(b.rejected[key])
+			for _, id := range status.On {
+				moved[id]++
+			}
+		}
+		list.set(key.Key, status)
+	}
+	b.staleRoutes = map[claim.Key]struct{}{} // a cleared map would keep the size of the first build
+	for id, delta := range moved {
+		if b.attached[id] += delta; b.attached[id] == 0 {
+			delete(b.attached, id)
+		}
+		if owner, _ := id.Owner(); delta != 0 {
+			b.staleParents[keyOf(owner.Kind, snapshot.Key{Namespace: owner.Namespace, Name: owner.Name})] = struct{}{}
+		}
+	}
+}
+
+func (t *route) status(rejected []*fault) *Status[gatewayv1.RouteStatus] {
+	s := &Status[gatewayv1.RouteStatus]{Meta: t.meta}
+	for i := range t.bindings {
+		b := &t.bindings[i]
+		refused, dropped := t.judgeRules(slices.Concat(b.invalid, rejected))
+		if b.refused != nil {
+			refused = b.refused
+		}
+		conditions := []metav1.Condition{
+			holdsUnless(t.meta, gatewayv1.RouteConditionAccepted, refused), holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, b.unresolved),
+		}
+		if refused == nil {
+			for _, a := range b.attached {
+				s.On = append(s.On, a.listener.id)
+			}
+			if dropped != nil {
+				conditions = append(conditions, holdsBecause(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
+			}
+		}
+		s.Status.Parents = append(s.Status.Parents, gatewayv1.RouteParentStatus{ParentRef: b.ref, ControllerName: b.controller, Conditions: conditions})
+	}
+	slices.Sort(s.On)
+	s.On = slices.Compact(s.On)
+	return s
+}
+
+// judgeRules returns all if no rule is valid, else some if any is invalid. A fault outside of a rule counts for all.
+func (t *route) judgeRules(faults []*fault) (all, some *fault) {
+	if len(faults) == 0 {
+		return nil, nil
+	}
+	invalid := map[int]struct{}{}
+	for _, f := range faults {
+		var rule int
+		if n, _ := fmt.Sscanf(f.field, "spec.rules[%d]", &rule); n == 0 {
+			return f, nil
+		}
+		invalid[rule] = struct{}{}
+	}
+	if len(invalid) >= t.rules {
+		return faults[0], nil
+	}
+	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
+}
