@@ -57,7 +57,8 @@ func (h *hostBuild) externalAuth(c *candidate, asked *claim.ExternalAuth, r *mod
 		auth.Headers = slices.Concat(headers, auth.Headers)
 	}
 	if auth.Cache.Key != "" {
-		auth.Cache.Scope = luastate.Hash(fmt.Appendf(nil, "%s %#v %#v", c.version.Key(), c.path.Match, auth))
+		m := &c.path.Match
+		auth.Cache.Scope = luastate.Hash(fmt.Appendf(nil, "%s %q %t %t %q %#v", c.version.Key(), m.Value, m.Exact, m.Regex, m.When, auth))
 	}
 	return &auth, closed
 }

@@ -56,6 +56,8 @@ type Options struct {
 	HostPorts []HostPort
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
 	DefaultMaxBodyBytes int64
+	// RuleMaxBodyBytes does so for HTTPRoutes.
+	RuleMaxBodyBytes int64 `json:",omitzero"`
 	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
 	Firewall FirewallOptions
@@ -109,6 +111,7 @@ type Builder struct {
 	readers map[string]claim.Reader // by kind
 	// serviceReader reads the annotations of Services.
 	serviceReader *annotations.Reader
+	restrictions  claim.Restrictions
 	refuse        *reach.List
 	ways          *reach.Table
 	profile       model.Profile // of routes that ask for nothing else
@@ -164,6 +167,7 @@ func New(o Options) *Builder {
 		options:       o,
 		readers:       map[string]claim.Reader{},
 		serviceReader: annotations.NewServiceReader(),
+		restrictions:  restrictionsOf(o.Sources),
 		refuse:        o.refuse(),
 		ways:          &reach.Table{},
 		memory:        newMemory(),

@@ -3,7 +3,9 @@ package compose
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -27,7 +29,10 @@ func (u *upstreamBuild) fromDashboard() {
 
 // refuses reports whether v, which may be nil, asks for the reserved host from another namespace.
 func (d Dashboard) refuses(v *version) bool {
-	return d.Host != "" && v != nil && v.Meta.Namespace != d.Service.Namespace && v.Host(d.Host) != nil
+	return d.Host != "" && v != nil && v.Meta.Namespace != d.Service.Namespace && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool {
+		name, _ := h.Name.Split()
+		return name == d.Host
+	})
 }
 
 func (d Dashboard) conflict(v *version) problem.Problem {

@@ -85,8 +85,13 @@ func (b *Builder) buildHosts() {
 		return &hostBuild{Builder: b, name: name, entries: b.inputs.byHost[name], shares: shares}
 	}
 	b.inputs.dirtyAliases()
+	toJoin := map[model.HostName]struct{}{}
 	for name := range b.inputs.dirtyHosts {
 		h := newBuild(name)
+		if name.Scoped() {
+			toJoin[b.buildPart(h)] = struct{}{}
+			continue
+		}
 		switch alias := b.chooseAlias(name, h.entries); {
 		case alias != nil:
 			h = newBuild(alias.of)
@@ -101,6 +106,9 @@ func (b *Builder) buildHosts() {
 			h.problems = b.canariesWithoutHost(name)
 		}
 		b.notes.set("host", string(name), h.problems)
+	}
+	for name := range toJoin {
+		b.joinParts(name)
 	}
 	clear(b.inputs.dirtyHosts)
 }
@@ -149,12 +157,18 @@ func (h *hostBuild) build() hostOutput {
 		host.Passthrough, h.problems = true, slices.Delete(h.problems, beforeCertificate, afterCertificate)
 	}
 	h.shareHost(host, candidates)
+	out := h.output(host)
+	out.passthrough = passed
+	return out
+}
+
+// output adds to a host what it was made from.
+func (h *hostBuild) output(host *model.Host) hostOutput {
 	profiles := profilesOf(host, h.profile)
 	h.dropUnused(profiles)
 	return hostOutput{
 		host:        host,
 		server:      h.handshake.wish,
-		passthrough: passed,
 		services:    sortedUnique(h.seenServices, snapshot.Key.Compare),
 		configMaps:  sortedUnique(h.seenConfigMaps, snapshot.Key.Compare),
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),

@@ -240,7 +240,7 @@ func (in *inputs) link(e *entry) {
 		return
 	}
 	for i := range e.served.Hosts {
-		name := e.served.Hosts[i].Name
+		name := partName(e.served.Hosts[i].Name, e)
 		in.linkAliases(e, &e.served.Hosts[i])
 		list := in.indexOf(e)[name]
 		at, _ := slices.BinarySearchFunc(list, e, compareAge)
@@ -258,7 +258,7 @@ func (in *inputs) unlink(e *entry) {
 		return
 	}
 	for i := range e.served.Hosts {
-		name := e.served.Hosts[i].Name
+		name := partName(e.served.Hosts[i].Name, e)
 		in.unlinkAliases(e, &e.served.Hosts[i])
 		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {

@@ -21,6 +21,7 @@ type outputs struct {
 	gateways gatewayOutputs
 
 	hosts            map[model.HostName]*hostOutput
+	ruleHosts        map[model.HostName]*ruleHost
 	hostList         []*model.Host
 	changedHosts     map[model.HostName]*model.Host // nil: gone
 	hostsOfService   index[snapshot.Key, model.HostName]
@@ -66,6 +67,7 @@ func newOutputs() outputs {
 	return outputs{
 		notes:               newNotes(),
 		hosts:               map[model.HostName]*hostOutput{},
+		ruleHosts:           map[model.HostName]*ruleHost{},
 		changedHosts:        map[model.HostName]*model.Host{},
 		hostsOfService:      index[snapshot.Key, model.HostName]{},
 		hostsOfConfigMap:    index[snapshot.Key, model.HostName]{},

@@ -23,6 +23,9 @@ func (b *Builder) regexProblems(v *version) []problem.Problem {
 	}
 	problems := b.rulePatternProblems(v)
 	for i := range v.Hosts {
+		if v.Hosts[i].Name.Scoped() {
+			continue // see judgeRegex
+		}
 		for j := range v.Hosts[i].Paths {
 			p := &v.Hosts[i].Paths[j]
 			if verdict := b.memory.verdicts[p.Value]; p.Regex && verdict != "" {

@@ -1,6 +1,8 @@
 package compose
 
 import (
+	"strings"
+
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -27,6 +29,10 @@ func newVersion(c *claim.Claim) *version {
 		v.patterns = append(v.patterns, pattern.Text)
 	}
 	for i := range c.Hosts {
+		if c.Hosts[i].Name.Scoped() {
+			v.patterns = sortedUnique(append(v.patterns, rulePatterns(&c.Hosts[i])...), strings.Compare)
+			continue
+		}
 		for j := range c.Hosts[i].Paths {
 			switch p := &c.Hosts[i].Paths[j]; {
 			case p.Unreadable != "" || p.Plain():

@@ -31,14 +31,24 @@ type parser struct {
 	aliases map[model.HostName]bool
 }
 
-func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
-	in := parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
-	completeCanary := in.asCanary(r.annotations)
+func (r *reader) newParser(src *snapshot.Ingress) *parser {
+	return &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+}
+
+// readFilters reads all that the paths share.
+func (in *parser) readFilters() {
+	r := in.reader
 	in.readAnnotations(r.annotations)
 	in.translateSnippets()
 	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive
 	in.filters, in.settings = r.filters(&in.values), &settings
 	in.readSteps()
+}
+
+func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
+	in := r.newParser(src)
+	completeCanary := in.asCanary(r.annotations)
+	in.readFilters()
 	completeCanary()
 	in.readRules()
 	in.readDefaultBackend()

@@ -31,7 +31,7 @@ type Setting struct {
 type References struct {
 	// Profile gives the settings of a profile; "" names the default one.
 	Profile func(name string) []Setting
-	// Clients gives the body of a list of client addresses, nil where it is not known.
+	// Clients gives the body of a list of client addresses or of a page of rules, nil where it is not known.
 	Clients func(pointer string) []byte
 	// MaxBody limits request bodies, in bytes, on routes of the default profile that name no limit. DefaultBody is the limit
 	// where no annotation sets one. 0 means no limit.
@@ -45,6 +45,8 @@ func Describe(pointer string, body []byte, o References) []Part {
 		return nil
 	}
 	switch kind, _, _ := strings.Cut(pointer, "/"); {
+	case kind == "host" && (f[fieldRuleList] != nil || f[fieldPages] != nil):
+		return describeRuleHost(f, o)
 	case kind == "host":
 		return describeHost(f, o)
 	case kind == "upstream":

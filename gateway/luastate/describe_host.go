@@ -110,6 +110,9 @@ func describeBackend(f fields, source []string) settingList {
 		return settingList{}.add("backend", strings.Join(to, " and "), "")
 	}
 	value := "none (503)"
+	if read[bool](f, fieldInvalid) {
+		value = "none (500)"
+	}
 	if (f[fieldOrigin] != nil || f[fieldSteps] != nil) && !read[bool](f, fieldUnavailable) {
 		value = "none (clients are redirected)"
 	}

@@ -52,6 +52,10 @@ func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (He
 			upstream := load(pointer)
 			held.Upstreams++
 			held.Peers += len(read[[]string](upstream, fieldPeers)) + len(read[[]string](upstream, fieldDraining))
+		case "setting":
+			if IsPage(pointer) {
+				held.Routes += len(read[[]fields](load(pointer), fieldRoutes))
+			}
 		case "cert":
 			held.Certificates++
 		}

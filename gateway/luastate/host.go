@@ -231,6 +231,9 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	if named {
 		j.field(fieldProfile).text(names.of(r.Profile))
 	}
+	if named && names.ofRules {
+		encodeInline(j, r.Profile, names.inlined)
+	}
 	j.nonEmpty(fieldPool, r.Profile.Pool())
 	// nginx itself enforces the cap of the inlined profile, for every kind of body.
 	if r.MaxBodyBytes > 0 && (named || r.MaxBodyBytes != names.inlined.BodyClass.Bytes()) {
@@ -256,6 +259,7 @@ func unavailable(r *model.Route) bool {
 type profileNames struct {
 	inlined model.Profile // has no name
 	names   map[model.Profile]string
+	ofRules bool // the routes are those of a Gateway's listener
 }
 
 func newProfileNames(inlined model.Profile) *profileNames {
@@ -282,6 +286,9 @@ func encodeBackends(j *jsonWriter, r *model.Route) {
 	}
 	if unavailable(r) {
 		j.field(fieldUnavailable).bool(true)
+		if r.Invalid {
+			j.yes(fieldInvalid)
+		}
 		return
 	}
 	if len(used) == 0 {

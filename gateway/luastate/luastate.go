@@ -64,11 +64,14 @@ type Encoder struct {
 	upstreams    section[model.Upstream]
 	clients      section[model.Clients]
 	users        section[model.Users]
+	pages        pagedHosts
 	last         State
 }
 
 // NewEncoder returns an encoder that remembers nothing yet.
-func NewEncoder() *Encoder { return &Encoder{profiles: newProfileNames(model.Profile{})} }
+func NewEncoder() *Encoder {
+	return &Encoder{profiles: newProfileNames(model.Profile{}), pages: pagedHosts{}}
+}
 
 // Encode turns m into its objects. Equal models give equal states. Where a model breaks its promise
 // and names a host, upstream or certificate twice, the first one counts. The State is never changed later.
@@ -76,14 +79,19 @@ func (e *Encoder) Encode(m *model.Model) State {
 	if e.profiles.inlined != m.Settings.DefaultProfile {
 		// Routes name every profile but the default one.
 		e.hosts, e.profiles = section[model.Host]{}, newProfileNames(m.Settings.DefaultProfile)
+		clear(e.pages)
 	}
 	if len(e.profiles.names) > maxProfileNames {
 		clear(e.profiles.names)
 	}
 	changed := e.certificates.encode(m.Certificates, nameOfCertificate, certificateObject)
 	changed = e.hosts.encode(m.Hosts, nameOfHost, func(h *model.Host) *Object {
+		if h.Name.Scoped() {
+			return newObject("host/"+string(h.Name), e.pages.body(h, e.profiles))
+		}
 		return newObject("host/"+string(h.Name), hostBody(h, e.profiles))
 	}) || changed
+	e.pages.forget(m.Hosts)
 	changed = e.snis.encode(m.Hosts, nameOfHost, sniObject) || changed
 	changed = e.upstreams.encode(m.Upstreams, nameOfUpstream, upstreamObject) || changed
 	changed = e.clients.encode(m.Clients, nameOfClients, clientsObject) || changed
@@ -107,11 +115,13 @@ func (e *Encoder) settings() string {
 // together makes one list of the sections, in the order of their pointers: as the lists of a model are mostly sorted,
 // there is nothing to sort then.
 func (e *Encoder) together(settings *Object) State {
-	all := make([]*Object, 0, len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+len(e.users.objects)+1)
+	pages := e.pages.objects()
+	all := make([]*Object, 0, len(pages)+len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+len(e.users.objects)+1)
 	all = append(all, e.certificates.objects...)
 	all = append(all, e.hosts.objects...)
 	all = append(all, e.clients.objects...) // their pointers begin as that of the settings, and come before it
 	all = append(all, settings)
+	all = append(all, pages...)
 	all = append(all, e.users.objects...)
 	for _, o := range e.snis.objects {
 		if o != nil {

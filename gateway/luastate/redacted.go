@@ -52,7 +52,7 @@ func redactedBody(o *Object) []byte {
 	switch {
 	case strings.HasPrefix(o.Pointer, "upstream/"):
 		return redactedCookie(o.Body)
-	case strings.HasPrefix(o.Pointer, "host/"):
+	case strings.HasPrefix(o.Pointer, "host/"), IsPage(o.Pointer):
 		return redactedPrograms(o.Body)
 	case strings.HasPrefix(o.Pointer, usersPointer):
 		return usersBody(redactedPrefix + Hash(o.Body))

@@ -11,7 +11,7 @@ const PathBeginning PathType = "beginning"
 // Conditions are what a request must fulfil beside its path. Only routes of a Gateway's listener have them.
 type Conditions struct {
 	Method string `json:",omitempty"` // "" means any
-	// Headers have names in lower case. The values of a repeated header are joined with commas.
+	// Headers have names in lower case.
 	Headers []ValueMatch `json:",omitempty"`
 	// Query is compared with the first value of each parameter, decoded.
 	Query []ValueMatch `json:",omitempty"`
@@ -87,3 +87,12 @@ type Variant struct {
 
 // Follows reports whether the route shares the match of the one before it.
 func (v Variant) Follows() bool { return v.Number > 1 }
+
+// String gives "prefix /shop" or "prefix /shop with method GET".
+func (m Match) String() string {
+	text := string(m.Path.Type) + " " + m.Path.Value
+	if m.When != nil {
+		text += " with " + m.When.String()
+	}
+	return text
+}

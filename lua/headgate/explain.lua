@@ -9,6 +9,9 @@ local _M = {}
 -- @treturn string|nil type: "exact", "prefix" or "regex"
 -- @treturn string|nil path, as it stands in the host; prefixes without their trailing slash
 local function rule(host, route)
+    if route.rule then
+        return route.rule.type, route.rule.path
+    end
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, place in pairs(paths[kind] or {}) do
@@ -33,7 +36,7 @@ local function describe(host, route)
         unavailable = route.unavailable == true or nil, maxBody = route.maxBody,
         policy = route.policy, profile = route.profile,
         redirects = (route.redirect or route.to_https) ~= nil, rewrites = route.rewrite ~= nil,
-        backends = route.backends,
+        backends = route.backends, when = route.rule and route.rule.when,
     }
 end
 
@@ -57,6 +60,7 @@ function _M.watch(o)
     function router.match(_, host, path)
         local route, captures, err = o.router:match(host, path)
         seen.path, seen.error = path, err
+        seen.host = route and route.rule and route.rule.host or host.id or host.name
         seen.route = route and describe(host, route)
         o.tell(seen)
         return route, captures, err

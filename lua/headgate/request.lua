@@ -23,6 +23,7 @@ local BODIES = {
     [400] = "400 Bad Request\n",
     [403] = "403 Forbidden\n",
     [404] = "default backend - 404",
+    [500] = "500 Internal Server Error\n",
     [503] = "503 Service Temporarily Unavailable\n",
     [507] = "507 Insufficient Storage: the gateway has no room for further large request bodies\n",
     [508] = "508 Loop Detected: the backend of this host leads back to the gateway\n",
@@ -177,7 +178,7 @@ function _M.new(o)
     --- Answer where a route serves nobody, not this client, or at another place.
     local function answered(route, captures, path, stamp)
         if route.unavailable == true then
-            answer(503)
+            answer(route.invalid and 500 or 503)
             return true
         end
         if route.clients then
@@ -401,7 +402,7 @@ function _M.new(o)
         end
         if not route then
             if err then
-                o.report:failed("host/" .. host.name, "regex: " .. err)
+                o.report:failed("host/" .. (host.id or host.name), "regex: " .. err)
             end
             return answer(err and 503 or 404)
         end

@@ -3,6 +3,7 @@
 -- which keep what they have but for what a regex begins with more exactly. Everything from objects
 -- is data here: it is compared, or compiled as the one regex that it is.
 local metrics = require "headgate.metrics"
+local matching = require "headgate.matching"
 local regexes = require "headgate.regexes"
 
 local byte, find, lower, sub = string.byte, string.find, string.lower, string.sub
@@ -21,7 +22,7 @@ local MAX_NAME_BYTES = 253
 local FIELDS = {
     "unavailable", "weights", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
-    "capturing", "made_by",
+    "capturing", "made_by", "invalid", "inline",
     "traceOn", "traceOff", "traceTrust", "traceName",
 }
 -- anchored, case-insensitive, compiled by the JIT of PCRE, once.
@@ -62,6 +63,23 @@ local function slim(name, decoded)
     return route
 end
 
+--- Make what requests need of a pushed route.
+function _M.build_route(name, pushed)
+    return slim(name, opened(pushed))
+end
+
+--- Make a route that holds all that was pushed.
+function _M.build_whole_route(_, pushed)
+    local route = {}
+    for field, value in pairs(opened(pushed)) do
+        route[field] = value
+    end
+    if route.backends then
+        route.backend = #route.backends == 1 and route.backends[1] or nil
+    end
+    return route
+end
+
 local function equal(a, b)
     if a.label ~= b.label or a.backend ~= b.backend or a.backends or b.backends then
         return false
@@ -93,7 +111,7 @@ end
 local function add_routes(host, decoded)
     local places = {}
     for i, pushed in ipairs(decoded.routes) do
-        local route = slim(decoded.name, opened(pushed))
+        local route = _M.build_route(decoded.name, pushed)
         local place = find_equal(host, route)
         if not place then
             place = #host + 1
@@ -181,14 +199,7 @@ function _M.build_whole_host(decoded)
         if not pushed then
             return nil
         end
-        local route = {}
-        for field, value in pairs(opened(pushed)) do
-            route[field] = value
-        end
-        if route.backends then
-            route.backend = #route.backends == 1 and route.backends[1] or nil
-        end
-        decoded[#decoded + 1] = route
+        decoded[#decoded + 1] = _M.build_whole_route(decoded.name, pushed)
         return #decoded
     end })
     renumber(decoded, places)
@@ -196,11 +207,12 @@ function _M.build_whole_host(decoded)
     return decoded
 end
 
---- @tparam table o hosts: state:kind("host", build_host); re_find, re_match: of ngx.re
+--- @tparam table o hosts: state:kind("host", build_host); re_find, re_match: of ngx.re; and what
+--   matching.new() takes
 function _M.new(o)
     return setmetatable({
         hosts = o.hosts, re_find = o.re_find, re_match = o.re_match,
-        young = {}, old = {}, count = 0,
+        young = {}, old = {}, count = 0, rules = matching.new(o),
     }, mt)
 end
 
@@ -259,6 +271,13 @@ function _M:host(name, stamp)
         remember(self, name, { host = host, stamp = stamp })
     end
     return host, broken
+end
+
+--- Find the host that serves a name on a listener of a Gateway.
+-- @tparam string listener its ID
+-- @return as host()
+function _M:host_on(listener, name, stamp)
+    return self.rules:host(listener, name, stamp)
 end
 
 -- Loops of requests count: LuaJIT compiles what leaves such a loop in its first round, but nothing
@@ -370,6 +389,9 @@ function _M:match(host, path)
     local place = paths.exact and paths.exact[path] or paths.lengths and match_prefix(paths, path)
     if place then
         return host[place]
+    end
+    if paths.rules then
+        return self.rules:match(host, path)
     end
     if paths.elder then
         return match_elder(self, host, path)

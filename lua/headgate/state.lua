@@ -170,6 +170,9 @@ local function load(self, name, stamp)
         err = "its body is missing"
     end
     if value == nil then
+        if body and state.dict:get(pointer) ~= hash then
+            return load(self, name, stamp) -- a push has dropped what the body refers to
+        end
         state.report:failed(pointer, err or "unusable")
         return keep(self, name, before or false)
     end

@@ -170,7 +170,7 @@ function _M.new(o)
             local ok, plan = pcall(make_plan, o.kinds, route)
             route.plan = ok and plan
             if not ok then
-                o.report:failed("host/" .. r.host.name, tostring(plan))
+                o.report:failed("host/" .. (r.host.id or r.host.name), tostring(plan))
             end
         end
         if not route.plan then

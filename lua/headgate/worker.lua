@@ -37,6 +37,7 @@ local report = require "headgate.report"
 local request = require "headgate.request"
 local request_id = require "headgate.request_id"
 local router = require "headgate.router"
+local rule_hosts = require "headgate.matching.hosts"
 local shared_counters = require "headgate.shared_counters"
 local siblings = require "headgate.siblings"
 local spare_try = require "headgate.spare_try"
@@ -120,7 +121,9 @@ local function retired()
     return ngx.worker.exiting() or load_number.over(meta, config.load)
 end
 
-local hosts = view:kind("host", previous_load.keeping(router.build_host, retired))
+local hosts = view:kind("host", previous_load.keeping(rule_hosts.builder({
+    other = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
+}), retired))
 
 local function nginx_version()
     local n = ngx.config.nginx_version
@@ -129,16 +132,20 @@ end
 
 local _M = { report = own_report, state = view }
 
-local function new_router(found_in)
-    return router.new({ hosts = found_in, re_find = ngx.re.find, re_match = ngx.re.match })
-end
-
-local own_router = new_router(hosts)
-
 local variables = variable.open({
     var = ngx.var, get_request = base.get_request, nginx = ffi.C,
 })
 local get = variables.get
+
+local function new_router(found_in)
+    return router.new({
+        hosts = found_in, re_find = ngx.re.find, re_match = ngx.re.match,
+        get = get, body = variables.body, args = ngx.req.get_uri_args, random = math.random,
+    })
+end
+
+local own_router = new_router(hosts)
+
 local handed = handover.new({ get_request = base.get_request })
 local own_ids = request_id.new({ get_request = base.get_request, nginx = ffi.C })
 
@@ -162,6 +169,10 @@ local function request_start()
     return seconds
 end
 
+local on_a_listener = rule_hosts.label_finder({
+    dict = dict, state = view, hosts = hosts, now = steady,
+})
+
 --- Is what a series of the metrics reports on still pushed?
 local function has_route(label)
     local id = metrics.upstream_of(label)
@@ -170,6 +181,7 @@ local function has_route(label)
     end
     local host = hosts:get(metrics.host_of(label), view:stamp())
     return host ~= nil and metrics.has_label(host, label)
+        or on_a_listener(metrics.host_of(label), label)
 end
 
 local own_metrics = metrics.new({
@@ -209,7 +221,10 @@ local own_steps = steps.new({
     }),
 })
 
-local whole_router = new_router(view:kind("host", router.build_whole_host))
+local whole_router = new_router(view:kind("host", rule_hosts.builder({
+    other = router.build_whole_host, route = router.build_whole_route, whole = true,
+    dict = dict, decode = cjson.decode,
+})))
 local for_rules = {
     ngx = ngx, get = get, config = config, state = view, report = own_report,
     rules = view:kind("setting", global_rules.build), router = whole_router,

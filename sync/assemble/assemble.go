@@ -245,6 +245,7 @@ func Build(c config.Config) compose.Options {
 		Settings:            Settings(c),
 		Listeners:           Listeners(c),
 		DefaultMaxBodyBytes: int64(c.MaxBodySize),
+		RuleMaxBodyBytes:    int64(c.HTTPRouteMaxBodySize),
 		Defaults:            defaults(c.Upstreams),
 		Reach:               c.Reach.Mode,
 		Reconnect:           time.Duration(c.Reach.ConnectTimeout),

@@ -49,6 +49,7 @@ type Config struct {
 	ModSecurity            ModSecurity    `mapstructure:"modsecurity"`
 	DefaultCertificate     string         `mapstructure:"defaultCertificate"`
 	MaxBodySize            Size           `mapstructure:"maxBodySize"`
+	HTTPRouteMaxBodySize   Size           `mapstructure:"httpRouteMaxBodySize"`
 	ClientBodyTimeout      Duration       `mapstructure:"clientBodyTimeout"`
 
 	HTTP              HTTP            `mapstructure:"http"`

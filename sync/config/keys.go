@@ -76,6 +76,7 @@ func generalKeys() []Key {
 		{"modsecurity.required", "true or false", "Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.", "", ByReload},
 		{"defaultCertificate", "namespace/name", "TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.", "headgate-system/default-tls", ByRestart},
 		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.", "", ByReload},
+		{"httpRouteMaxBodySize", "0–1024GiB", "Largest request body for HTTPRoutes, to which maxBodySize does not apply; 0 means no limit.", "", ByReload},
 		{"clientBodyTimeout", "1s–1h, whole seconds", "Longest pause between two reads of a request body (408 after it). If the body is passed on as it arrives (gRPC, proxy-request-buffering: off), the limit is at least a minute, and at least proxy-read-timeout and proxy-send-timeout.", "", ByReload},
 		{"globalAuth.url", "URL", "Authentication server for every Ingress without auth-url, unless it has enable-global-auth: \"false\"; empty: none. Written as the annotation auth-url.", "http://oauth2-proxy.auth.svc:4180/oauth2/auth", ByReload},
 		{"globalAuth.method", "HTTP method", "As the annotation auth-method, for globalAuth.url.", "GET", ByReload},

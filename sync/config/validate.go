@@ -218,6 +218,7 @@ func (v *checker) http(c *Config) {
 		}
 	}
 	within(v, "maxBodySize", c.MaxBodySize, 0, 1024*GiB)
+	within(v, "httpRouteMaxBodySize", c.HTTPRouteMaxBodySize, 0, 1024*GiB)
 	within(v, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
 	if time.Duration(c.ClientBodyTimeout)%time.Second != 0 {
 		v.fail("clientBodyTimeout", "%s is not in whole seconds: write one such as 60s", c.ClientBodyTimeout)

@@ -96,11 +96,23 @@ func dumpHost(w io.Writer, h *model.Host) {
 }
 
 func dumpRoute(w io.Writer, r *model.Route) {
-	fmt.Fprintf(w, "  %s %q ->", r.Match.Path.Type, r.Match.Path.Value)
+	fmt.Fprintf(w, "  %s %q", r.Match.Path.Type, r.Match.Path.Value)
+	if r.Match.When != nil {
+		fmt.Fprintf(w, " with %s", r.Match.When)
+	}
+	if r.Match.Vague {
+		fmt.Fprint(w, " vague")
+	}
+	fmt.Fprint(w, " ->")
+	if r.Variant.Number > 0 {
+		fmt.Fprintf(w, " #%d weight=%d", r.Variant.Number, r.Variant.Weight)
+	}
 	for _, b := range r.Backends {
 		fmt.Fprintf(w, " %s", b.Upstream)
 	}
-	if r.Unavailable != "" {
+	if r.Invalid {
+		fmt.Fprintf(w, " 500 (%s)", r.Unavailable)
+	} else if r.Unavailable != "" {
 		fmt.Fprintf(w, " 503 (%s)", r.Unavailable)
 	}
 	for _, f := range r.Filters {

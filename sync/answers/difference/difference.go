@@ -233,6 +233,9 @@ func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.State, references luastate.References) {
 	bodies := bodiesOf(desired)
 	for _, p := range d.Set {
+		if luastate.IsPage(p.Name) {
+			continue
+		}
 		was, exists := c.answer.Pointers[p.Name]
 		change := Change{Action: Add}
 		var old *object
@@ -247,6 +250,9 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 		c.report.Pushes = append(c.report.Pushes, change)
 	}
 	for _, pointer := range d.Delete {
+		if luastate.IsPage(pointer) {
+			continue
+		}
 		change := Change{Action: Remove}
 		change.Kind, change.Name = words(pointer)
 		change.Details = describe(c.fetch(ctx, pointer, c.answer.Pointers[pointer]).describe(pointer, references), nil)

@@ -1,0 +1,18 @@
+package claim
+
+import "headgate/gateway/model"
+
+// Restrictions are the access control that the administrator has configured for every route. A nil field means none.
+type Restrictions struct {
+	Clients  *model.Clients
+	Auth     *Auth
+	Firewall *model.Firewall
+	Rules    *Rules
+	// Withheld says why they cannot be enforced. Routes then answer 503.
+	Withheld string
+}
+
+// Restricter is a Source whose configuration also restricts the routes on listeners of Gateways.
+type Restricter interface {
+	Restrictions() Restrictions
+}

@@ -1,0 +1,57 @@
+package compose
+
+import (
+	"cmp"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+)
+
+// grpcSilence is how long a call of a GRPCRoute may send nothing: streams are often idle, and the route has no field for it.
+const grpcSilence = 24 * time.Hour
+
+// ruleDefaults lays what users of Gateway API expect under the settings of a rule.
+func (b *Builder) ruleDefaults(p *claim.Path) *claim.Settings {
+	settings, proxying := *p.Settings, *cmp.Or(p.Settings.Proxying, &claim.Proxying{})
+	settings.Proxying = &proxying
+	if p.GRPC {
+		proxying.Send, proxying.Read = cmp.Or(proxying.Send, grpcSilence), cmp.Or(proxying.Read, grpcSilence)
+		proxying.MaxBody = new(int64) // the body is the whole stream
+		if proxying.Protocol == model.ProtocolHTTPS || proxying.Protocol == model.ProtocolGRPCS {
+			proxying.Protocol = model.ProtocolGRPCS
+		} else {
+			proxying.Protocol = model.ProtocolGRPC
+		}
+	}
+	proxying.MaxBody = cmp.Or(proxying.MaxBody, &b.options.RuleMaxBodyBytes)
+	return &settings
+}
+
+func (b *Builder) plainProfile(m claim.Match) model.Profile {
+	r := &model.Route{Profile: b.profile, Timeouts: b.options.Defaults.Timeouts}
+	(&hostBuild{Builder: b}).tune(r, b.ruleDefaults(&claim.Path{Match: m, Settings: &claim.Settings{}}))
+	return r.Profile
+}
+
+// ruleProfile is the profile of an HTTPRoute that asks for nothing.
+func (b *Builder) ruleProfile() model.Profile { return b.plainProfile(claim.Match{}) }
+
+// grpcProfile is that of such a GRPCRoute.
+func (b *Builder) grpcProfile() model.Profile { return b.plainProfile(claim.Match{GRPC: true}) }
+
+func restrictionsOf(sources []claim.Source) claim.Restrictions {
+	for _, source := range sources {
+		if r, ok := source.(claim.Restricter); ok {
+			return r.Restrictions()
+		}
+	}
+	return claim.Restrictions{}
+}
+
+// restricted adds the administrator's access control to the filters of a rule.
+func (b *Builder) restricted(own *claim.Filters) *claim.Filters {
+	f, all := *own, &b.restrictions
+	f.Auth, f.Firewall, f.Rules = cmp.Or(f.Auth, all.Auth), all.Firewall, all.Rules
+	return &f
+}

@@ -1,0 +1,157 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// maxRuleBytes bounds the filters of all backends of a rule, which must fit into one record of the proxy beside the match.
+const maxRuleBytes = luastate.MaxValueBytes / 2
+
+// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it.
+func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) []*model.Route {
+	p := &variants[0]
+	match, why := h.ruleMatch(e.served, p)
+	if why != "" {
+		return []*model.Route{h.closedRule(e.served, p, match, why)}
+	}
+	routes := make([]*model.Route, len(variants))
+	for i := range variants {
+		routes[i] = h.ruleRoute(e, variants[i], match)
+		routes[i].Variant = variants[i].Variant
+	}
+	if size := luastate.StepsSize(routes); size > maxRuleBytes {
+		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size>>10, maxRuleBytes>>10)
+		h.problems = append(h.problems, e.served.Problem(e.served.Object.PathFields(p.Position).Whole, problem.TooManySettings, why))
+		return []*model.Route{h.closedRule(e.served, p, match, why)}
+	}
+	return routes
+}
+
+// closedRule answers 500, or for gRPC 503, which clients take for UNAVAILABLE.
+func (b *Builder) closedRule(v *version, p *claim.Path, match model.Match, why string) *model.Route {
+	return &model.Route{Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: b.profile, Source: v.source()}
+}
+
+func (h *hostBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.Route {
+	if why := cmp.Or(p.Broken, p.Filters.Invalid, h.restrictions.Withheld); why != "" {
+		return h.closedRule(e.served, &p, match, why)
+	}
+	p.Settings, p.Filters = h.ruleDefaults(&p), h.restricted(p.Filters)
+	c := candidate{entry: e, version: e.served, path: &p, value: p.Value}
+	if p.Regex {
+		c.matching, c.pattern = byPattern, p.Value
+	}
+	r := h.route(&c)
+	r.Match = match
+	if r.Unavailable == "" {
+		r.Clients = h.openTo(h.restrictions.Clients)
+	} else {
+		r.Invalid = !p.GRPC && (r.Invalid || p.Backend.Invalid != "")
+	}
+	return r
+}
+
+// ruleMatch gives the match of a path. If a part of it cannot be run, it says why, and gives a vague match that does without that part.
+func (h *hostBuild) ruleMatch(v *version, p *claim.Path) (m model.Match, why string) {
+	m, why = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}, p.Unreadable
+	refused := func(pattern string) bool {
+		verdict := h.judgeRegex(v, p, pattern)
+		why = cmp.Or(why, verdict)
+		return verdict != ""
+	}
+	if slices.ContainsFunc(p.When.Values(), func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }) {
+		m.When = &model.Conditions{Method: p.When.Method, Headers: withoutRefused(p.When.Headers, refused), Query: withoutRefused(p.When.Query, refused)}
+	}
+	switch {
+	case p.Exact:
+		m.Path.Type = model.PathExact
+	case !p.Regex:
+	case refused(p.Value) || why != "":
+		m.Path = model.PathMatch{Type: model.PathBeginning, Value: certainBeginning(p.Value)}
+	default:
+		m.Path.Type = model.PathRegex
+	}
+	m.Vague = why != ""
+	return m, why
+}
+
+func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool) []model.ValueMatch {
+	values = slices.Clone(values)
+	for i, v := range values {
+		if v.Type == model.ValueRegex && refused(v.Value) {
+			values[i] = model.ValueMatch{Name: v.Name, Type: model.ValuePresent}
+		}
+	}
+	return values
+}
+
+// certainBeginning is what all paths begin with that a pattern, valid or not, may be meant for.
+func certainBeginning(pattern string) string {
+	pattern = strings.TrimPrefix(pattern, "^")
+	depth := 0
+	for i := 0; i < len(pattern); i++ {
+		switch pattern[i] {
+		case '\\':
+			i++
+		case '(':
+			depth++
+		case ')':
+			depth--
+		case '|':
+			if depth <= 0 {
+				return "/"
+			}
+		}
+	}
+	if text := literalBeginning(pattern); strings.HasPrefix(text, "/") {
+		return text
+	}
+	return "/"
+}
+
+// judgeRegex says why a pattern of a match cannot be run, or returns "".
+func (h *hostBuild) judgeRegex(v *version, p *claim.Path, pattern string) string {
+	for _, form := range regexForms(pattern) {
+		switch verdict, known := h.memory.verdicts[form]; {
+		case !known:
+			return "the proxy has not yet checked the regular expressions of the match"
+		case verdict != "":
+			why := fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(pattern), verdict)
+			h.problems = append(h.problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex,
+				why+"; write a PCRE; until then the requests that it may be meant for fail"))
+			return why
+		}
+	}
+	return ""
+}
+
+// regexForms must both compile: "a)(b" does only within a group, and "\Qa" only without.
+func regexForms(pattern string) []string { return []string{pattern, model.WholeRegex(pattern)} }
+
+// rulePatterns lists what the proxy must check of the matches of a host.
+func rulePatterns(host *claim.Host) []string {
+	var patterns []string
+	for i := range host.Paths {
+		p := &host.Paths[i]
+		if p.Variant.Follows() {
+			continue
+		}
+		if p.Regex {
+			patterns = append(patterns, regexForms(p.Value)...)
+		}
+		for _, v := range p.When.Values() {
+			if v.Type == model.ValueRegex {
+				patterns = append(patterns, regexForms(v.Value)...)
+			}
+		}
+	}
+	return patterns
+}

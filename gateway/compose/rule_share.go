@@ -1,0 +1,99 @@
+package compose
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/fairshare"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// The room of one host of a Gateway's listener bounds what a worker decodes at once, and what it may have to try for one request.
+// A plain route costs 1.
+const (
+	maxRuleCost  = 1 << 16
+	bytesPerCost = 512
+	// slowRegexCost is for a regular expression that may have to be run by itself.
+	slowRegexCost = 64
+)
+
+// ruleCost is what the variants of one match take of that room.
+func ruleCost(variants []*model.Route) int64 {
+	m := variants[0].Match
+	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+luastate.StepsSize(variants))/bytesPerCost
+	if m.Path.Type == model.PathRegex && (m.When != nil || !model.Joins(m.Path.Value)) {
+		cost += slowRegexCost
+	}
+	for _, v := range m.When.Values() {
+		if cost++; v.Type == model.ValueRegex {
+			cost += slowRegexCost
+		}
+	}
+	return int64(cost)
+}
+
+// shareRules gives the routes of a host. Of a namespace that asks for more than its share, each of the youngest objects becomes
+// one route that answers 503.
+func (b *Builder) shareRules(name model.HostName, r *ruleHost) []*model.Route {
+	short, problems := b.shortParts(name, r)
+	b.notes.set("rules", string(name), problems)
+	routes := make([]*model.Route, 0, len(r.order))
+	for _, ranked := range r.order {
+		switch part := ranked.part; {
+		case short == nil || short[part] == fairshare.Served:
+			routes = append(routes, ranked.route)
+		case short[part] == fairshare.Closed:
+			short[part] = fairshare.Left // it stands in the place of the strongest
+			routes = append(routes, &model.Route{
+				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.beginning()}, Vague: true},
+				Unavailable: noRoomInHost, Profile: b.profile, Source: part.version.source(),
+			})
+		}
+	}
+	return routes
+}
+
+// shortParts finds the parts that are not served.
+func (b *Builder) shortParts(name model.HostName, r *ruleHost) (map[*rulePart]fairshare.Verdict, []problem.Problem) {
+	if r.cost <= fairshare.Most(maxRuleCost) {
+		return nil, nil
+	}
+	parts := slices.SortedFunc(maps.Values(r.parts), compareParts)
+	items := make([]fairshare.Item, len(parts))
+	for i, p := range parts {
+		items[i] = fairshare.Item{Owner: p.version.Meta.Namespace, Size: p.cost, Closed: min(1, p.cost)}
+	}
+	short := map[*rulePart]fairshare.Verdict{}
+	var problems []problem.Problem
+	for i, verdict := range fairshare.Divide(items, maxRuleCost) {
+		if v := parts[i].version; verdict != fairshare.Served {
+			short[parts[i]] = verdict
+			problems = append(problems, v.Problem(v.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
+				"namespace %s has more matches or regular expressions on host %q than its share: write fewer, or use another host name; "+
+					"the oldest routes are served, and the requests of this one get 503", v.Meta.Namespace, name)))
+		}
+	}
+	return short, problems
+}
+
+// beginning is what all paths of a part begin with.
+func (p *rulePart) beginning() string {
+	var common string
+	for i, r := range p.routes {
+		path := r.route.Match.Path.Value
+		if r.route.Match.Path.Type == model.PathRegex {
+			path = certainBeginning(path)
+		}
+		if i == 0 {
+			common = path
+		}
+		for !strings.HasPrefix(path, common) {
+			common = common[:len(common)-1]
+		}
+	}
+	return common
+}

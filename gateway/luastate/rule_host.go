@@ -1,0 +1,102 @@
+package luastate
+
+import (
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// The fields of a host of a Gateway's listener, of its rules, and those that only its routes have.
+const (
+	fieldRuleList = "rules"
+	fieldPages    = "pages"
+
+	fieldRuleType    = "type"
+	fieldRuleMethod  = "method"
+	fieldRuleHeaders = "headers"
+	fieldRuleQuery   = "query"
+	fieldRuleVague   = "vague"
+	fieldRuleTo      = "to"
+
+	fieldInvalid = "invalid"
+	fieldInline  = "inline"
+)
+
+// rulesBody writes routes of a host of a Gateway's listener, in their order of precedence:
+//
+//	{"name", "routes": [route], "rules": [{"type", "path", "regex": as in hostBody, "method", "headers": [value], "query": [value],
+//	 "vague": true, "to": [n], "weights": [w]}]}
+//
+// A value is [name, model.ValueType, text], and for a regex also what is run. Lua that does not know "rules" finds no path here.
+func rulesBody(name model.HostName, all []*model.Route, names *profileNames) []byte {
+	routes := newRouteList(&profileNames{inlined: names.inlined, names: names.names, ofRules: true})
+	var rules [][]*model.Route
+	for len(all) > 0 {
+		n := variantCount(all)
+		rules, all = append(rules, all[:n]), all[n:]
+	}
+	var j jsonWriter
+	j.object(func() {
+		j.field(fieldName).text(string(name))
+		j.field(fieldRuleList).array(len(rules), func(i int) { encodeRule(&j, rules[i], routes) })
+		j.field(fieldRoutes)
+		j.buf = append(append(append(j.buf, '['), routes.buf...), ']')
+	})
+	return j.buf
+}
+
+// variantCount is how many routes share the match of the first.
+func variantCount(routes []*model.Route) int {
+	n := 1
+	for n < len(routes) && routes[n].Variant.Follows() {
+		n++
+	}
+	return n
+}
+
+func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
+	m := variants[0].Match
+	if m.Path.Type == model.PathPrefix {
+		m.Path.Value = strings.TrimRight(m.Path.Value, "/")
+	}
+	j.object(func() {
+		j.field(fieldRuleType).text(string(m.Path.Type))
+		j.field(fieldPath).text(m.Path.Value)
+		if m.Path.Type == model.PathRegex {
+			encodeRegex(j.field(fieldRegex), regex{path: model.PathMatch{Value: model.WholeRegex(m.Path.Value)}})
+		}
+		if m.When != nil {
+			j.nonEmpty(fieldRuleMethod, m.When.Method)
+			encodeValueMatches(j, fieldRuleHeaders, m.When.Headers)
+			encodeValueMatches(j, fieldRuleQuery, m.When.Query)
+		}
+		if m.Vague {
+			j.yes(fieldRuleVague)
+		}
+		j.field(fieldRuleTo).array(len(variants), func(i int) { j.number(int64(routes.add(variants[i]))) })
+		if len(variants) > 1 {
+			j.field(fieldWeights).array(len(variants), func(i int) { j.number(int64(variants[i].Variant.Weight)) })
+		}
+	})
+}
+
+func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) {
+	if len(values) == 0 {
+		return
+	}
+	j.field(field).array(len(values), func(i int) {
+		v := values[i]
+		texts := []string{v.Name, string(v.Type), v.Value}
+		if v.Type == model.ValueRegex {
+			texts = append(texts, model.WholeRegex(v.Value))
+		}
+		j.array(len(texts), func(k int) { j.text(texts[k]) })
+	})
+}
+
+// encodeInline writes up to which length of its body a request may stay in the inlined profile, if that differs in nothing else.
+func encodeInline(j *jsonWriter, p, inlined model.Profile) {
+	if p.BodyClass = inlined.BodyClass; p == inlined {
+		j.field(fieldInline).number(inlined.BodyClass.Bytes())
+	}
+}

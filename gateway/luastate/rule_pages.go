@@ -1,0 +1,115 @@
+package luastate
+
+import (
+	"hash/crc32"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// pagePointer, with the hash of its body, leads to a run of the rules of a large host. A page never changes, so a worker sees a host
+// as a whole; and a change of one rule costs the encoding, the push and the decoding of one page.
+const pagePointer = "setting/rules/"
+
+const (
+	// mostUnpaged is how many routes stand in the body of their host.
+	mostUnpaged = 64
+	// One rule in usualPage ends a page. Its content decides that, so that a new rule moves no other page's bounds.
+	usualPage   = 32
+	longestPage = 256
+)
+
+// IsPage reports whether a pointer leads to a part of a host, which Describe shows with that host.
+func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pagePointer) }
+
+// page is a run of routes, encoded.
+type page struct {
+	routes  []*model.Route
+	full    bool      // it would end here even if more routes followed
+	objects []*Object // one, unless that would be too large
+}
+
+// pagedHosts remembers the pages of each large host by their first routes.
+type pagedHosts map[model.HostName]map[*model.Route]*page
+
+// body encodes a host of a Gateway's listener: as rulesBody does, or as {"name", "routes": [], "pages": [hash]}.
+func (p pagedHosts) body(h *model.Host, names *profileNames) []byte {
+	if len(h.Routes) <= mostUnpaged {
+		if body := rulesBody(h.Name, h.Routes, names); len(body) <= MaxValueBytes {
+			delete(p, h.Name)
+			return body
+		}
+	}
+	known := p[h.Name]
+	pages := make(map[*model.Route]*page, len(known))
+	var objects []*Object
+	for rest := h.Routes; len(rest) > 0; {
+		next := known[rest[0]]
+		if next == nil || !next.begins(rest) {
+			next = cutPage(rest)
+			next.objects = pageObjects(h.Name, next.routes, names)
+		}
+		pages[rest[0]] = next
+		objects, rest = append(objects, next.objects...), rest[len(next.routes):]
+	}
+	p[h.Name] = pages
+	var j jsonWriter
+	j.object(func() {
+		j.field(fieldName).text(string(h.Name))
+		j.field(fieldPages).array(len(objects), func(i int) { j.text(objects[i].Hash) })
+		j.field(fieldRoutes).array(0, nil)
+	})
+	return j.buf
+}
+
+// begins reports whether cutPage would give this page again.
+func (p *page) begins(routes []*model.Route) bool {
+	n := len(p.routes)
+	return n <= len(routes) && slices.Equal(p.routes, routes[:n]) && (n == len(routes) || p.full && !routes[n].Variant.Follows())
+}
+
+func cutPage(routes []*model.Route) *page {
+	n, full := 0, false
+	for n < len(routes) && !full {
+		r := routes[n]
+		n += variantCount(routes[n:])
+		full = n >= longestPage || crc32.ChecksumIEEE([]byte(r.Source.Name+r.Match.Path.Value+r.Match.When.String()))%usualPage == 0
+	}
+	return &page{routes: slices.Clone(routes[:n]), full: full}
+}
+
+func pageObjects(name model.HostName, routes []*model.Route, names *profileNames) []*Object {
+	body := rulesBody(name, routes, names)
+	half := max(len(routes)/2, variantCount(routes))
+	if len(body) > MaxValueBytes && half < len(routes) {
+		for routes[half].Variant.Follows() {
+			half--
+		}
+		return append(pageObjects(name, routes[:half], names), pageObjects(name, routes[half:], names)...)
+	}
+	o := newObject(pagePointer, body)
+	o.Pointer += o.Hash
+	return []*Object{o}
+}
+
+// forget drops the pages of hosts that are not in the sorted list.
+func (p pagedHosts) forget(hosts []*model.Host) {
+	for name := range p {
+		if _, found := slices.BinarySearchFunc(hosts, string(name), func(h *model.Host, n string) int { return strings.Compare(string(h.Name), n) }); !found {
+			delete(p, name)
+		}
+	}
+}
+
+// objects lists all pages by their pointers.
+func (p pagedHosts) objects() []*Object {
+	var all []*Object
+	for _, pages := range p {
+		for _, one := range pages {
+			all = append(all, one.objects...)
+		}
+	}
+	slices.SortFunc(all, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	return all
+}

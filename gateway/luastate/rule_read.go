@@ -1,0 +1,101 @@
+package luastate
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strconv"
+
+	"headgate/gateway/model"
+)
+
+// readRule is one variant of a rule, read back from what rulesBody wrote.
+type readRule struct {
+	match   model.Match
+	variant model.Variant
+	route   fields
+}
+
+// readRules gives the rules of a host and of its pages in their order, and none for a host of Ingresses.
+func readRules(host fields, load func(pointer string) fields) []readRule {
+	var all []readRule
+	for _, hash := range read[[]string](host, fieldPages) {
+		all = append(all, readRules(load(pagePointer+hash), load)...)
+	}
+	if host[fieldRuleList] == nil {
+		return all
+	}
+	routes := read[[]fields](host, fieldRoutes)
+	for _, rule := range read[[]fields](host, fieldRuleList) {
+		one := readRule{match: readMatch(rule)}
+		weights := read[[]uint32](rule, fieldWeights)
+		for i, n := range read[[]int](rule, fieldRuleTo) {
+			if len(weights) > 0 {
+				one.variant = model.Variant{Number: one.variant.Number + 1, Weight: at(weights, i)}
+			}
+			one.route = at(routes, n-1)
+			all = append(all, one)
+		}
+	}
+	return all
+}
+
+func readMatch(rule fields) model.Match {
+	values := func(field string) (all []model.ValueMatch) {
+		for _, v := range read[[][]string](rule, field) {
+			all = append(all, model.ValueMatch{Name: at(v, 0), Type: model.ValueType(at(v, 1)), Value: at(v, 2)})
+		}
+		return all
+	}
+	m := model.Match{
+		Path:  model.PathMatch{Type: read[model.PathType](rule, fieldRuleType), Value: cmp.Or(read[string](rule, fieldPath), "/")},
+		When:  &model.Conditions{Method: read[string](rule, fieldRuleMethod), Headers: values(fieldRuleHeaders), Query: values(fieldRuleQuery)},
+		Vague: read[bool](rule, fieldRuleVague),
+	}
+	if m.When.Equal(&model.Conditions{}) {
+		m.When = nil
+	}
+	return m
+}
+
+func describeRuleHost(host fields, o References) []Part {
+	load := func(pointer string) (f fields) {
+		if o.Clients != nil {
+			_ = json.Unmarshal(RedactedBody(pointer, o.Clients(pointer)), &f) // what cannot be read is left out
+		}
+		return f
+	}
+	var parts []Part
+	seen := map[string]int{}
+	for _, r := range readRules(host, load) {
+		name := "path " + r.match.String()
+		if r.variant.Follows() {
+			name += fmt.Sprintf(", backend %d", r.variant.Number)
+		}
+		if seen[name]++; seen[name] > 1 {
+			name += fmt.Sprintf(" (duplicate %d, never reached)", seen[name]-1)
+		}
+		weight := ""
+		if r.variant.Number > 0 {
+			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
+		}
+		settings := settingList(describeRoute(r.route, o)).add("weight", weight, "").add("stands in for a broken match", onOff(r.match.Vague), "off")
+		for i := range settings {
+			if s := &settings[i]; s.Name == "proxy-body-size" {
+				s.Name, s.Default = "httpRouteMaxBodySize", true // no route can set it
+			}
+		}
+		parts = append(parts, Part{Name: name, Settings: settings, Ordered: r.match.When != nil || r.match.Path.Type == model.PathRegex})
+	}
+	return parts
+}
+
+func outlineRules(host fields, load func(pointer string) fields) []*model.Route {
+	var routes []*model.Route
+	for _, r := range readRules(host, load) {
+		route := outlineRoute(r.match.Path, r.route)
+		route.Match, route.Variant, route.Invalid = r.match, r.variant, read[bool](r.route, fieldInvalid)
+		routes = append(routes, route)
+	}
+	return routes
+}

@@ -1,0 +1,81 @@
+--- The conditions of a rule beside its path (model.Conditions). Each is a function of the matcher
+-- (matching.lua), which remembers what was last read of the request: neighbouring rules mostly ask
+-- for the same header.
+local concat, gsub = table.concat, string.gsub
+local ipairs, type = ipairs, type
+
+local _M = {}
+
+local NONE = {}
+--- Anchored, compiled by the JIT of PCRE, once. The daemon has anchored the end.
+_M.REGEX_OPTIONS = "ajo"
+
+local function read_variable(m, variable)
+    if m.header ~= variable then
+        m.header, m.value = variable, m.get(variable) or false
+    end
+    return m.value
+end
+
+local function read_parameter(m, name)
+    if not m.query then
+        m.query = m.args(0) -- no limit: a client could hide a parameter behind it
+    end
+    local value = m.query[name]
+    if type(value) == "table" then
+        value = value[1]
+    end
+    return value == true and "" or value
+end
+
+local function condition(read, name, kind, wanted)
+    if kind == "=" then
+        return function(m) return read(m, name) == wanted end
+    elseif kind == "" then
+        return function(m) return read(m, name) and true end
+    elseif kind ~= "~" then
+        error("unknown comparison " .. tostring(kind), 0)
+    end
+    return function(m)
+        local value = not m.failure and read(m, name)
+        if not value then
+            return false
+        end
+        local found, _, err = m.re_find(value, wanted, _M.REGEX_OPTIONS)
+        m.failure = err or false
+        return found ~= nil
+    end
+end
+
+--- Closures instead of a list: LuaJIT compiles short loops badly.
+local function both(a, b)
+    return a and function(m) return a(m) and b(m) or false end or b
+end
+
+--- @tparam table rule as it was pushed
+-- @treturn function|nil function(matcher) reports whether all conditions hold; nil without any
+function _M.compile(rule)
+    local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
+    for _, h in ipairs(rule.headers or NONE) do
+        local variable = "http_" .. gsub(h[1], "-", "_")
+        holds = both(holds, condition(read_variable, variable, h[2], h[4] or h[3]))
+    end
+    for _, q in ipairs(rule.query or NONE) do
+        holds = both(holds, condition(read_parameter, q[1], q[2], q[4] or q[3]))
+    end
+    return holds
+end
+
+--- The conditions of a pushed rule, as model.Conditions.String writes them.
+function _M.describe(rule)
+    local parts = { rule.method and "method " .. rule.method }
+    for _, h in ipairs(rule.headers or NONE) do
+        parts[#parts + 1] = "header " .. concat(h, "", 1, 3)
+    end
+    for _, q in ipairs(rule.query or NONE) do
+        parts[#parts + 1] = "query " .. concat(q, "", 1, 3)
+    end
+    return concat(parts, ", ")
+end
+
+return _M

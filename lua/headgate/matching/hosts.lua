@@ -1,0 +1,219 @@
+--- Builds the hosts of Gateways' listeners for matching.lua, from what luastate/rule_host.go
+-- writes. A host is the list of its rules in their order, and indexes that lead to their places. A
+-- large one is pushed in pages, of which only the new ones are decoded.
+local conditions = require "headgate.matching.conditions"
+local label = require("headgate.metrics").label
+local regexes = require "headgate.regexes"
+
+local match, sort = string.match, table.sort
+local ipairs, pairs = ipairs, pairs
+
+local _M = {}
+
+local NONE = {}
+-- Tells router:match() that the host is one of these.
+local PATHS = { rules = true }
+
+local function copy(route)
+    local other = {}
+    for field, value in pairs(route) do
+        other[field] = value
+    end
+    return other
+end
+
+local function for_large_body(route)
+    if not route.large then
+        local large = copy(route)
+        large.profile, route.large = route.large_profile, large
+    end
+    return route.large
+end
+
+--- A route whose profile only allows larger bodies needs it only for those. Other requests save the
+-- way into a named location.
+local function inlined(route)
+    if route.inline then
+        route.large_profile, route.profile = route.profile, nil
+        route.for_large_body = for_large_body
+    end
+    return route
+end
+
+--- A route that knows its rule, for explain.lua.
+local function with_rule(route, host, rule)
+    route = copy(route)
+    route.inline = nil
+    route.rule = {
+        host = host.id, type = rule.type, path = rule.path, when = conditions.describe(rule),
+    }
+    return route
+end
+
+local function build_rule(rule, variants, namespace)
+    local built = {
+        type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
+    }
+    built.holds, built.vague = conditions.compile(rule), rule.vague
+    if rule.type == "regex" then
+        built.regex = rule.regex
+    end
+    if rule.weights then
+        built.route, built.variants, built.bounds = nil, variants, {}
+        for i, weight in ipairs(rule.weights) do
+            built.bounds[i] = (built.bounds[i - 1] or 0) + weight
+        end
+    end
+    return built
+end
+
+local function build_page(o, host, decoded)
+    local routes, page = {}, {}
+    for i, pushed in ipairs(decoded.routes) do
+        local route = o.route(host.name, pushed)
+        routes[i] = o.whole and route or inlined(route)
+    end
+    for i, rule in ipairs(decoded.rules) do
+        local variants = {}
+        for k, n in ipairs(rule.to) do
+            local route = routes[n] or error("a rule names a route that is missing", 0)
+            variants[k] = o.whole and with_rule(route, host, rule) or route
+        end
+        page[i] = build_rule(rule, variants, decoded.routes[rule.to[1]].source[2])
+    end
+    return page
+end
+
+local function table_in(holder, key)
+    local inner = holder[key]
+    if not inner then
+        inner = {}
+        holder[key] = inner
+    end
+    return inner
+end
+
+local function append(holder, key, value)
+    local list = table_in(holder, key)
+    list[#list + 1] = value
+end
+
+--- Let a key lead to the first rule that has it, and that rule to the others.
+local function link(host, index, key, place)
+    if index[key] then
+        append(host.same_path, index[key], place)
+    else
+        index[key] = place
+    end
+end
+
+local function add_page(host, page)
+    local before = #host
+    for i = 1, #page do
+        local rule, place = page[i], before + i
+        host[place] = rule
+        if rule.vague then
+            append(host, "vague", place)
+        elseif rule.type == "exact" then
+            link(host, table_in(host, "exact"), rule.path, place)
+        elseif rule.type == "regex" then
+            append(host, "regex", { rule.regex[1], place, rule.regex[3], rule.regex[4] })
+        elseif rule.type ~= "prefix" then
+            error("unknown type of path " .. tostring(rule.type), 0)
+        elseif rule.path == "" then
+            link(host, host, "root", place)
+        else
+            link(host, table_in(host, "prefix"), rule.path, place)
+            local lengths = table_in(host, "lengths") -- the longest come first
+            if lengths[#lengths] ~= #rule.path then
+                lengths[#lengths + 1] = #rule.path
+            end
+        end
+    end
+end
+
+local function add_pages(o, host, hashes, known)
+    -- All are fetched before any is decoded, because the next push may drop them.
+    local bodies = {}
+    for i, hash in ipairs(hashes) do
+        bodies[i] = known[hash] or o.dict:get("body/" .. hash) or error("a page is missing", 0)
+    end
+    host.pages = {}
+    for i, hash in ipairs(hashes) do
+        host.pages[hash] = known[hash] or build_page(o, host, assert(o.decode(bodies[i])))
+        add_page(host, host.pages[hash])
+    end
+end
+
+local function longer(a, b)
+    return a > b
+end
+
+--- Make the build function of state:kind("host").
+-- @tparam table o other: the build function for hosts of Ingresses; route: function(host name,
+--   pushed route); whole: routes are to be explained; dict: of the state; decode: of JSON
+function _M.builder(o)
+    return function(decoded, id, previous)
+        if not decoded.rules and not decoded.pages then
+            return o.other(decoded, id, previous)
+        end
+        local name, listener = match(id, "^([^/]*)/(.*)$")
+        local host = { id = id, name = name, listener = listener, paths = PATHS, same_path = {} }
+        if decoded.pages then
+            add_pages(o, host, decoded.pages, previous and previous.pages or NONE)
+        else
+            add_page(host, build_page(o, host, decoded))
+        end
+        sort(host.lengths or NONE, longer)
+        host.index = regexes.index(host.regex)
+        return host
+    end
+end
+
+local function labels_of(host)
+    local labels = { [label(host.name)] = true }
+    for _, rule in ipairs(host) do
+        for _, route in ipairs(rule.variants or { rule.route }) do
+            labels[route.label] = true
+        end
+    end
+    return labels
+end
+
+-- Seconds for which one look at all keys of the state serves: a sweep of the metrics, which lets go
+-- of a series only after it was missing in several.
+local LISTED_SECONDS = 30
+
+--- Make function(name, label), which reports whether some listener has a label of the metrics.
+-- Labels hold the plain host name, so that all listeners count in one series.
+-- @tparam table o dict, state; hosts: state:kind("host"); now
+function _M.label_finder(o)
+    local ids, listed_at, listed_stamp
+    return function(name, wanted)
+        if match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$") then
+            return false -- that of an Ingress
+        end
+        local stamp = o.state:stamp()
+        if not ids or listed_stamp ~= stamp and o.now() - listed_at > LISTED_SECONDS then
+            ids, listed_at, listed_stamp = {}, o.now(), stamp
+            for _, key in ipairs(o.dict:get_keys(0)) do
+                local id, plain = match(key, "^host/(([^/]*)/.*)$")
+                if id then
+                    append(ids, plain, id)
+                end
+            end
+        end
+        for _, id in ipairs(ids[name] or NONE) do
+            local host = o.hosts:get(id, stamp)
+            if host then
+                host.labels = host.labels or labels_of(host)
+                if host.labels[wanted] then
+                    return true
+                end
+            end
+        end
+        return false
+    end
+end
+
+return _M
