@@ -14,6 +14,7 @@ import (
 const (
 	MaxPeers    = 4096
 	MaxSources  = 4096
+	maxShares   = 256
 	maxAffinity = 24 * time.Hour
 )
 
@@ -27,6 +28,8 @@ func (s *Service) Check() error {
 		return fmt.Errorf("the kernel cannot forward from %s: use a port on a routable unicast address", s.Address)
 	case len(s.Peers) > MaxPeers || len(s.Sources) > MaxSources:
 		return fmt.Errorf("the limits are %d peers and %d source ranges", MaxPeers, MaxSources)
+	case !s.sharesFit():
+		return fmt.Errorf("the limits are %d backends, each with a weight, and %d peers over all of them", maxShares, MaxPeers)
 	case s.Affinity != 0 && (s.Affinity < time.Second || s.Affinity > maxAffinity):
 		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
 	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) || !slices.Equal(s.Sources, disjoint(s.Sources, ip)):

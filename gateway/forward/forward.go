@@ -31,6 +31,8 @@ type Service struct {
 	Local bool `json:"local,omitempty"`
 	// Peers get the new connections; they are sorted by address. Without any, connections are refused.
 	Peers []Peer `json:"peers,omitempty"`
+	// Shares divide the connections among several backends; Peers are then those of all.
+	Shares []Share `json:"shares,omitempty"`
 	// Affinity is how long a client stays with its peer after its last new connection.
 	Affinity time.Duration `json:"affinity,omitempty"`
 	// Restricted admits only clients in Sources.
@@ -46,10 +48,11 @@ type Peer struct {
 
 // Equal reports whether both are served in the same way.
 func (s *Service) Equal(o *Service) bool {
-	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers)
+	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers) &&
+		slices.EqualFunc(s.Shares, o.Shares, func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) })
 }
 
-// EqualButPeers reports whether both exist and differ at most in their peers.
+// EqualButPeers reports whether both exist and differ at most in their peers and shares.
 func (s *Service) EqualButPeers(o *Service) bool {
 	return s != nil && o != nil && s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
 		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources)
@@ -89,11 +92,10 @@ func Plan(m *model.Model) Desired {
 		if _, pooled := d.Addresses[ip]; s.Local && !pooled && (!s.Restricted || ip.IsLoopback()) {
 			continue
 		}
-		at, found := slices.BinarySearchFunc(m.Upstreams, stream.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
-		if found && !s.Local {
-			s.Peers, s.Affinity = usable(m.Upstreams[at].Peers, ip), m.Upstreams[at].ClientIP
-			if slots[stream.Namespace] += s.SlotCount(); slots[stream.Namespace] > namespaceSlots && len(s.Peers) > fewPeers {
-				s.Peers = slices.Clone(s.Peers[:fewPeers])
+		if backends := stream.AllBackends(); !s.Local {
+			s.setPeers(m, backends, MaxPeers)
+			if slots[stream.Namespace] += s.SlotCount(); slots[stream.Namespace] > namespaceSlots {
+				s.setPeers(m, backends, fewPeers)
 			}
 		}
 		d.Services[s.Key] = s
@@ -114,7 +116,7 @@ func usable(all []model.Peer, like netip.Addr) []Peer {
 			break
 		}
 	}
-	return peers[:min(len(peers), MaxPeers)]
+	return peers
 }
 
 // disjoint returns the networks of the address's family, sorted, without those that lie within another.

@@ -208,7 +208,7 @@ func (t *table) writePick(s *forward.Service) []string {
 	return sets
 }
 
-// writeSlots changes the slots whose peer is not the old one.
+// writeSlots changes the slots whose peer is not the old one. A slot that refuses has no element.
 func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 	var deleted, added []nftables.SetElement
 	next := s.Slots()
@@ -216,10 +216,10 @@ func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 		if old != nil && next != nil && old[i] == next[i] {
 			continue
 		}
-		if old != nil {
+		if old != nil && old[i].IsValid() {
 			deleted = append(deleted, nftables.SetElement{Key: native(firstSlot + uint32(i))})
 		}
-		if next != nil {
+		if next != nil && next[i].IsValid() {
 			added = append(added, nftables.SetElement{Key: native(firstSlot + uint32(i)), Val: peerBytes(next[i])})
 		}
 	}

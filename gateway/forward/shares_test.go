@@ -1,0 +1,48 @@
+package forward
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"headgate/gateway/model"
+)
+
+func TestSharesFollowWeightsAndNotPods(t *testing.T) {
+	upstream := func(id model.UpstreamID, port, pods int) *model.Upstream {
+		u := &model.Upstream{ID: id}
+		for i := range pods {
+			u.Peers = append(u.Peers, model.Peer{Address: at(fmt.Sprintf("10.0.0.%d:%d", i+1, port)), Weight: 1})
+		}
+		return u
+	}
+	key := Key{at("192.0.2.1:80"), model.TCP}
+	plan := func(pods int, weights [4]uint32) *Service {
+		stream := &model.Stream{Address: key.Address, Transport: key.Transport}
+		for i, id := range []model.UpstreamID{"a", "b", "empty", ""} {
+			stream.Backends = append(stream.Backends, model.StreamBackend{Upstream: id, Weight: weights[i]})
+		}
+		return Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: []*model.Upstream{upstream("a", 1, 2), upstream("b", 2, pods), upstream("empty", 3, 0)}}).Services[key]
+	}
+	usual := [4]uint32{69, 1, 10, 20}
+	for weights, want := range map[[4]uint32][3]int{usual: {306, 704, 11}, {1_000_000, 1, 1, 1}: {2, 1018, 1}, {1, 1, 1, 1_000_000}: {1019, 1, 1}} {
+		s, byPort := plan(100, weights), [3]int{}
+		for _, peer := range s.Slots() {
+			byPort[peer.Port()]++
+		}
+		if byPort != want || s.Check() != nil || s.Equal(plan(100, usual)) != (weights == usual) {
+			t.Errorf("weights %v: slots that refuse, of a and of b are %v (%v), want %v", weights, byPort, s.Check(), want)
+		}
+	}
+	s := plan(3, usual)
+	if !slices.Equal(s.Slots()[:704], plan(100, usual).Slots()[:704]) {
+		t.Error("pods of one backend have moved slots of another")
+	}
+	barred := s.Peers[0].Address
+	if s.Peers = s.Peers[1:]; slices.Contains(s.Slots(), barred) {
+		t.Error("a share has a peer that the service has not")
+	}
+	if s.Shares[0].Weight = 0; s.Check() == nil {
+		t.Error("a share without weight is accepted")
+	}
+}
