@@ -10,6 +10,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/relay"
+	"headgate/sync/relaytls"
 )
 
 const waitForDaemon = "wait-for-daemon"
@@ -40,7 +41,13 @@ connections. Stopping or restarting the process closes its connections.`,
 	configFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
 	run.Flags().Bool(waitForDaemon, false, "serve nothing until the daemon sends the streams")
 	run.Flags().Bool(relay.FormatFlag, false, "print the formats in which this binary can take over connections, and exit")
-	cmd.AddCommand(run)
+	cmd.AddCommand(run, &cobra.Command{
+		Use:    "tls",
+		Short:  "Encrypt and decrypt for the stream process, which starts this itself",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE:   func(cmd *cobra.Command, _ []string) error { return relaytls.Serve(cmd.Context(), os.Stdin) },
+	})
 	return cmd
 }
 
@@ -62,7 +69,8 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	paths := assemble.PathsOf(c)
 	config := relay.Config{
 		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxLoops), MaxConnections: relay.Capacity(), Log: log.With("room", "relay"),
-		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports if it hears nothing
+		TLSArgs: []string{"stream", "tls"},
+		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports if it hears nothing
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemon); !waits {
 		config.TableFile = paths.Streams

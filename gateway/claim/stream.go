@@ -37,8 +37,8 @@ type StreamBackend struct {
 	Backend
 	Field  string
 	Weight uint32 // ≥ 1
-	// PeerTLS is nil if the gateway speaks no TLS to the peers.
-	PeerTLS *PeerTLS
+	// TLS is nil if the gateway speaks none to the peers.
+	TLS *model.BackendTLS
 }
 
 // Place says on which addresses a stream is served.

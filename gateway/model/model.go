@@ -36,8 +36,6 @@ type Model struct {
 	Streams []*Stream `json:",omitempty"`
 	// Gateways is nil without any. It keeps its pointer while it stays the same.
 	Gateways *Gateways `json:",omitempty"`
-	// StreamIdentities are those that the backends of streams name, sorted by ID. The proxy does not need them.
-	StreamIdentities []*Identity `json:",omitempty"`
 	// ServiceAddresses are sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted

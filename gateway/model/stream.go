@@ -44,8 +44,9 @@ type StreamBackend struct {
 	Upstream  UpstreamID
 	Weight    uint32 // ≥ 1
 	SendProxy uint8  `json:",omitzero"`
-	// Identity is in Model.StreamIdentities. With "", the gateway speaks no TLS to the peers.
-	Identity IdentityID `json:",omitzero"`
+	// TLS is nil if the gateway speaks none to the peers. Only its ID leaves the daemon, as Identity.
+	TLS      *BackendTLS  `json:"-"`
+	Identity BackendTLSID `json:",omitzero"`
 }
 
 // AllBackends returns Backends, or else the one that Upstream stands for.

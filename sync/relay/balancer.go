@@ -14,7 +14,7 @@ import (
 // avoidFor is how long a peer gets no connections after one has failed, as long as there are other peers.
 const avoidFor = 5 * time.Second
 
-// balancer picks the peers of one stream: by smooth weighted round robin, or by the client's address.
+// balancer picks the peers of one backend: by smooth weighted round robin, or by the client's address.
 type balancer struct {
 	mu        sync.Mutex // guards all; loops pick at the same time
 	peers     []*peer
@@ -37,7 +37,7 @@ type binding struct {
 	Until time.Time
 }
 
-func (b *balancer) update(s Stream, maxBound int) {
+func (b *balancer) update(s Backend, maxBound int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.affinity, b.maxBound = s.Affinity, maxBound

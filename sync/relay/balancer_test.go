@@ -26,7 +26,7 @@ func picks(b *balancer, now time.Time) (all []uint16, counts [4]int) {
 func TestWeightsAndFailures(t *testing.T) {
 	var b balancer
 	now := time.Now()
-	b.update(Stream{Peers: []Peer{{numbered(1), 1}, {numbered(2), 2}}}, 0)
+	b.update(Backend{Peers: []Peer{{numbered(1), 1}, {numbered(2), 2}}}, 0)
 	b.avoid(numbered(2), now)
 	if _, counts := picks(&b, now); counts[1] != 600 {
 		t.Errorf("beside a failed peer: %v", counts)
@@ -42,7 +42,7 @@ func TestWeightsAndFailures(t *testing.T) {
 func TestAffinity(t *testing.T) {
 	var here, elsewhere balancer
 	now := time.Now()
-	s := Stream{Affinity: time.Hour, Peers: peersAt(numbered(1), numbered(2))}
+	s := Backend{Affinity: time.Hour, Peers: peersAt(numbered(1), numbered(2))}
 	here.update(s, 1000)
 	elsewhere.update(s, 10)
 	first, _ := picks(&here, now)

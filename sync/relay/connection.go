@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/gateway/model"
 )
 
 const (
@@ -25,6 +27,9 @@ type flow struct{ Client, Local netip.AddrPort }
 // visit is what TCP connections and UDP sessions have in common. Here and in both of them, exported fields outlive an upgrade.
 type visit struct {
 	service *service
+	// backend is nil until it is picked. Upstream names it for the next binary.
+	backend  *backend
+	Upstream model.UpstreamID `json:",omitempty"`
 	// flow is what a PROXY header says, if there is one.
 	flow
 	Started, Deadline time.Time
@@ -48,18 +53,28 @@ func (v *visit) admit(s *service, sender netip.Addr) outcome {
 
 func (v *visit) peer() netip.AddrPort { return v.Tried[len(v.Tried)-1] }
 
+func (v *visit) pickBackend() {
+	v.backend = v.service.split.pick(v.Client.Addr())
+	v.Upstream = v.backend.Upstream
+}
+
+// mayRetry reports whether another peer is tried if the last one fails.
+func (v *visit) mayRetry() bool {
+	const tries = 3
+	return v.service.Retry && len(v.Tried) < min(tries, len(v.backend.Peers))
+}
+
 // dialNext starts to connect to the first peer, or to another one after a failure.
 func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
-	s := v.service
 	for {
 		if len(v.Tried) > 0 {
-			s.balancer.avoid(v.peer(), now)
-			if !s.mayRetry(len(v.Tried)) {
+			v.backend.balancer.avoid(v.peer(), now)
+			if !v.mayRetry() {
 				return noFD, unreachable
 			}
-			s.retries.Add(1)
+			v.service.retries.Add(1)
 		}
-		to, found := s.balancer.pick(v.Client.Addr(), v.Tried, now)
+		to, found := v.backend.balancer.pick(v.Client.Addr(), v.Tried, now)
 		if !found {
 			return noFD, noPeer
 		}
@@ -77,6 +92,9 @@ type connection struct {
 	Sender                            netip.Addr
 	NeedsHeader, NeedsName, Connected bool
 	Front, Back                       side
+	// PeerTLS is set if the peer expects TLS from the gateway. Handshake is nil unless one is under way.
+	PeerTLS   bool       `json:",omitempty"`
+	Handshake *handshake `json:",omitempty"`
 }
 
 func newConnection(fd int, f flow, now time.Time) *connection {
@@ -148,13 +166,29 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 	return c.admit(li.services.find(name), c.Sender), nil
 }
 
-// begin puts the PROXY header before what was read so far, and connects.
+// begin picks the backend. A connection that it cannot take is refused before any handshake.
 func (c *connection) begin(l *loop) {
+	if c.pickBackend(); len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
+		c.beginHandshake(l, &handshake{})
+		return
+	}
+	c.forward(l)
+}
+
+// forward puts the PROXY header before what was read so far, and connects. With TLS, the header goes before the handshake instead.
+func (c *connection) forward(l *loop) {
 	c.Front.count(len(c.Front.Pending), &c.service.bytesIn)
-	if version := c.service.SendProxy; version != 0 {
-		c.Front.Pending = append(proxyHeader(version, unix.SOCK_STREAM, c.flow), c.Front.Pending...)
+	if c.PeerTLS = c.backend.Identity != ""; !c.PeerTLS && c.backend.SendProxy != 0 {
+		c.Front.Pending = append(c.proxyHeader(), c.Front.Pending...)
 	}
 	c.connect(l)
+}
+
+func (c *connection) proxyHeader() []byte {
+	if c.backend.SendProxy == 0 {
+		return nil
+	}
+	return proxyHeader(c.backend.SendProxy, unix.SOCK_STREAM, c.flow)
 }
 
 func (c *connection) connect(l *loop) {
@@ -166,7 +200,7 @@ func (c *connection) connect(l *loop) {
 		c.end(l, how)
 	case l.watch(fd, socketEvents, &c.Back) != nil:
 		c.end(l, overLimit)
-	case c.service.mayRetry(len(c.Tried)):
+	case c.mayRetry():
 		c.Deadline = l.now.Add(retryTimeout)
 	default:
 		c.Deadline = l.now.Add(connectTimeout)
@@ -180,10 +214,16 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 	case c.NeedsHeader || c.NeedsName:
 		c.readPreface(l)
 		return
+	case c.Handshake != nil:
+		c.awaitHandshake(l, s)
+		return
 	case s == &c.Front:
 		return
 	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // a peer may say why it refuses, and reset
 		c.connect(l)
+		return
+	case c.PeerTLS:
+		c.beginHandshake(l, &handshake{WithPeer: true})
 		return
 	default:
 		c.Connected = true
@@ -202,6 +242,8 @@ func (c *connection) sweep(l *loop) {
 		keepAlive(c.Front.FD)
 		keepAlive(c.Back.FD)
 		delete(l.timed, c)
+	case c.Handshake != nil:
+		c.sweepHandshake(l)
 	case l.now.Before(c.Deadline):
 	case c.NeedsHeader:
 		c.end(l, badHeader)

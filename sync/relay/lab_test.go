@@ -24,7 +24,7 @@ type lab struct {
 func startRelay(t *testing.T, maxConnections int) lab {
 	l, ready, ended := lab{t, t.TempDir()}, make(chan struct{}), make(chan error, 1)
 	go func() {
-		ended <- Run(t.Context(), Config{Dir: l.dir, Loops: 2, MaxConnections: maxConnections, Ready: func() { close(ready) }, Log: slog.New(slog.DiscardHandler)})
+		ended <- Run(t.Context(), Config{Dir: l.dir, Loops: 2, TLSArgs: []string{asChild}, MaxConnections: maxConnections, Ready: func() { close(ready) }, Log: slog.New(slog.DiscardHandler)})
 	}()
 	select {
 	case <-ready:
@@ -44,7 +44,12 @@ func (l lab) check(err error) {
 
 func (l lab) load(streams ...Stream) Status {
 	l.Helper()
-	table, err := json.Marshal(Table{Streams: streams, AccessLog: l.dir + "/stream.log"})
+	return l.loadTable(Table{Streams: streams, AccessLog: l.dir + "/stream.log"})
+}
+
+func (l lab) loadTable(t Table) Status {
+	l.Helper()
+	table, err := json.Marshal(t)
 	l.check(err)
 	status, err := Load(l.Context(), l.dir, table)
 	l.check(err)

@@ -2,13 +2,10 @@ package relay
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"strings"
 
 	"golang.org/x/sys/unix"
-
-	"headgate/gateway/model"
 )
 
 // passthroughSocket is where nginx hands over client connections (lua/headgate/passthrough). It connects for each, and sends one
@@ -16,7 +13,7 @@ import (
 //
 //	HOST [SOURCE DESTINATION SOURCE_PORT DESTINATION_PORT] "\n" TLS records with the ClientHello
 //
-// The addresses are those of the PROXY header, if the listener expects one.
+// In place of HOST may stand "@" and the ID of a TLS listener. The addresses are those of the PROXY header, if the listener expects one.
 const passthroughSocket = "passthrough.sock"
 
 // intake is the listening passthroughSocket, and delivery one connection to it.
@@ -61,8 +58,8 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 	line, hello, _ := bytes.Cut(message, []byte("\n"))
 	words := strings.Split(string(line), " ")
 	from, err := unix.Getpeername(fd)
-	f, host := flow{addrPort(from), localAddress(fd)}, model.HostName(words[0])
-	s := cmp.Or(l.relay.handedOver[f.Local][host], l.relay.handedOver[wildcard(f.Local)][host])
+	f := flow{addrPort(from), localAddress(fd)}
+	s := l.relay.recipient(words[0], f.Local, hello)
 	if err != nil || s == nil {
 		return false
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,10 +45,14 @@ type relay struct {
 	shares     map[string]*share
 	listeners  map[port]*listener
 	handedOver map[netip.AddrPort]names
+	routes     tlsRoutes
+	tls        map[tlsUser]*tlsSettings
+	child      tlsChild
 }
 
 func newRelay(c Config) (*relay, error) {
 	r := &relay{log: c.Log, services: map[Key]*service{}, shares: map[string]*share{}, listeners: map[port]*listener{}}
+	r.child = tlsChild{args: c.TLSArgs, jobs: noFD}
 	r.free.Store(int64(c.MaxConnections))
 	var err error
 	if r.stop, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
@@ -83,10 +88,11 @@ func (r *relay) load(encoded []byte) error {
 	if err := json.Unmarshal(encoded, &t); err != nil {
 		return fmt.Errorf("read the table of streams: %w", err)
 	}
-	hash := Hash(encoded)
+	hash, routes := Hash(encoded), tlsRoutesOf(t.Streams)
 	r.access.setPath(t.AccessLog)
 	defer r.pause()()
-	r.encoded, r.hash, r.trusted = encoded, hash, t.TrustedProxies
+	r.encoded, r.hash, r.trusted, r.routes = encoded, hash, t.TrustedProxies, routes
+	r.updateTLS(&t)
 	r.updateServices(t.Streams, time.Now())
 	r.updateListeners()
 	r.openListeners()
@@ -109,7 +115,7 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 	}
 	sticky := map[string]int{}
 	for _, s := range streams {
-		if s.Affinity > 0 {
+		if slices.ContainsFunc(s.allBackends(), func(b Backend) bool { return b.Affinity > 0 }) {
 			sticky[s.Namespace]++
 		}
 	}
@@ -117,7 +123,7 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 	for _, want := range streams {
 		s := r.service(want.Key)
 		s.Stream, s.removed = want, time.Time{}
-		s.balancer.update(want, maxBindings/max(1, len(sticky)*sticky[want.Namespace]))
+		s.split.update(want.allBackends(), maxBindings/max(1, len(sticky)*sticky[want.Namespace]))
 		r.listed = append(r.listed, s)
 	}
 	r.forget(now)
@@ -134,7 +140,7 @@ func (r *relay) forget(now time.Time) {
 			continue
 		}
 		r.shares[k.Namespace] = s.share
-		if over || !s.HandedOver {
+		if over || !s.HandedOver || s.Listener != "" {
 			continue
 		}
 		if r.handedOver[k.Address] == nil {
@@ -191,9 +197,10 @@ func (r *relay) openListeners() {
 	}
 }
 
-// retryListeners tries the ports again that could not be opened.
-func (r *relay) retryListeners() {
+// repair tries the ports again that could not be opened, and replaces a child that has died.
+func (r *relay) repair() {
 	defer r.pause()()
+	r.keepChild()
 	r.openListeners()
 }
 
@@ -201,17 +208,20 @@ func (r *relay) retryListeners() {
 func (r *relay) tidy(now time.Time) {
 	resume := r.pause()
 	r.forget(now)
-	listed := r.listed
+	var backends []*backend
+	for _, s := range r.listed {
+		backends = append(backends, s.split.backends...)
+	}
 	resume()
-	for _, s := range listed {
-		s.balancer.expire(now)
+	for _, b := range backends {
+		b.balancer.expire(now)
 	}
 }
 
 func (r *relay) status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := Status{PID: os.Getpid(), Upgrades: r.upgrades, Table: r.hash, Streams: make([]StreamStatus, len(r.listed))}
+	out := Status{PID: os.Getpid(), Upgrades: r.upgrades, TLSProcesses: slices.Clone(r.child.pids), Table: r.hash, Streams: make([]StreamStatus, len(r.listed))}
 	for i, s := range r.listed {
 		out.Streams[i] = s.status()
 		switch li := r.listeners[s.port()]; {
@@ -246,6 +256,7 @@ func (r *relay) halt() {
 func (r *relay) close() {
 	defer r.pause()()
 	defer closeFD(r.folder.Lock) // last: the next process needs the ports
+	r.updateTLS(&Table{})
 	for fd := range r.descriptors() {
 		if fd != r.folder.Lock {
 			closeFD(fd)

@@ -30,6 +30,8 @@ type Config struct {
 	MaxConnections int
 	// Binary takes the place of the running one when a table arrives and it is another file. "" turns upgrades off.
 	Binary string
+	// TLSArgs make the running binary call relaytls.Serve with its standard input.
+	TLSArgs []string
 	// Ready is called once the table is served; may be nil.
 	Ready func()
 	Log   *slog.Logger
@@ -111,7 +113,8 @@ func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) 
 		case <-ctx.Done():
 			return
 		case <-second.C:
-			r.retryListeners()
+			r.repair()
+			r.logComplaints()
 			r.access.flush(r.log)
 		case now := <-minute.C:
 			r.tidy(now)

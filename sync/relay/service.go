@@ -8,10 +8,13 @@ import (
 // service is a stream that is being served. Its connections keep it after it has left the table.
 type service struct {
 	Stream
-	balancer balancer
-	share    *share
+	split split
+	share *share
 	// removed is when it left the table; zero while it is there.
 	removed time.Time
+	// complaint waits for the log; complained is the period in which the last one was made.
+	complaint  atomic.Pointer[string]
+	complained atomic.Int64
 
 	active                                                  atomic.Int64
 	connections, bytesIn, bytesOut, denied, failed, retries atomic.Uint64
@@ -21,13 +24,14 @@ type service struct {
 type outcome string
 
 const (
-	served      outcome = "served"
-	denied      outcome = "denied"
-	overLimit   outcome = "too many connections"
-	badHeader   outcome = "no valid PROXY header"
-	badName     outcome = "unknown server name"
-	noPeer      outcome = "no peer"
-	unreachable outcome = "peer unreachable"
+	served       outcome = "served"
+	denied       outcome = "denied"
+	overLimit    outcome = "too many connections"
+	badHeader    outcome = "no valid PROXY header"
+	badName      outcome = "unknown server name"
+	badHandshake outcome = "TLS handshake failed"
+	noPeer       outcome = "no peer"
+	unreachable  outcome = "peer unreachable"
 )
 
 // share counts the connections of one namespace. A namespace may have as many as are still free, so that it takes at most half
@@ -60,12 +64,6 @@ func (s *service) release(how outcome) {
 	}
 	s.share.add(-1)
 	s.active.Add(-1)
-}
-
-// mayRetry reports whether another peer is tried after so many have failed.
-func (s *service) mayRetry(tried int) bool {
-	const tries = 3
-	return s.Retry && tried < min(tries, len(s.Peers))
 }
 
 func (s *service) status() StreamStatus {

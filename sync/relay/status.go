@@ -18,17 +18,18 @@ import (
 
 // Key identifies a stream.
 type Key struct {
-	Kind       string          `json:"kind"`
-	Namespace  string          `json:"namespace"`
-	Name       string          `json:"name"`
-	Address    netip.AddrPort  `json:"address"`
-	Transport  model.Transport `json:"transport"`
-	ServerName model.HostName  `json:"serverName,omitempty"`
+	Kind       string           `json:"kind"`
+	Namespace  string           `json:"namespace"`
+	Name       string           `json:"name"`
+	Address    netip.AddrPort   `json:"address"`
+	Transport  model.Transport  `json:"transport"`
+	ServerName model.HostName   `json:"serverName,omitempty"`
+	Listener   model.ListenerID `json:"listener,omitempty"`
 }
 
 // KeyOf returns the key under which the relay reports a stream.
 func KeyOf(s *model.Stream) Key {
-	return Key{s.Kind, s.Namespace, s.Name, s.Address, s.Transport, s.ServerName}
+	return Key{s.Kind, s.Namespace, s.Name, s.Address, s.Transport, s.ServerName, s.Listener}
 }
 
 // Place says where clients find the stream.
@@ -44,6 +45,8 @@ type Status struct {
 	PID int `json:"pid"`
 	// Upgrades counts how often the process has replaced its binary.
 	Upgrades int `json:"upgrades"`
+	// TLSProcesses are the PIDs of the children that encrypt and decrypt. All but the last are left from upgrades.
+	TLSProcesses []int `json:"tlsProcesses,omitempty"`
 	// Table is the hash of the table in force.
 	Table   string         `json:"table"`
 	Streams []StreamStatus `json:"streams"`

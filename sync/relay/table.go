@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"net/netip"
@@ -9,15 +8,22 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/sync/relaytls"
 )
 
-// Table is everything that the relay serves. It is stored as JSON, which the next release must be able to read.
+// Table is everything that the relay serves. It is stored as JSON, which the next release must be able to read. It holds private keys.
 type Table struct {
 	Streams []Stream `json:"streams,omitempty"`
 	// TrustedProxies may name the client of a connection that nginx hands over.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
 	// AccessLog is a file; "" means the log of the process.
 	AccessLog string `json:"accessLog,omitempty"`
+	// Certificates and Identities are those that Streams name.
+	Certificates map[model.CertificateID]relaytls.Certificate `json:"certificates,omitempty"`
+	Identities   map[model.BackendTLSID]*relaytls.Peer        `json:"identities,omitempty"`
+	OnlyTLS13    bool                                         `json:"onlyTLS13,omitempty"`
+	// TLSListeners is set if nginx hands over connections even without a stream. They are refused then.
+	TLSListeners bool `json:"tlsListeners,omitempty"`
 }
 
 // Stream is a model.Stream together with its peers.
@@ -33,7 +39,32 @@ type Stream struct {
 	Affinity    time.Duration  `json:"affinity,omitempty"`
 	// Peers are those that get new connections.
 	Peers []Peer `json:"peers,omitempty"`
+
+	// Backends stand in place of SendProxy, Affinity and Peers, so that a binary that does not know them refuses connections.
+	Backends     []Backend             `json:"backends,omitempty"`
+	ServerNames  []model.HostName      `json:"serverNames,omitempty"`
+	Certificates []model.CertificateID `json:"certificates,omitempty"`
 }
+
+// Backend is a model.StreamBackend together with its peers.
+type Backend struct {
+	Upstream  model.UpstreamID   `json:"upstream,omitempty"`
+	Weight    uint32             `json:"weight"`
+	SendProxy uint8              `json:"sendProxy,omitempty"`
+	Identity  model.BackendTLSID `json:"identity,omitempty"`
+	Affinity  time.Duration      `json:"affinity,omitempty"`
+	Peers     []Peer             `json:"peers,omitempty"`
+}
+
+func (s *Stream) allBackends() []Backend {
+	if len(s.Backends) > 0 {
+		return s.Backends
+	}
+	return []Backend{{Weight: 1, SendProxy: s.SendProxy, Affinity: s.Affinity, Peers: s.Peers}}
+}
+
+// Empty reports whether there is nothing to do for a relay.
+func (t *Table) Empty() bool { return len(t.Streams) == 0 && !t.TLSListeners }
 
 // Peer is an address that connections are sent to.
 type Peer struct {
@@ -43,18 +74,21 @@ type Peer struct {
 
 // TableOf selects the streams of a model that the kernel cannot forward.
 func TableOf(m *model.Model) Table {
-	var t Table
+	t := Table{TLSListeners: m.Gateways != nil && slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })}
 	for _, s := range m.Streams {
 		if s.InKernel() {
 			continue
 		}
 		out := Stream{Key: KeyOf(s), Sources: s.Sources, AcceptProxy: s.AcceptProxy, SendProxy: s.SendProxy, Retry: s.Retry, AccessLog: s.AccessLog}
-		if s.ServerName != "" && slices.ContainsFunc(m.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Address == s.Address }) {
+		https := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Address == s.Address }
+		if s.ServerName != "" && (s.Listener != "" || slices.ContainsFunc(m.Listeners, https)) {
 			out.HandedOver, t.TrustedProxies = true, m.Settings.TrustedProxies
 		}
-		at, found := slices.BinarySearchFunc(m.Upstreams, s.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
-		if found {
-			out.Affinity, out.Peers = m.Upstreams[at].ClientIP, usable(m.Upstreams[at].Peers)
+		u := m.UpstreamNamed(s.Upstream)
+		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usable(u.Peers), s.ServerNames, s.Certificates
+		for _, b := range s.Backends {
+			u := m.UpstreamNamed(b.Upstream)
+			out.Backends = append(out.Backends, Backend{b.Upstream, b.Weight, b.SendProxy, b.Identity, u.ClientIP, usable(u.Peers)})
 		}
 		t.Streams = append(t.Streams, out)
 	}

@@ -81,7 +81,7 @@ func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
 			s.end(l, how)
 			return
 		}
-		if !s.connect(l) {
+		if s.pickBackend(); !s.connect(l) {
 			return
 		}
 	}
@@ -94,7 +94,7 @@ func (s *session) join(l *loop, li *listener) {
 
 // current reports whether the table still has the session's service and peer.
 func (s *session) current() bool {
-	return s.listener.services[""] == s.service && s.service.balancer.has(s.peer())
+	return s.listener.services[""] == s.service && s.service.split.named(s.Upstream).balancer.has(s.peer())
 }
 
 // connect takes the first peer or the next one, or ends the session.
@@ -113,7 +113,7 @@ func (s *session) connect(l *loop) bool {
 func (s *session) send(l *loop, data []byte) {
 	s.BytesIn += uint64(len(data))
 	s.service.bytesIn.Add(uint64(len(data)))
-	if s.service.SendProxy != 0 { // version 1 has no UDP
+	if s.backend.SendProxy != 0 { // version 1 has no UDP
 		data = append(proxyHeader(2, unix.SOCK_DGRAM, s.flow), data...)
 	}
 	if s.Answered {

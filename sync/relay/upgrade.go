@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net/netip"
 	"os"
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/gateway/model"
 )
 
 // StateFormat numbers what one binary leaves to the next. A binary prints the formats that it reads when it is run with FormatFlag.
@@ -35,6 +38,7 @@ type state struct {
 	Deliveries []delivery
 	Listeners  map[int]port
 	Services   []*serviceState
+	Children   []int
 }
 
 type serviceState struct {
@@ -44,6 +48,10 @@ type serviceState struct {
 	Bound       map[netip.Addr]binding
 	Connections []*connection
 	Sessions    []*session
+	// BoundTo is Bound for each of Stream.Backends.
+	BoundTo map[model.UpstreamID]map[netip.Addr]binding
+	// Securing are the connections that wait for TLS. They stand apart, so that a binary without TLS cannot forward them in the clear.
+	Securing []*connection
 }
 
 // upgrade executes the binary in place of this one. The process keeps its PID and all its sockets. It returns only if that fails.
@@ -81,11 +89,11 @@ func (r *relay) setDescriptorFlags(flags int) {
 }
 
 func (r *relay) save() state {
-	out := state{Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}}
+	out := state{Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}, Children: r.child.pids}
 	saved := map[*service]*serviceState{}
 	of := func(s *service) *serviceState {
 		if saved[s] == nil {
-			saved[s] = &serviceState{Stream: s.Stream, Removed: s.removed, Counters: s.status(), Bound: s.balancer.bound}
+			saved[s] = s.save()
 			out.Services = append(out.Services, saved[s])
 		}
 		return saved[s]
@@ -103,9 +111,25 @@ func (r *relay) save() state {
 			s := of(w.service)
 			s.Sessions = append(s.Sessions, w)
 		case *side:
-			if s := of(w.of.service); w == &w.of.Front {
-				s.Connections = append(s.Connections, w.of)
+			switch s, c := of(w.of.service), w.of; {
+			case w != &c.Front:
+			case c.Handshake != nil || c.PeerTLS && !c.Connected:
+				s.Securing = append(s.Securing, c)
+			default:
+				s.Connections = append(s.Connections, c)
 			}
+		}
+	}
+	return out
+}
+
+func (s *service) save() *serviceState {
+	out := &serviceState{Stream: s.Stream, Removed: s.removed, Counters: s.status(), BoundTo: map[model.UpstreamID]map[netip.Addr]binding{}}
+	for _, b := range s.split.backends {
+		if b.Upstream == "" {
+			out.Bound = b.balancer.bound
+		} else {
+			out.BoundTo[b.Upstream] = b.balancer.bound
 		}
 	}
 	return out
@@ -136,7 +160,7 @@ func (r *relay) inherit() (bool, error) {
 
 // restore watches all sockets again. epoll then reports what has happened to them meanwhile.
 func (r *relay) restore(from state) error {
-	r.upgrades, r.folder = from.Upgrades, from.Folder
+	r.upgrades, r.folder, r.child.pids = from.Upgrades, from.Folder, from.Children
 	var errs []error
 	for fd, p := range from.Listeners {
 		li := r.listener(p)
@@ -148,17 +172,21 @@ func (r *relay) restore(from state) error {
 	}
 	for _, saved := range from.Services {
 		s := r.service(saved.Stream.Key)
-		s.Stream, s.removed, s.balancer.bound = saved.Stream, saved.Removed, saved.Bound
-		s.balancer.update(s.Stream, 0)
+		s.Stream, s.removed = saved.Stream, saved.Removed
+		s.split.update(s.allBackends(), 0)
+		for _, b := range s.split.backends {
+			maps.Copy(b.balancer.bound, saved.Bound)
+			maps.Copy(b.balancer.bound, saved.BoundTo[b.Upstream])
+		}
 		s.restore(saved.Counters)
-		for i, c := range saved.Connections {
-			c.service = s
+		for i, c := range slices.Concat(saved.Connections, saved.Securing) {
+			c.service, c.backend = s, s.split.named(c.Upstream)
 			s.hold()
 			errs = append(errs, c.join(r.loops[i%len(r.loops)]))
 		}
 		for _, u := range saved.Sessions {
 			l := r.loopsOf(s.port())[0]
-			u.service = s
+			u.service, u.backend = s, s.split.named(u.Upstream)
 			s.hold()
 			u.join(l, r.listener(s.port()))
 			errs = append(errs, l.watch(u.FD, unix.EPOLLIN, u))

@@ -3,6 +3,7 @@
 package relayproc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -28,8 +30,6 @@ const (
 	applyPatience = 5 * time.Second
 	// toleratedFailures are looks in a row that may fail before that is reported: the process may be restarting.
 	toleratedFailures = 2
-	// maxEntries bounds what a namespace has in the table, where a peer and a source range count 1 and a stream streamEntries.
-	maxEntries, streamEntries = 100_000, 20
 )
 
 // Config says where the process and its files are.
@@ -62,6 +62,7 @@ type Keeper struct {
 // desired is one version of the table.
 type desired struct {
 	relay.Table
+	asked    relay.Table // with the dropped streams
 	encoded  []byte
 	hash     string
 	fromDisk bool
@@ -70,18 +71,9 @@ type desired struct {
 }
 
 func desire(t relay.Table) *desired {
-	d := &desired{tried: make(chan struct{})}
-	used := map[string]int{}
-	t.Streams = slices.DeleteFunc(t.Streams, func(s relay.Stream) bool {
-		if n := used[s.Namespace] + streamEntries + len(s.Peers) + len(s.Sources); n <= maxEntries {
-			used[s.Namespace] = n
-			return false
-		}
-		d.dropped = append(d.dropped, s.Key)
-		return true
-	})
-	d.Table = t
-	d.encoded, _ = json.Marshal(t) // none of its types can fail
+	d := &desired{asked: t, tried: make(chan struct{})}
+	d.Table, d.dropped = withinShares(t)
+	d.encoded, _ = json.Marshal(d.Table) // none of its types can fail
 	d.hash = relay.Hash(d.encoded)
 	return d
 }
@@ -106,11 +98,11 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 	if slices.ContainsFunc(t.Streams, func(s relay.Stream) bool { return s.AccessLog }) {
 		t.AccessLog = k.cfg.AccessLog()
 	}
-	next := desire(t)
 	k.mu.Lock()
-	same := k.want != nil && !k.want.fromDisk && k.want.hash == next.hash && slices.Equal(k.want.dropped, next.dropped)
-	if !same {
-		k.want = next
+	before := cmp.Or(k.want, &desired{fromDisk: true})
+	addTLS(&t, m, before.Table)
+	if before.fromDisk || !reflect.DeepEqual(before.asked, t) { // cheaper than encoding: unchanged names and keys are the same slices
+		k.want = desire(t)
 		signal(k.wake)
 	}
 	tried, answers := k.want.tried, k.failures == 0
@@ -178,10 +170,10 @@ func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) 
 	k.cfg.Managed.prepareLog(want.AccessLog)
 	status, err := relay.Load(ctx, k.cfg.Dir, want.encoded)
 	switch {
-	case len(want.Streams) == 0 && k.stored == want && (err == nil || relay.Absent(err)):
+	case want.Empty() && k.stored == want && (err == nil || relay.Absent(err)):
 		k.emptied = want
 		return status, nil
-	case err == nil || len(want.Streams) == 0:
+	case err == nil || want.Empty():
 		return status, nil
 	case k.cfg.Managed == nil || !relay.Absent(err):
 		return status, err
@@ -198,7 +190,7 @@ func (k *Keeper) store(want *desired) {
 		return
 	}
 	var err error
-	if len(want.Streams) > 0 {
+	if !want.Empty() {
 		err = renameio.WriteFile(k.cfg.File, want.encoded, 0o640, renameio.WithTempDir(filepath.Dir(k.cfg.File)))
 	} else if _, missing := os.Lstat(k.cfg.File); !errors.Is(missing, os.ErrNotExist) {
 		err = os.Remove(k.cfg.File)
@@ -234,8 +226,9 @@ func (k *Keeper) note(want *desired, status relay.Status, err error) {
 		}
 	}
 	for _, key := range want.dropped {
-		troubles[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints and source ranges (together at most %d, and each stream counts as %d); remove some",
-			key.Namespace, maxEntries, streamEntries)
+		troubles[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints, source ranges, host names and certificates "+
+			"(together at most %d, where a stream counts as %d, and %d bytes of the last two as 1); remove some",
+			key.Namespace, maxEntries, streamEntries, entryBytes)
 	}
 	if !maps.Equal(troubles, k.troubles) {
 		k.troubles = troubles

@@ -61,7 +61,8 @@ func rooms() []room {
 
 		{path: "sync/script"},
 		{path: "sync/relayproc", uses: []string{"gateway", "sync/relay", "github.com/google/renameio/v2", "golang.org/x/sys"}},
-		{path: "sync/relay", uses: []string{"gateway/model", "sync/socket", "golang.org/x/sync", "golang.org/x/sys"}},
+		{path: "sync/relaytls", uses: []string{"golang.org/x/sys"}},
+		{path: "sync/relay", uses: []string{"gateway/model", "sync/relaytls", "sync/socket", "golang.org/x/sync", "golang.org/x/sys"}},
 		{path: "sync/socket", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/folderwatch", uses: []string{"github.com/fsnotify/fsnotify"}},
 		{path: "sync/kubewatch", uses: []string{"gateway/fairshare", "gateway/htpasswd", "gateway/snapshot", "sync/folderwatch", "k8s.io"}},

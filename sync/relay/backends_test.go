@@ -1,0 +1,58 @@
+package relay
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+func TestBackendsShareByWeight(t *testing.T) {
+	l := startRelay(t, 1000)
+	s, u := l.stream(model.TCP), l.stream(model.UDP)
+	s.Backends = []Backend{
+		{Upstream: "a", Weight: 5, Peers: peersAt(l.pod("a"))}, {Upstream: "b", Weight: 2, Peers: peersAt(l.pod("b"), l.pod("b"), l.pod("b"))},
+		{Upstream: "empty", Weight: 1}, {Weight: 2},
+	}
+	u.Backends = []Backend{{Upstream: "a", Weight: 1, Peers: peersAt(l.udpPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(l.udpPod("b"))}}
+	got := map[string]int{}
+	for range 20 {
+		l.load(s, u) // must not start the round again
+		line, _ := l.dial(s).in.ReadString('\n')
+		got[line]++
+	}
+	if want := (map[string]int{"a\n": 10, "b\n": 4, "": 6}); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+
+	first := l.dial(u)
+	l.expect(first, "1", "a1")
+	l.expect(first, "2", "a2")
+	l.expect(l.dial(u), "3", "b3")
+	u.Backends = u.Backends[1:]
+	l.load(u)
+	l.expect(first, "4", "b4")
+}
+
+func TestAffinityKeepsTheBackend(t *testing.T) {
+	var s split
+	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, 0)
+	got := map[model.UpstreamID]int{}
+	for i := range 1000 {
+		got[s.pick(numbered(i).Addr()).Upstream+s.pick(numbered(i).Addr()).Upstream]++
+	}
+	if len(got) != 2 || got["aa"] < 700 || got["bb"] < 200 {
+		t.Errorf("two connections of each client went to %v", got)
+	}
+}
+
+func TestTableWithoutBackendsLoads(t *testing.T) {
+	l := startRelay(t, 10)
+	s := l.stream(model.TCP)
+	_, err := Load(t.Context(), l.dir, fmt.Appendf(nil,
+		`{"streams":[{"kind":"Service","namespace":"a","name":"b","address":%q,"transport":"tcp","sendProxy":1,"peers":[{"address":%q,"weight":1}]}]}`, s.Address, l.pod("a")))
+	l.check(err)
+	l.expect(l.dial(s), "", "a\nPROXY TCP4 ")
+}

@@ -1,0 +1,108 @@
+package relaytls
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Settings describe one end of TLS: that of a client if Peer is set, else that of a server.
+type Settings struct {
+	// Certificates are those of a server. A client gets the first one that fits it.
+	Certificates []Certificate `json:"certificates,omitempty"`
+	OnlyTLS13    bool          `json:"onlyTLS13,omitempty"`
+	Peer         *Peer         `json:"peer,omitempty"`
+}
+
+// Certificate is a chain and its PKCS #8 key, in DER.
+type Certificate struct {
+	Chain [][]byte `json:"chain"`
+	Key   []byte   `json:"key"`
+}
+
+// Peer says how a peer is verified, and which certificate it is shown. The bytes are PEM.
+type Peer struct {
+	// Name is sent as SNI. The peer's certificate must have it, unless there are DNSNames or URIs; then it must have one of these.
+	// A DNS name with "*." stands for all names below it.
+	Name     string   `json:"name"`
+	DNSNames []string `json:"dnsNames,omitempty"`
+	URIs     []string `json:"uris,omitempty"`
+	CA       []byte   `json:"ca,omitempty"`
+	// SystemCA trusts the authorities of the host instead of CA.
+	SystemCA    bool   `json:"systemCA,omitempty"`
+	Certificate []byte `json:"certificate,omitempty"`
+	Key         []byte `json:"key,omitempty"`
+}
+
+func (s *Settings) config() (*tls.Config, error) {
+	if s.Peer != nil {
+		return s.Peer.config()
+	}
+	c := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: []uint16{
+		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+		tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+	}}
+	if s.OnlyTLS13 {
+		c.MinVersion = tls.VersionTLS13
+	}
+	for _, one := range s.Certificates {
+		key, err := x509.ParsePKCS8PrivateKey(one.Key)
+		if err != nil || len(one.Chain) == 0 {
+			return nil, errors.New("a certificate or its key cannot be read")
+		}
+		leaf, err := x509.ParseCertificate(one.Chain[0])
+		if err != nil {
+			return nil, err
+		}
+		c.Certificates = append(c.Certificates, tls.Certificate{Certificate: one.Chain, PrivateKey: key, Leaf: leaf})
+	}
+	return c, nil
+}
+
+func (p *Peer) config() (*tls.Config, error) {
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.Name}
+	if !p.SystemCA {
+		c.RootCAs = x509.NewCertPool()
+		c.RootCAs.AppendCertsFromPEM(p.CA) // an empty pool trusts nobody
+	}
+	if len(p.Certificate) > 0 {
+		own, err := tls.X509KeyPair(p.Certificate, p.Key)
+		if err != nil {
+			return nil, fmt.Errorf("read the client certificate: %w", err)
+		}
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
+	}
+	if len(p.DNSNames)+len(p.URIs) > 0 {
+		c.InsecureSkipVerify = true // crypto/tls can only compare with the SNI
+		c.VerifyConnection = func(s tls.ConnectionState) error { return p.verify(s.PeerCertificates, c.RootCAs) }
+	}
+	return c, nil
+}
+
+// verify checks a chain, which crypto/tls never leaves empty for a client, and its subject alternative names.
+func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
+	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, c := range chain[1:] {
+		options.Intermediates.AddCert(c)
+	}
+	if _, err := leaf.Verify(options); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(p.DNSNames, func(name string) bool { return hasName(leaf, name) }) ||
+		slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) }) {
+		return nil
+	}
+	return fmt.Errorf("the certificate has none of the subjectAltNames, but %v and %v", leaf.DNSNames, leaf.URIs)
+}
+
+func hasName(leaf *x509.Certificate, name string) bool {
+	if suffix, wildcard := strings.CutPrefix(name, "*"); wildcard {
+		return slices.ContainsFunc(leaf.DNSNames, func(has string) bool { return strings.HasSuffix(strings.ToLower(has), suffix) })
+	}
+	return leaf.VerifyHostname(name) == nil
+}
