@@ -20,7 +20,11 @@ func Services(w io.Writer, l services.List) error {
 	}
 	for _, s := range l.Services {
 		name, port, connections := s.Namespace+"/"+s.Name, "-\t-\t-", "-\t-"
-		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.Kind != "Service" {
+		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.MoreServerNames > 0 {
+			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
+		} else if s.Listener != "" {
+			name += " (" + strings.TrimSpace(s.Kind+" "+s.ServerName) + ")"
+		} else if s.Kind != "Service" {
 			name += " (" + cmp.Or(s.ServerName, backend, s.Kind) + ")"
 		}
 		if s.State != services.Pending {

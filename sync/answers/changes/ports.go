@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 )
 
 // The bounds of an entry about ports. A line may list source ranges.
-const maxPorts, maxPortLine = 50, 200
+const maxPorts, maxPortLines, maxPortLine = 50, 50, 200
 
 // Ports records how the TCP and UDP ports differ from those of the last call. They are not a part of the pushed state.
 func (h *History) Ports(now time.Time, streams []*model.Stream) {
@@ -26,7 +27,11 @@ func (h *History) Ports(now time.Time, streams []*model.Stream) {
 	}
 	h.lastID++
 	e := Entry{ID: h.lastID, Time: now, Objects: len(changed), Pushes: slices.Clone(changed[:min(len(changed), maxPorts)])}
-	for _, c := range e.Pushes {
+	for n := range e.Pushes {
+		c := &e.Pushes[n]
+		if more := len(c.Details) - maxPortLines; more > 0 {
+			c.Details = append(slices.Clone(c.Details[:maxPortLines]), fmt.Sprintf("and %d more", more))
+		}
 		for i, line := range c.Details {
 			if len(line) > maxPortLine {
 				c.Details[i] = line[:maxPortLine] + "…"

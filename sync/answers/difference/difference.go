@@ -346,15 +346,15 @@ func missing(a, b map[admin.Problem]admin.Problem) []admin.Problem {
 // changes are "+ x" and "- y" between two lists.
 func changes(before, after []string) []string {
 	var lines []string
-	for _, x := range after {
-		if !slices.Contains(before, x) {
-			lines = append(lines, "+ "+x)
+	add := func(sign string, these, others []string) {
+		others = slices.Sorted(slices.Values(others))
+		for _, x := range these {
+			if _, both := slices.BinarySearch(others, x); !both {
+				lines = append(lines, sign+x)
+			}
 		}
 	}
-	for _, x := range before {
-		if !slices.Contains(after, x) {
-			lines = append(lines, "- "+x)
-		}
-	}
+	add("+ ", after, before)
+	add("- ", before, after)
 	return lines
 }

@@ -1,7 +1,6 @@
 package difference
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -36,11 +35,15 @@ func PortChanges(before, after []*model.Stream) []Change {
 func describePorts(streams []*model.Stream) map[string][]string {
 	facts := make(map[string][]string, len(streams))
 	for _, s := range streams {
-		facts[services.URL(s)] = append([]string{
-			fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name),
-			fmt.Sprintf("to %s", cmp.Or(s.Upstream, "nobody: connections are refused")),
-			fmt.Sprintf("way: %s", services.WayOf(s)),
-		}, services.Features(s)...)
+		owner, name := fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name), services.URL(s)
+		lines := slices.Concat([]string{owner}, services.Targets(s), []string{"way: " + string(services.WayOf(s))}, services.Features(s))
+		if len(s.ServerNames) > 0 { // the first name may change, too
+			name = fmt.Sprintf("%s://%s %s", s.Transport, s.Address, owner)
+		}
+		for _, host := range s.ServerNames {
+			lines = append(lines, "for "+string(host))
+		}
+		facts[name] = append(facts[name], lines...)
 	}
 	return facts
 }

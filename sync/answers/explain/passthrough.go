@@ -27,7 +27,9 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	e.Request.Host, e.Host = name, &Host{Name: string(host.Name)}
 	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
 	stream := &model.Stream{}
-	if at := slices.IndexFunc(m.Streams, func(s *model.Stream) bool { return s.ServerName == host.Name && s.Address == l.Address }); at >= 0 {
+	if at := slices.IndexFunc(m.Streams, func(s *model.Stream) bool {
+		return s.ServerName == host.Name && s.Address == l.Address && s.Listener == ""
+	}); at >= 0 {
 		stream = m.Streams[at]
 		e.passthroughBackend(stream)
 	}

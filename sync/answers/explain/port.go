@@ -61,7 +61,7 @@ func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 	var candidates []*model.Stream
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
 		switch {
-		case s.Transport != e.asked.transport || !covers(s.Address):
+		case s.Transport != e.asked.transport || !covers(s.Address) || len(s.ServerNames) > 0:
 		case s.ServerName == "" && s.Address.Addr() == address, strings.EqualFold(string(s.ServerName), e.asked.name):
 			return s, nil
 		case s.ServerName == "":
@@ -90,13 +90,17 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	if e.Observe != nil {
 		observe = e.Observe(ctx, e.Result.Model)
 	}
-	service, upstream := services.Describe(e.Result, s, observe), services.UpstreamOf(e.Result.Model, s)
+	service := services.Describe(e.Result, s, observe)
+	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(service.Upstream))
 	e.Stream, e.Listener, e.Filters = &service, fmt.Sprintf("%s, way: %s", services.URL(s), service.Way), services.Features(s)
 	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
+	if s.Listener != "" {
+		e.Filters = append(e.Filters, services.Targets(s)...)
+	}
 	if upstream.ClientIP > 0 {
 		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to a peer for %s", upstream.ClientIP))
 	}
-	if s.Upstream != "" {
+	if service.Upstream != "" {
 		e.Upstream = &Upstream{ID: service.Upstream, Peers: []luapush.Peer{}}
 		for _, p := range upstream.Peers {
 			e.Upstream.Peers = append(e.Upstream.Peers, luapush.Peer{Address: p.Address.String(), Weight: int(p.Weight), Draining: p.Draining})
@@ -111,19 +115,24 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 		if e.asked.nobody {
 			e.hint("name the address of a client with --client")
 		}
-	case s.Upstream == "":
+	case service.Upstream == "":
 		e.Reason = RouteUnavailable
 	case service.State == services.Refusing:
 		e.Reason = NoEndpoints
 	case service.State == services.Failed:
 		e.Reason = NotForwarded
 	default:
-		e.Outcome = Backend
+		e.Outcome, e.Why = Backend, ""
+		if service.Reason != "" {
+			e.hint("%s", service.Reason)
+		}
 	}
 	e.portProblems(func(p problem.Problem) bool {
 		o := p.Object
 		return o.Kind == s.Kind && o.Namespace == s.Namespace && o.Name == s.Name ||
-			o.Kind == "Service" && strings.HasPrefix(service.Upstream, o.Namespace+"/"+o.Name+"/")
+			o.Kind == "Service" && slices.ContainsFunc(s.AllBackends(), func(b model.StreamBackend) bool {
+				return strings.HasPrefix(string(b.Upstream), o.Namespace+"/"+o.Name+"/")
+			})
 	})
 }
 

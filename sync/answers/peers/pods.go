@@ -90,7 +90,9 @@ func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snaps
 	}
 	u := r.Model.Upstreams[slices.IndexFunc(r.Model.Upstreams, func(u *model.Upstream) bool { return string(u.ID) == id })]
 	var view luapush.UpstreamPeers
-	stream := slices.ContainsFunc(r.Model.Streams, func(s *model.Stream) bool { return s.Upstream == u.ID })
+	stream := slices.ContainsFunc(r.Model.Streams, func(s *model.Stream) bool {
+		return slices.ContainsFunc(s.AllBackends(), func(b model.StreamBackend) bool { return b.Upstream == u.ID })
+	})
 	if !stream {
 		view, err = proxy.View(ctx, id)
 	}

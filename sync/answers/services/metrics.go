@@ -88,9 +88,11 @@ func (l List) Collect(out chan<- prometheus.Metric) {
 		if f.isCounter() {
 			kind = prometheus.CounterValue
 		}
-		f.read(l, func(value uint64, labels ...string) {
-			out <- prometheus.MustNewConstMetric(desc, kind, float64(value), labels...)
-		})
+		sums := map[string]uint64{} // an Ingress and a TLSRoute may have the same labels
+		f.read(l, func(value uint64, labels ...string) { sums[strings.Join(labels, "\x00")] += value })
+		for labels, sum := range sums {
+			out <- prometheus.MustNewConstMetric(desc, kind, float64(sum), strings.Split(labels, "\x00")...)
+		}
 	}
 }
 

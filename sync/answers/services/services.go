@@ -36,13 +36,26 @@ type Service struct {
 	Upstream   string `json:"upstream,omitempty"`
 	Way        Way    `json:"way,omitempty"`
 	State      State  `json:"state"`
-	// Reason says why it is not serving.
+	// Reason says why it is not serving, or not all connections.
 	Reason string `json:"reason,omitempty"`
 	// Ready are those of the Peers that neither drain nor fail their health check.
 	Ready int `json:"ready"`
 	Peers int `json:"peers"`
+	// Listener and Backends are set for the route of a Gateway; Upstream is then that of the first usable backend.
+	Listener string    `json:"listener,omitempty"`
+	Backends []Backend `json:"backends,omitempty"`
+	// MoreServerNames counts those beside ServerName.
+	MoreServerNames int `json:"moreServerNames,omitempty"`
 	// Traffic is nil if this host has no figures.
 	Traffic *Traffic `json:"traffic,omitempty"`
+}
+
+// Backend gets a share of the connections. Without peers, that share is refused.
+type Backend struct {
+	// Upstream is "" for references that cannot be resolved.
+	Upstream string `json:"upstream"`
+	Weight   uint32 `json:"weight"`
+	Peers    int    `json:"peers"`
 }
 
 // Way is what carries the connections.
@@ -98,7 +111,7 @@ func Of(r *compose.Result, observe Observer) List {
 		listed[problem.Object{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}] = true
 	}
 	for _, lease := range r.Leases {
-		if o := lease.Owner; !listed[problem.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] {
+		if o := lease.Owner; o.Kind != "Gateway" && !listed[problem.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] {
 			l.Services = append(l.Services, pending(r, lease))
 		}
 	}
@@ -112,27 +125,39 @@ func Of(r *compose.Result, observe Observer) List {
 func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	out := Service{
 		Kind: s.Kind, Namespace: s.Namespace, Name: s.Name, Address: s.Address.Addr().String(), Port: s.Address.Port(), Protocol: string(s.Transport),
-		ServerName: string(s.ServerName), Upstream: string(s.Upstream), Way: WayOf(s), State: Serving,
+		ServerName: string(s.ServerName), MoreServerNames: max(0, len(s.ServerNames)-1), Listener: string(s.Listener), Way: WayOf(s), State: Serving,
 	}
 	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
 	if at, found := slices.BinarySearchFunc(r.Model.ServiceAddresses, s.Address.Addr(), byAddress); found {
 		out.Pool = r.Model.ServiceAddresses[at].Pool
 	}
-	for _, p := range UpstreamOf(r.Model, s).Peers {
-		if out.Peers++; !p.Draining && !p.Down {
-			out.Ready++
+	var refused uint32
+	for _, b := range s.AllBackends() {
+		peers := r.Model.UpstreamNamed(b.Upstream).Peers
+		for _, p := range peers {
+			if out.Peers++; !p.Draining && !p.Down {
+				out.Ready++
+			}
+		}
+		if len(peers) == 0 {
+			refused += b.Weight
+		}
+		if out.Upstream = cmp.Or(out.Upstream, string(b.Upstream)); s.Listener != "" {
+			out.Backends = append(out.Backends, Backend{string(b.Upstream), b.Weight, len(peers)})
 		}
 	}
 	if observe != nil {
 		out.Traffic, out.Reason = observe(s)
 	}
 	switch {
-	case s.Upstream == "":
+	case out.Upstream == "":
 		out.State, out.Reason = Refusing, "its backend cannot be used: see headgate status"
 	case out.Peers == 0:
 		out.State, out.Reason = Refusing, "its Service has no ready endpoint for this port and address family"
 	case out.Reason != "":
 		out.State = Failed
+	case refused > 0:
+		out.Reason = percent(s, refused) + " of the connections are refused, because a backend is invalid or has no ready endpoint"
 	}
 	return out
 }
@@ -145,12 +170,31 @@ func WayOf(s *model.Stream) Way {
 	return Process
 }
 
-// UpstreamOf returns the upstream of a stream, or an empty one.
-func UpstreamOf(m *model.Model, s *model.Stream) *model.Upstream {
-	if at, found := slices.BinarySearchFunc(m.Upstreams, s.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) }); found {
-		return m.Upstreams[at]
+func percent(s *model.Stream, weight uint32) string {
+	total := 0.0
+	for _, b := range s.AllBackends() {
+		total += float64(b.Weight)
 	}
-	return &model.Upstream{}
+	return fmt.Sprintf("%.3g%%", 100*float64(weight)/total)
+}
+
+// Targets says where the connections of a stream go, with a line for each backend.
+func Targets(s *model.Stream) []string {
+	var lines []string
+	for _, b := range s.AllBackends() {
+		line := "to " + cmp.Or(string(b.Upstream), "nobody: connections are refused")
+		if len(s.Backends) > 1 {
+			line = percent(s, b.Weight) + " " + line
+		}
+		if b.SendProxy != s.SendProxy {
+			line += fmt.Sprintf(" with the PROXY protocol v%d", b.SendProxy)
+		}
+		if b.Identity != "" {
+			line += fmt.Sprintf(" over TLS (BackendTLSPolicy, hash %.8s)", b.Identity)
+		}
+		lines = append(lines, line)
+	}
+	return lines
 }
 
 // Features names what is done to the connections of a stream.
@@ -161,7 +205,9 @@ func Features(s *model.Stream) []string {
 		text string
 	}{
 		{s.Sources != nil, fmt.Sprintf("only clients in %v", s.Sources)},
-		{s.ServerName != "", "passes TLS through"},
+		{s.Listener != "", "on the listener " + string(s.Listener)},
+		{s.ServerName != "" && len(s.Certificates) == 0, "passes TLS through"},
+		{len(s.Certificates) > 0, fmt.Sprintf("terminates TLS with the Secrets %v", s.Certificates)},
 		{s.AcceptProxy, "expects the PROXY protocol"},
 		{s.SendProxy != 0, fmt.Sprintf("sends the PROXY protocol v%d", s.SendProxy)},
 		{s.Retry, "tries another peer if connecting fails"},
