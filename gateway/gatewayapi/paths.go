@@ -1,9 +1,160 @@
 package gatewayapi
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
-func httpPaths(*routeContext, *snapshot.HTTPRoute) []claim.Path { return nil }
-func grpcPaths(*routeContext, *snapshot.GRPCRoute) []claim.Path { return nil }
+// Limits of the CRDs, which no API server enforces on manifests.
+const (
+	maxRuleBackends = 16
+	maxRuleWeight   = 1_000_000
+)
+
+// requestRule is a rule of an HTTPRoute or a GRPCRoute.
+type requestRule struct {
+	index    int
+	field    string
+	matches  []claim.Match
+	filters  filterReader
+	backends []ruleBackend
+	timeouts *gatewayv1.HTTPRouteTimeouts
+	retry    *gatewayv1.HTTPRouteRetry
+	session  *gatewayv1.SessionPersistence
+}
+
+// filterReader translates a list of filters. They may depend on the match, whose prefix they replace.
+type filterReader func(field string, match claim.Match) *claim.Filters
+
+// ruleBackend is an entry of backendRefs. requestRule.resolve sets field and path.
+type ruleBackend struct {
+	ref     gatewayv1.BackendRef
+	filters filterReader
+	field   string
+	path    claim.Path
+}
+
+func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
+	reader := func(filters []gatewayv1.HTTPRouteFilter) filterReader {
+		return func(field string, match claim.Match) *claim.Filters { return httpFilters(ctx, field, filters, match) }
+	}
+	var paths []claim.Path
+	for i, spec := range atLeastOne(route.Spec.Rules) {
+		r := requestRule{
+			index: i, field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
+			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence,
+		}
+		for k, match := range atLeastOne(spec.Matches) {
+			r.matches = append(r.matches, httpMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
+		}
+		for _, b := range spec.BackendRefs {
+			r.backends = append(r.backends, ruleBackend{ref: b.BackendRef, filters: reader(b.Filters)})
+		}
+		paths = append(paths, r.paths(ctx)...)
+	}
+	return paths
+}
+
+func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
+	reader := func(filters []gatewayv1.GRPCRouteFilter) filterReader {
+		return func(field string, _ claim.Match) *claim.Filters { return grpcFilters(ctx, field, filters) }
+	}
+	var paths []claim.Path
+	for i, spec := range route.Spec.Rules {
+		r := requestRule{index: i, field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters), session: spec.SessionPersistence}
+		for k, match := range atLeastOne(spec.Matches) {
+			r.matches = append(r.matches, grpcMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
+		}
+		for _, b := range spec.BackendRefs {
+			r.backends = append(r.backends, ruleBackend{ref: b.BackendRef, filters: reader(b.Filters)})
+		}
+		paths = append(paths, r.paths(ctx)...)
+	}
+	return paths
+}
+
+// atLeastOne is for lists whose default is one empty entry.
+func atLeastOne[T any](list []T) []T {
+	if len(list) == 0 {
+		return make([]T, 1)
+	}
+	return list
+}
+
+// paths gives one path for each match and backend.
+func (r *requestRule) paths(ctx *routeContext) []claim.Path {
+	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
+	broken := r.resolve(ctx, settings)
+	if !ok {
+		broken = "the timeouts, retry or sessionPersistence of the rule are invalid"
+	}
+	var paths []claim.Path
+	for i, match := range r.matches {
+		filters := r.filters(r.field+".filters", match)
+		variants := r.variants(match, filters)
+		if len(variants) == 0 || broken != "" {
+			none := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
+			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, Broken: broken}}
+		}
+		for _, p := range variants {
+			p.Position, p.Match = claim.Position{Rule: r.index, Index: i}, match
+			paths = append(paths, p)
+		}
+	}
+	return paths
+}
+
+// resolve looks up the backends. It returns why the rule as a whole is broken, or "".
+func (r *requestRule) resolve(ctx *routeContext, settings *claim.Settings) (broken string) {
+	if len(r.backends) > maxRuleBackends {
+		broken = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
+		ctx.unsupported(r.field+".backendRefs", broken)
+		r.backends = nil
+	}
+	for i := range r.backends {
+		b := &r.backends[i]
+		b.field = fmt.Sprintf("%s.backendRefs[%d]", r.field, i)
+		backend, port := ctx.backend(b.field, b.ref.BackendObjectReference)
+		var own *claim.Settings
+		if port != nil {
+			own, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
+		}
+		b.path = claim.Path{Backend: backend, Settings: cmp.Or(own, settings)}
+		if weight := value(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
+			b.path.Variant.Weight = uint32(weight)
+		} else {
+			broken = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
+			ctx.unsupported(b.field+".weight", broken)
+		}
+	}
+	return broken
+}
+
+// variants gives the paths of the backends that can get requests. One of weight 0 keeps the sessions that it has.
+func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []claim.Path {
+	var all []claim.Path
+	var number uint16
+	for _, b := range r.backends {
+		p := b.path
+		p.Filters = mergeFilters(filters, b.filters(b.field+".filters", match))
+		if p.Variant.Weight > 0 || r.session != nil {
+			number++
+			p.Variant.Number = number
+			all = append(all, p)
+		}
+	}
+	if !slices.ContainsFunc(all, func(p claim.Path) bool { return p.Variant.Weight > 0 }) {
+		return nil
+	}
+	if len(all) == 1 {
+		all[0].Variant = model.Variant{}
+	}
+	return all
+}
