@@ -127,7 +127,8 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	if err := u.proxy.ClearSockets(ctx); err != nil {
 		return err
 	}
-	if err := u.proxy.Check(ctx); err == nil {
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, MemoryFile: u.paths.Applied})
+	if err := u.proxy.Check(ctx); err == nil && !portsLost {
 		return nil // it lies there already
 	}
 	kept, lost := compat.Load(u.config)
@@ -135,7 +136,7 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	machine.OpenFiles = assemble.OpenFiles(u.config)
 	cfg := reconcile.Config{
 		Layout: assemble.Layout(u.config, u.paths, machine), Settings: assemble.Settings(u.config),
-		Listeners: assemble.Listeners(u.config), MemoryFile: u.paths.Applied,
+		Listeners: assemble.Listeners(u.config), Ports: u.proxy, MemoryFile: u.paths.Applied,
 	}
 	conf, known, err := reconcile.LastApplied(cfg)
 	if err = errors.Join(err, lost); err == nil { // without the ConfigMap, its restrictions would be missing

@@ -218,7 +218,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 			}
 		}
 		m.Ports = append(m.Ports, port)
-		if open {
+		if open && g.memory.refusedPorts[s.address] == "" {
 			g.listen(s, configured)
 		}
 	}

@@ -62,7 +62,7 @@ func Describe(pointer string, body []byte, o References) []Part {
 	case pointer == settingsPointer:
 		return []Part{{Settings: describeSettings(f)}}
 	}
-	return nil
+	return describeGateways(pointer, f)
 }
 
 // settingList collects settings.

@@ -64,6 +64,7 @@ type Encoder struct {
 	upstreams    section[model.Upstream]
 	clients      section[model.Clients]
 	users        section[model.Users]
+	gateways     gatewaySection
 	pages        pagedHosts
 	last         State
 }
@@ -96,6 +97,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	changed = e.upstreams.encode(m.Upstreams, nameOfUpstream, upstreamObject) || changed
 	changed = e.clients.encode(m.Clients, nameOfClients, clientsObject) || changed
 	changed = e.users.encode(m.Users, nameOfUsers, usersObject) || changed
+	changed = e.gateways.encode(m.Gateways) || changed
 	settings := newObject(settingsPointer, encodeSettings(m.Settings))
 	if changed || e.settings() != settings.Hash {
 		e.last = e.together(settings)
@@ -116,11 +118,13 @@ func (e *Encoder) settings() string {
 // there is nothing to sort then.
 func (e *Encoder) together(settings *Object) State {
 	pages := e.pages.objects()
-	all := make([]*Object, 0, len(pages)+len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+len(e.users.objects)+1)
+	all := make([]*Object, 0, len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+len(e.users.objects)+
+		len(e.gateways.objects)+len(pages)+1)
 	all = append(all, e.certificates.objects...)
 	all = append(all, e.hosts.objects...)
 	all = append(all, e.clients.objects...) // their pointers begin as that of the settings, and come before it
 	all = append(all, settings)
+	all = append(all, e.gateways.objects...)
 	all = append(all, pages...)
 	all = append(all, e.users.objects...)
 	for _, o := range e.snis.objects {

@@ -66,8 +66,10 @@ func (c conf) clientPort(l model.Listener) number {
 	if l.Scheme == model.HTTPS {
 		published = c.settings.RedirectPort
 	}
-	direct := func(other model.Listener) bool { return other.Scheme == l.Scheme && other.Address.Port() == published }
-	if published == 0 || slices.ContainsFunc(c.listeners, direct) {
+	direct := func(other model.Listener) bool {
+		return other.OpenedBy == "" && other.Scheme == l.Scheme && other.Address.Port() == published
+	}
+	if published == 0 || l.OpenedBy != "" || slices.ContainsFunc(c.listeners, direct) {
 		return number(l.Address.Port())
 	}
 	return number(published)

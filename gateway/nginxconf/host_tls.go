@@ -116,7 +116,7 @@ func (c conf) tlsServers(w *writer) {
 func (c conf) equalListeners() [][]model.Listener {
 	var groups [][]model.Listener
 	for _, l := range c.listeners {
-		if l.Scheme != model.HTTPS {
+		if l.Scheme != model.HTTPS || l.OpenedBy != "" {
 			continue
 		}
 		at := slices.IndexFunc(groups, func(g []model.Listener) bool {

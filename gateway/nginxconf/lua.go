@@ -92,6 +92,7 @@ func (c conf) lua(w *writer, generation name) {
 			}
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
+			assignNames(w, "gateway_ports", c.gatewayPorts())
 			assignNames(w, "authorities", c.hostTLS.authorities)
 			w.block(func() {
 				for _, p := range c.profiles {

@@ -81,7 +81,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	c.logPhase = m.LogPhase() || l.KeepLogPhase
-	c.passthrough = passesThrough(m) || l.KeepPassthrough
+	c.passthrough = passesThrough(m) || seesHellos(m.Gateways) || l.KeepPassthrough
 
 	text := c.text(generationMark)
 	generation := shortHash(text)
@@ -143,6 +143,9 @@ func listenerName(l model.Listener) string {
 	}
 	if l.ProxyProtocol {
 		name += " proxy_protocol"
+	}
+	if l.OpenedBy != "" {
+		name += " gateways"
 	}
 	return name
 }

@@ -92,6 +92,14 @@ func schemeOf(s model.Scheme) literal {
 }
 
 func (c conf) listen(w *writer, l model.Listener) {
+	c.listenTCP(w, l)
+	if l.HTTP2 && c.http2Directive {
+		w.lines("http2 on;")
+	}
+	c.listenQUIC(w, l)
+}
+
+func (c conf) listenTCP(w *writer, l model.Listener) {
 	values := []value{address(l.Address), literal("default_server")}
 	if l.Scheme == model.HTTPS {
 		values = append(values, literal("ssl"))
@@ -102,11 +110,10 @@ func (c conf) listen(w *writer, l model.Listener) {
 	if l.ProxyProtocol {
 		values = append(values, literal("proxy_protocol"))
 	}
-	w.directive("listen", append(values, literal("backlog=4096"))...)
-	if l.HTTP2 && c.http2Directive {
-		w.lines("http2 on;")
+	if !c.sharesSocket(l) {
+		values = append(values, literal("backlog=4096"))
 	}
-	c.listenQUIC(w, l)
+	w.directive("listen", values...)
 }
 
 // hsts is native, so that it costs no Lua phase and stands on errors and redirects too. The router decides for which hosts.

@@ -25,9 +25,7 @@ func (c conf) text(generation name) []byte {
 		c.autoHTTP(w)
 		c.firewallRules(w)
 		if !c.private {
-			for _, l := range c.listeners {
-				c.server(w, l)
-			}
+			c.servers(w)
 			c.tlsServers(w)
 		}
 		c.controlServer(w)

@@ -34,6 +34,7 @@ end
 --   cache: see lru_cache.lua, for parsed certificates: {token, chain, key}, without chain and key
 --   when it never could be parsed
 -- @treturn function
+-- @treturn function function(id, stamp) gives a parsed certificate, or nil
 function _M.new(o)
     local ssl, cache = o.ssl, o.cache
 
@@ -131,7 +132,7 @@ function _M.new(o)
         if not ok then
             o.log("certificate for ", ssl.server_name(), ": ", err)
         end
-    end
+    end, parsed
 end
 
 return _M

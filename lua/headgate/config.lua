@@ -6,6 +6,7 @@ local _M = {
     streaming = {}, -- the set of those that pass bodies on as they come
     own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
     authorities = {}, -- by host with a server of its own: see steps/client_certificate.lua
+    gateway_ports = {}, -- "address:port" of the servers that only Gateways have
     listeners = 0, -- how many there are
     metrics = false, -- requests are counted
     tracing = nil, -- see tracing.lua

@@ -51,10 +51,16 @@ function _M.watch(o)
 
     -- The phase calls this one first.
     function router.host(_, name, stamp)
-        local host, broken = o.router:host(name, stamp)
+        local host, broken, refusal, listener = o.router:host(name, stamp)
         seen = { revision = o.revision(), name = name, host = host and host.name, broken = broken }
+        seen.closed = refusal == 444 or nil
+        if type(listener) == "table" then
+            seen.listener = listener.id
+        else
+            seen.refusal = listener
+        end
         o.tell(seen)
-        return host, broken
+        return host, broken, refusal
     end
 
     function router.match(_, host, path)

@@ -28,6 +28,7 @@ return function(o)
     config.forwarding, config.log_phase = o.forwarding or {}, o.log_phase == true
     config.body_space, config.body_folder = o.body_space, o.body_folder
     config.passthrough = o.passthrough
+    config.gateway_ports = o.gateway_ports or {}
     config.body_most = o.body_most
     config.error_queue, config.retry_socket = o.error_queue, o.retry_socket
     for _, set in ipairs({ "profiles", "streaming", "own_headers" }) do

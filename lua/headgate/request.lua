@@ -101,7 +101,7 @@ end
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
 --   steps: see steps.lua; note: see explain.lua, nil for requests of clients
---   trace: begin of tracing.lua, or nil
+--   trace: begin of tracing.lua, or nil; hang_up: function() closes the connection
 -- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
 function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
@@ -375,10 +375,15 @@ function _M.new(o)
         if header ~= name or name == "" then
             name_host(name, header)
         end
-        local host, broken = router:host(name, stamp)
+        local host, broken, refusal = router:host(name, stamp)
         if not host then
             if trace then
                 trace(nil)
+            end
+            if refusal == 444 then
+                return o.hang_up()
+            elseif refusal then
+                return answer(refusal)
             end
             -- Before the first push, nobody knows which hosts there are.
             return answer((broken or state:committed() == 0) and 503 or 404)

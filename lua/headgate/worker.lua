@@ -16,6 +16,7 @@ local certificate = require "headgate.certificate"
 local client_certificate = require "headgate.steps.client_certificate"
 local clients = require "headgate.clients"
 local config = require "headgate.config"
+local connection = require "headgate.listeners.connection"
 local control = require "headgate.control"
 local errors = require "headgate.errors"
 local explain = require "headgate.explain"
@@ -25,6 +26,9 @@ local growing_bodies = require "headgate.growing_bodies"
 local global_rules = require "headgate.global_rules"
 local handover = require "headgate.handover"
 local heap = require "headgate.heap"
+local listener_handshakes = require "headgate.listeners.handshakes"
+local listener_requests = require "headgate.listeners.requests"
+local listeners = require "headgate.listeners"
 local load_number = require "headgate.load_number"
 local lru_cache = require "headgate.lru_cache"
 local metrics = require "headgate.metrics"
@@ -221,10 +225,23 @@ local own_steps = steps.new({
     }),
 })
 
-local whole_router = new_router(view:kind("host", rule_hosts.builder({
+local function has_host(name)
+    return dict:get("host/" .. name) ~= nil
+end
+
+local own_listeners = listeners.new({ state = view, has_host = has_host, config = config })
+
+local function by_listener(inner)
+    return listener_requests.router({
+        listeners = own_listeners, router = inner, get = get, whole = variables.whole,
+        connection = connection,
+    })
+end
+
+local whole_router = by_listener(new_router(view:kind("host", rule_hosts.builder({
     other = router.build_whole_host, route = router.build_whole_route, whole = true,
     dict = dict, decode = cjson.decode,
-})))
+}))))
 local for_rules = {
     ngx = ngx, get = get, config = config, state = view, report = own_report,
     rules = view:kind("setting", global_rules.build), router = whole_router,
@@ -243,14 +260,15 @@ local function new_route(o)
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
         own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
-        trace = o.trace,
+        trace = o.trace, hang_up = o.hang_up,
     })
     return global_rules.around(route, for_rules, o.refused)
 end
 
 --- server_rewrite_by_lua: function(scheme).
 _M.route = new_route({
-    router = own_router, upstreams = upstreams, clients = client_lists, handover = handed,
+    router = by_listener(own_router), hang_up = connection.hang_up,
+    upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin,
 })
@@ -269,7 +287,7 @@ _M.explain = explain.phase({
         -- What is explained has no log phase, which would forget what was handed over.
         handover = handover.new({ get_request = base.get_request }),
         sent = function(target) ngx.var.headgate_target = target end, note = watched.note,
-        refused = watched.refused,
+        refused = watched.refused, hang_up = function() return ngx.exit(ngx.HTTP_FORBIDDEN) end,
     }),
 })
 --- content_by_lua of the peer that explained requests are sent to.
@@ -335,17 +353,15 @@ _M.check_answer = framing.new({
 
 local certificates = view:kind("cert", certificate.build_certificate)
 
---- ssl_client_hello_by_lua, while some host has its TLS passed through.
-_M.pass_through = config.passthrough and passthrough.new({
-    ngx = ngx, router = own_router, state = view, socket = config.passthrough,
-})
+local function reject()
+    return ngx.exit(ngx.ERROR)
+end
 
---- ssl_certificate_by_lua.
-_M.choose_certificate = certificate.new({
+local certificate_of_host, parsed_certificate = certificate.new({
     ssl = ssl, state = view, settings = settings, report = own_report,
     sni = view:kind("sni", certificate.build_sni),
-    certificates = certificates, reject = function() return ngx.exit(ngx.ERROR) end,
-    has_host = function(name) return dict:get("host/" .. name) ~= nil end,
+    certificates = certificates, reject = reject,
+    has_host = function(name) return not name:find("/", 1, true) and has_host(name) end,
     cache = lru_cache.new(CERTIFICATES, function(parsed, id)
         free_certificate(parsed)
         if id then
@@ -354,6 +370,19 @@ _M.choose_certificate = certificate.new({
     end),
     log = function(...) ngx.log(ngx.ERR, ...) end,
 })
+
+local handshakes = listener_handshakes.new({
+    ssl = ssl, listeners = own_listeners, state = view, connection = connection, reject = reject,
+    parsed = parsed_certificate, sees_hellos = config.passthrough ~= nil,
+})
+
+--- ssl_client_hello_by_lua, while TLS is passed through, or a Gateway verifies clients.
+_M.pass_through = config.passthrough and handshakes.hello(
+    passthrough.new({ ngx = ngx, router = own_router, state = view, socket = config.passthrough }),
+    passthrough.to_listener({ ngx = ngx, socket = config.passthrough }))
+
+--- ssl_certificate_by_lua.
+_M.choose_certificate = handshakes.certificate(certificate_of_host)
 
 --- content_by_lua for clients whose certificate nginx has refused.
 _M.refuse_certificate = client_certificate.refusal({ ngx = ngx, router = own_router, state = view })

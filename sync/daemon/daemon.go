@@ -214,7 +214,7 @@ func (d *daemon) buildLoop(binary string) {
 	d.explain = newExplainService(d, f.layout)
 	c := reconcile.Config{
 		Source: d.overlay, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
-		Proxy: d.proxy, StateLog: d.stateLog,
+		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: room(d.log, "reconcile"),
 	}
 	d.ways = podreach.New(podreach.Config{

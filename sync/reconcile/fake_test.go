@@ -341,7 +341,9 @@ type fakeBuilder struct {
 	edit      func(*model.Host)        // changes each host at the end; may be nil
 }
 
-func (b *fakeBuilder) LearnRegexes(v map[string]string) { maps.Copy(b.verdicts, v) }
+func (b *fakeBuilder) LearnRegexes(v map[string]string)    { maps.Copy(b.verdicts, v) }
+func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string) {}
+
 func (b *fakeBuilder) RejectProfile(name, why string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

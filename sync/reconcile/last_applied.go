@@ -7,7 +7,7 @@ import (
 )
 
 // LastApplied renders the configuration that was applied last, again for this binary and host: with it a proxy
-// serves the state in the log before any daemon runs. It uses Layout, Settings, Listeners and MemoryFile of cfg. Where
+// serves the state in the log before any daemon runs. It uses Layout, Settings, Listeners, Ports and MemoryFile of cfg. Where
 // nothing was applied yet, ok is false, and the configuration is one that nobody reaches but through its control
 // socket.
 func LastApplied(cfg Config) (c nginxproc.Conf, ok bool, err error) {
@@ -15,7 +15,8 @@ func LastApplied(cfg Config) (c nginxproc.Conf, ok bool, err error) {
 	if l.memory, err = readMemory(cfg.MemoryFile); err != nil {
 		return nginxproc.Conf{}, false, err
 	}
-	m := &model.Model{Settings: cfg.Settings, Listeners: cfg.Listeners, HostTLS: l.memory.HostTLS}
+	listeners, _ := l.rememberedListeners()
+	m := &model.Model{Settings: cfg.Settings, Listeners: listeners, HostTLS: l.memory.HostTLS}
 	ok = l.memory.Generation != ""
 	l.cfg.Layout.Private = !ok
 	if ok {

@@ -102,7 +102,8 @@ func (l *Loop) keptParts() parts {
 // startFromLog starts a proxy for the state in the log: no source is complete yet, so the
 // configuration is the remembered one, rendered again for this binary and host.
 func (l *Loop) startFromLog(ctx context.Context) error {
-	m := &model.Model{Settings: l.cfg.Settings, Listeners: l.cfg.Listeners, HostTLS: l.memory.HostTLS}
+	listeners, _ := l.rememberedListeners()
+	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.memory.HostTLS}
 	if l.memory.Generation != "" {
 		m.Settings.DefaultProfile = l.memory.Default
 	}
@@ -184,7 +185,7 @@ func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model
 
 func (l *Loop) loaded(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.failed = failedLoad{}
-	l.pace.Note(l.pace.asking, time.Now())
+	l.pace.Note(slices.Concat(l.pace.asking, l.ports.asking), time.Now())
 	l.now.ReloadCount++
 	for _, r := range p.Reload {
 		l.now.Reloads[r]++
@@ -282,6 +283,7 @@ func explainTaken(err error, listeners []model.Listener) error {
 
 func (l *Loop) keepMemory(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.memory = remember(config, m.Settings.DefaultProfile, p.StateBytes)
+	l.memory.Opened = beyondConfigured(m.Listeners, l.cfg.Listeners)
 	if err := l.memory.write(l.cfg.MemoryFile); err != nil {
 		l.log.Warn("applied configuration not remembered", "err", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -56,6 +57,7 @@ type Builder interface {
 	Build(*snapshot.Snapshot, time.Time) *compose.Result
 	LearnRegexes(map[string]string)
 	RejectProfile(name, why string)
+	RefusePorts(why map[netip.AddrPort]string)
 }
 
 // Proxy runs nginx; *nginxproc.Proxy does.
@@ -100,6 +102,7 @@ type Config struct {
 	Ways       Ways     // nil: nothing is probed
 	Witness    Witness  // nil: no history is kept
 	Streams    Streams  // nil: there is no stream process
+	Ports      Ports    // nil: all are taken for free
 	Builder    Builder
 	Proxy      Proxy
 	Control    Control
@@ -197,6 +200,7 @@ type Loop struct {
 	retry    backOff
 	rival    rivalry
 	pace     pace
+	ports    ports
 }
 
 // New makes a loop; it starts nothing.
@@ -263,6 +267,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.observe(ctx)
 		case <-observe.C:
 			l.observe(ctx)
+			l.retryWaiting()
 		case <-timer.C:
 			l.attempt(ctx)
 		case answer := <-l.asked:

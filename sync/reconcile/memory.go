@@ -33,6 +33,8 @@ type memory struct {
 	StateBytes int64         `json:"stateBytes"`
 
 	Passthrough bool `json:"passthrough,omitempty"`
+	// Opened is what Gateways have added to the configured listeners.
+	Opened []model.Listener `json:"opened,omitempty"`
 }
 
 func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) memory {

@@ -17,13 +17,14 @@ type pace struct {
 	plan.Pace
 	last    *model.Model // what was pushed last
 	waiting []plan.Waiting
+	paced   []string // namespaces whose reload waits
 	asking  []string // namespaces that ask for the reload that is due; nil where there is another reason
 }
 
 // postpone gives what to serve instead of m while the reload that p wants has to wait; nil when it need not. Only a reload for
 // settings of Ingresses ever waits: any other one brings them along.
 func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
-	l.pace.waiting, l.pace.asking = nil, nil
+	l.pace.waiting, l.pace.asking, l.pace.paced = nil, nil, nil
 	if len(p.Reload) == 0 || len(withoutNew(p.Reload)) > 0 || !l.configured() || l.search != nil {
 		return nil
 	}
@@ -43,6 +44,7 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 		return nil
 	}
 	l.retry.soon(now, wait)
+	l.pace.paced = asking
 	next, waiting := plan.Postpone(m, l.pace.last, lacks)
 	next.HostTLS = l.applied.Config.HostTLS
 	l.pace.waiting = slices.Concat(waiting, handshakes)

@@ -112,7 +112,7 @@ func (l *Loop) finish(p Pass) {
 // without an error means: not yet.
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
 	s := l.completed(snap)
-	r := l.cfg.Builder.Build(s, time.Now())
+	r := l.compose(s)
 	if l.cfg.Resolver != nil {
 		l.cfg.Resolver.Want(r.ExternalNames)
 	}
@@ -141,7 +141,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 		return nil, fmt.Errorf("check %d regular expressions: %w", len(r.UnknownRegexes), err)
 	}
 	l.cfg.Builder.LearnRegexes(verdicts)
-	if r = l.cfg.Builder.Build(s, time.Now()); l.waitForWays() {
+	if r = l.compose(s); l.waitForWays() {
 		return nil, nil
 	}
 	return r, nil

@@ -234,7 +234,7 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 	if len(p.Reload) == 0 {
 		return errSearching
 	}
-	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: handshakes}, p.StateBytes, layout)
+	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: handshakes}, p.StateBytes, layout)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,138 @@
+package luastate
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// The pointers of the listeners of Gateways. A push sets them in this order, and each names only earlier ones.
+const (
+	AuthoritiesPointer = "setting/listener-ca/" // {"pem"}
+	ListenerPointer    = "setting/listener/"    // {"closed", "stream", "certificates": [{"certificate", "algorithm", "names"}], "authorities", "optional"}
+	PortPointer        = "setting/port/"        // {"tls", "shared", "stream", "listeners": {host name: ID}}
+	PortsPointer       = "setting/ports"        // {"addresses": [of Gateways alone], "ports": ["address:port"]}
+)
+
+const (
+	fieldPEM          = "pem"
+	fieldClosed       = "closed"
+	fieldStream       = "stream"
+	fieldCertificates = "certificates"
+	fieldNames        = "names"
+	fieldAuthorities  = "authorities"
+	fieldTLS          = "tls"
+	fieldShared       = "shared"
+	fieldListeners    = "listeners"
+	fieldAddresses    = "addresses"
+	fieldPorts        = "ports"
+)
+
+// gatewaySection remembers the objects of model.Gateways, sorted by pointer.
+type gatewaySection struct {
+	part    *model.Gateways
+	objects []*Object
+}
+
+func (s *gatewaySection) encode(g *model.Gateways) (changed bool) {
+	if g == s.part {
+		return false
+	}
+	s.part, s.objects = g, nil
+	if g == nil {
+		return true
+	}
+	add := func(pointer string, fields func(*jsonWriter)) {
+		var j jsonWriter
+		j.object(func() { fields(&j) })
+		s.objects = append(s.objects, newObject(pointer, j.buf))
+	}
+	streams, authorities := map[model.ListenerID]bool{}, map[string]bool{}
+	for _, l := range g.Listeners {
+		streams[l.ID] = l.Stream
+		add(ListenerPointer+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
+		if c := l.Clients; c != nil && !authorities[c.ID] {
+			authorities[c.ID] = true
+			add(AuthoritiesPointer+c.ID, func(j *jsonWriter) { j.field(fieldPEM).text(c.PEM) })
+		}
+	}
+	for _, p := range g.Ports {
+		add(PortPointer+p.Address.String(), func(j *jsonWriter) { encodePort(j, p, streams) })
+	}
+	add(PortsPointer, func(j *jsonWriter) {
+		j.field(fieldAddresses).array(len(g.Addresses), func(i int) { j.text(g.Addresses[i].String()) })
+		j.field(fieldPorts).array(len(g.Ports), func(i int) { j.text(g.Ports[i].Address.String()) })
+	})
+	slices.SortFunc(s.objects, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	return true
+}
+
+func encodeListener(j *jsonWriter, l *model.PortListener) {
+	j.field(fieldClosed).bool(l.Closed)
+	j.field(fieldStream).bool(l.Stream)
+	j.field(fieldCertificates).array(len(l.Certificates), func(i int) {
+		c := l.Certificates[i]
+		j.object(func() {
+			j.field(fieldCertificate).text(string(c.ID))
+			j.field(fieldAlgorithm).text(c.Key)
+			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
+		})
+	})
+	if c := l.Clients; c != nil {
+		j.field(fieldAuthorities).text(c.ID)
+		j.field(fieldOptional).bool(c.Optional)
+	}
+}
+
+func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool) {
+	j.field(fieldTLS).bool(p.Scheme == model.HTTPS)
+	j.field(fieldShared).bool(p.Shared)
+	stream := false
+	j.field(fieldListeners).object(func() {
+		for _, name := range slices.Sorted(maps.Keys(p.Listeners)) {
+			j.field(string(name)).text(string(p.Listeners[name]))
+			stream = stream || streams[p.Listeners[name]]
+		}
+	})
+	j.field(fieldStream).bool(stream)
+}
+
+// describeGateways gives nil for a pointer of something else.
+func describeGateways(pointer string, f fields) []Part {
+	var w settingList
+	switch {
+	case strings.HasPrefix(pointer, AuthoritiesPointer):
+		w = w.add("certificates in caCertificateRefs", number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
+	case strings.HasPrefix(pointer, ListenerPointer):
+		w = describeListener(f)
+	case strings.HasPrefix(pointer, PortPointer):
+		w = w.add("TLS", onOff(read[bool](f, fieldTLS)), "off").add("shared with Ingresses", onOff(read[bool](f, fieldShared)), "off").
+			derived("listeners of protocol TLS", onOff(read[bool](f, fieldStream)))
+		listeners := read[map[model.HostName]string](f, fieldListeners)
+		for _, name := range slices.Sorted(maps.Keys(listeners)) {
+			w = w.add("listener for "+name.String(), listeners[name], "")
+		}
+	case pointer == PortsPointer:
+		w = w.add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
+			derived("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
+	default:
+		return nil
+	}
+	return []Part{{Settings: w}}
+}
+
+func describeListener(f fields) settingList {
+	var secrets, choices []string
+	for _, c := range read[[]fields](f, fieldCertificates) {
+		secrets = append(secrets, read[string](c, fieldCertificate))
+		choices = append(choices, strings.Join(append(read[[]string](c, fieldNames), read[string](c, fieldAlgorithm)), " "))
+	}
+	return settingList{}.add("closed", onOff(read[bool](f, fieldClosed)), "off").
+		add("protocol TLS", onOff(read[bool](f, fieldStream)), "off").
+		add("certificateRefs", strings.Join(secrets, ", "), "").
+		derived("certificates are for", strings.Join(choices, ", ")).
+		add("caCertificateRefs", read[string](f, fieldAuthorities), "").
+		add("AllowInsecureFallback", onOff(read[bool](f, fieldOptional)), "off")
+}

@@ -1,0 +1,94 @@
+--- What ngx.ssl does not offer of a client's connection. Above all, the session ID context of
+-- OpenSSL names the authorities that a session was verified with: OpenSSL resumes a session only in
+-- the context that made it, and a request can read the context back.
+local ffi = require "ffi"
+local ssl = require "ngx.ssl"
+local get_request = require("resty.core.base").get_request
+
+local handshake = require "headgate.passthrough.handshake"
+
+local C, ffi_string = ffi.C, ffi.string
+
+local _M = {}
+
+ffi.cdef [[
+size_t ngx_inet_ntop(int family, const void *address, char *text, size_t size);
+void *ngx_ssl_get_session(void *connection);
+void SSL_SESSION_free(void *session);
+const char *SSL_SESSION_get0_id_context(const void *session, unsigned int *length);
+int SSL_set_session_id_context(void *ssl, const char *context, unsigned int length);
+void *SSL_get0_param(void *ssl);
+int X509_VERIFY_PARAM_set_flags(void *param, unsigned long flags);
+int shutdown(int fd, int how);
+]]
+
+local FAMILIES = { inet = 2, inet6 = 10 }
+local SHUT_RD = 0
+local X509_V_FLAG_PARTIAL_CHAIN = 0x80000
+local ADDRESS_BYTES = 64
+-- nginx's own contexts are hashes of 20 bytes.
+local CONTEXT_BYTES = 32
+
+local text, length = ffi.new("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
+
+local function current()
+    return ffi.cast("headgate_request *", get_request()).connection
+end
+
+--- Where the client of a handshake has connected to.
+-- @treturn string address
+-- @treturn number port
+-- @treturn boolean|nil true on the socket of explain, where a PROXY header says so
+function _M.destination()
+    local bytes, kind = ssl.raw_server_addr()
+    if FAMILIES[kind] then
+        local size = C.ngx_inet_ntop(FAMILIES[kind], bytes, text, ADDRESS_BYTES)
+        return ffi_string(text, size), ssl.server_port()
+    end
+    local own = handshake.current()
+    local header = own and handshake.proxy_addresses(own) or ""
+    local address, port = header:match("^ %S+ (%S+) %d+ (%d+)$")
+    return address or "", tonumber(port) or 0, true
+end
+
+--- In the phase of the ClientHello: the connection stays with nginx.
+function _M.keep()
+    local own = handshake.current()
+    if own then
+        handshake.read_hellos_alone(own)
+    end
+end
+
+--- In the phase of the ClientHello: put the handshake into the context of some authorities. Each
+-- of them is a trust anchor, also an intermediate one.
+-- @tparam string id of the authorities
+function _M.enter(id)
+    local own = handshake.current()
+    if own then
+        C.SSL_set_session_id_context(own, id, #id)
+        C.X509_VERIFY_PARAM_set_flags(C.SSL_get0_param(own), X509_V_FLAG_PARTIAL_CHAIN)
+    end
+end
+
+--- @treturn string|nil what enter() was given for the session. The connection must have TLS.
+function _M.authorities()
+    local session = C.ngx_ssl_get_session(current())
+    if session == nil then
+        return nil
+    end
+    local context = C.SSL_SESSION_get0_id_context(session, length)
+    local id = length[0] == CONTEXT_BYTES and ffi_string(context, CONTEXT_BYTES) or nil
+    C.SSL_SESSION_free(session)
+    return id
+end
+
+--- End the connection of a request without an answer. Of HTTP/2, nginx would end only the stream,
+-- and the client would never make a new handshake.
+function _M.hang_up()
+    if ngx.var.server_protocol == "HTTP/2.0" then
+        C.shutdown(current().fd, SHUT_RD)
+    end
+    return ngx.exit(444)
+end
+
+return _M

@@ -1,0 +1,61 @@
+package nginxproc
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// Free reports whether a new socket could listen on a TCP address.
+func (*Proxy) Free(a netip.AddrPort) bool { return tryBind(a) == nil }
+
+// Unavailable says why nginx cannot listen on a TCP address, or "" if it can or does. It may be called from any goroutine.
+func (p *Proxy) Unavailable(a netip.AddrPort) string {
+	switch err := tryBind(a); {
+	case err == nil:
+		return ""
+	case errors.Is(err, unix.EADDRNOTAVAIL):
+		return fmt.Sprintf("this edge host cannot listen on %s while it lacks the address; have the administrator set the sysctl ip_nonlocal_bind to 1", a)
+	case !errors.Is(err, unix.EADDRINUSE):
+		return fmt.Sprintf("this edge host cannot listen on %s: %v; write another port", a, err)
+	}
+	conf, _ := os.ReadFile(p.cfg.Conf) // without it nginx has no sockets
+	ours := addresses(conf)
+	all, err := listening()
+	if err != nil && slices.Contains(ours, place{AddrPort: a}) {
+		return ""
+	}
+	var holder Holder
+	if at := slices.IndexFunc(all, func(s listener) bool { return s.excludes(place{AddrPort: a}) }); at >= 0 {
+		held := all[at].address
+		switch holder = all[at].holder(); {
+		case !slices.Contains(ours, place{AddrPort: held}) || !p.holds(holder):
+		case held == a:
+			return ""
+		default:
+			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own", a, held)
+		}
+	}
+	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", a, holder)
+}
+
+// tryBind binds as nginx does. It does not listen, so it gets no connection and is in nobody's way.
+func tryBind(a netip.AddrPort) error {
+	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()})
+	if a.Addr().Is4() {
+		family, address = unix.AF_INET, &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}
+	}
+	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(fd) }()
+	if family == unix.AF_INET6 {
+		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1)
+	}
+	return errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, address))
+}

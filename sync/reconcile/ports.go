@@ -1,0 +1,205 @@
+package reconcile
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+	"headgate/gateway/plan"
+	"headgate/gateway/snapshot"
+)
+
+// Ports knows where the proxy can listen; *nginxproc.Proxy does.
+type Ports interface {
+	// Unavailable says why it cannot, or "". Free is cheaper, and false also where the proxy listens itself.
+	Unavailable(netip.AddrPort) string
+	Free(netip.AddrPort) bool
+}
+
+// ports keeps out of nginx.conf the ports of Gateways that cannot be opened: one of them would fail the whole reload.
+type ports struct {
+	refused map[netip.AddrPort]string
+	// asking are the namespaces for which ports are about to be opened or closed, and paced those for which that has to wait.
+	asking, paced []string
+}
+
+func portWaits() string {
+	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.Turn)
+}
+
+// compose builds until the proxy can open all ports of the result. Each further build has at least one port less.
+func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
+	for {
+		if r := l.withPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
+			return r
+		}
+	}
+}
+
+// withPorts returns r with the listeners that nginx is to have, or nil if ports were refused and it must be built again.
+func (l *Loop) withPorts(r *compose.Result) *compose.Result {
+	l.ports.asking = nil
+	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.memory.Opened)+len(l.ports.refused) == 0 {
+		return r
+	}
+	refused := map[netip.AddrPort]string{}
+	for _, a := range r.RefusedPorts {
+		refused[a] = l.ports.refused[a]
+	}
+	before := len(refused)
+	m := *r.Model
+	m.Listeners = keepWildcards(m.Listeners, l.memory.Opened)
+	running := !l.stale && l.memory.Generation == l.applied.Config.Generation
+	added, removed := without(m.Listeners, l.memory.Opened), without(l.memory.Opened, m.Listeners)
+	if !running {
+		added = without(m.Listeners, nil)
+	}
+	for _, one := range added {
+		if why := l.unavailable(one, m.Listeners); why != "" {
+			refused[one.Address] = why
+		}
+	}
+	if running && len(refused) == before && l.pacePorts(slices.Concat(added, removed)) {
+		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(one model.Listener) bool { return slices.Contains(added, one) }), removed...)
+		for _, one := range added {
+			if !slices.ContainsFunc(m.Listeners, func(open model.Listener) bool {
+				return open.Covers(one.Address) && open.Scheme == one.Scheme && open.ProxyProtocol == one.ProxyProtocol
+			}) {
+				refused[one.Address] = portWaits()
+			}
+		}
+	}
+	l.ports.refused = refused
+	l.cfg.Builder.RefusePorts(refused)
+	if len(refused) > before {
+		return nil
+	}
+	next := *r
+	next.Model = &m
+	return &next
+}
+
+// unavailable says why one of all listeners cannot be opened.
+func (l *Loop) unavailable(one model.Listener, all []model.Listener) string {
+	if l.cfg.Ports == nil || l.cfg.Layout.Private ||
+		slices.ContainsFunc(all, func(other model.Listener) bool { return other.Address != one.Address && other.Covers(one.Address) }) {
+		return ""
+	}
+	return l.cfg.Ports.Unavailable(one.Address)
+}
+
+// without lists the listeners of Gateways among some that others lack, whoever opened them.
+func without(some, others []model.Listener) []model.Listener {
+	known := make(map[model.Listener]bool, len(others))
+	for _, one := range others {
+		if one.OpenedBy != "" {
+			one.OpenedBy = ""
+			known[one] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(some), func(one model.Listener) bool {
+		configured := one.OpenedBy == ""
+		one.OpenedBy = ""
+		return configured || known[one]
+	})
+}
+
+// keepWildcards adds the open sockets for all addresses through which wanted listeners get their connections. nginx opens new
+// sockets before it closes old ones, so it could not replace them without a gap.
+func keepWildcards(wanted, open []model.Listener) []model.Listener {
+	all := slices.Clone(wanted)
+	for _, one := range open {
+		if one.OpenedBy != "" && one.Address.Addr().IsUnspecified() &&
+			slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.OpenedBy != "" && one.Covers(w.Address) }) &&
+			!slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.Address == one.Address }) {
+			all = append(all, one)
+		}
+	}
+	return all
+}
+
+// pacePorts reports whether the reload for these listeners has to wait.
+func (l *Loop) pacePorts(changed []model.Listener) bool {
+	var asking []string
+	for _, one := range changed {
+		asking = append(asking, one.OpenedBy)
+	}
+	if !l.mustWait(asking) {
+		l.ports.asking = asking
+		return false
+	}
+	l.ports.paced = slices.Compact(slices.Sorted(slices.Values(append(asking, l.ports.paced...))))
+	return true
+}
+
+func (l *Loop) mustWait(asking []string) bool {
+	if len(asking) == 0 {
+		return false
+	}
+	draining, most := l.cfg.Proxy.DrainingLoads()
+	return l.pace.Wait(asking, draining, most, time.Now()) > 0
+}
+
+// retryWaiting asks for a pass when a port has become free, or a reload need not wait any more because connections have ended.
+func (l *Loop) retryWaiting() {
+	turn := len(l.ports.paced) > 0 && !l.mustWait(l.ports.paced)
+	before := len(l.ports.refused)
+	maps.DeleteFunc(l.ports.refused, func(a netip.AddrPort, why string) bool {
+		if why == portWaits() {
+			return turn
+		}
+		covered := func(open model.Listener) bool { return open.Address != a && open.Covers(a) }
+		return l.cfg.Ports.Free(a) || !l.stale && slices.ContainsFunc(l.cfg.Listeners, covered)
+	})
+	if turn {
+		l.ports.paced = nil
+	}
+	if turn || len(l.ports.refused) < before || len(l.pace.paced) > 0 && !l.mustWait(l.pace.paced) {
+		l.cfg.Builder.RefusePorts(l.ports.refused)
+		l.debounce.change(time.Now())
+	}
+}
+
+// beyondConfigured lists what Gateways have added to the configured listeners, or changed in them.
+func beyondConfigured(all, configured []model.Listener) []model.Listener {
+	var beyond []model.Listener
+	for _, one := range all {
+		plain := one
+		plain.HTTP2 = false
+		if one.OpenedBy != "" || one.HTTP2 && slices.Contains(configured, plain) {
+			beyond = append(beyond, one)
+		}
+	}
+	return beyond
+}
+
+// rememberedListeners are those for a start without a source. lost reports that a port of a Gateway was taken meanwhile.
+func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
+	all = slices.Clone(l.cfg.Listeners)
+	opened := slices.SortedFunc(slices.Values(l.memory.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
+	for _, one := range opened {
+		at := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return one.Covers(c.Address) })
+		switch {
+		case at >= 0:
+			all[at].HTTP2 = all[at].HTTP2 || all[at].Scheme == model.HTTP
+		case one.OpenedBy == "":
+		case l.unavailable(one, all) != "":
+			lost = true
+		default:
+			all = append(all, one)
+		}
+	}
+	return all, lost
+}
+
+// LostPorts reports whether LastApplied leaves out ports of Gateways that the applied configuration has.
+func LostPorts(cfg Config) bool {
+	l := &Loop{cfg: cfg}
+	l.memory, _ = readMemory(cfg.MemoryFile) // then none are known
+	_, lost := l.rememberedListeners()
+	return lost
+}
