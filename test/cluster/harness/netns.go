@@ -26,13 +26,7 @@ func Main(m *testing.M, programs ...string) {
 	if os.Getenv(inside) != "" {
 		os.Exit(m.Run())
 	}
-	if os.Geteuid() != 0 {
-		fmt.Fprintln(os.Stderr, "skipped: a network namespace of its own needs root")
-		if os.Getenv("CI") == "true" {
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
+	needRoot()
 	for _, name := range append(programs, "testcluster") {
 		if _, err := Build(context.Background(), name); err != nil {
 			os.Exit(report(err))
@@ -78,4 +72,23 @@ func reexecute() int {
 		return exit.ExitCode()
 	}
 	return report(err)
+}
+
+// Isolate is Main for tests that need the network namespace, but no cluster. It calls run in there, and exits with its result.
+func Isolate(run func() int) {
+	if os.Getenv(inside) != "" {
+		os.Exit(run())
+	}
+	needRoot()
+	os.Exit(reexecute())
+}
+
+func needRoot() {
+	if os.Geteuid() != 0 {
+		fmt.Fprintln(os.Stderr, "skipped: a network namespace of its own needs root")
+		if os.Getenv("CI") == "true" {
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
 }

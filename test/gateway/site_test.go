@@ -1,0 +1,219 @@
+package gateway_test
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/cmd/echo"
+	"headgate/test/product"
+)
+
+var sites atomic.Int32
+
+// site is the namespace and the address of one test.
+type site struct {
+	*daemon
+	t                  *testing.T
+	namespace, address string
+}
+
+func newSite(t *testing.T) *site {
+	t.Helper()
+	product.LookAt(t)
+	n := sites.Add(1)
+	return &site{daemon: shared, t: t, namespace: fmt.Sprintf("test-%d", n), address: fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)}
+}
+
+// apply writes or replaces one file, until the test ends. Objects get the site's namespace and the apiVersion of Gateway API unless
+// they have their own. $NAMESPACE and $ADDRESS are replaced.
+func (s *site) apply(file, manifests string) {
+	s.t.Helper()
+	var all []byte
+	for text := range strings.SplitSeq(strings.NewReplacer("$NAMESPACE", s.namespace, "$ADDRESS", s.address).Replace(manifests), "\n---\n") {
+		object := map[string]any{"apiVersion": "gateway.networking.k8s.io/v1"}
+		must(s.t, yaml.Unmarshal([]byte(text), &object))
+		meta, ok := object["metadata"].(map[string]any)
+		if !ok {
+			continue
+		}
+		if meta["namespace"] == nil && object["kind"] != "Namespace" {
+			meta["namespace"] = s.namespace
+		}
+		out, err := yaml.Marshal(object)
+		must(s.t, err)
+		all = append(append(all, "---\n"...), out...)
+	}
+	name := s.namespace + "-" + file + ".yaml"
+	must(s.t, os.WriteFile(s.path(name), all, 0o600))
+	must(s.t, os.Rename(s.path(name), s.path("manifests/"+name)))
+	s.t.Cleanup(func() { _ = os.Remove(s.path("manifests/" + name)) })
+}
+
+// gateway applies the Gateway "edge" on the site's address. Without listeners, it has one for HTTP on port 80.
+func (s *site) gateway(listeners ...string) {
+	s.t.Helper()
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}], listeners: [`+
+		cmp.Or(strings.Join(listeners, ", "), "{name: http, port: 80, protocol: HTTP}")+`]}}`)
+}
+
+// service applies a Service whose port 80 leads to a TCP address. fields are added to that port.
+func (s *site) service(name string, peer net.Addr, fields ...string) {
+	s.t.Helper()
+	address, port, err := net.SplitHostPort(peer.String())
+	must(s.t, err)
+	s.apply("service-"+name, fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {ports: [{name: main, port: 80, %[4]s}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}},
+ addressType: IPv4, ports: [{name: main, port: %[3]s}], endpoints: [{addresses: [%[2]s]}]}`, name, address, port, strings.Join(fields, ", ")))
+}
+
+// backend serves a Service over HTTP/1.1 and HTTP/2 in the clear.
+func (s *site) backend(name string, handler http.Handler, fields ...string) {
+	s.t.Helper()
+	server := httptest.NewUnstartedServer(handler)
+	server.Config.Protocols = &http.Protocols{}
+	server.Config.Protocols.SetHTTP1(true)
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	s.t.Cleanup(server.Close)
+	s.service(name, server.Listener.Addr(), fields...)
+}
+
+// echoes serves Services that answer with their name and the request.
+func (s *site) echoes(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		s.backend(name, echo.Handler{Name: name})
+	}
+}
+
+// headgate runs a command against the daemon, and returns what it prints.
+func (s *site) headgate(args ...string) string {
+	out, _ := s.command(s.t.Context(), args...).CombinedOutput() // the text says more than the exit code
+	return string(out)
+}
+
+// request goes to the site's address, whatever host its URL names.
+type request struct {
+	method, url, body string
+	header            []string    // "Name: value", Host included
+	tls               *tls.Config // nil verifies nothing
+	via               http.RoundTripper
+}
+
+type response struct {
+	err    error
+	status int
+	header http.Header
+	body   string
+	echo   echo.Answer
+	tls    *tls.ConnectionState
+}
+
+// String is "closed", the name of the echo that has answered with 200, or the status.
+func (r response) String() string {
+	switch {
+	case r.err != nil:
+		return "closed"
+	case r.status == http.StatusOK && r.echo.Name != "":
+		return r.echo.Name
+	}
+	return strconv.Itoa(r.status)
+}
+
+// transport connects to the site's address. Over TLS it prefers HTTP/2.
+func (s *site) transport(config *tls.Config) *http.Transport {
+	return &http.Transport{
+		TLSClientConfig: cmp.Or(config.Clone(), &tls.Config{InsecureSkipVerify: true}), ForceAttemptHTTP2: true,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			_, port, _ := net.SplitHostPort(address)
+			return (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(s.address, port))
+		},
+	}
+}
+
+// send makes a new connection unless the request says via what it goes. It follows no redirect.
+func (s *site) send(r request) response {
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, r.method, r.url, strings.NewReader(r.body))
+	if err != nil {
+		return response{err: err}
+	}
+	for _, line := range r.header {
+		name, value, _ := strings.Cut(line, ": ")
+		req.Header.Add(name, value)
+	}
+	req.Host = cmp.Or(req.Header.Get("Host"), req.Host)
+	if r.via == nil {
+		transport := s.transport(r.tls)
+		defer transport.CloseIdleConnections()
+		r.via = transport
+	}
+	res, err := r.via.RoundTrip(req)
+	if err != nil {
+		return response{err: err}
+	}
+	defer func() { _ = res.Body.Close() }()
+	body, err := io.ReadAll(res.Body)
+	got := response{err: err, status: res.StatusCode, header: res.Header, body: string(body), tls: res.TLS}
+	_ = json.Unmarshal(body, &got.echo) // not every backend is an echo
+	return got
+}
+
+// await repeats a request until response.String is as wanted. All workers then have that state.
+func (s *site) await(r request, want string) (got response) {
+	s.t.Helper()
+	s.eventually(func() error {
+		if got = s.send(r); got.String() != want {
+			return fmt.Errorf("%s %q: got %s (%s), want %s", r.url, r.header, got, fmt.Sprint(got.err), want)
+		}
+		return nil
+	})
+	return got
+}
+
+// expect sends a request once.
+func (s *site) expect(r request, want string) response {
+	s.t.Helper()
+	got := s.send(r)
+	if got.String() != want {
+		s.t.Errorf("%s %q: got %s (%v), want %s", r.url, r.header, got, got.err, want)
+	}
+	return got
+}
+
+const patience = time.Minute
+
+func (s *site) eventually(check func() error) {
+	s.t.Helper()
+	deadline := time.Now().Add(patience)
+	for err := check(); err != nil; err = check() {
+		if time.Now().After(deadline) {
+			s.t.Fatalf("%v\n%s", err, s.headgate("status"))
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
