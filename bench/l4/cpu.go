@@ -17,13 +17,14 @@ import (
 	"headgate/bench/figure"
 	"headgate/bench/stage"
 	"headgate/test/netns"
+	"headgate/test/vip/lab"
 )
 
 // cpuLab is a client, edge hosts and a pod on one Ethernet.
 type cpuLab struct {
 	testing.TB
 	*bench
-	lan    *netns.LAN
+	edge   *lab.Lab
 	client *netns.Namespace
 	pod    netip.AddrPort
 	// common are the processes that work for every way: this one, which is client and pod, and ksoftirqd.
@@ -38,9 +39,10 @@ func (l *cpuLab) check(err error) {
 
 // measureCPU finds out how much CPU time each way adds to a direct connection between client and pod.
 func measureCPU(ctx context.Context, b *bench) error {
-	rounds, scale := 7, 0.5
+	// The speed of a shared machine changes within seconds, so the ways take many short turns.
+	rounds, scale := 71, 0.05
 	if stage.Quick() {
-		rounds, scale = 3, 0.2
+		rounds = 11
 	}
 	return stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
 		l := newCPULab(t, b)
@@ -61,16 +63,18 @@ func measureCPU(ctx context.Context, b *bench) error {
 }
 
 func newCPULab(t testing.TB, b *bench) *cpuLab {
-	l := &cpuLab{TB: t, bench: b, lan: netns.NewLAN(t), pod: netip.MustParseAddrPort("10.77.0.2:8080"), common: []int{os.Getpid()}}
+	const clientNumber, podNumber = 201, 50
+	l := &cpuLab{TB: t, bench: b, pod: netip.AddrPortFrom(lab.Address4(podNumber), lab.PodPort), common: []int{os.Getpid()}}
+	l.edge = newPair(t, b.headgate)
+	l.edge.Start(t)
 	l.useOneCore()
-	l.client = l.host(l.pod.Addr().Prev())
-	l.startPod(l.host(l.pod.Addr()))
+	l.client = l.host(clientNumber)
+	l.startPod(l.host(podNumber))
 	return l
 }
 
-func (l *cpuLab) host(ip netip.Addr) *netns.Namespace {
-	n := netns.New(l)
-	l.lan.Join(l, n, "eth0", netip.PrefixFrom(ip, 24))
+func (l *cpuLab) host(number int) *netns.Namespace {
+	n := l.edge.Join(l, number)
 	n.Sysctl(l, "net/ipv4/tcp_max_tw_buckets", "0") // or one round would use up the ports of the next
 	return n
 }

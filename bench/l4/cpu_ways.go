@@ -18,6 +18,7 @@ import (
 	"headgate/sync/relay"
 	"headgate/test/netns"
 	"headgate/test/product"
+	"headgate/test/vip/lab"
 )
 
 // way is how the edge host forwards one port to the pod.
@@ -33,7 +34,8 @@ type way struct {
 // startWays gives each way an edge host of its own, so that the proxies do not pay for the connection tracking of the kernel path.
 func (l *cpuLab) startWays() []way {
 	ways := []way{
-		{key: "kernel", name: "headgate, kernel", command: l.kernel},
+		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernel},
+		{key: "nftables", name: "two nftables rules", command: l.nftables},
 		{key: "process", name: "headgate, process", command: l.process},
 		{key: "nginx_stream", name: "nginx stream", command: l.nginx},
 		{key: "haproxy", name: "HAProxy", command: l.haproxy},
@@ -41,13 +43,23 @@ func (l *cpuLab) startWays() []way {
 			return []string{"/proc/self/exe", spliceCommand, a.String(), l.pod.String()}
 		}},
 	}
-	ip := l.pod.Addr()
+	const firstNumber = 60
 	for i := range ways {
-		ip = ip.Next()
-		ways[i].address = netip.AddrPortFrom(ip, 5432)
-		l.start(&ways[i], l.host(ip))
+		ways[i].address = netip.AddrPortFrom(lab.Address4(firstNumber+i), servicePort)
+		l.start(&ways[i], l.host(firstNumber+i))
 	}
-	return ways
+	return append([]way{l.startPair()}, ways...)
+}
+
+const servicePort = 5432
+
+// startPair serves an address of the pool. Its owner copies flows to the other host, and all work of its VIP process counts.
+func (l *cpuLab) startPair() way {
+	owner, service := l.edge.Hosts[0], lab.Service(model.TCP, lab.Address4(120), servicePort)
+	service.Peers = []forward.Peer{{Address: l.pod, Weight: 1}}
+	l.edge.Serve(l, service)
+	l.edge.Gather(l, owner)
+	return way{key: "kernel", name: "headgate, kernel", address: service.Address, pids: []int{owner.PID()}}
 }
 
 func (l *cpuLab) start(w *way, edge *netns.Namespace) {
@@ -97,6 +109,16 @@ func (l *cpuLab) kernel(dir string, address netip.AddrPort) []string {
 	go func() { _ = daemon.Run(ctx) }()
 	go daemon.Set(ctx, forward.Plan(l.model(address)))
 	return l.headgateCommand(dir, "vip")
+}
+
+// nftables is the least that address translation costs: it neither chooses a pod, nor filters, counts or copies.
+func (l *cpuLab) nftables(dir string, address netip.AddrPort) []string {
+	return []string{"sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f "$0"; exec sleep infinity`, l.file(dir, "rules.nft", `
+table ip bench {
+  chain pick { type nat hook prerouting priority dstnat; tcp dport %d dnat to %s; }
+  chain source { type nat hook postrouting priority srcnat; snat to %s; }
+}
+`, address.Port(), l.pod, address.Addr())}
 }
 
 func (l *cpuLab) process(dir string, address netip.AddrPort) []string {

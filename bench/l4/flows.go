@@ -56,11 +56,17 @@ type mortalEdge struct {
 // The clients share their source ports.
 const flowClients, firstFlowClient = 5, 201
 
-func newMortalEdge(t testing.TB, binary string) *mortalEdge {
-	e := &mortalEdge{Lab: lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: []string{"a", "b"}, Pool: true})}
-	for _, h := range e.Hosts {
+// newPair makes two edge hosts with an address pool.
+func newPair(t testing.TB, binary string) *lab.Lab {
+	l := lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: []string{"a", "b"}, Pool: true})
+	for _, h := range l.Hosts {
 		h.Settings = []string{"nopreempt: true", "proxyTimeout: 2s"}
 	}
+	return l
+}
+
+func newMortalEdge(t testing.TB, binary string) *mortalEdge {
+	e := &mortalEdge{Lab: newPair(t, binary)}
 	for n := range flowClients {
 		lab.AddAddresses(t, e.Client, firstFlowClient+n)
 	}

@@ -2,6 +2,7 @@ package netns
 
 import (
 	"net/netip"
+	"os"
 	"strconv"
 	"sync"
 	"syscall"
@@ -47,6 +48,10 @@ func NewLAN(t testing.TB) *LAN {
 	t.Helper()
 	l := &LAN{namespace: New(t), ports: map[End]string{}}
 	l.namespace.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1")
+	// A switch does not filter. These settings exist only with the module br_netfilter.
+	for _, tables := range []string{"iptables", "ip6tables", "arptables"} {
+		_ = l.namespace.Do(func() error { return os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+tables, []byte("0"), 0o600) })
+	}
 	attributes := netlink.NewLinkAttrs()
 	attributes.Name = bridge
 	snooping := false
