@@ -56,7 +56,12 @@ func newLoop(r *relay) (*loop, error) {
 	if l.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("create an event loop: %w", err)
 	}
-	return l, errors.Join(unix.Pipe2(l.pipe[:], unix.O_NONBLOCK|unix.O_CLOEXEC), l.watch(r.stop, unix.EPOLLIN, nil))
+	if err := unix.Pipe2(l.pipe[:], unix.O_NONBLOCK|unix.O_CLOEXEC); err != nil {
+		return nil, fmt.Errorf("create an event loop: %w", err)
+	}
+	// Each fragment of a packet takes a page's place in the pipe. If it stays small, splicing takes more calls.
+	_, _ = unix.FcntlInt(uintptr(l.pipe[0]), unix.F_SETPIPE_SZ, 4*spliceSize)
+	return l, l.watch(r.stop, unix.EPOLLIN, nil)
 }
 
 func (l *loop) watch(fd int, events uint32, w watcher) error {

@@ -128,6 +128,7 @@ func (t *table) writeScreen() {
 
 	rule = t.hook("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
 	rule(reply(), accept())
+	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
 	unknown := state(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	rule(unknown, syn(expr.CmpOpNeq), in(t.ip(destination, first), pooledSet), notIn(t.key(destination), kernelSet), mark(flows.Foreign))
