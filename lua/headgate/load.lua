@@ -51,6 +51,8 @@ return function(o)
         outbox.prepare(ngx.shared.headgate_traces)
     end
     config.load = load_number.number(ngx.shared.headgate_meta)
+    -- One trace covers a whole phase. The default limits cut it off in some workers.
+    require("jit.opt").start("maxrecord=16000", "maxirconst=2000", "maxsnap=2000")
     -- LuaJIT compiles the read of a global, but not the require that each phase would begin with
     -- (require alone was 2 % of a request).
     _G.headgate = require "headgate.worker"
