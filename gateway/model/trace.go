@@ -9,6 +9,8 @@ type Tracing struct {
 	AllRoutes, TrustIncoming bool
 	// ParentBased follows the sampled flag of a trusted traceparent.
 	ParentBased bool
+	// PropagateUnsampled also gives a traceparent to requests that have none and are not sampled.
+	PropagateUnsampled bool
 	// PerMillion is the share of the other requests that is sampled.
 	PerMillion int
 	// Errors and Slow select requests at their end; a Slow of 0 selects none.

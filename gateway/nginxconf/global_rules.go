@@ -58,10 +58,7 @@ func (c conf) formatVariables(w *writer) {
 	}
 	declare(`map ""`, "headgate_empty", `default "";`)
 	declare("geo", "headgate_dollar", `default "$";`)
-	traceparent := literal("map $http_traceparent")
-	if c.settings.Tracing.Enabled {
-		traceparent = "map $hg_tp"
-	}
+	const traceparent = "map $http_traceparent"
 	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
 	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
 	if !c.trusts() {

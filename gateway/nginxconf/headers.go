@@ -20,13 +20,13 @@ func (c conf) peerHeaders() []header {
 		// What is known here need not be looked up for each request.
 		scheme, port = schemeOf(c.listener.Scheme), c.clientPort(*c.listener)
 	}
-	return c.withGlobalHeaders(c.withTraceparent([]header{
+	return c.withGlobalHeaders([]header{
 		{"Host", host},
 		{"X-Request-ID", literal("$headgate_request_id")}, {"X-Real-IP", literal("$remote_addr")}, {"X-Forwarded-For", literal("$remote_addr")},
 		{"X-Forwarded-Host", host}, {"X-Forwarded-Port", port}, {"X-Forwarded-Proto", scheme}, {"X-Forwarded-Scheme", scheme},
 		{"X-Scheme", scheme}, {"X-Original-Forwarded-For", literal("$http_x_forwarded_for")},
 		{"X-Original-Forwarded-Host", literal("$http_x_forwarded_host")}, {"Proxy", literal(`""`)},
-	}))
+	})
 }
 
 // peerHeadersOf are those that a profile sends.

@@ -1,7 +1,5 @@
 package nginxconf
 
-import "slices"
-
 // outboxes writes the queues to the daemon (outbox.lua). They hold the counts of about 100,000 routes and seconds, and the records
 // of 16,000 requests.
 func (c conf) outboxes(w *writer) {
@@ -25,6 +23,7 @@ func (c conf) tracing(w *writer) {
 	c.assignValue(w, "all_routes", boolean[t.AllRoutes])
 	c.assignValue(w, "trust", boolean[t.TrustIncoming])
 	c.assignValue(w, "parent_based", boolean[t.ParentBased])
+	c.assignValue(w, "unsampled", boolean[t.PropagateUnsampled])
 	c.assignValue(w, "per_million", number(t.PerMillion))
 	c.assignValue(w, "errors", boolean[t.Errors])
 	c.assignValue(w, "slow_ms", number(t.Slow.Milliseconds()))
@@ -33,23 +32,14 @@ func (c conf) tracing(w *writer) {
 	w.lines("},")
 }
 
-// traceMap declares the traceparent for peers, which costs Lua far less to set than a header, and nginx's part of a record
-// (sync/tracing/record.go). What clients choose comes last there, because Lua cuts the value.
+// traceMap declares nginx's part of a record (sync/tracing/record.go). What clients choose comes last there, because Lua cuts the value.
 func (c conf) traceMap(w *writer) {
 	if !c.settings.Tracing.Enabled {
 		return
 	}
 	w.lines(
-		`map "" $hg_tp { default $http_traceparent; }`,
-		`map "" $hg_traced { default "$scheme\r$server_port\r$server_protocol\r$remote_addr\r$request_length\r$bytes_sent\r$headgate_peer\r`+
-			`$upstream_addr\r$upstream_status\r$upstream_connect_time\r$upstream_header_time\r$upstream_response_time\r`+
+		`map "" $hg_traced { default "$scheme\r$server_port\r$server_protocol\r$remote_addr\r$request_length\r$bytes_sent\r$headgate_peer\r` +
+			`$upstream_addr\r$upstream_status\r$upstream_connect_time\r$upstream_header_time\r$upstream_response_time\r` +
 			`$request_method\r$host\r$headgate_request_id\r$http_user_agent\r$http_tracestate\r"; }`,
 	)
-}
-
-func (c conf) withTraceparent(headers []header) []header {
-	if !c.settings.Tracing.Enabled {
-		return headers
-	}
-	return append(slices.Clip(headers), header{"traceparent", literal("$hg_tp")})
 }

@@ -1,6 +1,5 @@
 --- Reads and makes the header traceparent (W3C Trace Context): "00-<trace ID>-<span ID>-<flags>".
--- Every request comes here while tracing is on, so there are no patterns, which LuaJIT does not
--- compile.
+-- Every request may come here, so there are no patterns, which LuaJIT does not compile.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -17,7 +16,6 @@ local BYTES, TRACE_AT, SPAN_AT, FLAGS_AT = 55, 3, 36, 53
 local HEX, DASH, ZERO, F = "0123456789abcdef", byte("-0f", 1, 3)
 local TEXT = ffi.typeof("const char *")
 local STEP = 0x9e3779b97f4a7c15ULL
-local NAME = "hg_tp"
 
 local function is_id(at, length)
     return at[-1] == DASH and C.strspn(at, HEX) == length
@@ -59,18 +57,13 @@ local function digits(n)
     return n + 0x3030303030303030ULL + letters * 39
 end
 
---- @tparam table o get_request, nginx: as in request_id.lua
--- @treturn table seed(bytes), to be called once by each worker with 24 random bytes; make(parent,
---   sampled) returns a header with a new span ID, in a new trace if parent is nil; send(header)
---   puts it into $hg_tp; offer() sends that of a new, unsampled trace without making a string
-function _M.generator(o)
-    local get_request, nginx = o.get_request, o.nginx
+--- @treturn table seed(bytes), to be called once by each worker with 24 random bytes; make(parent,
+--   sampled) returns a header with a new span ID, in a new trace if parent is nil
+function _M.generator()
     local counts = ffi.new("uint64_t[3]")
     local text = ffi.new("unsigned char[?]", BYTES + 1)
     ffi.copy(text, "00-" .. ("0"):rep(32) .. "-" .. ("0"):rep(16) .. "-00")
     local trace, span = cast("uint64_t *", text + TRACE_AT), cast("uint64_t *", text + SPAN_AT)
-    local lower_case, message = ffi.new("unsigned char[?]", #NAME), ffi.new("unsigned char[256]")
-    local size = ffi.new("size_t[1]")
     local self = {}
 
     local function fill(words, at, i)
@@ -79,36 +72,20 @@ function _M.generator(o)
         words[at], words[at + 1] = digits(n), digits(rshift(n, 4))
     end
 
-    local function renew()
-        fill(trace, 0, 0)
-        fill(trace, 2, 1)
-        fill(span, 0, 2)
-    end
-
     function self.seed(bytes)
         ffi.copy(counts, bytes, 24)
     end
 
     function self.make(parent, sampled)
-        renew()
+        fill(trace, 0, 0)
+        fill(trace, 2, 1)
+        fill(span, 0, 2)
         local new = ffi.string(text, BYTES - 1)
         if not parent then
             return new .. (sampled and "1" or "0")
         end
         return "00" .. sub(parent, TRACE_AT, SPAN_AT) .. sub(new, SPAN_AT + 1)
             .. (band(flags(parent), 2) + (sampled and 1 or 0))
-    end
-
-    local function send(header)
-        size[0] = 256
-        nginx.ngx_http_lua_ffi_var_set(get_request(), NAME, #NAME, lower_case, header, BYTES,
-            message, size)
-    end
-    self.send = send
-
-    function self.offer()
-        renew()
-        send(text)
     end
 
     return self

@@ -1,5 +1,5 @@
---- Gives each request a trace context, decides which ones are exported, and queues a record of
--- each of those for the daemon, which makes the spans (sync/tracing, docs/design/0018).
+--- Decides which requests are exported, gives them a trace context, and queues a record of
+-- each for the daemon, which makes the spans (sync/tracing, docs/design/0018).
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -87,7 +87,7 @@ function _M.new(o)
     local settings, get, place, random, age = o.settings, o.get, o.handover.place, o.random, o.age
     local share, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
     local slow = settings.slow_ms > 0 and settings.slow_ms / 1000
-    local allowed, record, offer = limiter(o), recorder(o), o.ids.offer
+    local allowed, record, unsampled = limiter(o), recorder(o), settings.unsampled
     -- By the place of the request. It has a record only if its traceparent was replaced; the list
     -- in a record holds when each pick began and ended.
     local routes, records = {}, {}
@@ -102,14 +102,10 @@ function _M.new(o)
         return random() < share and "share" or nil
     end
 
-    local function replace(at, parent, reason, steps)
+    local function replace(at, parent, reason)
         local header = o.ids.make(parent, reason)
         records[at] = { context = header, parent = parent, reason = reason }
-        if steps then
-            o.req.set_header("traceparent", header)
-        else
-            o.ids.send(header)
-        end
+        o.req.set_header("traceparent", header)
         if not parent and get("http_tracestate") then
             o.req.clear_header("tracestate")
         end
@@ -123,20 +119,15 @@ function _M.new(o)
             return
         end
         routes[at] = route
-        -- $hg_tp is cheaper than the header. But steps copy the headers of the request, for auth
-        -- servers and mirrors, and may change them.
-        local steps = route.steps
-        local header = get(steps and "http_traceparent" or "hg_tp") or ""
+        local header, steps = get("http_traceparent"), route.steps
         local trusted = (trust or route.traceTrust) and not (steps and steps.new_trace)
-        local parent = trusted and valid(header) and header or nil
+        local parent = header and trusted and valid(header) and header or nil
         local reason = decide(route, parent)
         if parent and not reason then
             return -- passed on unchanged: the backend's parent must be a span that is exported
         end
-        if reason or header ~= "" or steps or not trusted and get("http_tracestate") then
-            replace(at, parent, reason, steps)
-        else
-            offer()
+        if reason or header or unsampled or not trusted and get("http_tracestate") then
+            replace(at, parent, reason)
         end
     end
 
@@ -153,13 +144,11 @@ function _M.new(o)
         end
     end
 
-    --- The record of a request whose traceparent was passed on or offered.
+    --- The record of a request whose traceparent was passed on, or that had none.
     local function late_record()
-        local parent = get("http_traceparent")
-        if parent and valid(parent) then
-            return { context = o.ids.make(parent, true), parent = parent }
-        end
-        return { context = get("hg_tp") or "" }
+        local header = get("http_traceparent")
+        local parent = header and valid(header) and header or nil
+        return { context = o.ids.make(parent, true), parent = parent }
     end
 
     function self.finish(status)

@@ -196,7 +196,7 @@ local own_metrics = metrics.new({
     yield = pause,
 })
 
-local trace_ids = traceparent.generator({ get_request = base.get_request, nginx = ffi.C })
+local trace_ids = traceparent.generator()
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
     req = ngx.req, ids = trace_ids, random = math.random, now = steady,

@@ -6,9 +6,7 @@ local TRACE, SPAN = "0bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 local IDS = "-" .. TRACE .. "-" .. SPAN .. "-"
 
 local function generator()
-    local ids = traceparent.generator({
-        get_request = function() end, nginx = { ngx_http_lua_ffi_var_set = function() end },
-    })
+    local ids = traceparent.generator()
     ids.seed("twenty-four fixed bytes.")
     return ids
 end
@@ -88,7 +86,7 @@ describe("tracing", function()
 
     it("limits the others by namespace, reason and second", function()
         assert.same({ "error", "none", "error" }, { reason(500), reason(500), reason(500, "blog") })
-        vars.hg_tp = "00" .. IDS .. "01"
+        vars.http_traceparent = "00" .. IDS .. "01"
         assert.same({ "parent", "none" }, { reason(200), reason(200) })
         now = 1
         assert.equal("parent", reason(200))

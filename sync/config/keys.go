@@ -160,6 +160,7 @@ func generalKeys() []Key {
 		{"tracing.queueSize", "1–262144", "Most requests whose spans wait for the receiver, about 1 KiB each. Further ones are dropped and counted.", "", ByReload},
 		{"tracing.batchSize", "1–4096", "Most requests in one export.", "", ByReload},
 		{"tracing.interval", "10ms–1m", "Time between two exports, unless a batch is full earlier.", "", ByReload},
+		{"tracing.propagateUnsampled", "true or false", "Also give a traceparent to requests that have none and are not sampled, so that backends do not sample them. Each request pays for the header.", "", ByReload},
 		{"loadBalancer.class", "name", "A Service of type LoadBalancer is served if its spec.loadBalancerClass has this value.", "", ByReload},
 		{"loadBalancer.withoutClass", "true or false", "Also serve Services of type LoadBalancer that name no class. Those that have an address from another controller are left alone, unless it is in a pool.", "", ByReload},
 		{"loadBalancer.pools", "list of {name, addresses, …}", "Addresses for Services of type LoadBalancer, as CIDRs or ranges; the same on all hosts. Without a pool, no such Service is served. Further fields: interface, autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors, serviceSelectors. The first pool needs the roles of headgate rbac and, on a host without VIPs, a restart of headgate-vip. The first namespaceSelectors need the roles and a restart.", "[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]", ByReload},

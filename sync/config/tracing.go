@@ -29,6 +29,8 @@ type Tracing struct {
 	QueueSize     int      `mapstructure:"queueSize"`
 	BatchSize     int      `mapstructure:"batchSize"`
 	Interval      Duration `mapstructure:"interval"`
+
+	PropagateUnsampled bool `mapstructure:"propagateUnsampled"`
 }
 
 func defaultTracing() Tracing {
@@ -50,7 +52,7 @@ func (t Tracing) Sampling() model.Tracing {
 	}
 	percent, _ := strconv.ParseFloat(strings.TrimSuffix(t.Share, "%"), 64) // validate has checked it
 	return model.Tracing{
-		Enabled: true, AllRoutes: t.AllRoutes, TrustIncoming: t.TrustIncoming, ParentBased: t.ParentBased,
+		Enabled: true, AllRoutes: t.AllRoutes, TrustIncoming: t.TrustIncoming, ParentBased: t.ParentBased, PropagateUnsampled: t.PropagateUnsampled,
 		PerMillion: int(math.Round(percent * 1e4)), Errors: t.Errors, Slow: time.Duration(t.Slow), MaxPerSecond: t.MaxPerSecond,
 	}
 }

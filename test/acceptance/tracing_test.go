@@ -66,7 +66,7 @@ func TestTracing(t *testing.T) {
 	settings := func(more string) string {
 		return fmt.Sprintf("tracing: {endpoint: 'http://%s', interval: 20ms, %s}", c.address, more)
 	}
-	g := start(t, settings("share: 0%"))
+	g := start(t, settings("share: 0%, propagateUnsampled: true"))
 	_, port, _ := net.SplitHostPort(g.echo("echo").address)
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
@@ -98,7 +98,7 @@ func TestTracing(t *testing.T) {
 		t.Fatal(err)
 	}
 	reload := func(tracing string) {
-		if err := os.WriteFile(file, []byte(strings.Replace(string(configuration), settings("share: 0%"), tracing, 1)), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(strings.Replace(string(configuration), settings("share: 0%, propagateUnsampled: true"), tracing, 1)), 0o600); err != nil {
 			g.t.Fatal(err)
 		}
 		if out, err := exec.Command(binary, "reload", "--config", file).CombinedOutput(); err != nil {
@@ -196,9 +196,11 @@ func TestTracing(t *testing.T) {
 				})
 		}, &o)
 	})
-	run("slow requests", func(t *testing.T) {
+	run("slow requests are exported without having had a context", func(t *testing.T) {
 		reload(settings("share: 0%, slow: 50ms"))
-		g.wants("http://moody.test/slow", "200")
+		if got := g.wants("http://moody.test/slow", "200").header.Get("Seen"); got != "" {
+			t.Errorf("the backend got %q", got)
+		}
 		c.await(g, "/slow", "GET /, pick, GET")[0].has(t, "headgate.sampling.reason=slow")
 	})
 	run("annotations win over the configuration", func(t *testing.T) {
