@@ -41,5 +41,5 @@ type ClientLimits struct {
 // AuthzCheck asks a backend about each request. gateway/compose adds To to the embedded settings.
 type AuthzCheck struct {
 	model.AuthzCheck
-	Backend Backend
+	Callee
 }

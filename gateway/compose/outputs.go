@@ -119,7 +119,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			FastCGI:      b.fastcgis.sorted(),
 			Clients:      b.clients.sorted(),
 			Users:        b.userLists.sorted(),
-			Profiles:     b.profiles.sorted(),
+			Profiles:     b.modelProfiles(),
 			HostTLS:      b.servers.list,
 
 			Streams: streams, ServiceAddresses: b.streams.addresses,

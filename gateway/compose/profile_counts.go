@@ -12,6 +12,8 @@ import (
 type profileCounts struct {
 	users map[model.Profile]*profileUsers
 	list  []model.Profile // nil when it must be made again
+	// standing are counted as if a host used them.
+	standing []model.Profile
 }
 
 type profileUsers struct {

@@ -15,6 +15,7 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		// Limits and authentication.
 		(*hostBuild).clientLimitsStep,
 		(*hostBuild).authStep,
+		(*hostBuild).addCalls,
 
 		// Connections and backends.
 		(*hostBuild).requireCertificate,
@@ -27,5 +28,8 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		}
 	}
 	r.Profile.Steps = len(r.Steps) > 0
+	if r.Profile.Steps && h.name.Scoped() {
+		r.Profile = forFilters(r.Profile)
+	}
 	return ""
 }

@@ -2,7 +2,7 @@ package luastate
 
 import "headgate/gateway/model"
 
-// encodeMirror writes {"upstream", "host", "target", "namespace", "tls", "body"}.
+// encodeMirror writes {"upstream", "host", "target", "namespace", "tls", "body", "copies"}.
 func encodeMirror(j *jsonWriter, m model.Mirror) {
 	j.field("upstream").text(string(m.Upstream))
 	j.field("host").text(m.Host)
@@ -10,11 +10,14 @@ func encodeMirror(j *jsonWriter, m model.Mirror) {
 	j.field("namespace").text(m.Namespace)
 	j.field("tls").bool(m.TLS)
 	j.field("body").bool(m.Body)
+	if len(m.Copies) > 0 {
+		encodeCopies(j, m.Copies)
+	}
 }
 
 func describeMirror(f fields, _ References) settingList {
-	return settingList{}.
-		add("mirror-target", read[string](f, "upstream")+" "+read[string](f, "target"), "").
+	return describeCopies(f).
+		add("mirror-target", read[string](f, "upstream")+" "+read[string](f, "target"), " ").
 		add("TLS to the mirror", onOff(read[bool](f, "tls")), "off").
 		add("mirror-host", read[string](f, "host"), "").
 		add("mirror-request-body", onOff(read[bool](f, "body")), "on").

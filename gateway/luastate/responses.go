@@ -14,10 +14,13 @@ func encodeRedirect(j *jsonWriter, s model.Redirect) {
 	j.nonEmpty("to", string(s.To))
 	j.nonEmpty("host", string(s.Host))
 	j.field("relative").bool(s.Relative)
+	if s.URL != nil {
+		j.field("url").object(func() { encodeURLChange(j, s.URL) })
+	}
 }
 
 func describeRedirect(f fields, _ References) settingList {
-	return settingList{}.
+	return describeURLChange(read[fields](f, "url")).
 		add("redirect to", read[string](f, "to"), "").
 		add("redirect to host", read[string](f, "host"), "").
 		add("redirect status", number(read[int64](f, fieldStatus), ""), "").
@@ -31,9 +34,15 @@ func encodeCORS(j *jsonWriter, s model.CORS) {
 	j.nonEmpty("expose", s.Expose)
 	j.field("credentials").bool(s.Credentials)
 	j.field(fieldMaxAge).text(strconv.Itoa(s.MaxAge))
+	if s.Strict {
+		j.yes("strict")
+	}
 }
 
 func describeCORS(f fields, _ References) settingList {
+	if read[bool](f, "strict") {
+		return describeStrictCORS(f)
+	}
 	return settingList{}.
 		add("enable-cors", "true", "false").
 		add("cors-allow-origin", strings.Join(read[[]string](f, "origins"), ", "), "*").
@@ -50,27 +59,31 @@ func encodeSetHeaders(j *jsonWriter, headers []model.Header) {
 	j.field("set").array(len(headers), func(i int) { j.pair(headers[i].Name, headers[i].Value) })
 }
 
-func describeSetHeaders(f fields, title string) settingList {
-	var w settingList
+func describeSetHeaders(f fields, message string) settingList {
+	w := describeEdits(f, message+"HeaderModifier")
 	for _, header := range read[[][]string](f, "set") {
-		w = w.add(title+at(header, 0), strconv.Quote(at(header, 1)), "")
+		w = w.add(message+" header "+at(header, 0), strconv.Quote(at(header, 1)), "")
 	}
 	return w
 }
 
 func encodeRequestHeaders(j *jsonWriter, s model.RequestHeaders) {
+	encodeEdits(j, s.Edits) // first: see editsStart
 	encodeSetHeaders(j, s.Set)
 	j.nonEmpty("connection", s.Connection)
 }
 
 func describeRequestHeaders(f fields, _ References) settingList {
-	return describeSetHeaders(f, "request header ").add("connection-proxy-header", read[string](f, "connection"), "")
+	return describeSetHeaders(f, "request").add("connection-proxy-header", read[string](f, "connection"), "")
 }
 
-func encodeResponseHeaders(j *jsonWriter, s model.ResponseHeaders) { encodeSetHeaders(j, s.Set) }
+func encodeResponseHeaders(j *jsonWriter, s model.ResponseHeaders) {
+	encodeEdits(j, s.Edits)
+	encodeSetHeaders(j, s.Set)
+}
 
 func describeResponseHeaders(f fields, _ References) settingList {
-	return describeSetHeaders(f, "response header ")
+	return describeSetHeaders(f, "response")
 }
 
 func encodeResponseRewrite(j *jsonWriter, s model.ResponseRewrite) {

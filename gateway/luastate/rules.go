@@ -36,9 +36,14 @@ func describeRules(f fields, _ References) settingList {
 		derived("only rules answer", either(f, "noBackend", "true", "false"))
 }
 
-// redactedPrograms hides the programs of a host: snippets often hold tokens.
+// redactedPrograms hides the programs of a host and its edits of request headers: they often hold tokens.
 func redactedPrograms(body []byte) []byte {
-	parts := bytes.Split(body, []byte(programStart))
+	return redactedAfter(redactedAfter(body, programStart), editsStart)
+}
+
+// redactedAfter hides each value that follows start.
+func redactedAfter(body []byte, start string) []byte {
+	parts := bytes.Split(body, []byte(start))
 	for i := 1; i < len(parts); i++ {
 		var program json.RawMessage
 		if json.NewDecoder(bytes.NewReader(parts[i])).Decode(&program) != nil {
@@ -46,5 +51,5 @@ func redactedPrograms(body []byte) []byte {
 		}
 		parts[i] = append([]byte(`"[redacted]"`), parts[i][len(program):]...)
 	}
-	return bytes.Join(parts, []byte(programStart))
+	return bytes.Join(parts, []byte(start))
 }

@@ -28,6 +28,7 @@ func stepCodecs() []stepCodec {
 	return []stepCodec{
 		// Answers and headers.
 		codecOf(encodeRedirect, describeRedirect),
+		codecOf(encodeRewriteStep, describeRewriteStep),
 		codecOf(encodeCORS, describeCORS),
 		codecOf(encodeRequestHeaders, describeRequestHeaders),
 		codecOf(encodeResponseHeaders, describeResponseHeaders),
@@ -38,6 +39,7 @@ func stepCodecs() []stepCodec {
 		// Limits and authentication.
 		codecOf(encodeClientLimits, describeClientLimits),
 		codecOf(encodeAuth, describeAuth),
+		codecOf(encodeExtAuthz, describeExtAuthz),
 
 		// Connections and backends.
 		codecOf(encodeClientCertificate, describeClientCertificate),

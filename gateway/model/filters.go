@@ -45,8 +45,21 @@ func (Rewrite) Kind() string { return "rewrite" }
 // Callee is a backend that the proxy sends requests of its own to.
 type Callee struct {
 	Upstream UpstreamID
-	// Profile is zero for HTTP/1.1 in the clear. Any other has Calls set.
-	Profile Profile `json:",omitzero"`
+	HTTP2    bool         `json:",omitzero"`
+	TLS      BackendTLSID `json:",omitzero"`
+}
+
+// Profile gives the profile through which nginx passes the requests on. HTTP/1.1 in the clear needs none.
+func (c Callee) Profile() (p Profile, needed bool) {
+	const headKiB = 32 // authentication servers answer with large cookies and tokens
+	p = Profile{Calls: true, Protocol: ProtocolHTTPS, Supervised: c.TLS != "", RequestUnbuffered: true, BodyClass: BodyUnlimited, BufferSize: headKiB}
+	switch {
+	case c.HTTP2 && p.Supervised:
+		p.Protocol = ProtocolGRPCS
+	case c.HTTP2:
+		p.Protocol = ProtocolGRPC
+	}
+	return p, c.HTTP2 || p.Supervised
 }
 
 // Stage says how far a request has been changed when a Callee gets to see it.

@@ -41,7 +41,7 @@ func (c conf) explainServers(w *writer) {
 			"client_max_body_size 0;",
 			"# A rewrite may lengthen what the client sent.",
 		)
-		w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), inBytes(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
+		c.largerHeaders(w)
 		w.lines(
 			"# What nginx would refuse as a peer, another peer might take.",
 			"error_page 400 = /;",

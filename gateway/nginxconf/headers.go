@@ -31,6 +31,9 @@ func (c conf) peerHeaders() []header {
 
 // peerHeadersOf are those that a profile sends.
 func (c conf) peerHeadersOf(p profile) []header {
+	if p.Calls {
+		return []header{{"Host", literal("$http_host")}}
+	}
 	headers := c.peerHeaders()
 	if p.PeerHost {
 		headers[0].value = literal("$headgate_peer_host")

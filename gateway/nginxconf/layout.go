@@ -98,7 +98,7 @@ func (l Layout) Sockets() []string {
 	beside := func(name string) string { return filepath.Join(filepath.Dir(l.ControlSocket), name) }
 	return []string{
 		l.ControlSocket, beside(unavailableSocket), beside(unavailableHTTP2Socket), beside(unavailableTLSSocket),
-		l.ExplainSocket(model.HTTP), l.ExplainSocket(model.HTTPS), beside(explainedSocket), beside(retrySocket),
+		l.ExplainSocket(model.HTTP), l.ExplainSocket(model.HTTPS), beside(explainedSocket), beside(retrySocket), beside(callsSocket),
 	}
 }
 
@@ -135,7 +135,7 @@ type conf struct {
 	control, unavailable              path
 	unavailableHTTP2, unavailableTLS  path
 	explainHTTP, explainHTTPS         path
-	explained, retry                  path
+	explained, retry, calls           path
 	errorLog, accessLog, stateLog     path
 	errorQueue                        path
 	luaDir, tlsDir                    path
@@ -174,7 +174,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	set("TempDir", l.TempDir, &c.tempDir)
 	set("LuaDir", l.LuaDir, &c.luaDir)
 	set("ControlSocket", l.ControlSocket, &c.control)
-	for i, to := range []*path{&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry} {
+	for i, to := range []*path{&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry, &c.calls} {
 		set("ControlSocket", l.Sockets()[i+1], to)
 	}
 	c.stderr = l.ErrorLog == "stderr"

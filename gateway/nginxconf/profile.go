@@ -128,6 +128,9 @@ func profilesOf(m *model.Model) []model.Profile {
 
 // profile writes a named location.
 func (c conf) profile(w *writer, p profile) {
+	if p.Calls {
+		return // see callsServer
+	}
 	w.block(func() {
 		c.stepPhases(w, p)
 		c.fullDisk(w, p)

@@ -32,6 +32,7 @@ func (c conf) text(generation name) []byte {
 		c.unavailableServers(w)
 		c.explainServers(w)
 		c.retryServer(w)
+		c.callsServer(w)
 	}, "http")
 	return w.bytes()
 }

@@ -19,6 +19,7 @@ local _M = {
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
     error_queue = nil, -- see errors.lua
     passthrough = nil, -- the socket of the stream process: see passthrough.lua
+    calls_socket = nil, -- see calls.lua
     retry_socket = nil, -- see spare_try.lua
 }
 

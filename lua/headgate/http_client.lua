@@ -1,6 +1,7 @@
 --- Sends a request of the proxy's own to a peer of an upstream, and reads the head of the answer.
 -- It speaks HTTP/1.1 over a cosocket, so the worker serves others while it waits. It connects only
 -- to pushed peers, which have passed the deny-list, and never resolves a name.
+local http_body = require "headgate.http_body"
 local pick = require("headgate.balancer").pick
 
 local byte, find, format = string.byte, string.find, string.format
@@ -21,6 +22,7 @@ local NOT_PASSED = {
     ["keep-alive"] = true, proxy = true, ["proxy-connection"] = true, te = true, trailer = true,
     ["transfer-encoding"] = true, upgrade = true,
 }
+_M.NOT_PASSED = NOT_PASSED
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
 
 local function percent(c)
@@ -97,7 +99,7 @@ end
 --- Read up to the end of the final head.
 -- @tparam function wait sets the time-out for the next operation
 -- @treturn[1] table the answer
--- @treturn[1] number bytes of the body that were read with it
+-- @treturn[1] string what was read of the body with it
 -- @treturn[2] nil
 -- @treturn[2] string error
 local function read_head(socket, wait)
@@ -110,7 +112,7 @@ local function read_head(socket, wait)
                 return nil, "the answer is not valid HTTP"
             end
             if answer.status >= 200 then
-                return answer, #text - stop - 3
+                return answer, sub(text, stop + 4)
             end
             from, searched = stop + 4, stop + 4
         elseif #text >= MAX_HEAD then
@@ -127,16 +129,27 @@ local function read_head(socket, wait)
     end
 end
 
+local function persistent(answer)
+    return answer.persistent
+        and not find(lower(concat(answer.headers.connection or NONE)), "close", 1, true)
+end
+
 --- Read the rest of the body.
--- @treturn boolean the connection can carry another request
-local function drain(socket, request, answer, read)
-    local headers = answer.headers
-    if not answer.persistent or headers["transfer-encoding"]
-        or find(lower(concat(headers.connection or NONE)), "close", 1, true) then
-        return false
-    end
+-- @treturn boolean the answer has ended, and nothing follows it
+local function drain(socket, request, answer, begun, wait)
+    local headers, read = answer.headers, #begun
     if request.method == "HEAD" or answer.status == 204 or answer.status == 304 then
-        return read == 0
+        return read == 0 and not headers["transfer-encoding"]
+    end
+    if request.max_answer then
+        return http_body.read(answer, begun, function()
+            if wait(socket) then
+                return socket:receiveany(MAX_BODY)
+            end
+        end, request.max_answer)
+    end
+    if headers["transfer-encoding"] then
+        return false
     end
     local length = tonumber(match(concat(headers["content-length"] or NONE, ","), "^%d+$") or "")
     if not length or length < read or length > MAX_BODY then
@@ -178,8 +191,10 @@ local function exchange(socket, request, wait)
         return nil, err
     end
     local answer, read = read_head(socket, wait)
-    if not (answer and keep and used + 1 < keep.requests and drain(socket, request, answer, read)
-        and socket:setkeepalive(keep.seconds * 1000, keep.size)) then
+    local reusable = answer and keep and used + 1 < keep.requests and persistent(answer)
+    local ended = answer and (reusable or request.max_answer)
+        and drain(socket, request, answer, read, wait)
+    if not (reusable and ended and socket:setkeepalive(keep.seconds * 1000, keep.size)) then
         socket:close()
     end
     return answer, not answer and read or nil
@@ -192,13 +207,35 @@ local function pool_of(peer, request)
         .. (request.tls and request.host or "")
 end
 
+local function may_repeat(request, why)
+    return why ~= "timeout" and (request.repeatable or not request.body)
+end
+
+--- Leave the choice of the peer to a server of this nginx.
+local function through(tcp, request, wait)
+    while true do
+        local socket = tcp()
+        socket:settimeout(CONNECT_MS)
+        local ok, err = socket:connect(request.through)
+        if not ok then
+            return nil, err
+        end
+        local kept = socket:getreusedtimes() > 0
+        local answer, why = exchange(socket, request, wait)
+        if answer or not kept or not may_repeat(request, why) then
+            return answer, why
+        end
+    end
+end
+
 --- Make the client.
 -- @tparam table o tcp: ngx.socket.tcp; now: function() seconds
 -- @treturn function function(upstream, request) gives {status, headers = {[lower name] = {value}}},
 --   or nil and an error. request has method, target, host, timeout (seconds for the whole exchange;
 --   each connect may take 5 s), and optionally headers (lines), tls, keepalive {size, requests,
 --   seconds} and body: a string, or a function that gives pieces and then nil, with length.
---   Up to three peers are tried. A request with a body is never sent twice.
+--   Up to three peers are tried. A request with a body is sent twice only if it is repeatable.
+--   With max_answer (bytes), the answer has its body (http_body.lua). through: see calls.lua.
 function _M.new(o)
     return function(upstream, request)
         local deadline, ctx, life = o.now() + request.timeout, { tried = {} }, upstream.life
@@ -206,6 +243,9 @@ function _M.new(o)
             local left = deadline - o.now()
             socket:settimeout(max(1, left * 1000))
             return left > 0
+        end
+        if request.through then
+            return through(o.tcp, request, wait)
         end
         local tries, err = 0, "it has no endpoints"
         while tries < TRIES and o.now() < deadline do
@@ -232,7 +272,7 @@ function _M.new(o)
                 return answer
             end
             err = peer.address .. ": " .. why
-            if ok and (why == "timeout" or request.body) then
+            if ok and not may_repeat(request, why) then
                 break
             end
             -- The peer may have closed a kept connection just now, which is not a failed try.

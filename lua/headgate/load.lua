@@ -31,6 +31,7 @@ return function(o)
     config.gateway_ports = o.gateway_ports or {}
     config.body_most = o.body_most
     config.error_queue, config.retry_socket = o.error_queue, o.retry_socket
+    config.calls_socket = o.retry_socket and o.retry_socket:gsub("[^/]+$", "calls.sock")
     for _, set in ipairs({ "profiles", "streaming", "own_headers" }) do
         for _, name in ipairs(o[set] or {}) do
             config[set][name] = true

@@ -22,6 +22,7 @@ end
 local function escape(text)
     return (gsub(text, "[^%w%-._~!$&'()*+,/:;=@%[%]]", encode))
 end
+_M.escape = escape
 
 --- Read a path as the client wrote it.
 -- @tparam string target $request_uri

@@ -12,6 +12,7 @@ require "resty.core.request" -- for forwarding.lua
 
 local balancer = require "headgate.balancer"
 local bodies = require "headgate.bodies"
+local calls = require "headgate.calls"
 local certificate = require "headgate.certificate"
 local client_certificate = require "headgate.steps.client_certificate"
 local clients = require "headgate.clients"
@@ -218,7 +219,7 @@ local own_bodies = config.body_space and bodies.new({
 local own_steps = steps.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = steps.load({
-        router = own_router, place = handed.place,
+        router = own_router, place = handed.place, bodies = own_bodies,
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
         clients = client_lists, peers = own_peers, counters = own_counters, config = config,
         report = own_report, now = steady, random = math.random, handover = handed,
@@ -330,7 +331,13 @@ end
 --- rewrite_by_lua and header_filter_by_lua of routes with steps, and their log_by_lua in explain.
 _M.run_steps, _M.filter_steps, _M.end_steps = own_steps.run, own_steps.header, own_steps.log
 
---- rewrite_by_lua of their error pages: function(status).
+--- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
+_M.call, _M.end_call = calls.server({
+    ngx = ngx, get = get, state = view, upstreams = upstreams, peers = own_peers,
+    handover = handed, profiles = config.profiles,
+})
+
+--- rewrite_by_lua of error pages: function(status).
 _M.error_page = own_steps.error
 
 --- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.

@@ -1,6 +1,9 @@
 --- Sends a copy of each request to another server (model.Mirror). A timer sends it, not a
 -- subrequest, so neither the request nor the next one on its connection waits for the mirror.
+local calls = require "headgate.calls"
+local header_edits = require "headgate.header_edits"
 local http_client = require "headgate.http_client"
+local target = require "headgate.target"
 local template = require "headgate.template"
 
 local line = http_client.line
@@ -13,6 +16,11 @@ local SECONDS = 10
 local MAX_COPIES, MAX_BYTES = 128, 64 * 1024 * 1024
 local CHUNK = 64 * 1024
 local KEEPALIVE = { size = 32, requests = 1000, seconds = 4 }
+-- A streamed body of known length is read ahead up to this size.
+local READ_AHEAD = 1024 * 1024
+-- How long the message of a gRPC call may take to follow its headers.
+local GRACE_SECONDS = 0.002
+local NONE = {}
 local LOG_SECONDS = 10
 -- The gateway writes these itself.
 local REPLACED = {
@@ -42,7 +50,7 @@ local function new_budget()
     return take, function(namespace, bytes) add(namespace, -1, -bytes) end
 end
 
---- @tparam table env ngx, get, upstreams, now
+--- @tparam table env ngx, get, upstreams, now, random, config
 function _M.new(env)
     local ngx, get = env.ngx, env.get
     local exchange = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
@@ -66,7 +74,8 @@ function _M.new(env)
     local function deliver(_, conf, upstream, copy)
         local ok, answer, err = pcall(exchange, upstream, copy)
         release(conf.namespace, copy.length or 0)
-        finish(conf, copy, ok and err or not ok and answer)
+        finish(conf, copy, ok and err or not ok and answer
+            or copy.through and answer.status == 502 and "nginx cannot pass them on")
     end
 
     local function start(conf, r, copy)
@@ -111,43 +120,88 @@ function _M.new(env)
         return lines
     end
 
-    local function send(conf, r)
-        if r.explaining then
-            return r:note("a copy of the request goes to " .. conf.upstream .. " (mirror-target)")
+    local function copy_for(conf, r)
+        local method = ngx.req.get_method()
+        if not conf.to then
+            return {
+                method = method, target = conf.target_of(r), host = conf.host, tls = conf.tls,
+                headers = headers_of(r), timeout = SECONDS, keepalive = KEEPALIVE,
+            }
         end
+        header_edits.apply(r, conf.after)
+        local headers = header_edits.all(r)
+        headers["cdn-loop"] = get("hg_loop")
+        return calls.request(conf.to, method, target.of(r, conf.path), headers,
+            env.config.calls_socket)
+    end
+
+    --- @treturn boolean|nil true if the copy waits for a body that is streamed
+    local function send_to(conf, r)
         if get("hg_loop") == "" then
             return finish(conf, {}, "it leads back to the gateway")
         end
-        local copy = {
-            method = ngx.req.get_method(), target = conf.target_of(r), host = conf.host,
-            headers = headers_of(r), tls = conf.tls, timeout = SECONDS, keepalive = KEEPALIVE,
-        }
-        if conf.body and r.phase.body() ~= 0 then
+        local copy, length = copy_for(conf, r), conf.body and r.phase.body() or 0
+        -- The client of a stream may wait for an answer before it ends its body.
+        copy.streamed = env.config.streaming[r.route.profile]
+            and (length < 0 or length > READ_AHEAD)
+        if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
             if not ok then
                 return finish(conf, copy, err)
             end
         end
-        if r.route.steps.inspection then
-            r.mirror = copy -- ModSecurity has not seen the body yet
-        else
-            start(conf, r, copy)
+        if copy.streamed or r.route.steps.inspection then -- ModSecurity has not seen the body yet
+            r.mirror = r.mirror or {}
+            r.mirror[conf] = copy
+            return copy.streamed
+        end
+        start(conf, r, copy)
+    end
+
+    local function send(conf, r)
+        local waits = false
+        for _, each in ipairs(conf.copies) do
+            local share = each.share
+            if r.explaining then
+                r:note("a copy of the request goes to " .. each.upstream .. " ("
+                    .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
+            elseif not share or env.random() * share[2] < share[1] then
+                waits = send_to(each, r) or waits
+            end
+        end
+        if waits then
+            ngx.sleep(GRACE_SECONDS)
         end
     end
 
-    local function log(conf, r)
-        if r.mirror and get("upstream_addr") then
-            start(conf, r, r.mirror)
-        elseif r.mirror then
-            finish(conf, r.mirror)
+    --- Start the copies that have waited. nginx keeps a streamed body only if it was complete
+    -- when the request went to the peer.
+    local function catch_up(_, r)
+        local waiting = r.mirror or NONE
+        r.mirror = nil
+        for conf, copy in pairs(waiting) do
+            if copy.streamed then
+                copy.body, copy.length = get("request_body") or "", r.phase.body()
+            end
+            if not get("upstream_addr") then
+                finish(conf, copy)
+            elseif copy.streamed and #copy.body ~= copy.length then
+                finish(conf, copy, "their bodies were streamed")
+            else
+                start(conf, r, copy)
+            end
         end
     end
 
     local function build(conf)
-        conf.target_of, conf.lost, conf.next_log = template.compile(conf.target), 0, 0
+        conf.target_of, conf.copies = template.compile(conf.target), conf.copies or { conf }
+        for _, each in ipairs(conf.copies) do
+            each.upstream = each.upstream or each.to.upstream
+            each.namespace, each.body, each.lost, each.next_log = conf.namespace, conf.body, 0, 0
+        end
     end
 
-    return { build = build, send = send, log = log }
+    return { build = build, send = send, header = catch_up, log = catch_up }
 end
 
 return _M

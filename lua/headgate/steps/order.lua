@@ -13,7 +13,7 @@ return {
 
     -- Limits and authentication.
     "limits",
-    "auth",
+    "auth", "ext_authz",
 
     -- The choice of a backend, and copies of the request.
     "canary",
@@ -21,5 +21,5 @@ return {
     "mirror",
 
     -- Changes to requests and responses.
-    "error_pages", "request_headers", "response_headers",
+    "error_pages", "rewrite", "request_headers", "response_headers",
 }

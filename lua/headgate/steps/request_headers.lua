@@ -1,4 +1,5 @@
 --- Sets headers of the request to the peer (model.RequestHeaders).
+local header_edits = require "headgate.header_edits"
 local url = require "headgate.url"
 
 local _M = {}
@@ -19,6 +20,12 @@ function _M.new(env)
             ngx.req.set_header(name, value)
             if r.explaining then
                 r:note("the backend gets " .. name .. ": " .. value)
+            end
+        end
+        if conf.edits then
+            header_edits.apply(r, #conf.edits)
+            if r.explaining then
+                r:note("request headers: " .. conf.summary)
             end
         end
         if conf.connection and get("headgate_upgrade") == "" then

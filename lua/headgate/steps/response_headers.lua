@@ -1,5 +1,20 @@
 --- Sets headers of every response (model.ResponseHeaders).
+local add_header = require("ngx.resp").add_header
+
 local _M = {}
+
+--- Apply a list of model.HeaderEdit to the response.
+function _M.edit(r, edits)
+    local ngx = r.phase.ngx
+    for i = 1, #edits do
+        local action, name, value = edits[i][1], edits[i][2], edits[i][3]
+        if action == "add" then
+            add_header(name, value)
+        else
+            ngx.header[name] = action == "set" and value or nil
+        end
+    end
+end
 
 function _M.new(env)
     local ngx = env.ngx
@@ -12,14 +27,18 @@ function _M.new(env)
             header.value = header[2] ~= "" and header[2] or nil
             conf.hsts = conf.hsts or header[1]:lower() == "strict-transport-security"
         end
-        conf.note = "the response gets the headers " .. table.concat(names, ", ")
+        conf.note = conf.edits and "response headers: " .. conf.summary
+            or "the response gets the headers " .. table.concat(names, ", ")
     end
 
     function hooks.first(conf, r)
         r:note(conf.note)
     end
 
-    function hooks.header(conf)
+    function hooks.header(conf, r)
+        if conf.edits then
+            _M.edit(r, conf.edits)
+        end
         for i = 1, #conf.set do
             ngx.header[conf.set[i][1]] = conf.set[i].value
         end

@@ -29,12 +29,18 @@ import (
 
 // stepsOfEverything has a step of each kind, with all fields set.
 func stepsOfEverything() []model.Step {
+	path := func() *model.PathChange { return &model.PathChange{To: "/new", KeepRest: true, Prefix: "/old"} }
+	edits := func() []model.HeaderEdit {
+		return []model.HeaderEdit{{Action: model.SetHeader, Name: "Token", Value: "very secret"}}
+	}
+	callee := model.Callee{Upstream: "shop/new/80", HTTP2: true, TLS: "abc"}
 	return []model.Step{
 		// Answers and headers.
-		model.Redirect{Status: 301, To: "/new", Relative: true, Host: "b.test"},
+		model.Redirect{Status: 301, To: "/new", Relative: true, Host: "b.test", URL: &model.URLChange{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: path()}},
+		model.Rewrite{Path: *path()},
 		model.CORS{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5},
-		model.RequestHeaders{Set: []model.Header{{Name: "A", Value: "b"}}, Connection: "close"},
-		model.ResponseHeaders{Set: []model.Header{{Name: "A", Value: "b"}}},
+		model.RequestHeaders{Set: []model.Header{{Name: "A", Value: "b"}}, Connection: "close", Edits: edits()},
+		model.ResponseHeaders{Set: []model.Header{{Name: "A", Value: "b"}}, Edits: edits()},
 		model.ResponseRewrite{
 			CookieDomain: model.Replacement{From: "a", To: "b"}, CookiePath: model.Replacement{From: "/a", To: "/b"}, Location: model.Replacement{From: "/c", To: "/d"},
 		},
@@ -49,6 +55,9 @@ func stepsOfEverything() []model.Step {
 			Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429, Exempt: "abc",
 			BytesPerSecond: 1024, AfterBytes: 2048,
 		},
+		model.ExtAuthz{Checks: []model.AuthzCheck{{
+			To: callee, Stage: model.Stage{Edits: 1, Path: path()}, Prefix: "/check", Headers: []string{"a"}, ResponseHeaders: []string{"b"}, MaxBodyBytes: 9,
+		}}},
 		model.Auth{
 			Any: true, ByAddress: true, Password: &model.PasswordAuth{Digest: true, Realm: "staff", Users: "abc", Namespace: "shop"},
 			External: &model.ExternalAuth{
@@ -60,7 +69,10 @@ func stepsOfEverything() []model.Step {
 		},
 
 		// Connections and backends.
-		model.Mirror{Remote: model.Remote{Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/"}, Body: true, Namespace: "shop"},
+		model.Mirror{
+			Remote: model.Remote{Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/"}, Body: true, Namespace: "shop",
+			Copies: []model.Copy{{To: callee, Numerator: 1, Denominator: 3}},
+		},
 		model.Inspection{}, model.NewTrace{},
 		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
 		model.Canaries{Session: "route", List: []model.Canary{{
@@ -293,6 +305,7 @@ func notPushed() map[string]string {
 func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
+		`.*\.Profile\.Calls`:       "the backend of a filter",
 		`.*\.Profile\.Steps`:       "the steps",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
 		`.*\.Trace\.On`:            "enable-opentelemetry",

@@ -1,0 +1,46 @@
+package compose
+
+import "headgate/gateway/model"
+
+// wholeCallKiB holds what an HTTP/2 client may send before nginx reads it. A mirror can copy a gRPC call only from memory.
+const wholeCallKiB = 65
+
+// forFilters gives the twin of a profile that can run any filter of a rule.
+func forFilters(p model.Profile) model.Profile {
+	p.Steps, p.Tuning.Headers = true, true
+	if p.Streams() {
+		p.BodyBuffer = max(p.BodyBuffer, wholeCallKiB)
+	}
+	return p
+}
+
+// standingProfiles are in nginx.conf while there is a Gateway, so that no route or filter costs a reload.
+func (b *Builder) standingProfiles() []model.Profile {
+	h2c := b.ruleProfile()
+	h2c.Protocol = model.ProtocolGRPC
+	h2c.BodyMinutes = bodyMinutes(max(b.options.Defaults.Timeouts.Send, b.options.Defaults.Timeouts.Read))
+	all := []model.Profile{forFilters(b.profile)} // of redirects
+	for _, p := range []model.Profile{b.ruleProfile(), h2c, b.grpcProfile()} {
+		if all = append(all, forFilters(p)); p != b.profile {
+			all = append(all, p)
+		}
+	}
+	for _, to := range []model.Callee{{HTTP2: true}} {
+		p, _ := to.Profile()
+		all = append(all, p)
+	}
+	return all
+}
+
+// modelProfiles gives the profiles of all routes, and the standing ones.
+func (b *Builder) modelProfiles() []model.Profile {
+	switch c, wanted := &b.profiles, b.gateways.model != nil; {
+	case wanted && c.standing == nil:
+		c.standing = b.standingProfiles()
+		c.use(c.standing)
+	case !wanted:
+		c.unuse(c.standing)
+		c.standing = nil
+	}
+	return b.profiles.sorted()
+}

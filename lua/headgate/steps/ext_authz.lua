@@ -1,0 +1,181 @@
+--- Asks servers whether a request may pass (model.ExtAuthz). Every failure ends in 500.
+--
+-- A protocol is a module with two functions:
+--
+--   request(check, r, asked)  turns method, target, headers and body of the client's request into
+--                             those for the server
+--   verdict(check, answer)    raises an error, or gives response (edits of headers), and either
+--                             admitted, request (edits) and query, or status and body
+local calls = require "headgate.calls"
+local forwarding = require "headgate.forwarding"
+local grpc = require "headgate.auth.check_grpc"
+local header_edits = require "headgate.header_edits"
+local http = require "headgate.auth.check_http"
+local http_client = require "headgate.http_client"
+local target = require "headgate.target"
+
+local edit_response = require("headgate.steps.response_headers").edit
+
+local _M = {}
+
+local MAX_ANSWER = 256 * 1024
+local NONE = {}
+
+--- A server may not change how a message is framed, nor where it goes.
+local function allowed(edit)
+    local key = edit[2]:lower()
+    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http_client.NOT_PASSED[key]
+        and key ~= "cdn-loop"
+end
+
+local function headers_for(check, r)
+    local all = header_edits.all(r)
+    if not check.headers[1] then
+        return all
+    end
+    local chosen = { host = all.host }
+    for _, name in ipairs(check.headers) do
+        chosen[name] = all[name]
+    end
+    return chosen
+end
+
+--- @tparam table changes new values by name; false removes a parameter
+local function change_query(r, changes)
+    local ngx, kept = r.phase.ngx, {}
+    for pair in (r.phase.get("args") or ""):gmatch("[^&]+") do
+        if changes[ngx.unescape_uri(pair:match("^[^=]*"))] == nil then
+            kept[#kept + 1] = pair
+        end
+    end
+    for name, value in pairs(changes) do
+        kept[#kept + 1] = value and ngx.escape_uri(name) .. "=" .. ngx.escape_uri(value) or nil
+    end
+    ngx.req.set_uri_args(table.concat(kept, "&"))
+end
+
+--- @tparam table env ngx, get, now, state, upstreams, config, bodies
+function _M.new(env)
+    local ngx, get = env.ngx, env.get
+    local exchange = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
+    local hooks = {}
+
+    --- @treturn string|nil the body, or nil and the status that refuses it
+    local function read_body(r, most)
+        local length, route = r.phase.body(), r.route
+        if length > most then
+            return nil, 413
+        elseif env.bodies and length < 0
+            and not env.bodies:enter(r.host.name, length, route.maxBody, route.profile) then
+            return nil, 507
+        end
+        ngx.req.read_body()
+        local body, path = ngx.req.get_body_data() or "", ngx.req.get_body_file()
+        if path then
+            local file = assert(io.open(path, "rb"))
+            body = file:read(most + 1) or ""
+            file:close()
+        end
+        return #body <= most and body or nil, 413
+    end
+
+    local function ask(check, r, body)
+        local upstream = env.upstreams:get(check.to.upstream, env.state:stamp())
+        assert(upstream and upstream.count > 0, "it has no endpoints")
+        assert(get("hg_loop") ~= "", "it leads back to the gateway")
+        local protocol = check.grpc and grpc or http
+        local asked = protocol.request(check, r, {
+            method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
+            headers = headers_for(check, r),
+        })
+        asked.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
+        local request = calls.request(check.to, asked.method, asked.target, asked.headers,
+            env.config.calls_socket)
+        request.body, request.repeatable, request.max_answer = asked.body, true, MAX_ANSWER
+        local answer = assert(exchange(upstream, request))
+        if request.through and answer.status == 502 then -- nginx repeats no POST by itself
+            answer = assert(exchange(upstream, request))
+        end
+        return protocol.verdict(check, answer)
+    end
+
+    local function admit(r, verdict)
+        if env.config.odd_headers then
+            local dashed = {}
+            for i, edit in ipairs(verdict.request) do
+                dashed[i] = edit[2]:lower():gsub("_", "-")
+            end
+            forwarding.clear_lookalikes(ngx.req, forwarding.reserved(dashed))
+        end
+        for _, edit in ipairs(verdict.request) do
+            if allowed(edit) then
+                header_edits.change(r, edit[1], edit[2], edit[3])
+            end
+        end
+        if verdict.query then
+            change_query(r, verdict.query)
+        end
+    end
+
+    local function refuse(verdict)
+        local body = verdict.body or ""
+        ngx.req.clear_header("Expect")
+        ngx.status = verdict.status
+        ngx.header["Content-Length"] = #body
+        ngx.print(body)
+        ngx.exit(ngx.HTTP_OK)
+        return true
+    end
+
+    --- @treturn boolean|nil true if the request was answered
+    local function run(check, r)
+        header_edits.apply(r, check.after)
+        local body, status
+        if check.maxBody then
+            body, status = read_body(r, check.maxBody)
+            if not body then
+                return r:answer(status)
+            end
+        end
+        local ok, verdict = pcall(ask, check, r, body)
+        if not ok then
+            ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", verdict)
+            return r:answer(500)
+        end
+        for _, edit in ipairs(verdict.response) do
+            r.ext_authz[#r.ext_authz + 1] = allowed(edit) and edit or nil
+        end
+        if not verdict.admitted then
+            return refuse(verdict)
+        end
+        admit(r, verdict)
+    end
+
+    function hooks.access(conf, r)
+        r.ext_authz = {}
+        for _, check in ipairs(conf.checks) do
+            if r.explaining then
+                r:note("the authentication server " .. check.to.upstream
+                    .. " must admit the request (ExternalAuth); explain does not ask it")
+            elseif run(check, r) then
+                return true
+            end
+        end
+    end
+
+    --- The peer must get the path that was checked, not one with dot segments.
+    function hooks.send(_, r)
+        local checked = target.of(r)
+        if checked ~= get("request_uri") then
+            target.send(r, checked)
+        end
+    end
+
+    function hooks.header(_, r)
+        edit_response(r, r.ext_authz or NONE)
+    end
+
+    return hooks
+end
+
+return _M
