@@ -1,0 +1,107 @@
+package composetest
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// World is a set of objects of any kind that a test edits one by one, and a Builder that follows them. It begins with the
+// GatewayClass "us". Objects are named "Kind namespace/name"; one that cannot be read is a bug of the test, and panics.
+type World struct {
+	Options  compose.Options
+	Snapshot *snapshot.Snapshot
+	// Origin makes new objects look like manifests.
+	Origin string
+
+	builder *compose.Builder
+	edits   int64
+}
+
+// NewWorld serves Ingresses on port 80, and gives Gateways addresses from 192.0.2.10 on.
+func NewWorld() *World {
+	w := &World{Options: Defaults(), Snapshot: &snapshot.Snapshot{}}
+	w.Options.Sources = append(w.Options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
+	w.Options.Listeners = []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort("0.0.0.0:80")}}
+	w.Options.Addresses.Pools = []ipam.Pool{{Name: "edge", Ranges: []ipam.Range{{First: netip.MustParseAddr("192.0.2.10"), Last: netip.MustParseAddr("192.0.2.99")}}}}
+	w.Spec("GatewayClass us", "controllerName: headgate.io/ingress")
+	return w
+}
+
+func splitName(name string) (snapshot.List, snapshot.Key) {
+	kindName, rest, _ := strings.Cut(name, " ")
+	kind, _ := snapshot.KindNamed(kindName)
+	if namespace, name, found := strings.Cut(rest, "/"); found {
+		return kind.List, snapshot.Key{Namespace: namespace, Name: name}
+	}
+	return kind.List, snapshot.Key{Name: rest}
+}
+
+// Spec creates or replaces an object from the entries of its spec, in YAML's flow style.
+func (w *World) Spec(name string, entries ...string) snapshot.Object {
+	return w.Apply(name, "spec: {"+strings.Join(entries, ", ")+"}")
+}
+
+// Apply creates or replaces an object from YAML.
+func (w *World) Apply(name, text string) snapshot.Object {
+	list, _ := splitName(name)
+	api := list.New()
+	if err := yaml.UnmarshalStrict([]byte(text), api); err != nil {
+		panic(fmt.Sprintf("%s: %v\n%s", name, err, text))
+	}
+	o, err := list.Trim(api)
+	if err != nil {
+		panic(err)
+	}
+	w.Put(name, o)
+	return o
+}
+
+// Put stores an object, or deletes it with nil. Each version has a higher generation, and a new object is the youngest.
+func (w *World) Put(name string, o snapshot.Object) {
+	list, key := splitName(name)
+	if w.edits++; o != nil {
+		*o.Metadata() = snapshot.Meta{Key: key, Generation: w.edits, Created: Now().Add(time.Duration(w.edits) * time.Second), Origin: w.Origin}
+		if old := list.Find(w.Snapshot, key); old != nil {
+			o.Metadata().Created = old.Metadata().Created
+		}
+	}
+	w.Snapshot = new(*w.Snapshot)
+	list.Patch(w.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
+}
+
+// Build builds incrementally.
+func (w *World) Build() *compose.Result {
+	if w.builder == nil {
+		w.builder = compose.New(w.Options)
+	}
+	return w.buildWith(w.builder)
+}
+
+// FromScratch builds again with nothing but the memory of the last Build.
+func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
+
+// buildWith plays a proxy that rejects the regular expressions with the word "broken".
+func (w *World) buildWith(b *compose.Builder) *compose.Result {
+	r := b.Build(w.Snapshot, Now())
+	if len(r.UnknownRegexes) == 0 {
+		return r
+	}
+	verdicts := map[string]string{}
+	for _, pattern := range r.UnknownRegexes {
+		if verdicts[pattern] = ""; strings.Contains(pattern, "broken") {
+			verdicts[pattern] = "missing parenthesis"
+		}
+	}
+	b.LearnRegexes(verdicts)
+	return b.Build(w.Snapshot, Now())
+}

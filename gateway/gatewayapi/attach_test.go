@@ -1,0 +1,131 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestEachParentHasItsOwnVerdict(t *testing.T) {
+	s := newScene(t)
+	s.edge("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, hostname: a.blog.example}, "+
+		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, {name: tcp, port: 25, protocol: TCP}", anySet)
+	s.Spec("ListenerSet a/team", "parentRef: {name: edge}", "listeners: ["+webListener+"]")
+	s.Spec("HTTPRoute a/shop", toApp, "hostnames: [a.b.shop.example, shop.example, '*.blog.example']", `parentRefs: [{name: edge}, {name: edge, port: 81},
+		{name: edge, sectionName: other}, {name: edge, sectionName: tcp}, {name: edge, sectionName: web}, {name: edge, kind: Service, group: ""}, {name: foreign}]`)
+	s.expect("shop = ok, ok, !Accepted:NoMatchingListenerHostname, !Accepted:NotAllowedByListeners, !Accepted:NoMatchingParent",
+		"hosts = a.b.shop.example@wild, a.blog.example@exact", "edge.exact = 1 ok", "team.web = 0 ok")
+	s.Spec("HTTPRoute a/shop", toApp, "parentRefs: [{name: team, kind: ListenerSet}]")
+	s.expect("shop = ok", "hosts = @web", "edge.exact = 0 ok", "team.web = 1 ok")
+	s.Spec("HTTPRoute a/shop", toApp, toEdge, "hostnames: ['']") // must not mean all hosts
+	s.expect("shop = !Accepted:UnsupportedValue", "hosts =")
+}
+
+func TestRoutesOfEveryKindAttach(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+	for _, name := range []string{"GRPCRoute a/grpc", "TCPRoute a/tcp", "TCPRoute a/second", "UDPRoute a/udp", "TLSRoute a/tls"} {
+		s.Spec(name, toEdge, toApp)
+	}
+	s.expect("edge.web = 1 ok", "edge.tcp = 2 ok", "edge.udp = 1 ok", "edge.tls = 1 ok", "second = ok", "udp = !ResolvedRefs:BackendNotFound")
+}
+
+func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
+	s := newScene(t)
+	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: banned, operator: DoesNotExist}]}}}}")
+	const rule = "{backendRefs: [{name: app, namespace: a, port: 80}]}"
+	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
+	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted") // the labels of b are not known
+	s.Apply("Namespace b", "")
+	s.grant("a/kind", "GRPCRoute", "b", "kind: Service")
+	s.grant("a/name", "HTTPRoute", "b", "kind: Service, name: other")
+	s.grant("b/place", "HTTPRoute", "b", "kind: Service")
+	s.expect("shop = !ResolvedRefs:RefNotPermitted", "upstreams =")
+	s.grant("a/right", "HTTPRoute", "b", "kind: Service, name: app")
+	s.expect("shop = ok", "upstreams = a/app/80")
+
+	const broken = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
+	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+", "+broken+"]")
+	s.expect("shop = PartiallyInvalid:UnsupportedValue", "upstreams = a/app/80", "edge.web = 1 ok")
+	s.Put("ReferenceGrant a/right", nil)
+	s.expect("upstreams =", "hosts = @web")
+	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+broken+"]")
+	s.expect("shop = !Accepted:UnsupportedValue", "edge.web = 0 ok")
+	s.Apply("Namespace b", "metadata: {labels: {banned: now}}")
+	s.expect("hosts =")
+}
+
+func TestManifestsNeedNoNamespaceObject(t *testing.T) {
+	s := newScene(t)
+	s.Origin = "site.yaml:1"
+	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {kubernetes.io/metadata.name: b}}}}}")
+	s.Spec("HTTPRoute b/shop", toEdge, toApp)
+	s.expect("shop = ok")
+	s.Snapshot = new(*s.Snapshot)
+	s.Snapshot.Unread = []snapshot.Unread{{Kind: "Namespace", Cause: snapshot.Forbidden}}
+	s.expect("shop = !Accepted:NotAllowedByListeners")
+}
+
+func TestHTTPAndGRPCRoutesShareNoHostName(t *testing.T) {
+	const lost = " = !Accepted:HostnameConflict"
+	s := newScene(t)
+	s.edge(webListener)
+	s.Spec("HTTPRoute a/all", toEdge, toApp)
+	s.Spec("HTTPRoute a/first", toEdge, toApp, "hostnames: [a.example]")
+	s.Spec("GRPCRoute a/second", toEdge, toApp, "hostnames: [a.example, b.example]")
+	s.Spec("HTTPRoute a/third", toEdge, toApp, "hostnames: [b.example]")
+	s.expect("first = ok", "second"+lost, "third = ok", "edge.web = 3 ok")
+	s.Put("HTTPRoute a/first", nil)
+	s.expect("second = ok", "third"+lost)
+	s.edge("{name: web, port: 80, protocol: HTTP, hostname: b.example}") // the names are compared after the intersection
+	s.expect("all = ok", "second"+lost, "third = ok")
+}
+
+func TestDefaultGateways(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener, "defaultScope: All")
+	s.Spec("HTTPRoute a/willing", "useDefaultGateways: All", toApp)
+	s.Spec("HTTPRoute a/both", "useDefaultGateways: All", toEdge, toApp)
+	s.Spec("HTTPRoute b/outside", "useDefaultGateways: All", toApp)
+	s.Spec("HTTPRoute a/silent", toApp)
+	s.expect("edge = DefaultGateway:DefaultGateway", "willing = ok", "both = ok", "outside =", "silent =")
+	s.edge(webListener)
+	s.expect("edge = ok", "willing =", "edge.web = 1 ok")
+}
+
+func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: app}]", "validation: {hostname: app.example, wellKnownCACertificates: System}")
+	s.Spec("HTTPRoute a/shop", toEdge, toApp)
+	s.expect("tls = edge ok")
+	s.Put("HTTPRoute a/shop", nil)
+	s.expect("tls =")
+}
+
+func numbered(n int, format string) string {
+	var items []string
+	for i := range n {
+		items = append(items, fmt.Sprintf(format, i+1))
+	}
+	return strings.Join(items, ", ")
+}
+
+func TestFanOutIsBounded(t *testing.T) {
+	s := newScene(t)
+	s.edge(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), anySet)
+	s.Spec("HTTPRoute a/hosts", toEdge, toApp, "hostnames: ["+numbered(17, "h%d.example")+"]")
+	s.Spec("HTTPRoute a/paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]", "rules: [{matches: ["+numbered(17, "{path: {value: /%d}}")+"]}]")
+	s.expect("hosts problems = spec.parentRefs[0]", "paths = !Accepted:UnsupportedValue", "edge.l1 = 0 ok")
+	if hosts := s.Build().Model.Hosts; len(hosts) > 0 {
+		t.Errorf("%d hosts are served", len(hosts))
+	}
+	for i := range 33 {
+		s.Spec(fmt.Sprint("ListenerSet b/set", i), "parentRef: {name: edge, namespace: a}",
+			"listeners: ["+numbered(64, "{name: l%d, port: 8001, protocol: HTTP, hostname: h%[1]d.s"+fmt.Sprint(i)+"}")+"]")
+	}
+	s.Spec("ListenerSet a/modest", "parentRef: {name: edge}", "listeners: [{name: l, port: 8001, protocol: HTTP, hostname: modest.example}]")
+	s.expect("set0 = ok", "set32 = !Accepted:TooManyListeners !Programmed:TooManyListeners", "modest = ok")
+}

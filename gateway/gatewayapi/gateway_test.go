@@ -1,0 +1,125 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+)
+
+func httpsListener(name, more string) string {
+	return "{name: " + name + ", protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}, " + more + "}"
+}
+
+func TestOnlyOurClassesAreServed(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.Spec("HTTPRoute a/shop", toEdge, toApp)
+	s.expect("us = ok", "edge = ok", "edge.web = 1 ok", "shop = ok", "hosts = @web")
+	s.Spec("GatewayClass us", "controllerName: example.org/other")
+	s.expect("us =", "edge =", "shop =", "hosts =", "edge problems =")
+
+	s.Origin = "site.yaml:1" // manifests have no other controller, and no status
+	s.edge(webListener)
+	s.Spec("HTTPRoute a/shop", "parentRefs: [{name: typo}]")
+	s.expect("edge problems = spec.gatewayClassName", "shop problems = spec.parentRefs[0]")
+}
+
+func TestABadListenerCostsOnlyItself(t *testing.T) {
+	const unsupported = "!Accepted:UnsupportedValue !Programmed:Invalid"
+	const https, unresolved = "port: 443, protocol: HTTPS, tls: ", "!Programmed:Invalid !ResolvedRefs:"
+	for _, c := range []struct{ spec, field, want string }{
+		{"port: 81, protocol: SCTP", "protocol", "!Accepted:UnsupportedProtocol !Programmed:Invalid"},
+		{"port: 65616, protocol: HTTP", "port", unsupported},
+		{"port: 80, protocol: HTTP, hostname: a/b", "hostname", unsupported},
+		{"port: 81, protocol: TCP, hostname: a.example", "hostname", unsupported},
+		{"port: 81, protocol: HTTP, tls: {}", "tls", unsupported},
+		{"port: 81, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector}}", "allowedRoutes.namespaces.selector", unsupported},
+		{"port: 81, protocol: HTTP, allowedRoutes: {kinds: [{kind: TCPRoute}]}", "allowedRoutes.kinds[0]", "!ResolvedRefs:InvalidRouteKinds"},
+		{https + "{mode: Passthrough}", "tls.mode", unsupported},
+		{"port: 443, protocol: TLS", "tls.certificateRefs", unresolved + "InvalidCertificateRef"},
+		{https + "{certificateRefs: [{name: none}]}", "tls.certificateRefs[0]", unresolved + "InvalidCertificateRef"},
+		{https + "{certificateRefs: [{name: empty}]}", "tls.certificateRefs", unresolved + "InvalidCertificateRef"},
+		{https + "{certificateRefs: [{name: cert, namespace: b}]}", "tls.certificateRefs[0]", unresolved + "RefNotPermitted"},
+		{https + "{certificateRefs: [{name: cert}, {name: none}]}", "tls.certificateRefs[1]", "!ResolvedRefs:InvalidCertificateRef"},
+	} {
+		s := newScene(t)
+		s.Apply("Secret a/empty", "type: kubernetes.io/tls")
+		s.edge(webListener + ", {name: bad, " + c.spec + "}")
+		s.expect("edge.web = 0 ok", "edge.bad = 0 "+c.want, "edge problems = spec.listeners[1]."+c.field)
+	}
+}
+
+func TestListenerConflicts(t *testing.T) {
+	lost := func(reason string) string {
+		return fmt.Sprintf("0 !Accepted:%[1]s !Programmed:%[1]s Conflicted:%[1]s", reason+"Conflict")
+	}
+	s := newScene(t)
+	s.edge(webListener + ", {name: tcp, port: 80, protocol: TCP}, {name: udp, port: 80, protocol: UDP}")
+	s.expect("edge = Accepted:ListenersNotValid", "edge.web = "+lost("Protocol"), "edge.tcp = "+lost("Protocol"), "edge.udp = 0 ok")
+
+	const shop = "{name: shop, port: 80, protocol: HTTP, hostname: shop.example}"
+	s.edge(webListener)
+	s.Spec("ListenerSet b/older", "parentRef: {name: edge, namespace: a}", "listeners: ["+shop+", {name: tcp, port: 80, protocol: TCP}]")
+	s.Spec("ListenerSet a/younger", "parentRef: {name: edge}", "listeners: ["+shop+"]")
+	s.expect("older = !Accepted:NotAllowed !Programmed:NotAllowed", "edge sets = 0")
+	s.edge(webListener, anySet)
+	s.expect("edge = ok", "edge sets = 1", "older.shop = 0 ok", "older.tcp = "+lost("Protocol"), "younger.shop = "+lost("Hostname"),
+		"younger = !Accepted:ListenersNotValid !Programmed:ListenersNotValid")
+	s.Put("ListenerSet b/older", nil)
+	s.expect("older =", "younger = ok")
+}
+
+func TestOverlappingHostNames(t *testing.T) {
+	s := newScene(t)
+	s.edge(httpsListener("wild", "port: 443, hostname: '*.shop.example'") + "," + httpsListener("deep", "port: 443, hostname: a.b.shop.example") + "," +
+		httpsListener("bare", "port: 443, hostname: shop.example") + "," + httpsListener("apart", "port: 8443, hostname: a.shop.example"))
+	const overlaps = " = 0 OverlappingTLSConfig:OverlappingHostnames"
+	s.expect("edge.wild"+overlaps, "edge.deep"+overlaps, "edge.bare = 0 ok", "edge.apart = 0 ok")
+}
+
+func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
+	s := newScene(t)
+	s.edge(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), anySet,
+		"tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: ca, namespace: b}]}}, perPort: [{port: 8443, tls: {}}]}}")
+	s.Spec("ListenerSet b/team", "parentRef: {name: edge, namespace: a}", "listeners: ["+httpsListener("own", "port: 9443")+"]")
+	expect := func(want string) {
+		t.Helper()
+		s.expect("edge.strict = 0 "+want, "team.own = 0 "+want, "edge.exempt = 0 ok")
+	}
+	const closed = "!Accepted:NoValidCACertificate !Programmed:Invalid !ResolvedRefs:"
+	expect(closed + "RefNotPermitted")
+	if named := s.Build().ConfigMaps; len(named) > 0 {
+		t.Errorf("%v are read without a grant", named)
+	}
+	s.grant("b/ca", "Gateway", "a", "kind: ConfigMap")
+	expect(closed + "InvalidCACertificateRef")
+	if named := s.Build().ConfigMaps; !slices.Equal(named, []snapshot.Key{{Namespace: "b", Name: "ca"}}) {
+		t.Errorf("the build asks for the ConfigMaps %v", named)
+	}
+	s.Apply("ConfigMap b/ca", fmt.Sprintf("data: {ca.crt: %q}", aCertificate().Data["tls.crt"]))
+	expect("ok")
+	s.Apply("ConfigMap b/ca", "data: {ca.crt: garbage}")
+	expect(closed + "InvalidCACertificateRef")
+}
+
+func TestWantedAddresses(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener, "addresses: [{type: NamedAddress, value: x}]")
+	s.expect("edge = !Accepted:UnsupportedAddress !Programmed:Invalid", "edge addresses =")
+	s.edge(webListener, "addresses: [{type: Hostname, value: edge.example}, {value: 192.0.2.20}]")
+	s.expect("edge = ok", "edge addresses = 192.0.2.20, edge.example")
+	s.edge(webListener, "addresses: [{value: 192.0.2.20}, {value: 198.51.100.1}]")
+	s.expect("edge = !Programmed:AddressNotUsable", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
+	if w := gatewayapi.StatusesOf(s.Build().Report).Gateways[0].Wishes; w[0].Refused != "" || w[1].Refused == "" {
+		t.Errorf("verdicts %+v, want only the second one refused", w)
+	}
+
+	// A wrong edit does not take down a Gateway that is in use.
+	g := s.edge(webListener, "infrastructure: {parametersRef: {group: x, kind: X, name: x}}")
+	g.Status = snapshot.AddressStatus{Ours: true, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}}
+	s.expect("edge = !Accepted:InvalidParameters", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
+}

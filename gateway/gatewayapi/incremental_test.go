@@ -1,0 +1,122 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/gatewayapi"
+)
+
+// randomEdits are names and objects in which <x|y> stands for one of x and y.
+func randomEdits() [][2]string {
+	const (
+		host      = "<x.example|y.example|'*.example'>"
+		from      = "{namespaces: {from: <All|All|All|Same|Selector>, selector: {matchLabels: {team: red}}}}"
+		secret    = "{name: cert, namespace: <a|b>}"
+		ca        = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
+		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from + "}, {name: two, allowedRoutes: " + from +
+			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host + ", tls: {certificateRefs: [" + secret + "]}>}]"
+		parent  = "{<name: <g|h>, namespace: a|name: g, namespace: a|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
+		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
+		backend = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
+		hosts   = ", hostnames: [<|" + host + "|x.example, y.example>]"
+	)
+	return [][2]string{
+		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
+		{"Gateway a/<g|h>", "spec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
+		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
+		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
+		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
+		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}]}"},
+		{"ReferenceGrant b/<p|q>", "spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: Service}, {kind: Secret}]}"},
+		{"BackendTLSPolicy <a|b>/<p|q>", "spec: {targetRefs: [{kind: Service, name: <app|other>}], validation: {hostname: x.example, " + ca + "}}"},
+		{"Namespace <a|b>", "metadata: {labels: {team: <red|blue>}}"},
+		{"Service <a|b>/app", "spec: {ports: [{port: <80|80|81>}, {name: udp, port: 53, protocol: UDP}]}"},
+		{"ConfigMap <a|b>/ca", fmt.Sprintf("data: {ca.crt: <garbage|%q>}", aCertificate().Data["tls.crt"])},
+		{"Secret <a|b>/cert", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: <garbage|%q|%[2]q>}}", aCertificate().Data["tls.crt"], aCertificate().Data["tls.key"])},
+	}
+}
+
+func TestIncrementalEqualsFromScratch(t *testing.T) {
+	edits, choice, served := randomEdits(), regexp.MustCompile(`<[^<>]*>`), 0
+	for seed := range uint64(6) {
+		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
+		s.Origin = []string{"", "site.yaml:1"}[seed%2]
+		choose := func(text string) string {
+			for strings.Contains(text, "<") {
+				text = choice.ReplaceAllStringFunc(text, func(group string) string {
+					options := strings.Split(strings.Trim(group, "<>"), "|")
+					return options[chance.IntN(len(options))]
+				})
+			}
+			return text
+		}
+		for step := range 150 {
+			for range 1 + chance.IntN(3) {
+				if edit := edits[chance.IntN(len(edits))]; chance.IntN(6) == 0 {
+					s.Put(choose(edit[0]), nil)
+				} else {
+					s.Apply(choose(edit[0]), choose(edit[1]))
+				}
+			}
+			got, want := s.Build(), s.FromScratch()
+			served += len(got.Model.Hosts)
+			for part, both := range map[string][2]any{
+				"model": {string(composetest.Dump(got)), string(composetest.Dump(want))}, "listeners": {got.Model.Gateways, want.Model.Gateways},
+				"problems": {string(composetest.Problems(got)), string(composetest.Problems(want))}, "status": {got.Report, want.Report},
+				"named objects": {fmt.Sprint(got.ConfigMaps, got.PeerSecrets), fmt.Sprint(want.ConfigMaps, want.PeerSecrets)},
+			} {
+				if !reflect.DeepEqual(both[0], both[1]) {
+					t.Fatalf("seed %d, step %d, %s:\n%+v\nfrom scratch:\n%+v", seed, step, part, both[0], both[1])
+				}
+			}
+		}
+	}
+	if served < 1000 {
+		t.Errorf("only %d hosts were compared", served)
+	}
+}
+
+func crowdedScene(t testing.TB, routes int) (s scene, edit func(route, version int)) {
+	s = newScene(t)
+	s.edge(webListener, anySet)
+	edit = func(route, version int) {
+		s.Spec(fmt.Sprint("HTTPRoute a/r", route), toEdge, fmt.Sprintf("hostnames: [h%d.example], rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: app, port: 80}]}]", route, version))
+	}
+	for route := range routes {
+		edit(route, 0)
+	}
+	return s, edit
+}
+
+func TestWhatDidNotChangeKeepsItsPointer(t *testing.T) {
+	s, edit := crowdedScene(t, 2)
+	first := s.Build()
+	if s.Build().Report != first.Report {
+		t.Error("the same snapshot has new statuses")
+	}
+	edit(0, 1)
+	before, after := gatewayapi.StatusesOf(first.Report), gatewayapi.StatusesOf(s.Build().Report)
+	if old, next := before.Routes["HTTPRoute"], after.Routes["HTTPRoute"]; old[0] == next[0] || old[1] != next[1] || before.Gateways[0] != after.Gateways[0] {
+		t.Error("an edit must renew the status of its route, and no other")
+	}
+	s.edge(webListener + ", {name: tcp, port: 25, protocol: TCP}")
+	if s.Build().Model.Hosts[1] != first.Model.Hosts[1] {
+		t.Error("a new listener rebuilt the hosts of another")
+	}
+}
+
+func BenchmarkOneOf5000Routes(b *testing.B) {
+	s, edit := crowdedScene(b, 5000)
+	s.Build()
+	for version := 1; b.Loop(); version++ {
+		edit(version%5000, version)
+		s.Build()
+	}
+}

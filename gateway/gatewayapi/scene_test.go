@@ -1,0 +1,125 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	webListener = "{name: web, port: 80, protocol: HTTP}"
+	toEdge      = "parentRefs: [{name: edge, namespace: a}]"
+	toApp       = "rules: [{backendRefs: [{name: app, port: 80}]}]"
+	anySet      = "allowedListeners: {namespaces: {from: All}}"
+)
+
+// scene has the Service "app" and the Secret "cert" in the namespaces a and b.
+type scene struct {
+	*composetest.World
+	t testing.TB
+}
+
+func newScene(t testing.TB) scene {
+	s := scene{composetest.NewWorld(), t}
+	for _, namespace := range []string{"a", "b"} {
+		s.Spec("Service "+namespace+"/app", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
+		s.Put("Secret "+namespace+"/cert", aCertificate())
+	}
+	return s
+}
+
+func aCertificate() *snapshot.Secret {
+	return composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"*.example"}})
+}
+
+// edge writes the Gateway a/edge.
+func (s scene) edge(listeners string, more ...string) *snapshot.Gateway {
+	return s.Spec("Gateway a/edge", append(more, "gatewayClassName: us", "listeners: ["+listeners+"]")...).(*snapshot.Gateway)
+}
+
+func (s scene) grant(name, fromKind, fromNamespace, to string) {
+	s.Spec("ReferenceGrant "+name, fmt.Sprintf("from: [{group: %s, kind: %s, namespace: %s}], to: [{%s}]", snapshot.GatewayGroup, fromKind, fromNamespace, to))
+}
+
+// brief gives the conditions that are not the usual ones, with "!" before those that are false.
+func (s scene) brief(meta *snapshot.Meta, conditions []metav1.Condition) string {
+	var words []string
+	for _, c := range conditions {
+		if c.ObservedGeneration != meta.Generation {
+			s.t.Errorf("%s of %s has generation %d, want %d", c.Type, meta.Key, c.ObservedGeneration, meta.Generation)
+		}
+		switch {
+		case c.Reason == "NoConflicts":
+		case c.Status == metav1.ConditionFalse:
+			words = append(words, "!"+c.Type+":"+c.Reason)
+		case c.Reason != c.Type || c.Type == "DefaultGateway":
+			words = append(words, c.Type+":"+c.Reason)
+		}
+	}
+	if len(words) == 0 {
+		return "ok"
+	}
+	return strings.Join(words, " ")
+}
+
+// expect compares lines "subject = verdict". A subject is the name of an object, "object.listener", "hosts" or "upstreams".
+func (s scene) expect(lines ...string) {
+	s.t.Helper()
+	r, got := s.Build(), map[string][]string{}
+	add := func(subject string, verdict ...any) { got[subject] = append(got[subject], fmt.Sprint(verdict...)) }
+	all := gatewayapi.StatusesOf(r.Report)
+	for _, o := range all.Classes {
+		add(o.Name, s.brief(o.Meta, o.Status.Conditions))
+	}
+	for _, o := range all.Gateways {
+		add(o.Name, s.brief(o.Meta, o.Status.Conditions))
+		add(o.Name+" sets", *o.Status.AttachedListenerSets)
+		for _, a := range o.Status.Addresses {
+			add(o.Name+" addresses", a.Value)
+		}
+		for _, l := range o.Status.Listeners {
+			add(o.Name+"."+string(l.Name), l.AttachedRoutes, " ", s.brief(o.Meta, l.Conditions))
+		}
+	}
+	for _, o := range all.ListenerSets {
+		add(o.Name, s.brief(o.Meta, o.Status.Conditions))
+		for _, l := range o.Status.Listeners {
+			add(o.Name+"."+string(l.Name), l.AttachedRoutes, " ", s.brief(o.Meta, l.Conditions))
+		}
+	}
+	for _, routes := range all.Routes {
+		for _, o := range routes {
+			for _, p := range o.Status.Parents {
+				add(o.Name, s.brief(o.Meta, p.Conditions))
+			}
+		}
+	}
+	for _, o := range all.Policies {
+		for _, a := range o.Status.Ancestors {
+			add(o.Name, a.AncestorRef.Name, " ", s.brief(o.Meta, a.Conditions))
+		}
+	}
+	for _, h := range r.Model.Hosts {
+		name, id := h.Name.Split()
+		_, listener := id.Owner()
+		add("hosts", string(name), "@", listener)
+	}
+	for _, u := range r.Model.Upstreams {
+		add("upstreams", u.ID)
+	}
+	for _, p := range r.Problems {
+		add(p.Object.Name+" problems", p.Field)
+	}
+	for _, line := range lines {
+		subject, want, _ := strings.Cut(line, " =")
+		if have := strings.Join(got[subject], ", "); have != strings.TrimSpace(want) {
+			s.t.Errorf("%s = %s\nwant %s\n%s", subject, have, line, composetest.Problems(r))
+		}
+	}
+}
