@@ -35,10 +35,8 @@ func (g *gatewayBuild) readCertificates(l *placedListener, f *claim.ListenerFaul
 				named = cert.named()
 			}
 		}
-		// After a restart of the daemon, only the proxy has the last good certificate of a broken Secret.
-		if l.Protocol == claim.ListenHTTPS {
-			l.served.Certificates = append(l.served.Certificates, named)
-		}
+		// After a restart of the daemon, only the proxy and the stream process have the last good certificate of a broken Secret.
+		l.served.Certificates = append(l.served.Certificates, named)
 	}
 	if len(l.certificates) == 0 && (l.Protocol == claim.ListenHTTPS || len(l.Certificates) > 0) {
 		f.Closed, l.served.Closed = true, l.served.Closed || len(l.served.Certificates) == 0

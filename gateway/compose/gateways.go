@@ -154,7 +154,7 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 	for _, c := range l.served.Certificates {
 		g.pushed[keyOfCertificate(c.ID)] = struct{}{}
 	}
-	if !f.Closed {
+	if !l.served.Closed {
 		g.placed[l.ID] = l
 	}
 	return f

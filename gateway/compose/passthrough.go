@@ -118,15 +118,19 @@ func (s *streamBuild) composePassthrough() {
 	all := slices.SortedFunc(maps.Values(s.passthroughs), func(a, b *passthrough) int {
 		return cmp.Or(compareAge(a.entry, b.entry), cmp.Compare(a.stream.ServerName, b.stream.ServerName))
 	})
-	var unblocked *model.Clients
-	if rules := s.options.Settings.Rules; rules != nil {
-		unblocked = rules.Clients
-	}
 	var sources []netip.Prefix
 	for i, p := range all {
 		if i == 0 || p.entry != all[i-1].entry {
-			sources = p.entry.clients.Within(unblocked).Prefixes()
+			sources = p.entry.clients.Within(s.unblocked()).Prefixes()
 		}
 		s.compose(p.entry, &p.stream, sources)
 	}
+}
+
+// unblocked are the clients that the administrator lets use the proxy; nil means all.
+func (s *streamBuild) unblocked() *model.Clients {
+	if rules := s.options.Settings.Rules; rules != nil {
+		return rules.Clients
+	}
+	return nil
 }

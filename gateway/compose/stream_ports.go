@@ -28,6 +28,7 @@ func (s *streamBuild) addressesOf(e *entry, c *claim.Stream) []netip.AddrPort {
 		addresses = ipam.Addresses(s.leases[e.served.Key()])
 	case claim.OnListeners:
 		addresses = s.listenerAddresses(e, c)
+	case claim.OnGateway: // see composeRoute
 	}
 	var all []netip.AddrPort
 	for _, a := range addresses {
@@ -112,24 +113,34 @@ const (
 	maxStreams      = 8192
 	maxSockets      = 256
 	maxSourceRanges = 65536
+	maxServerNames  = 65536
+	// splitStreams is what a port with several backends counts as: it has that many times the slots in the kernel.
+	splitStreams = 8
 )
 
-type streamShare struct{ streams, sockets, sourceRanges int }
+type streamShare struct{ streams, sockets, sourceRanges, serverNames int }
 
 func (s *streamBuild) withinShare(e *entry, stream *model.Stream) bool {
 	used := s.used[stream.Namespace]
-	used.streams++
+	if used.streams++; len(stream.Backends) > 1 {
+		used.streams += splitStreams - 1
+	}
+	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)
 	if !stream.InKernel() && stream.ServerName == "" {
 		used.sockets++
 	}
-	if used.streams <= maxStreams && used.sockets <= maxSockets && used.sourceRanges <= maxSourceRanges {
+	if used.streams <= maxStreams && used.sockets <= maxSockets && used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames {
 		s.used[stream.Namespace] = used
 		return true
 	}
 	s.overShare = e
+	ofRoutes := ""
+	if stream.Listener != "" {
+		ofRoutes = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, splitStreams)
+	}
 	s.problems = append(s.problems, e.served.Problem(e.served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
 		"not all ports are served: a namespace may have %d ports, %d of them with PROXY protocol, retries or access log, and %d source ranges "+
-			"over all ports; write fewer", maxStreams, maxSockets, maxSourceRanges)))
+			"over all ports%s; write fewer", maxStreams, maxSockets, maxSourceRanges, ofRoutes)))
 	return false
 }

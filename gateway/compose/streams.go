@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"reflect"
 	"slices"
 
 	"headgate/gateway/annotations"
@@ -37,9 +36,12 @@ type streamKey struct {
 	address    netip.AddrPort
 	transport  model.Transport
 	serverName model.HostName
+	listener   model.ListenerID
 }
 
-func keyOfStream(s *model.Stream) streamKey { return streamKey{s.Address, s.Transport, s.ServerName} }
+func keyOfStream(s *model.Stream) streamKey {
+	return streamKey{s.Address, s.Transport, s.ServerName, s.Listener}
+}
 
 // streamBuild is the work on all streams.
 type streamBuild struct {
@@ -47,7 +49,8 @@ type streamBuild struct {
 	streamParts
 	leases    map[claim.Key][]model.ServiceAddress
 	used      map[string]streamShare // by namespace
-	overShare *entry                 // its further ports are not looked at
+	places    map[routePlace]*entry
+	overShare *entry // its further ports are not looked at
 	problems  []problem.Problem
 }
 
@@ -73,6 +76,7 @@ func (b *Builder) buildStreams() {
 		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstreamRef]struct{}{},
 		services: map[snapshot.Key]struct{}{},
 	}}
+	s.places = map[routePlace]*entry{}
 	for _, l := range b.memory.leases {
 		s.leases[l.Owner] = l.Served
 	}
@@ -82,7 +86,11 @@ func (b *Builder) buildStreams() {
 		}
 		sources := e.clients.Prefixes()
 		for i := 0; i < len(e.served.Streams) && s.overShare != e; i++ {
-			s.compose(e, &e.served.Streams[i], sources)
+			if c := &e.served.Streams[i]; c.On == claim.OnGateway {
+				s.composeRoute(e, c)
+			} else {
+				s.compose(e, c, sources)
+			}
 		}
 	}
 	s.composePassthrough()
@@ -94,7 +102,7 @@ func (b *Builder) buildStreams() {
 	}
 	out.streamParts, in.dirtyStreams = s.streamParts, false
 	out.all = slices.SortedFunc(maps.Values(s.byKey), func(x, y *model.Stream) int {
-		return cmp.Or(x.Address.Compare(y.Address), cmp.Compare(x.Transport, y.Transport), cmp.Compare(x.ServerName, y.ServerName))
+		return cmp.Or(x.Address.Compare(y.Address), cmp.Compare(x.Transport, y.Transport), cmp.Compare(x.ServerName, y.ServerName), cmp.Compare(x.Listener, y.Listener))
 	})
 	b.notes.set("streams", "", s.problems)
 }
@@ -146,14 +154,16 @@ func (s *streamBuild) compose(e *entry, c *claim.Stream, sources []netip.Prefix)
 			ref := streamRef(service.Key, port, &stream)
 			stream.Upstream, s.refs[ref] = ref.id(), struct{}{}
 		}
-		key := keyOfStream(&stream)
-		if s.byKey[key] = s.streams.byKey[key]; !reflect.DeepEqual(s.byKey[key], &stream) {
-			s.byKey[key] = &stream
-		}
+		s.add(&stream)
 		if c.OnlyWithPeers && !stream.InKernel() { // the kernel refuses connections by itself
-			s.onlyWithPeers[key] = true
+			s.onlyWithPeers[keyOfStream(&stream)] = true
 		}
 	}
+}
+
+func (s *streamBuild) add(stream *model.Stream) {
+	key := keyOfStream(stream)
+	s.byKey[key] = sameOr(s.streams.byKey[key], stream)
 }
 
 // hasFamily takes a Service that names no family for one of IPv4.

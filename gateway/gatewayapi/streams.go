@@ -1,9 +1,75 @@
 package gatewayapi
 
 import (
+	"fmt"
+	"slices"
+
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 )
 
-func routeStreams(*routeContext, [][]gatewayv1.BackendRef, []attachment) []claim.Stream { return nil }
+// The limits of the CRDs, which manifests in a folder have not passed.
+const maxStreamBackends, maxStreamWeight = 16, 1_000_000
+
+// routeStreams translates a TCPRoute, UDPRoute or TLSRoute. A route without a usable backend keeps its port or names, and refuses.
+func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) []claim.Stream {
+	plain, secured := streamBackends(ctx, rules, on)
+	var streams []claim.Stream
+	for _, a := range on {
+		s := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain}
+		if a.mayEncrypt() {
+			s.Backends = secured
+		}
+		switch ctx.kind {
+		case KindUDPRoute:
+			s.Transport = model.UDP
+		case KindTLSRoute:
+			s.Field, s.Options.Retry, s.ServerNames = "spec.hostnames", true, slices.Compact(slices.Sorted(slices.Values(a.hosts)))
+			if len(s.ServerNames) > 0 && s.ServerNames[0] == model.AnyHost {
+				s.ServerNames[0] = model.AnyServerName
+			}
+		}
+		streams = append(streams, s)
+	}
+	return streams
+}
+
+// mayEncrypt reports whether a BackendTLSPolicy applies to the streams of the listener. TLS that is passed through is not wrapped again.
+func (a attachment) mayEncrypt() bool {
+	l := a.listener.spec
+	return l.Protocol == gatewayv1.TCPProtocolType ||
+		l.Protocol == gatewayv1.TLSProtocolType && (l.TLS == nil || value(l.TLS.Mode, "") != gatewayv1.TLSModePassthrough)
+}
+
+// streamBackends returns the backends that have a weight, without and with their BackendTLSPolicies.
+func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) (plain, secured []claim.StreamBackend) {
+	for i := 1; i < len(rules); i++ {
+		ctx.unsupported(fmt.Sprintf("spec.rules[%d]", i), "the first rule gets all connections; move these backends there, or write another route")
+	}
+	if len(rules) == 0 || len(rules[0]) == 0 || len(rules[0]) > maxStreamBackends {
+		ctx.unsupported("spec.rules[0].backendRefs", fmt.Sprintf("write 1 to %d backends; until then connections are refused", maxStreamBackends))
+		return nil, nil
+	}
+	for i, ref := range rules[0] {
+		field, weight := fmt.Sprintf("spec.rules[0].backendRefs[%d]", i), value(ref.Weight, 1)
+		if weight < 0 || weight > maxStreamWeight {
+			ctx.unsupported(field+".weight", fmt.Sprintf("write 0 to %d; until then connections are refused", maxStreamWeight))
+			return nil, nil
+		}
+		backend, port := ctx.backend(field, ref.BackendObjectReference)
+		if weight == 0 {
+			continue
+		}
+		b := claim.StreamBackend{Backend: backend, Field: field, Weight: uint32(weight)}
+		plain = append(plain, b)
+		if port != nil && slices.ContainsFunc(on, attachment.mayEncrypt) {
+			if b.TLS, b.Invalid = backendTLS(ctx, backend, port); b.Invalid != "" {
+				ctx.warn(field, b.Invalid+"; its share of the connections is refused")
+			}
+		}
+		secured = append(secured, b)
+	}
+	return plain, secured
+}

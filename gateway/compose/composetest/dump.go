@@ -26,6 +26,12 @@ func Dump(r *compose.Result) []byte {
 	}
 	for _, s := range r.Model.Streams {
 		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n", s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
+		if s.Listener != "" {
+			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.InKernel(), s.ServerNames, s.Certificates)
+		}
+		for _, b := range s.Backends {
+			fmt.Fprintf(&w, "  to %q weight=%d proxy=%d tls=%t\n", b.Upstream, b.Weight, b.SendProxy, b.TLS != nil)
+		}
 	}
 	for _, i := range r.Model.Identities {
 		dumpIdentity(&w, i)
