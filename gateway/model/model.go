@@ -110,7 +110,7 @@ const (
 type Listener struct {
 	Address netip.AddrPort // the unspecified address of a family means all of its addresses
 	Scheme  Scheme
-	HTTP2   bool // beside HTTP/1.1; with HTTP, a proxy that cannot do that without TLS leaves it out
+	HTTP2   bool // beside HTTP/1.1
 	HTTP3   bool // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
 	// ProxyProtocol expects a header of the PROXY protocol on each TCP connection. That of Settings.TrustedProxies names the client.
 	ProxyProtocol bool `json:",omitempty"`

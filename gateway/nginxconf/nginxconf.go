@@ -67,8 +67,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	c.settings = m.Settings
 	c.listeners = slices.Clone(m.Listeners)
 	for i, li := range c.listeners {
-		https := li.Scheme == model.HTTPS
-		c.listeners[i].HTTP2, c.listeners[i].HTTP3 = li.HTTP2 && (https || l.HTTP2Directive), li.HTTP3 && https && l.HTTP3
+		c.listeners[i].HTTP3 = li.HTTP3 && li.Scheme == model.HTTPS && l.HTTP3
 	}
 	slices.SortFunc(c.listeners, func(a, b model.Listener) int {
 		return strings.Compare(listenerName(a), listenerName(b))

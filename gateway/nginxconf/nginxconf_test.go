@@ -515,7 +515,7 @@ func TestListenersOfOlderProxies(t *testing.T) {
 		want                  []string
 		directives            int // "http2 on"
 	}{
-		{false, false, []string{"http 0.0.0.0:80", "https 0.0.0.0:443 http2"}, 0},
+		{false, false, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, 0},
 		{true, false, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, 2},
 		{true, true, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2 http3"}, 2},
 	} {

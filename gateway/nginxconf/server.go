@@ -26,7 +26,8 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 		c.hsts(w)
 		c.offerHTTP3(w, l)
 	}
-	w.lines(cookieHeader, c.router("route", l.Scheme))
+	w.lines(cookieHeader)
+	c.routerOf(w, l)
 	if c.logPhase {
 		w.lines(`log_by_lua_block { headgate.log() }`)
 	}

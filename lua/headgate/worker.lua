@@ -25,6 +25,7 @@ local forwarding = require "headgate.forwarding"
 local framing = require "headgate.framing"
 local growing_bodies = require "headgate.growing_bodies"
 local global_rules = require "headgate.global_rules"
+local h2c = require "headgate.h2c"
 local handover = require "headgate.handover"
 local heap = require "headgate.heap"
 local listener_handshakes = require "headgate.listeners.handshakes"
@@ -273,6 +274,9 @@ _M.route = new_route({
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin,
 })
+
+--- The same where nginx cannot tell HTTP/2 from HTTP/1.1, and rewrite_by_lua of its preface.
+_M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = status_now, route = _M.route })
 
 local watched = explain.watch({
     router = whole_router, upstreams = upstreams,

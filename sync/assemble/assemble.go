@@ -164,9 +164,6 @@ func Lacking(c config.Config, can nginxproc.Features) (lacks []Lack) {
 	if c.Listeners.HTTP3 && !can.HTTP3 {
 		lacks = append(lacks, Lack{"listeners.http3", "HTTP/3", "HTTP/1.1 and HTTP/2", nginxproc.NeededForHTTP3})
 	}
-	if c.Listeners.H2C && !can.HTTP2Directive {
-		lacks = append(lacks, Lack{"listeners.h2c", "HTTP/2 beside HTTP/1.1 without TLS", "HTTP/1.1", nginxproc.NeededForH2C})
-	}
 	if c.Brotli.Enabled && can.Brotli == "" {
 		lacks = append(lacks, Lack{"brotli.enabled", "Brotli", "responses without it", nginxproc.NeededForBrotli})
 	}

@@ -48,7 +48,7 @@ func generalKeys() []Key {
 		{"listeners.https", "list of address:port", "Where the proxy accepts https.", "", ByReload},
 		{"listeners.http2", "true or false", "Offer HTTP/2 on the https listeners.", "", ByReload},
 		{"listeners.http3", "true or false", "Offer HTTP/3 on the https listeners, over UDP on the same ports: firewalls must allow it. Needs OpenResty 1.27.1 or newer, or an nginx built with HTTP/3; any other proxy serves HTTP/1.1 and HTTP/2 only, and headgate check warns.", "", ByReload},
-		{"listeners.h2c", "true or false", "Also accept HTTP/2 without TLS on the http listeners, from clients that begin with it, such as gRPC clients. Needs nginx 1.25.1 or OpenResty 1.25.3; an older proxy serves HTTP/1.1 only, and headgate check warns.", "", ByReload},
+		{"listeners.h2c", "true or false", "Also accept HTTP/2 without TLS on the http listeners, from clients that begin with it, such as gRPC clients.", "", ByReload},
 		{"listeners.proxyProtocol", "true or false", "Expect a header of the PROXY protocol (version 1 or 2) on every TCP connection to these listeners. It names the client only if the connection comes from trustedProxies. Destination port 443 counts as https.", "", ByReload},
 		{"proxy.mode", "external, managed", "external: systemd runs the proxy (headgate-proxy.service). managed: the daemon starts and supervises it, for development and tests.", "", ByRestart},
 		{"proxy.stopWithDaemon", "true or false", "managed only: stop the proxy when the daemon stops. Otherwise the proxy keeps serving, and the next daemon takes it over.", "", ByRestart},

@@ -29,9 +29,6 @@ const NeededForHTTP3 = "OpenResty 1.27.1 or newer, or nginx 1.25.3 or newer that
 // NeededForBrotli completes "Brotli needs …".
 const NeededForBrotli = "the package libnginx-mod-http-brotli-filter, and then a restart of headgate"
 
-// NeededForH2C is what can speak HTTP/1.1 and HTTP/2 on one port without TLS.
-const NeededForH2C = "nginx 1.25.1 or newer, or OpenResty 1.25.3 or newer"
-
 // features reads them off what "nginx -V" prints. The Lua module runs in requests of HTTP/3 from 0.10.26 on, which is the first
 // that builds with nginx 1.25.3.
 func (b build) features() Features {

@@ -296,9 +296,6 @@ func TestProxyLacksFeatures(t *testing.T) {
 	r.lines = nil
 	r.Config.Listeners.H2C = true
 	r.lacking(nginxproc.Installation{Binary: "/usr/sbin/nginx", Features: nginxproc.Features{HTTP3: true}})
-	says(t, r, "warn listeners.h2c is on, but /usr/sbin/nginx does not support HTTP/2 beside HTTP/1.1 without TLS: it serves HTTP/1.1 only -> install nginx 1.25.1")
-	r.lines = nil
-	r.lacking(nginxproc.Installation{Features: nginxproc.Features{HTTP2Directive: true, HTTP3: true}})
 	says(t, r)
 }
 
