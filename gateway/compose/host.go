@@ -23,6 +23,7 @@ type hostOutput struct {
 	overlays   map[string]*claim.Balancing // by name of the policy
 	clients    map[model.ClientsID]*model.Clients
 	users      map[model.UsersID]*model.Users
+	backendTLS map[model.BackendTLSID]*model.BackendTLS
 	// profiles are those of its routes but the default one, each once. Nil for nearly all hosts.
 	profiles []model.Profile
 	// server is nil for the default TLS handshake.
@@ -64,6 +65,7 @@ type hostBuild struct {
 	overlays       map[string]*claim.Balancing
 	clients        map[model.ClientsID]*model.Clients
 	users          map[model.UsersID]*model.Users
+	backendTLS     map[model.BackendTLSID]*model.BackendTLS
 	wanted         []wanted
 	wantedAt       map[wish]int // places in wanted
 }
@@ -175,6 +177,7 @@ func (h *hostBuild) output(host *model.Host) hostOutput {
 		peerSecrets: sortedUnique(h.peerSecretKeys, snapshot.Key.Compare),
 		upstreams:   sortedUnique(append(h.usedUpstreams, h.remoteUpstreams...), compareUpstreamRefs),
 		users:       h.users,
+		backendTLS:  h.backendTLS,
 
 		identities: h.identities, fastcgis: h.fastcgis, overlays: h.overlays, clients: h.clients, profiles: profiles, wanted: h.wanted,
 	}

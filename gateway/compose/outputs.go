@@ -44,6 +44,7 @@ type outputs struct {
 	fastcgis        catalogue[model.FastCGIID, model.FastCGI]
 	clients         catalogue[model.ClientsID, model.Clients]
 	userLists       catalogue[model.UsersID, model.Users]
+	pushedTLS       catalogue[model.BackendTLSID, model.BackendTLS]
 	userFiles       userFiles
 	profiles        profileCounts
 	wishes          profileWishes
@@ -85,6 +86,7 @@ func newOutputs() outputs {
 		fastcgis:            newCatalogue[model.FastCGIID, model.FastCGI](),
 		clients:             newCatalogue[model.ClientsID, model.Clients](),
 		userLists:           newCatalogue[model.UsersID, model.Users](),
+		pushedTLS:           newCatalogue[model.BackendTLSID, model.BackendTLS](),
 		userFiles:           userFiles{},
 		profiles:            newProfileCounts(),
 		wishes:              newProfileWishes(),
@@ -119,6 +121,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			FastCGI:      b.fastcgis.sorted(),
 			Clients:      b.clients.sorted(),
 			Users:        b.userLists.sorted(),
+			BackendTLS:   b.pushedTLS.sorted(),
 			Profiles:     b.modelProfiles(),
 			HostTLS:      b.servers.list,
 
@@ -161,6 +164,7 @@ func (b *Builder) use(name model.HostName, out *hostOutput) {
 	b.fastcgis.use(out.fastcgis)
 	b.clients.use(out.clients)
 	b.userLists.use(out.users)
+	b.pushedTLS.use(out.backendTLS)
 	b.profiles.use(out.profiles)
 	b.wishes.use(out.wanted)
 	if id := out.host.Certificate; id != "" {
@@ -196,6 +200,7 @@ func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
 	b.fastcgis.unuse(out.fastcgis)
 	b.clients.unuse(out.clients)
 	b.userLists.unuse(out.users)
+	b.pushedTLS.unuse(out.backendTLS)
 	b.profiles.unuse(out.profiles)
 	b.wishes.unuse(out.wanted)
 	if id := out.host.Certificate; id != "" {

@@ -21,11 +21,12 @@ func (b *Builder) standingProfiles() []model.Profile {
 	h2c.BodyMinutes = bodyMinutes(max(b.options.Defaults.Timeouts.Send, b.options.Defaults.Timeouts.Read))
 	all := []model.Profile{forFilters(b.profile)} // of redirects
 	for _, p := range []model.Profile{b.ruleProfile(), h2c, b.grpcProfile()} {
+		all = append(all, supervisedTwins(forFilters(p))...)
 		if all = append(all, forFilters(p)); p != b.profile {
 			all = append(all, p)
 		}
 	}
-	for _, to := range []model.Callee{{HTTP2: true}} {
+	for _, to := range []model.Callee{{HTTP2: true}, {TLS: "any"}, {HTTP2: true, TLS: "any"}} {
 		p, _ := to.Profile()
 		all = append(all, p)
 	}

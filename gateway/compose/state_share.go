@@ -42,6 +42,7 @@ func sizeOf(v *version) stateSize {
 	if v == nil {
 		return size
 	}
+	size.served = deliveryBytes(v.Claim)
 	for i := range v.Hosts {
 		host := hostSize(v, &v.Hosts[i])
 		size.served += host.served

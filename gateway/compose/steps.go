@@ -22,6 +22,7 @@ func (h *hostBuild) addSteps(c *candidate, r *model.Route) string {
 		(*hostBuild).addCanaries,
 		(*hostBuild).addFirewall,
 		(*hostBuild).addMirror,
+		(*hostBuild).addDelivery,
 	} {
 		if why := add(h, c, r); why != "" {
 			return why

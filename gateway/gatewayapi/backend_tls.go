@@ -1,7 +1,15 @@
 package gatewayapi
 
 import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -9,13 +17,171 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-func policyConditions(*lookup, *snapshot.BackendTLSPolicy) ([]metav1.Condition, []problem.Problem) {
-	return nil, nil
+// The bounds of the CRD.
+const (
+	maxPolicyCAs   = 8
+	maxPolicyNames = 5
+	maxURIBytes    = 253
+)
+
+var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
+
+// readPolicy is what one version of a BackendTLSPolicy and its bundles come to. Its routes share it: a bundle is slow to parse.
+type readPolicy struct {
+	bundles []policyBundle
+	// refused makes Accepted false and closes the backends. unresolved makes ResolvedRefs false.
+	refused, unresolved *fault
+	tls                 *model.BackendTLS
+	clients             map[snapshot.Key]policyClient // by Secret
 }
 
-func backendTLS(ctx *routeContext, b claim.Backend, _ *snapshot.ServicePort) (*model.BackendTLS, string) {
-	if len(ctx.policies(snapshot.Key{Namespace: b.Namespace, Name: b.Service})) > 0 {
-		return nil, "its BackendTLSPolicy cannot be applied"
+// policyClient is a policy with the client certificate of a Gateway. tls is nil if that cannot be used.
+type policyClient struct {
+	secret *snapshot.Secret
+	tls    *model.BackendTLS
+}
+
+// backendTLS returns the TLS of the policy for a resolved backend, or nil if there is none. With invalid, nothing may be sent to it.
+func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, invalid string) {
+	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
+	policy := cmp.Or(ctx.oldestPolicy(service, port.Name), ctx.oldestPolicy(service, ""))
+	if policy == nil {
+		return nil, ""
 	}
-	return nil, ""
+	read := ctx.readPolicy(policy)
+	if read.refused != nil {
+		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
+	}
+	key, invalid := ctx.clientCertificate(ctx.gateway)
+	if invalid != "" {
+		return nil, invalid
+	}
+	if key.Name == "" {
+		return read.tls, ""
+	}
+	if secret := ctx.secret(key); read.clients[key].secret != secret {
+		read.clients[key] = policyClient{secret, withClientCertificate(*read.tls, secret)}
+	}
+	if read.clients[key].tls == nil {
+		invalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB", ctx.gateway.Key, maxClientChainBytes>>10)
+	}
+	return read.clients[key].tls, invalid
+}
+
+// oldestPolicy returns the one that wins a port of a Service, or with "" the whole Service.
+func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.BackendTLSPolicy {
+	for _, p := range l.policies(service) {
+		for _, ref := range p.Spec.TargetRefs {
+			if ref.Group == "" && ref.Kind == kindService && string(ref.Name) == service.Name && string(value(ref.SectionName, "")) == section {
+				return p
+			}
+		}
+	}
+	return nil
+}
+
+func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
+	v := &p.Spec.Validation
+	var bundles []policyBundle
+	for _, ref := range v.CACertificateRefs[:min(len(v.CACertificateRefs), maxPolicyCAs)] {
+		bundles = append(bundles, l.policyBundle(p.Namespace, ref))
+	}
+	if known := l.index.readPolicies[p]; known != nil && slices.Equal(known.bundles, bundles) {
+		return known
+	}
+	read := &readPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
+	var tls model.BackendTLS
+	tls, read.refused = readValidation(v)
+	tls.CA, read.unresolved = joinBundles(bundles)
+	if read.refused == nil && !tls.SystemCA && len(tls.CA) == 0 {
+		read.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
+			"none of them can be used; until one can, the backends get no requests")
+	}
+	read.tls = model.NewBackendTLS(tls)
+	l.index.readPolicies[p] = read
+	return read
+}
+
+// readValidation reads all but the bundles.
+func readValidation(v *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, *fault) {
+	refuse := func(field, message string) (model.BackendTLS, *fault) {
+		return model.BackendTLS{}, newFault("spec.validation."+field, gatewayv1.PolicyReasonInvalid, message+"; until then the backends get no requests")
+	}
+	name, ok := certifiedName(string(v.Hostname))
+	known := value(v.WellKnownCACertificates, "")
+	switch {
+	case !ok || strings.HasPrefix(name, "*"):
+		return refuse("hostname", problem.Quote(string(v.Hostname))+" is not a host name; write a DNS name without a wildcard")
+	case known != "" && known != gatewayv1.WellKnownCACertificatesSystem:
+		return refuse("wellKnownCACertificates", problem.Quote(string(known))+" is not supported; write System")
+	case (known == "") == (len(v.CACertificateRefs) == 0) || len(v.CACertificateRefs) > maxPolicyCAs:
+		return refuse("caCertificateRefs", fmt.Sprintf("write either 1 to %d of them, or wellKnownCACertificates", maxPolicyCAs))
+	case len(v.SubjectAltNames) > maxPolicyNames:
+		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
+	}
+	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: known != ""}
+	if len(v.SubjectAltNames) == 0 {
+		tls.DNSNames = []string{name}
+	}
+	for i, san := range v.SubjectAltNames {
+		switch name, ok := certifiedName(string(san.Hostname)); {
+		case san.Type == gatewayv1.HostnameSubjectAltNameType && ok:
+			tls.DNSNames = append(tls.DNSNames, name)
+		case san.Type == gatewayv1.URISubjectAltNameType && len(san.URI) <= maxURIBytes && absoluteURI.MatchString(string(san.URI)):
+			tls.URIs = append(tls.URIs, string(san.URI))
+		default:
+			return refuse(fmt.Sprintf("subjectAltNames[%d]", i), "write type Hostname with a DNS name in hostname, or type URI with an absolute URI in uri")
+		}
+	}
+	return tls, nil
+}
+
+func certifiedName(text string) (string, bool) {
+	name, err := model.ParseHostName(text)
+	_, notAddress := netip.ParseAddr(text)
+	return string(name), err == nil && name != "" && notAddress != nil
+}
+
+// policyConditions judges a policy. One with several targets is accepted if it applies to any; the others are problems.
+func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Condition, []problem.Problem) {
+	read, c := l.readPolicy(p), newClaim(KindBackendTLSPolicy, &p.Meta)
+	var missed []*fault
+	for i, ref := range p.Spec.TargetRefs {
+		if f := l.missedTarget(p, fmt.Sprintf("spec.targetRefs[%d]", i), ref); f != nil {
+			missed = append(missed, f)
+		}
+	}
+	refused := read.refused
+	if len(missed) > 0 && len(missed) == len(p.Spec.TargetRefs) {
+		refused = missed[0]
+	} else {
+		addProblems(c, refused)
+	}
+	addProblems(c, append(missed, read.unresolved)...)
+	if len(p.Spec.Options) > 0 {
+		c.Problems = append(c.Problems, c.Warning("spec.options", problem.DoubtfulInput, "headgate has no options and ignores these; remove them"))
+	}
+	return []metav1.Condition{
+		holdsUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, refused),
+		holdsUnless(&p.Meta, gatewayv1.BackendTLSPolicyConditionResolvedRefs, read.unresolved),
+	}, c.Problems
+}
+
+func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) *fault {
+	if ref.Group != "" || ref.Kind != kindService {
+		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))
+	}
+	key, section := snapshot.Key{Namespace: p.Namespace, Name: string(ref.Name)}, string(value(ref.SectionName, ""))
+	service := l.service(key)
+	if service == nil {
+		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, fmt.Sprintf("there is no Service %s; create it, or name another one", key))
+	}
+	if section != "" && !slices.ContainsFunc(service.Ports, func(port snapshot.ServicePort) bool { return port.Name == section }) {
+		return newFault(field, gatewayv1.PolicyReasonTargetNotFound,
+			fmt.Sprintf("Service %s has no port named %s; write the name of a port in sectionName, or leave it out", key, problem.Quote(section)))
+	}
+	if winner := l.oldestPolicy(key, section); winner != p {
+		return newFault(field, gatewayv1.PolicyReasonConflicted, fmt.Sprintf("the older BackendTLSPolicy %s has the same target; delete one of them", winner.Key))
+	}
+	return nil
 }

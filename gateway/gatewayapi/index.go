@@ -14,14 +14,17 @@ type index struct {
 	targeted relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
 	sets     relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
 	keyPairs map[snapshot.Key]bool                              // by Secret: whether it holds a certificate and its key
+
+	readPolicies map[*snapshot.BackendTLSPolicy]*readPolicy
 }
 
 func newIndex() *index {
 	return &index{
 		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairs: map[snapshot.Key]bool{},
-		grants:   relation[string, *snapshot.ReferenceGrant]{},
-		targeted: relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},
-		sets:     relation[snapshot.Key, *snapshot.ListenerSet]{},
+		readPolicies: map[*snapshot.BackendTLSPolicy]*readPolicy{},
+		grants:       relation[string, *snapshot.ReferenceGrant]{},
+		targeted:     relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},
+		sets:         relation[snapshot.Key, *snapshot.ListenerSet]{},
 	}
 }
 
@@ -106,6 +109,7 @@ func (x *index) takeGrant(key snapshot.Key, old, next *snapshot.ReferenceGrant) 
 }
 
 func (x *index) takePolicy(key snapshot.Key, old, next *snapshot.BackendTLSPolicy) {
+	delete(x.readPolicies, old)
 	for _, service := range targetedServices(old) {
 		x.targeted.remove(service, old)
 		x.changed(policiesOf, service)

@@ -1,16 +1,177 @@
 package gatewayapi
 
 import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
-func ruleSettings(*routeContext, string, *gatewayv1.HTTPRouteTimeouts, *gatewayv1.HTTPRouteRetry, *gatewayv1.SessionPersistence) (*claim.Settings, bool) {
-	return &claim.Settings{}, true
+// What a retry stanza means where it is silent.
+const (
+	defaultAttempts = 2
+	defaultBackoff  = 25 * time.Millisecond
+)
+
+var (
+	durationText  = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // GEP-2257
+	sessionCookie = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
+	sessionHeader = regexp.MustCompile(`^[A-Za-z0-9-]{1,128}$`)
+	framingHeader = regexp.MustCompile(`(?i)^(content-.*|transfer-encoding|connection|keep-alive|upgrade|te|trailer|host|cookie|set-cookie)$`)
+)
+
+// settingsReader reads the fields of one rule.
+type settingsReader struct {
+	ctx    *routeContext
+	rule   string
+	failed bool
 }
 
-func backendSettings(_ *routeContext, _ string, rule *claim.Settings, _ claim.Backend, _ *snapshot.ServicePort) (*claim.Settings, string) {
-	return rule, ""
+// ruleSettings translates what a rule says of its tries. Each part may be nil. Without ok, the fault was reported.
+func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRouteTimeouts, retry *gatewayv1.HTTPRouteRetry,
+	session *gatewayv1.SessionPersistence,
+) (_ *claim.Settings, ok bool) {
+	r, settings := settingsReader{ctx: ctx, rule: field}, &claim.Settings{}
+	d := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
+	if timeouts != nil {
+		d.Request, d.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest", timeouts.BackendRequest, 0)
+		settings.Patient = timeouts.Request != nil || timeouts.BackendRequest != nil
+		if d.Request > 0 && d.Try > d.Request {
+			r.refuse("timeouts.backendRequest", "it is longer than timeouts.request; write at most "+string(*timeouts.Request))
+		}
+	}
+	if d != (model.Delivery{}) {
+		settings.Delivery = &d
+	}
+	return settings, !r.failed
+}
+
+func (r *settingsReader) refuse(field, message string) {
+	r.failed = true
+	r.ctx.unsupported(r.rule+"."+field, message)
+}
+
+func (r *settingsReader) duration(field string, text *gatewayv1.Duration, unset time.Duration) time.Duration {
+	if text == nil {
+		return unset
+	}
+	d, err := time.ParseDuration(string(*text))
+	if err != nil || !durationText.MatchString(string(*text)) {
+		r.refuse(field, problem.Quote(string(*text))+" is not a duration; write whole numbers with h, m, s or ms, such as 1m30s")
+		return unset
+	}
+	return d
+}
+
+func (r *settingsReader) retries(in *gatewayv1.HTTPRouteRetry) *model.Retries {
+	if in == nil {
+		return nil
+	}
+	out := &model.Retries{Attempts: value(in.Attempts, defaultAttempts), Backoff: r.duration("retry.backoff", in.Backoff, defaultBackoff)}
+	switch {
+	case out.Attempts < 0: // older CRDs allow 0
+		r.refuse("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
+	case out.Attempts > model.MaxRetries:
+		out.Attempts = model.MaxRetries
+		r.ctx.warn(r.rule+".retry.attempts", fmt.Sprintf("a request is retried at most %d times; write %[1]d or fewer", model.MaxRetries))
+	}
+	for i, code := range in.Codes {
+		if code < 400 || code > 599 {
+			r.refuse(fmt.Sprintf("retry.codes[%d]", i), fmt.Sprintf("status %d cannot be retried; write 400 to 599", code))
+			break
+		}
+		out.Codes = append(out.Codes, uint16(code))
+	}
+	slices.Sort(out.Codes)
+	out.Codes = slices.Compact(out.Codes)
+	return out
+}
+
+func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Session {
+	if in == nil {
+		return nil
+	}
+	const field = "sessionPersistence."
+	route := r.ctx.kind + " " + r.ctx.meta.String()
+	ofRule := sha256.Sum256([]byte(route + " " + r.rule))
+	out := &model.Session{
+		Name:     cmp.Or(value(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ofRule[:4])),
+		Lifetime: r.duration(field+"absoluteTimeout", in.AbsoluteTimeout, 0),
+	}
+	// Every host knows the UID, and no client. A manifest without one has only its name to give.
+	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.UID, route) + " " + out.Name))
+	out.Key = hex.AppendEncode(nil, key[:16])
+
+	switch kind := value(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
+	case gatewayv1.CookieBasedSessionPersistence:
+		if !sessionCookie.MatchString(out.Name) {
+			r.refuse(field+"sessionName", problem.Quote(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
+		}
+	case gatewayv1.HeaderBasedSessionPersistence:
+		out.Header = true
+		if !sessionHeader.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
+			r.refuse(field+"sessionName", problem.Quote(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
+		}
+	default:
+		r.refuse(field+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
+	}
+	switch lifetime := value(value(in.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType); lifetime {
+	case gatewayv1.SessionCookieLifetimeType:
+	case gatewayv1.PermanentCookieLifetimeType:
+		out.Permanent = true
+		if out.Lifetime == 0 {
+			r.refuse(field+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
+		}
+	default:
+		r.refuse(field+"cookieConfig.lifetimeType", problem.Quote(string(lifetime))+" is not supported; write Session or Permanent")
+	}
+	return out
+}
+
+// backendSettings adds the protocol and the TLS of a resolved backend to the settings of its rule, or says why it must get no requests.
+func backendSettings(ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort) (_ *claim.Settings, invalid string) {
+	tls, invalid := backendTLS(ctx, backend, port)
+	if invalid != "" {
+		return rule, invalid
+	}
+	http2 := false
+	switch app := strings.ToLower(port.AppProtocol); app {
+	case "kubernetes.io/h2c", "h2c", "http2", "grpc":
+		http2 = true
+	case "kubernetes.io/wss", "https":
+		if tls == nil {
+			tls = model.NewBackendTLS(model.BackendTLS{Unverified: true})
+		}
+	default:
+		if strings.HasPrefix(app, "kubernetes.io/") && app != "kubernetes.io/ws" {
+			invalid = fmt.Sprintf("port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
+				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))
+			ctx.unresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalid)
+			return rule, invalid
+		}
+	}
+	if tls == nil && !http2 {
+		return rule, ""
+	}
+	settings, proxying := *rule, value(rule.Proxying, claim.Proxying{})
+	settings.Proxying, proxying.Protocol = &proxying, model.ProtocolGRPC
+	if tls != nil {
+		delivery := value(rule.Delivery, model.Delivery{})
+		settings.Delivery, delivery.TLS, proxying.Protocol = &delivery, tls, model.ProtocolHTTPS
+		if http2 {
+			proxying.Protocol = model.ProtocolGRPCS
+		}
+	}
+	return &settings, ""
 }

@@ -59,6 +59,8 @@ func Describe(pointer string, body []byte, o References) []Part {
 		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f)}}
 	case strings.HasPrefix(pointer, usersPointer):
 		return []Part{{Settings: settingList{}.secret("users of auth-secret", read[string](f, fieldUsers))}}
+	case strings.HasPrefix(pointer, backendTLSPointer):
+		return []Part{{Settings: describeBackendTLS(f)}}
 	case pointer == settingsPointer:
 		return []Part{{Settings: describeSettings(f)}}
 	}

@@ -64,6 +64,7 @@ type Encoder struct {
 	upstreams    section[model.Upstream]
 	clients      section[model.Clients]
 	users        section[model.Users]
+	backendTLS   section[model.BackendTLS]
 	gateways     gatewaySection
 	pages        pagedHosts
 	last         State
@@ -97,6 +98,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	changed = e.upstreams.encode(m.Upstreams, nameOfUpstream, upstreamObject) || changed
 	changed = e.clients.encode(m.Clients, nameOfClients, clientsObject) || changed
 	changed = e.users.encode(m.Users, nameOfUsers, usersObject) || changed
+	changed = e.backendTLS.encode(m.BackendTLS, nameOfBackendTLS, backendTLSObject) || changed
 	changed = e.gateways.encode(m.Gateways) || changed
 	settings := newObject(settingsPointer, encodeSettings(m.Settings))
 	if changed || e.settings() != settings.Hash {
@@ -122,6 +124,7 @@ func (e *Encoder) together(settings *Object) State {
 		len(e.gateways.objects)+len(pages)+1)
 	all = append(all, e.certificates.objects...)
 	all = append(all, e.hosts.objects...)
+	all = append(all, e.backendTLS.objects...)
 	all = append(all, e.clients.objects...) // their pointers begin as that of the settings, and come before it
 	all = append(all, settings)
 	all = append(all, e.gateways.objects...)

@@ -53,7 +53,9 @@ func redactedBody(o *Object) []byte {
 	case strings.HasPrefix(o.Pointer, "upstream/"):
 		return redactedCookie(o.Body)
 	case strings.HasPrefix(o.Pointer, "host/"), IsPage(o.Pointer):
-		return redactedPrograms(o.Body)
+		return redactedSessions(redactedPrograms(o.Body))
+	case strings.HasPrefix(o.Pointer, backendTLSPointer):
+		return redactedBackendTLS(o.Body)
 	case strings.HasPrefix(o.Pointer, usersPointer):
 		return usersBody(redactedPrefix + Hash(o.Body))
 	case !strings.HasPrefix(o.Pointer, "cert/"):

@@ -43,6 +43,7 @@ func stepCodecs() []stepCodec {
 
 		// Connections and backends.
 		codecOf(encodeClientCertificate, describeClientCertificate),
+		codecOf(encodeDelivery, describeDelivery),
 		codecOf(encodeCanaries, describeCanaries),
 		codecOf(encodeMirror, describeMirror),
 		flagCodec[model.Inspection]("served without ModSecurity", "never"),

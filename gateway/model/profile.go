@@ -158,7 +158,7 @@ func (p Profile) Pool() string {
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // whose connections are not kept
 	case p.Supervised && p.Protocol != ProtocolGRPC:
-		return "headgate_https_unkept" // until the step has chosen one
+		return "headgate_" + string(p.Protocol) + "_unkept" // until the step has chosen one
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)
 	}

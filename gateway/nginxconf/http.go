@@ -132,11 +132,11 @@ func (c conf) tls(w *writer) {
 	w.lines("")
 }
 
-func (c conf) keepConnections(w *writer) {
+func (c conf) keepConnections(w *writer, idle time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))
 		w.directive("keepalive_time", inTime(p.Time))
-		w.directive("keepalive_timeout", inTime(p.Timeout))
+		w.directive("keepalive_timeout", inTime(idle))
 		w.directive("keepalive_requests", number(p.Requests))
 	}
 }

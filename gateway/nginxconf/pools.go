@@ -29,11 +29,14 @@ func (c conf) pools(w *writer) {
 		{model.ProtocolHTTPS, "_https", c.unavailableTLS}, {model.ProtocolGRPC, "_grpc", c.unavailableHTTP2},
 		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLS},
 	} {
-		if slices.ContainsFunc(c.profiles, func(used profile) bool { return used.Protocol == p.protocol && used.identity == nil }) {
+		if slices.ContainsFunc(c.profiles, func(used profile) bool {
+			return used.Protocol == p.protocol && used.identity == nil && !used.pushedTLS()
+		}) {
 			c.shardedPools(w, p.suffix, p.instead)
 		}
 	}
 	c.ownPools(w)
+	c.securedPools(w)
 }
 
 // poolName is what balancer.lua calls the i-th pool. For each request nginx compares the name with those of all
@@ -77,6 +80,6 @@ func picked(w *writer, instead path) {
 func (c conf) keptPool(w *writer, name value, instead path) {
 	w.block(func() {
 		picked(w, instead)
-		c.keepConnections(w)
+		c.keepConnections(w, c.http.Pool.Timeout)
 	}, "upstream", name)
 }

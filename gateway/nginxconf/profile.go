@@ -138,6 +138,7 @@ func (c conf) profile(w *writer, p profile) {
 		c.tuning(w, p)
 		c.directives(w, p)
 	}, "location", literal("@"+p.Name()))
+	c.retries(w, p)
 }
 
 // directives writes what a location says. client_max_body_size counts for bodies of unknown length in every
@@ -169,7 +170,7 @@ func (c conf) proxied(w *writer, p profile) {
 		w.lines("proxy_pass http://$hg_pool;")
 		return
 	}
-	p.identity.directives(w, "proxy")
+	p.peerTLS(w, "proxy")
 	if p.AutoHTTP {
 		w.lines("proxy_pass $headgate_auto;")
 		return
@@ -209,7 +210,7 @@ func (c conf) grpc(w *writer, p profile) {
 		w.directive("grpc_pass", join{literal("grpc://"), p.pool()})
 		return
 	}
-	p.identity.directives(w, "grpc")
+	p.peerTLS(w, "grpc")
 	w.directive("grpc_pass", join{literal("grpcs://"), p.pool()})
 }
 

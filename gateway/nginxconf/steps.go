@@ -12,6 +12,10 @@ func (c conf) stepPhases(w *writer, p profile) {
 	}
 	w.lines(runSteps)
 	c.responsePhases(w)
+	if p.Supervised {
+		failedTries(w, p)
+		return
+	}
 	errorPages(w, p)
 }
 

@@ -99,7 +99,7 @@ func (c conf) base(w *writer) {
 	w.lines(
 		onOff("server_tokens", c.http.ServerTokens),
 		"sendfile on;",
-		"request_pool_size 16k;", // a proxied request takes several pools of the default size
+		"request_pool_size 16k;",                 // a proxied request takes several pools of the default size
 		"limit_rate_after $headgate_rate_after;", // read only for a response with a rate
 		"tcp_nopush on;",
 		"tcp_nodelay on;",

@@ -96,6 +96,9 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		if _, inspected := model.StepOf[model.Inspection](r.Steps); served && inspected {
 			served = previous.Profile.Firewall == r.Profile.Firewall
 		}
+		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // the step and its profile need one another
+			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
+		}
 		if served {
 			changed.Profile, changed.PeerHost = previous.Profile, previous.PeerHost
 			if previous.Profile.Protocol != r.Profile.Protocol {

@@ -268,12 +268,12 @@ end
 
 --- Make the function of the balancer phase.
 -- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
---   handover.lua; state, upstreams; spare: see spare_try.lua
+--   handover.lua; state, upstreams; spare: see spare_try.lua; supervision: see delivery/, or nil
 -- @treturn function
 function _M.new(o)
     local ngx, get, api = o.ngx, o.get, o.api
     local state, upstreams, handed = o.state, o.upstreams, o.handover.upstream
-    local spare = o.spare
+    local spare, supervision = o.spare, o.supervision or {}
     -- Policies come from routes, and few differ: at most as many as were ever pushed.
     local policies = { [""] = DEFAULT_POLICY }
     -- One table for all requests: the phase cannot yield.
@@ -335,10 +335,13 @@ function _M.new(o)
         return set(life, peer)
     end
 
-    local function again(upstream, failure, status)
+    local function again(upstream, failure, status, final)
         local life, tried, last, tries = upstream.life, _M.tried(get("upstream_addr"))
         local mark = life:failed(last, status, get("upstream_header_time"),
             get("headgate_peer") or "")
+        if final then
+            return refuse(mark, status)
+        end
         local policy = policy_of(life)
         local late = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
@@ -415,8 +418,12 @@ function _M.new(o)
             return
         end
         local failure, status = api.get_last_failure()
+        local final
+        if supervision.used then
+            upstream, final = supervision.balance(upstream, failure)
+        end
         if failure then
-            return again(upstream, failure, status)
+            return again(upstream, failure, status, final)
         end
         return first(upstream)
     end

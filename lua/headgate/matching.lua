@@ -15,11 +15,11 @@ local MAX_NAMES = 32768
 local MAX_NAME_BYTES = 253
 
 --- @tparam table o hosts: state:kind("host"); re_find: of ngx.re; get, body: see variable.lua;
---   args: ngx.req.get_uri_args; random: as math.random
+--   args: ngx.req.get_uri_args; random: as math.random; sessions: see delivery/sessions.lua
 function _M.new(o)
     return setmetatable({
         hosts = o.hosts, re_find = o.re_find, get = o.get, body = o.body, args = o.args,
-        random = o.random, names = {}, count = 0, stamp = 0,
+        random = o.random, sessions = o.sessions, names = {}, count = 0, stamp = 0,
         -- Of the request at hand, for conditions.lua. Nobody else runs while it is matched.
         header = false, value = false, query = false, failure = false,
     }, mt)
@@ -192,7 +192,8 @@ function _M:match(host, path)
     if self.failure or not rule then
         return nil, nil, self.failure or nil
     end
-    local route = rule.route or pick(self, rule)
+    local route = rule.route or rule.persistent and self.sessions.variant(rule.variants)
+        or pick(self, rule)
     if route.inline then
         local length = self.body()
         if length < 0 or length > route.inline then

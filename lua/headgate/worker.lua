@@ -19,6 +19,7 @@ local clients = require "headgate.clients"
 local config = require "headgate.config"
 local connection = require "headgate.listeners.connection"
 local control = require "headgate.control"
+local delivery = require "headgate.delivery"
 local errors = require "headgate.errors"
 local explain = require "headgate.explain"
 local forwarding = require "headgate.forwarding"
@@ -143,16 +144,23 @@ local variables = variable.open({
 })
 local get = variables.get
 
+local handed = handover.new({ get_request = base.get_request })
+local sessions, backend_tls, supervision = delivery.new({
+    ngx = ngx, ssl = ssl, get = get, get_request = base.get_request, place = handed.place,
+    state = view, upstreams = upstreams, now = steady, random = math.random,
+})
+--- rewrite_by_lua after a failed try in a supervised profile.
+_M.retry = supervision.retry
+
 local function new_router(found_in)
     return router.new({
-        hosts = found_in, re_find = ngx.re.find, re_match = ngx.re.match,
+        hosts = found_in, re_find = ngx.re.find, re_match = ngx.re.match, sessions = sessions,
         get = get, body = variables.body, args = ngx.req.get_uri_args, random = math.random,
     })
 end
 
 local own_router = new_router(hosts)
 
-local handed = handover.new({ get_request = base.get_request })
 local own_ids = request_id.new({ get_request = base.get_request, nginx = ffi.C })
 
 --- The status of the answer, as ngx.status gives it, read as variable.lua reads.
@@ -220,6 +228,7 @@ local own_bodies = config.body_space and bodies.new({
 local own_steps = steps.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = steps.load({
+        sessions = sessions, backend_tls = backend_tls, supervision = supervision,
         router = own_router, place = handed.place, bodies = own_bodies,
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
         clients = client_lists, peers = own_peers, counters = own_counters, config = config,
@@ -308,7 +317,7 @@ _M.balance_retry = spare.balance
 --- balancer_by_lua.
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
-    upstreams = upstreams, spare = spare,
+    upstreams = upstreams, spare = spare, supervision = supervision,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)

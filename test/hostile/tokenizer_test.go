@@ -221,12 +221,12 @@ func directiveNames() map[string][]string {
 		"gzip", "gzip_vary", "gzip_comp_level", "gzip_min_length", "gzip_types", "gzip_proxied")
 	// Steps and error pages; the only values are statuses.
 	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "log_by_lua_block", "lua_transform_underscores_in_response_headers",
-		"error_page", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
+		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
 	for _, module := range []string{"proxy", "grpc", "fastcgi"} {
 		for _, word := range []string{
 			"buffering", "request_buffering", "buffer_size", "buffers", "busy_buffers_size", "max_temp_file_size", "next_upstream", "pass",
 			"connect_timeout", "send_timeout", "read_timeout", "ssl_protocols", "ssl_ciphers", "ssl_name", "ssl_server_name", "ssl_verify",
-			"ssl_verify_depth", "ssl_trusted_certificate", "ssl_certificate", "ssl_certificate_key",
+			"ssl_conf_command", "ssl_verify_depth", "ssl_trusted_certificate", "ssl_certificate", "ssl_certificate_key",
 		} {
 			profile = append(profile, module+"_"+word)
 		}

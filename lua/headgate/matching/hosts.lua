@@ -4,6 +4,7 @@
 local conditions = require "headgate.matching.conditions"
 local label = require("headgate.metrics").label
 local regexes = require "headgate.regexes"
+local sessions = require "headgate.delivery.sessions"
 
 local match, sort = string.match, table.sort
 local ipairs, pairs = ipairs, pairs
@@ -62,6 +63,7 @@ local function build_rule(rule, variants, namespace)
         built.route, built.variants, built.bounds = nil, variants, {}
         for i, weight in ipairs(rule.weights) do
             built.bounds[i] = (built.bounds[i - 1] or 0) + weight
+            built.persistent = built.persistent or sessions.of(variants[i]) and true or nil
         end
     end
     return built

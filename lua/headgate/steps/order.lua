@@ -22,4 +22,7 @@ return {
 
     -- Changes to requests and responses.
     "error_pages", "rewrite", "request_headers", "response_headers",
+
+    -- Last: it adds to the pool and the cookies that others have set.
+    "delivery",
 }

@@ -73,6 +73,10 @@ func stepsOfEverything() []model.Step {
 			Remote: model.Remote{Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/"}, Body: true, Namespace: "shop",
 			Copies: []model.Copy{{To: callee, Numerator: 1, Denominator: 3}},
 		},
+		model.Delivery{
+			TLS: &model.BackendTLS{ID: "ab"}, Request: time.Minute, Try: time.Second, Retries: &model.Retries{Attempts: 2, Codes: []uint16{503}, Backoff: time.Second},
+			Session: &model.Session{Name: "s", Header: true, Lifetime: time.Hour, Permanent: true, Key: model.Secret("0123")},
+		},
 		model.Inspection{}, model.NewTrace{},
 		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
 		model.Canaries{Session: "route", List: []model.Canary{{

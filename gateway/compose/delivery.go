@@ -1,0 +1,83 @@
+package compose
+
+import (
+	"cmp"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+)
+
+// longestSilence is as long as nginx's timers can be.
+const longestSilence = 24 * 24 * time.Hour
+
+// addDelivery gives a route its deadlines, retries, session and pushed TLS.
+func (h *hostBuild) addDelivery(c *candidate, r *model.Route) string {
+	settings := c.path.Settings
+	d := settings.Delivery
+	if d == nil && !settings.Patient || r.Elsewhere() {
+		return ""
+	}
+	if settings.Patient {
+		silence := longestSilence
+		if d != nil {
+			silence = min(silence, cmp.Or(d.Try, d.Request, silence)+time.Second) // the deadline comes first
+		}
+		r.Timeouts.Send, r.Timeouts.Read = max(r.Timeouts.Send, silence), max(r.Timeouts.Read, silence)
+	}
+	if d != nil {
+		h.useTLS(d.TLS)
+		r.Steps, r.Profile = append(r.Steps, *d), supervised(r.Profile)
+	}
+	return ""
+}
+
+// supervised returns the twin of a profile for routes with the step Delivery. nginx itself must not retry answers there.
+func supervised(p model.Profile) model.Profile {
+	const unanswered = model.RetryError | model.RetryTimeout
+	if p.RetryOn != 0 {
+		p.RetryOn = usualAsZero(cmp.Or(p.RetryOn&(unanswered|model.RetryNever), model.RetryNever), unanswered)
+	}
+	p.Supervised = true
+	return p
+}
+
+// supervisedTwins returns that twin of a profile in the clear, and the same over TLS.
+func supervisedTwins(p model.Profile) []model.Profile {
+	secured := p
+	if secured.Protocol = model.ProtocolHTTPS; p.Protocol == model.ProtocolGRPC {
+		secured.Protocol = model.ProtocolGRPCS
+	}
+	return []model.Profile{supervised(p), supervised(secured)}
+}
+
+// useTLS has settings pushed that a step of the host names. t may be nil.
+func (h *hostBuild) useTLS(t *model.BackendTLS) {
+	if t == nil {
+		return
+	}
+	if h.backendTLS == nil {
+		h.backendTLS = map[model.BackendTLSID]*model.BackendTLS{}
+	}
+	h.backendTLS[t.ID] = t
+}
+
+// deliveryBytes bounds what the steps Delivery of a claim take of the proxy's memory.
+func deliveryBytes(c *claim.Claim) (size int64) {
+	const perStep, perNames = 1024, 2048
+	seen := map[model.BackendTLSID]bool{}
+	for _, host := range c.Hosts {
+		for i := range host.Paths {
+			d := host.Paths[i].Settings.Delivery
+			if d == nil {
+				continue
+			}
+			size += perStep
+			if t := d.TLS; t != nil && !seen[t.ID] {
+				seen[t.ID] = true
+				size += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
+			}
+		}
+	}
+	return size
+}

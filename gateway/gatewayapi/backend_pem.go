@@ -1,0 +1,111 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Both are pushed in one record, and each worker parses them.
+const (
+	maxPolicyCABytes    = 256 << 10
+	maxClientChainBytes = 64 << 10
+)
+
+// policyBundle is what a reference to authorities leads to: a ConfigMap, a Secret or nothing.
+type policyBundle struct {
+	ref       gatewayv1.LocalObjectReference
+	key       snapshot.Key
+	configMap *snapshot.ConfigMap
+	secret    *snapshot.Secret
+	otherKind bool
+}
+
+func (l *lookup) policyBundle(namespace string, ref gatewayv1.LocalObjectReference) policyBundle {
+	b := policyBundle{ref: ref, key: snapshot.Key{Namespace: namespace, Name: string(ref.Name)}}
+	switch {
+	case ref.Group == "" && ref.Kind == kindConfigMap:
+		b.configMap = l.configMap(b.key)
+	case ref.Group == "" && ref.Kind == kindSecret:
+		b.secret = l.secret(b.key)
+	default:
+		b.otherKind = true
+	}
+	return b
+}
+
+// authorities returns the certificates, written again in PEM, or why they cannot be used.
+func (b policyBundle) authorities(room int) (all []byte, why string) {
+	var text []byte
+	switch {
+	case b.secret != nil:
+		text = b.secret.Data["ca.crt"]
+	case b.configMap == nil:
+		return nil, "it does not exist; create it with the authorities in ca.crt"
+	case b.configMap.Unreadable != "":
+		return nil, b.configMap.Unreadable
+	default:
+		text = []byte(b.configMap.Data["ca.crt"])
+	}
+	if len(text) > room || len(text) == 0 && b.configMap != nil && b.configMap.TooLarge {
+		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes>>10)
+	}
+	for n := 1; ; n++ {
+		var block *pem.Block
+		if block, text = pem.Decode(text); block == nil {
+			break
+		}
+		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
+			return nil, fmt.Sprintf("PEM block %d of ca.crt is not a valid certificate; write only certificates there", n)
+		}
+		all = appendCertificate(all, block.Bytes)
+	}
+	if len(all) == 0 {
+		return nil, "it has no certificate in ca.crt; write the authorities there in PEM"
+	}
+	return all, ""
+}
+
+// joinBundles returns the authorities of the bundles that can be used, and the fault of the first that cannot.
+func joinBundles(bundles []policyBundle) (all []byte, first *fault) {
+	for i, b := range bundles {
+		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
+		switch some, why := b.authorities(maxPolicyCABytes - len(all)); {
+		case b.otherKind:
+			first = cmp.Or(first, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
+		case why != "":
+			first = cmp.Or(first, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)))
+		default:
+			all = append(all, some...)
+		}
+	}
+	return all, first
+}
+
+func appendCertificate(to, der []byte) []byte {
+	return append(to, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+}
+
+// withClientCertificate returns nil if the Secret cannot be used.
+func withClientCertificate(t model.BackendTLS, secret *snapshot.Secret) *model.BackendTLS {
+	pair, err := tls.X509KeyPair(secret.Data["tls.crt"], secret.Data["tls.key"])
+	if err != nil || len(secret.Data["tls.crt"]) > maxClientChainBytes {
+		return nil
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		return nil
+	}
+	t.Key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
+	for _, der := range pair.Certificate {
+		t.Certificate = appendCertificate(t.Certificate, der)
+	}
+	return model.NewBackendTLS(t)
+}

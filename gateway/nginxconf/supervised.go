@@ -1,0 +1,63 @@
+package nginxconf
+
+import (
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// The pools for pushed TLS, and how long they keep a connection at most. delivery/pools.lua relies on both.
+const (
+	securedPools = 32
+	securedIdle  = time.Minute
+)
+
+// pushedTLS reports whether Lua supplies the TLS settings of each connection.
+func (p profile) pushedTLS() bool {
+	return p.Supervised && (p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS)
+}
+
+// peerTLS writes how a peer is spoken to over TLS; module is "proxy" or "grpc".
+func (p profile) peerTLS(w *writer, module literal) {
+	p.identity.directives(w, module)
+	if p.Supervised {
+		// No authority is trusted here: a handshake fails unless delivery/hooks.lua has prepared it.
+		w.lines(module + "_ssl_conf_command VerifyMode Peer;")
+	}
+}
+
+func (c conf) securedPools(w *writer) {
+	if !slices.ContainsFunc(c.profiles, profile.pushedTLS) {
+		return
+	}
+	for i := number(1); i <= securedPools; i++ {
+		w.block(func() {
+			picked(w, c.unavailableTLS)
+			c.keepConnections(w, min(c.http.Pool.Timeout, securedIdle))
+		}, "upstream", join{literal("headgate_https_"), i})
+	}
+	w.block(func() { picked(w, c.unavailableTLS) }, "upstream headgate_https_unkept")
+	w.block(func() { picked(w, c.unavailableTLS) }, "upstream headgate_grpcs_unkept")
+}
+
+func (p profile) retryLocation() literal { return literal("@" + p.Name() + "_again") }
+
+// failedTries writes where the failed tries of a supervised profile go.
+func failedTries(w *writer, p profile) {
+	w.lines("recursive_error_pages on;", "error_page 502 504 = "+p.retryLocation()+";")
+}
+
+// retries writes the twin of a supervised location. It runs no steps, and keeps the variables that they have set.
+func (c conf) retries(w *writer, p profile) {
+	if !p.Supervised || !p.Steps {
+		return
+	}
+	w.block(func() {
+		w.lines("rewrite_by_lua_block { headgate.retry() }")
+		c.responsePhases(w)
+		failedTries(w, p)
+		c.inspect(w, p)
+		c.directives(w, p)
+	}, "location", p.retryLocation())
+}

@@ -1,0 +1,95 @@
+--- The tokens of model.Session: "<peer>.<start>.<signature>". The peer is named by a keyed hash of
+-- its address, so every host reads a token alike, and none has to remember it.
+local gsub, lower, match, sub = string.gsub, string.lower, string.match, string.sub
+
+local _M = {}
+
+-- 16 characters of base64.
+local HASH_BYTES, MAX_TOKEN = 12, 64
+local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
+
+--- @tparam table o ngx; state, upstreams: of this worker
+-- @treturn table functions, whose first argument is the session as it was pushed
+function _M.new(o)
+    local ngx = o.ngx
+    local self = {}
+
+    local function hash(session, text)
+        local sum = ngx.encode_base64(sub(ngx.hmac_sha1(session.sessionKey, text), 1, HASH_BYTES))
+        return (gsub(sum, "[+/]", URL_SAFE))
+    end
+
+    --- @treturn string|nil the name of the peer in the request's token, if that is valid
+    function self.read(session)
+        session.variable = session.variable
+            or session.header and "http_" .. gsub(lower(session.name), "-", "_")
+            or "cookie_" .. session.name
+        local token = sub(ngx.var[session.variable] or "", 1, MAX_TOKEN)
+        local signed, name, start, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
+        local lifetime = session.lifetimeMs
+        if signed and signature == hash(session, signed)
+            and not (lifetime and ngx.now() * 1000 - tonumber(start) >= lifetime) then
+            return name
+        end
+        return nil
+    end
+
+    --- @treturn table|nil the peer of that name
+    function self.peer(session, life, name)
+        if session.ready ~= life.ready or session.draining ~= life.draining then
+            session.ready, session.draining, session.peers = life.ready, life.draining, {}
+            for _, peers in ipairs({ life.ready, life.draining }) do
+                for _, peer in ipairs(peers) do
+                    session.peers[hash(session, peer.address)] = peer
+                end
+            end
+        end
+        return session.peers[name]
+    end
+
+    --- Begin a session, in the header filter.
+    function self.begin(session, peer, scheme)
+        local signed = string.format("%s.%d", hash(session, peer.address), ngx.now() * 1000)
+        local token = signed .. "." .. hash(session, signed)
+        if session.header then
+            ngx.header[session.name] = token
+            return
+        end
+        local cookies = ngx.header["Set-Cookie"]
+        cookies = type(cookies) == "table" and cookies or { cookies }
+        cookies[#cookies + 1] = session.name .. "=" .. token .. "; Path=/"
+            .. (session.permanent and "; Max-Age=" .. math.ceil(session.lifetimeMs / 1000) or "")
+            .. (scheme == "https" and "; Secure" or "") .. "; HttpOnly; SameSite=Lax"
+        ngx.header["Set-Cookie"] = cookies
+    end
+
+    --- @tparam table routes the variants of a rule
+    -- @treturn table|nil the one whose backend has the peer of the request's session
+    function self.variant(routes)
+        local name
+        for _, route in ipairs(routes) do
+            local session = _M.of(route)
+            if session then
+                name = name or self.read(session)
+                if not name then
+                    return nil
+                end
+                local upstream = o.upstreams:get(route.backend, o.state:stamp())
+                local peer = upstream and self.peer(session, upstream.life, name)
+                if peer and (not peer.blocked or peer.full) then
+                    return route
+                end
+            end
+        end
+    end
+
+    return self
+end
+
+--- @treturn table|nil the session of a route
+function _M.of(route)
+    local delivery = route.backend and route.steps and route.steps.delivery
+    return delivery and delivery.session
+end
+
+return _M

@@ -1,0 +1,79 @@
+package gateway_test
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"headgate/cmd/echo"
+)
+
+// secondPod adds an echo to a Service.
+func (s *site) secondPod(service, name string) *httptest.Server {
+	server := httptest.NewServer(echo.Handler{Name: name})
+	s.t.Cleanup(server.Close)
+	s.apply("pod-"+name, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s, labels: {kubernetes.io/service-name: %s}},
+ addressType: IPv4, ports: [{name: main, port: %d}], endpoints: [{addresses: [127.0.0.1]}]}`, name, service, server.Listener.Addr().(*net.TCPAddr).Port))
+	return server
+}
+
+func TestSessionPersistence(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.gateway()
+	s.echoes("old", "new")
+	second := s.secondPod("old", "second")
+	weigh := func(old int) {
+		s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
+ {%[1]s, matches: [{path: {value: /cookie}}], sessionPersistence: {sessionName: cart, absoluteTimeout: 1h, cookieConfig: {lifetimeType: Permanent}}},
+ {%[1]s, matches: [{path: {value: /header}}], sessionPersistence: {type: Header, sessionName: X-Session}, retry: {attempts: 1}},
+ {%[1]s, matches: [{path: {value: /short}}, {path: {value: /weight-%[2]d}}], sessionPersistence: {absoluteTimeout: 100ms}}]}}`,
+			fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", old), old))
+		s.await(request{url: fmt.Sprint("http://a.test/weight-", old)}, "new")
+	}
+	token := func(got response) string {
+		if cookie, err := http.ParseSetCookie(got.header.Get("Set-Cookie")); err == nil {
+			return "Cookie: other=1; " + cookie.Name + "=" + cookie.Value
+		}
+		if value := got.header.Get("X-Session"); value != "" {
+			return "X-Session: " + value
+		}
+		return ""
+	}
+	weigh(2)
+	sessions := map[string][]request{}
+	for _, pod := range []string{"old", "second", "new"} {
+		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
+			sessions[pod] = append(sessions[pod], request{url: url, header: []string{token(s.await(request{url: url}, pod))}})
+		}
+	}
+	short := s.await(request{url: "http://a.test/short"}, "old")
+	permanent := s.send(request{url: "http://a.test/cookie"}).header.Get("Set-Cookie")
+	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") || strings.Contains(short.header.Get("Set-Cookie"), "Max-Age") {
+		t.Errorf("cookies: %q and %q", permanent, short.header.Get("Set-Cookie"))
+	}
+
+	weigh(0) // sessions stay
+	for pod, requests := range sessions {
+		for i := range 20 {
+			if got := token(s.expect(requests[i%2], pod)); got != "" {
+				t.Errorf("a running session got %s", got)
+			}
+		}
+	}
+	s.await(request{url: "http://a.test/short", header: []string{token(short)}}, "new")
+	prolonged := strings.Replace(sessions["old"][0].header[0], ".1", ".2", 1)
+	s.expect(request{url: "http://a.test/cookie", header: []string{prolonged}}, "new")
+
+	second.Close()
+	for _, r := range sessions["second"] {
+		if got := s.send(r); got.status != http.StatusOK || token(got) == "" {
+			t.Errorf("the session of a dead pod has not moved: %s, %v", got, got.header)
+		}
+	}
+	s.apply("service-old", "{apiVersion: v1, kind: Service, metadata: {name: old}, spec: {ports: [{name: other, port: 80}]}}")
+	s.await(sessions["old"][0], "new")
+}

@@ -1,0 +1,181 @@
+package gateway_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// scripted answers the n-th try of a URL as the n-th word of its parameter "do" says, and then with 200.
+type scripted struct {
+	mu    sync.Mutex
+	tries map[string][]time.Time
+}
+
+func (b *scripted) seen(target string) []time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.tries[target]
+}
+
+func (b *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	b.mu.Lock()
+	n := len(b.tries[r.RequestURI])
+	b.tries[r.RequestURI] = append(b.tries[r.RequestURI], time.Now())
+	b.mu.Unlock()
+	script := append(strings.FieldsFunc(r.URL.Query().Get("do"), func(c rune) bool { return c == ',' }), "200")
+	switch do := script[min(n, len(script)-1)]; do {
+	case "hang":
+		<-r.Context().Done()
+	case "reset":
+		panic(http.ErrAbortHandler)
+	case "trickle":
+		for ; r.Context().Err() == nil; time.Sleep(10 * time.Millisecond) { // never silent for long, and never done
+			_, _ = io.WriteString(w, ".")
+			_ = http.NewResponseController(w).Flush()
+		}
+	case "upgrade":
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer func() { _ = conn.Close() }()
+		_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+		_, _ = io.Copy(conn, conn)
+	default:
+		status, _ := strconv.Atoi(do)
+		w.Header().Add("Try", fmt.Sprint(n+1, " ", r.Host, " ", r.Header["Added"]))
+		w.WriteHeader(status)
+		_, _ = w.Write(body)
+	}
+}
+
+// scriptedRules serves each rule under /http/NAME and /h2c/NAME, from one pod.
+func (s *site) scriptedRules(rules map[string]string) *scripted {
+	s.t.Helper()
+	b := &scripted{tries: map[string][]time.Time{}}
+	s.gateway()
+	s.backend("http", b, "appProtocol: kubernetes.io/ws")
+	s.backend("h2c", b, "appProtocol: kubernetes.io/h2c")
+	for _, service := range []string{"http", "h2c"} {
+		var all []string
+		var last string
+		for name, fields := range rules {
+			last = "/" + service + "/" + name
+			all = append(all, fmt.Sprintf("{matches: [{path: {value: %s}}], backendRefs: [{name: %s, port: 80}], %s}", last, service, fields))
+		}
+		s.apply(service, `{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(all, ", ")+`]}}`)
+		s.await(request{url: "http://a.test" + last}, "200")
+	}
+	return b
+}
+
+func TestRetries(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	b := s.scriptedRules(map[string]string{
+		"two":   "retry: {codes: [409, 502, 599], attempts: 2, backoff: 0s}",
+		"most":  "retry: {codes: [500], attempts: 50, backoff: 1ms}",
+		"pause": "retry: {codes: [503], attempts: 1, backoff: 100ms}",
+		"filters": `retry: {codes: [503]}, filters: [{type: URLRewrite, urlRewrite: {hostname: b.test, path: {type: ReplaceFullPath, replaceFullPath: /new}}},
+			{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Added, value: once}]}}]`,
+	})
+	for _, service := range []string{"/http/", "/h2c/"} {
+		for _, c := range []struct {
+			method, target, want string
+			tries, bodyBytes     int
+		}{
+			{"GET", "two?do=409,599", "200", 3, 0},
+			{"GET", "two?do=409,599,502", "502", 3, 0},
+			{"GET", "two?do=504", "504", 1, 0},
+			{"GET", "two?do=reset,reset", "200", 3, 0},
+			{"GET", "two?do=reset,409,reset", "502", 3, 0},
+			{"POST", "two?do=409", "200", 2, 10},
+			{"PUT", "two?do=599,reset", "200", 3, 40_000},
+			{"POST", "two?do=reset", "502", 1, 10},
+			{"GET", "most?do=" + strings.Repeat("500,", 8), "200", 9, 0},
+			{"GET", "most?do=" + strings.Repeat("reset,", 8) + "reset", "502", 9, 0},
+			{"GET", "pause?do=503", "200", 2, 0},
+		} {
+			body := strings.Repeat("0123456789", c.bodyBytes/10)
+			got := s.expect(request{method: c.method, url: "http://a.test" + service + c.target, body: body}, c.want)
+			if n := len(b.seen(service + c.target)); n != c.tries {
+				t.Errorf("%s%s: %d tries, want %d", service, c.target, n, c.tries)
+			}
+			if !strings.HasSuffix(c.target, "reset") || c.want == "200" {
+				if try := strings.Join(got.header["Try"], ","); got.body != body || try != fmt.Sprint(c.tries, " a.test []") {
+					t.Errorf("%s%s: try %q with %d bytes is not the last answer", service, c.target, try, len(got.body))
+				}
+			}
+		}
+		// Load can only lengthen a pause.
+		if at := b.seen(service + "pause?do=503"); len(at) == 2 && at[1].Sub(at[0]) < 80*time.Millisecond {
+			t.Errorf("the retry came after %v", at[1].Sub(at[0]))
+		}
+		got := s.expect(request{url: "http://a.test" + service + "filters?do=503&" + service}, "200")
+		if got.header.Get("Try") != "2 b.test [once]" || len(b.seen("/new?do=503&"+service)) != 2 {
+			t.Errorf("the retry differs from the first try: %v", got.header)
+		}
+	}
+	for i := range 50 { // far beyond the retry budget
+		s.expect(request{url: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
+	}
+	// A body that is passed on as it comes cannot be sent again.
+	s.expect(request{method: "PUT", url: "http://a.test/h2c/two?do=409&large", body: strings.Repeat("x", 100_000)}, "409")
+}
+
+func TestDeadlines(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.scriptedRules(map[string]string{
+		"request": "timeouts: {request: 300ms}",
+		"try":     "timeouts: {request: 0s, backendRequest: 300ms}",
+		"again":   "timeouts: {backendRequest: 300ms}, retry: {attempts: 1}",
+		"pause":   "timeouts: {request: 300ms}, retry: {codes: [503], backoff: 1h}",
+		"none":    "timeouts: {request: 0s}",
+	})
+	for _, url := range []string{"http://a.test/http/", "http://a.test/h2c/"} {
+		s.expect(request{url: url + "none"}, "200")
+		var all sync.WaitGroup
+		for _, target := range []string{"request?do=hang", "try?do=hang", "again?do=hang,hang", "pause?do=503"} {
+			all.Go(func() { s.expect(request{url: url + target}, "504") })
+		}
+		all.Wait()
+		// On a busy machine, a try may time out that was not meant to.
+		n := 0
+		s.eventually(func() error {
+			n++
+			cut, retried := s.send(request{url: fmt.Sprint(url, "request?do=trickle&", n)}), s.send(request{url: fmt.Sprint(url, "again?do=hang&", n)})
+			if cut.status != 200 || fmt.Sprint(cut.err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
+				return fmt.Errorf("a trickling answer: %d, %s; a second try: %s", cut.status, fmt.Sprint(cut.err), retried)
+			}
+			return nil
+		})
+	}
+
+	var conn net.Conn
+	n := 0
+	s.eventually(func() (err error) {
+		n++
+		conn, err = net.Dial("tcp", s.address+":80")
+		must(t, err)
+		_, _ = fmt.Fprintf(conn, "GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", n)
+		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if must(t, err); res.StatusCode != http.StatusSwitchingProtocols {
+			_ = conn.Close()
+			return fmt.Errorf("the upgrade got %s", res.Status)
+		}
+		return nil
+	})
+	defer func() { _ = conn.Close() }()
+	s.expect(request{url: "http://a.test/http/request?do=hang&later"}, "504")
+	_, _ = io.WriteString(conn, "still open\n")
+	if line, err := bufio.NewReader(conn).ReadString('\n'); line != "still open\n" {
+		t.Errorf("the deadline has ended an upgraded connection: %v", err)
+	}
+}
