@@ -19,6 +19,8 @@ const (
 	maxParents    = 32    // as many as a status holds
 	maxRouteHosts = 1024  // listeners × host names
 	maxRoutePaths = 16384 // that × matches × backends
+	// A TLSRoute may have 4,096 names, which are only entries of one table.
+	maxTLSRouteHosts = 16384
 )
 
 // binding is the verdict on one parent of a route.
@@ -53,7 +55,11 @@ func countHosts(list []attachment) int {
 // bind gives a route a binding for each parent of ours.
 func (r *reader) bind(t *route) {
 	names, invalid := readHostnames(t.hostnames)
-	room := maxRouteHosts
+	most := maxRouteHosts
+	if t.kind == KindTLSRoute {
+		most = maxTLSRouteHosts
+	}
+	room := most
 	offer := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
 		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
 		if b.offered, b.unmatched = t.match(&b, p, names); invalid != nil && b.unmatched == nil {
@@ -67,7 +73,7 @@ func (r *reader) bind(t *route) {
 		}
 		if countHosts(b.offered) > room {
 			b.offered, b.unmatched = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
-				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", maxRouteHosts))
+				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", most))
 		}
 		t.bindings, room = append(t.bindings, b), room-countHosts(b.offered)
 	}

@@ -1,0 +1,86 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+)
+
+func (s scene) expectStreams(want ...string) {
+	s.t.Helper()
+	r := s.Build()
+	var got []string
+	for _, stream := range r.Model.Streams {
+		line := fmt.Sprint(stream.Address.Port(), " ", stream.Name)
+		if stream.ServerName != "" {
+			line += fmt.Sprint(" ", stream.ServerNames, stream.Certificates)
+		}
+		for _, b := range stream.Backends {
+			line += fmt.Sprintf(" %s=%d", b.Upstream, b.Weight)
+		}
+		got = append(got, line)
+	}
+	if got, want := strings.Join(got, "\n"), strings.Join(want, "\n"); got != want {
+		s.t.Errorf("streams:\n%s\nwant:\n%s\n%s", got, want, composetest.Problems(r))
+	}
+}
+
+func TestTheOldestRouteHasThePort(t *testing.T) {
+	s := newScene(t)
+	s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}")
+	s.Spec("TCPRoute a/old", toEdge, `rules: [{backendRefs: [{name: app, port: 80, weight: 5}, {name: gone, port: 80, weight: 2}, {name: app, port: 80},
+ {name: app, namespace: b, port: 80}, {name: idle, port: 80, weight: 0}]}]`)
+	s.Spec("TCPRoute a/new", toEdge, toApp)
+	s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
+	const dns = "53 dns a/app/53#udp4=1"
+	s.expectStreams("53 old a/app/80#tcp4=6 =3", dns)
+	s.expect("new = ok", "new problems = spec.parentRefs", "edge.tcp = 2 ok")
+	s.grant("b/all", "TCPRoute", "a", "kind: Service")
+	s.expectStreams("53 old a/app/80#tcp4=6 =2 b/app/80#tcp4=1", dns)
+	for _, backends := range []string{"", "{name: app, port: 80, weight: 0}", "{name: app, port: 80, weight: -1}"} {
+		s.Spec("TCPRoute a/old", toEdge, "rules: [{backendRefs: ["+backends+"]}]")
+		s.expectStreams("53 old", dns)
+	}
+	s.Put("TCPRoute a/old", nil)
+	s.expectStreams("53 new a/app/80#tcp4=1", dns)
+}
+
+func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
+	s := newScene(t)
+	s.edge("{name: one, port: 80, protocol: TCP}, {name: two, port: 81, protocol: TCP}")
+	s.Spec("TCPRoute a/db", toEdge, toApp)
+	s.expectStreams("80 db a/app/80#tcp4=1", "81 db a/app/80#tcp4=1")
+	s.Apply("Service a/app", "{metadata: {annotations: {headgate.io/proxy-protocol: v2}}, spec: {ports: [{port: 80}]}}")
+	s.expectStreams("81 db a/app/80#tcp=1")
+	s.expect("db problems = spec.parentRefs")
+}
+
+func TestServerNamesHaveOneRoute(t *testing.T) {
+	s := newScene(t)
+	s.edge(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: "*.example", tls: {certificateRefs: [{name: cert}]}}`)
+	s.Spec("TLSRoute a/old", toEdge, toApp, "hostnames: [a.example, a.test]")
+	s.Spec("TLSRoute a/new", toEdge, toApp, "hostnames: [a.test, b.test]")
+	const app = " a/app/80#tcp=1"
+	s.expectStreams("443 old [a.example] [a/cert]"+app, "443 old [a.test] []"+app, "443 new [b.test] []"+app)
+	s.expect("new problems = spec.hostnames", "old problems =")
+	s.Put("Secret a/cert", nil) // must not turn into passthrough
+	s.expectStreams("443 old [a.test] []"+app, "443 new [b.test] []"+app)
+}
+
+func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
+	s := newScene(t)
+	var listeners, names []string
+	for i := range 4 {
+		listeners = append(listeners, fmt.Sprintf("{name: l%d, port: 844%[1]d, protocol: TLS, tls: {mode: Passthrough}, allowedRoutes: {namespaces: {from: All}}}", i))
+	}
+	for i := range 4096 {
+		names = append(names, fmt.Sprintf("n%d.ZONE", i))
+	}
+	s.edge(strings.Join(listeners, ","))
+	for _, route := range []string{"a/p", "a/q", "a/r", "a/last", "a/over", "b/other"} {
+		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+strings.ReplaceAll(strings.Join(names, ","), "ZONE", route[2:])+"]")
+	}
+	s.expect("last problems =", "over problems = spec.rules", "other problems =")
+}
