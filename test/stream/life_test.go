@@ -6,17 +6,39 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"syscall"
 	"testing"
 	"time"
 
+	"headgate/gateway/compose/composetest"
 	"headgate/sync/relay"
 	"headgate/test/product"
 )
 
 func ports(name, address, target string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%q: %q}", name, port(address), target)
+}
+
+// encrypted is a TLSRoute for ends.test that terminates TLS, on the port of the Ingresses.
+func (g *gateway) encrypted() string {
+	pod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "decrypted") }))
+	g.t.Cleanup(pod.Close)
+	secret := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"ends.test"}})
+	return service("plain", pod.Listener.Addr(), "") + fmt.Sprintf(`
+---
+{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: ends}, stringData: {tls.crt: %q, tls.key: %q}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
+ listeners: [{name: tls, port: %s, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: ends}]}}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: TLSRoute, metadata: {name: ends},
+ spec: {parentRefs: [{name: edge}], hostnames: [ends.test], rules: [{backendRefs: [{name: plain, port: 443}]}]}}`,
+		secret.Data["tls.crt"], secret.Data["tls.key"], port(g.HTTPS))
 }
 
 func TestLifeOfTheProcess(t *testing.T) {
@@ -36,7 +58,10 @@ func TestLifeOfTheProcess(t *testing.T) {
 	g.check(holder.Close())
 	g.awaitOutput(`"problems": []`, "status", "-o", "json")
 
+	g.write("encrypted", g.encrypted())
+	g.await("decrypted", g.getter("ends.test", ""))
 	g.upgrades(address)
+	g.await("children: 1", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
 
 	t.Log("the daemon starts a process that has died")
 	g.killRelay()
@@ -74,6 +99,12 @@ func (g *gateway) upgrades(address string) {
 	defer func() { _ = open.Close() }()
 	defer g.meanwhile(open.get, "passed")()
 	defer g.meanwhile(g.getter("app.test", ""), "passed")()
+	encrypted, err := g.dial("ends.test", "")
+	g.check(err)
+	defer func() { _ = encrypted.Close() }()
+	g.await("decrypted", encrypted.get)
+	defer g.meanwhile(encrypted.get, "decrypted")()
+	defer g.meanwhile(g.getter("ends.test", ""), "decrypted")()
 	session := g.udpSession(address)
 	defer g.meanwhile(session, session())()
 
@@ -96,6 +127,7 @@ func (g *gateway) upgrades(address string) {
 	g.install(built)
 	g.startDaemon()
 	g.await("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relay().Upgrades) })
+	g.await("children: 2", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
 	g.await("passed", g.getter("more.test", ""))
 	g.check(stalled.SetDeadline(time.Now().Add(patience)))
 	if got, err := io.ReadAll(stalled); err != nil || !bytes.Equal(got, sent) {
