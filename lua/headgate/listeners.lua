@@ -20,10 +20,6 @@ function _M.normal(name)
     return (gsub(lower(name or ""), "%.$", ""))
 end
 
-local function as_pushed(decoded)
-    return decoded
-end
-
 local function build_listener(decoded, name)
     decoded.id = match(name, "^listener/(.*)$")
     return decoded
@@ -49,7 +45,7 @@ local function index(into, ports)
 end
 
 --- @tparam table o state; has_host: function(name) reports whether a host of that very name is
---   pushed; config: see config.lua
+--   pushed; config: see config.lua; parse: parse_pem_cert of ngx.ssl
 function _M.new(o)
     local opened = o.config.gateway_ports
     local function build_index(decoded)
@@ -63,7 +59,7 @@ function _M.new(o)
         has_host = o.has_host, handshakes = o.config.authorities,
         indexes = o.state:kind("setting", build_index), ports = o.state:kind("setting", build_port),
         listeners = o.state:kind("setting", build_listener),
-        authorities = o.state:kind("setting", as_pushed),
+        authorities = o.state:kind("setting", function(decoded) return o.parse(decoded.pem) end),
         unpushed = #opened > 0 and build_index({ addresses = {}, ports = {} }),
         stamp = -1, index = false, chosen = {}, choices = 0,
     }, mt)
@@ -149,7 +145,7 @@ function _M:choose(port, name)
     return listener
 end
 
---- @treturn table|nil the authorities that verify the clients of a listener
+--- @return the parsed authorities that verify the clients of a listener, or nil
 function _M:authorities_of(listener)
     return (self.authorities:get("listener-ca/" .. listener.authorities, self.stamp))
 end

@@ -240,19 +240,21 @@ local function has_host(name)
     return dict:get("host/" .. name) ~= nil
 end
 
-local own_listeners = listeners.new({ state = view, has_host = has_host, config = config })
+local own_listeners = listeners.new({
+    state = view, has_host = has_host, config = config, parse = ssl.parse_pem_cert,
+})
 
-local function by_listener(inner)
+local function by_listener(inner, unverified)
     return listener_requests.router({
         listeners = own_listeners, router = inner, get = get, whole = variables.whole,
-        connection = connection,
+        connection = connection, unverified = unverified,
     })
 end
 
 local whole_router = by_listener(new_router(view:kind("host", rule_hosts.builder({
     other = router.build_whole_host, route = router.build_whole_route, whole = true,
     dict = dict, decode = cjson.decode,
-}))))
+}))), true)
 local for_rules = {
     ngx = ngx, get = get, config = config, state = view, report = own_report,
     rules = view:kind("setting", global_rules.build), router = whole_router,

@@ -19,11 +19,27 @@ const char *SSL_SESSION_get0_id_context(const void *session, unsigned int *lengt
 int SSL_set_session_id_context(void *ssl, const char *context, unsigned int length);
 void *SSL_get0_param(void *ssl);
 int X509_VERIFY_PARAM_set_flags(void *param, unsigned long flags);
+void *SSL_get_session(const void *ssl);
+void *SSL_get_peer_cert_chain(const void *ssl);
+void *SSL_SESSION_get0_peer(void *session);
+int SSL_SESSION_set1_id_context(void *session, const char *context, unsigned int length);
+void *X509_STORE_CTX_new(void);
+int X509_STORE_CTX_init(void *check, void *store, void *certificate, void *intermediates);
+int X509_STORE_CTX_set_default(void *check, const char *purpose);
+void X509_STORE_CTX_set0_trusted_stack(void *check, void *authorities);
+void X509_STORE_CTX_set_flags(void *check, unsigned long flags);
+int X509_verify_cert(void *check);
+void X509_STORE_CTX_free(void *check);
+void ERR_clear_error(void);
+void headgate_set_verify(void *ssl, int mode, int (*callback)(int)) __asm__("SSL_set_verify");
+int abs(int n);
 int shutdown(int fd, int how);
 ]]
 
 local FAMILIES = { inet = 2, inet6 = 10 }
-local SHUT_RD = 0
+local SHUT_RDWR = 2
+-- SSL_VERIFY_PEER and SSL_VERIFY_FAIL_IF_NO_PEER_CERT.
+local VERIFY_ALWAYS = 3
 local X509_V_FLAG_PARTIAL_CHAIN = 0x80000
 local ADDRESS_BYTES = 64
 -- nginx's own contexts are hashes of 20 bytes.
@@ -70,6 +86,12 @@ function _M.enter(id)
     end
 end
 
+--- After ngx.ssl.verify_client, whose callback admits everybody: fail the handshake of a client
+-- without a valid certificate. A callback cannot be removed; abs returns OpenSSL's own verdict.
+function _M.insist()
+    C.headgate_set_verify(assert(handshake.current()), VERIFY_ALWAYS, C.abs)
+end
+
 --- @treturn string|nil what enter() was given for the session. The connection must have TLS.
 function _M.authorities()
     local session = C.ngx_ssl_get_session(current())
@@ -82,11 +104,36 @@ function _M.authorities()
     return id
 end
 
---- End the connection of a request without an answer. Of HTTP/2, nginx would end only the stream,
--- and the client would never make a new handshake.
+--- Verify the client of a request against authorities that have changed since its handshake, so
+-- that a rotation ends only the connections that it must.
+-- @tparam string id of the authorities
+-- @param authorities as ngx.ssl parses them, or nil
+-- @treturn boolean
+function _M.verify_again(id, authorities)
+    if not authorities or not _M.authorities() then
+        return false
+    end
+    local c = current()
+    local own = c.ssl[(c.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0") and 1 or 0][0]
+    local session, check = C.SSL_get_session(own), C.X509_STORE_CTX_new()
+    local valid = check ~= nil and C.X509_STORE_CTX_init(check, nil,
+        C.SSL_SESSION_get0_peer(session), C.SSL_get_peer_cert_chain(own)) == 1
+    if valid then
+        C.X509_STORE_CTX_set0_trusted_stack(check, authorities)
+        C.X509_STORE_CTX_set_flags(check, X509_V_FLAG_PARTIAL_CHAIN)
+        valid = C.X509_STORE_CTX_set_default(check, "ssl_client") == 1
+            and C.X509_verify_cert(check) == 1
+    end
+    C.X509_STORE_CTX_free(check)
+    C.ERR_clear_error()
+    return valid and C.SSL_SESSION_set1_id_context(session, id, #id) == 1
+end
+
+--- End the connection of a request without an answer. Of HTTP/2, nginx would reset only the
+-- stream, which some clients answer by trying again without end.
 function _M.hang_up()
     if ngx.var.server_protocol == "HTTP/2.0" then
-        C.shutdown(current().fd, SHUT_RD)
+        C.shutdown(current().fd, SHUT_RDWR)
     end
     return ngx.exit(444)
 end

@@ -59,11 +59,7 @@ function _M.new(o)
 
     local function ask_client(listener)
         local authorities = all:authorities_of(listener)
-        if not authorities then
-            return false
-        end
-        authorities.chain = authorities.chain or ssl.parse_pem_cert(authorities.pem)
-        return authorities.chain and ssl.verify_client(authorities.chain, DEPTH)
+        return authorities and ssl.verify_client(authorities, DEPTH)
     end
 
     local function certificate(otherwise)
@@ -82,6 +78,8 @@ function _M.new(o)
                 return otherwise()
             elseif not offered or wanted and not ask_client(listener) then
                 return o.reject()
+            elseif wanted and not listener.optional then
+                connection.insist()
             end
         end
     end

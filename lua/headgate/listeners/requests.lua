@@ -11,7 +11,8 @@ local NO_ANSWER = 444
 local MISDIRECTED = 421
 local UNIX = byte("u")
 
---- @tparam table o listeners; router; get, whole: see variable.lua; connection: see connection.lua
+--- @tparam table o listeners; router; get, whole: see variable.lua; connection: see connection.lua;
+--   unverified: true for a router that only describes requests, and assumes a valid certificate
 -- @treturn table a router whose host() gives two more values where a listener decides: the status
 --   that refuses the request, or nil; and the listener or the reason, for explain
 function _M.router(o)
@@ -28,9 +29,10 @@ function _M.router(o)
     end
 
     local function admits(listener)
-        return not listener or not listener.authorities or listener.optional
+        return not listener or not listener.authorities or listener.optional or o.unverified
             or get("ssl_client_verify") == "SUCCESS"
-            and connection.authorities() == listener.authorities
+            and (connection.authorities() == listener.authorities
+                or connection.verify_again(listener.authorities, all:authorities_of(listener)))
     end
 
     --- Does the handshake fit the listener of the request?
@@ -44,7 +46,7 @@ function _M.router(o)
             greeted = all:choose(port, normal(sni))
         end
         if not admits(greeted) then
-            return NO_ANSWER, "listener " .. greeted.id .. " requires a client certificate"
+            return NO_ANSWER
         elseif listener and listener.stream then
             return MISDIRECTED, "listener " .. listener.id .. " gives connections to TLSRoutes"
         elseif listener and listener ~= greeted then
@@ -59,8 +61,6 @@ function _M.router(o)
             return router:host(name, stamp)
         elseif port == CLOSED then
             return nil, nil, NO_ANSWER, "no Gateway has a listener on this address and port"
-        elseif listener and listener.closed then
-            return nil, nil, NO_ANSWER, "listener " .. listener.id .. " is closed: see its status"
         elseif port.tls then
             local status, why = refusal(port, listener, name)
             if status then
@@ -69,6 +69,8 @@ function _M.router(o)
         end
         if not listener then
             return nil, nil, nil, "no listener on this address and port has the host name"
+        elseif listener.closed then
+            return nil, nil, NO_ANSWER, "listener " .. listener.id .. " is not programmed"
         end
         local found, broken = router:host_on(listener.id, name, stamp)
         return found, broken, nil, listener
