@@ -63,6 +63,7 @@ Exit codes:
 	flags.StringArrayVarP(&f.question.Header, "header", "H", nil, "request header `'Name: value'`; may be given several times")
 	flags.StringVarP(&f.question.Method, "method", "X", http.MethodGet, "request `method`")
 	flags.StringVar(&f.question.Client, "client", "", "`address` of the client (default: an unassigned one)")
+	flags.StringVar(&f.question.Address, "address", "", "`address` of the Gateway that the client connects to (default: one that serves the host)")
 	outputFlag(cmd, &f.output)
 	return cmd
 }

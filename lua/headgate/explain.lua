@@ -56,6 +56,9 @@ function _M.watch(o)
         seen.closed = refusal == 444 or nil
         if type(listener) == "table" then
             seen.listener = listener.id
+            if listener.authorities and not listener.optional then
+                seen.notes = { "the listener requires a valid client certificate" }
+            end
         else
             seen.refusal = listener
         end

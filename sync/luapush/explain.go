@@ -66,6 +66,10 @@ type RouterView struct {
 	Revision uint64 `json:"revision"`
 	// Name is the host that nginx read out of the request.
 	Name string `json:"name"`
+	// Listener is that of a Gateway which got the request. Refusal says why none did, and Closed that a client gets no answer.
+	Listener string `json:"listener"`
+	Refusal  string `json:"refusal"`
+	Closed   bool   `json:"closed"`
 	// Host is the host entry that serves Name ("" is the one for any host); nil when there is none.
 	Host *string `json:"host"`
 	// Broken reports that there is an entry, and the worker could not decode it.

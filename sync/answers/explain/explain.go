@@ -195,16 +195,16 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 		e.connection(ctx)
 		return e.Explanation, nil
 	}
-	l, ok := p.listener(k.Listeners)
+	l, ok := e.enter()
 	if !ok {
 		e.nobodyListens()
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(l)
-	if e.passedThrough(l) {
+	if e.handedOver(ctx, l) {
 		return e.Explanation, nil
 	}
-	s, err := proxy.Explain(ctx, p.probe(l))
+	s, err := proxy.Explain(ctx, e.asked.probe(l))
 	if err != nil {
 		return Explanation{}, err
 	}
@@ -224,6 +224,8 @@ type explainer struct {
 	Knowledge
 	asked parsed
 	seen  luapush.Sighting
+	// entered has no port if the request is not for a Gateway.
+	entered entrance
 }
 
 func listenerName(l model.Listener) string {
@@ -242,12 +244,20 @@ func (e *explainer) nobodyListens() {
 	for _, l := range e.Listeners {
 		all = append(all, listenerName(l))
 	}
+	if slices.Contains(e.gateways().Addresses, e.asked.local) {
+		all = nil
+	}
+	for _, p := range e.gateways().Ports {
+		if a := p.Address.Addr(); len(all) < mostListed && (a == e.asked.local || !e.asked.local.IsValid()) && !p.Shared {
+			all = append(all, listenerName(model.Listener{Address: p.Address, Scheme: p.Scheme}))
+		}
+	}
 	e.Outcome, e.Reason = Failure, NoListener
 	where := string(e.asked.scheme)
 	if e.asked.port != 0 {
 		where += fmt.Sprintf(" on port %d", e.asked.port)
 	}
-	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, strings.Join(all, ", "))
+	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, cmp.Or(strings.Join(all, ", "), "closed"))
 }
 
 // upstream names who answers, with its peers as a worker has them.
@@ -280,6 +290,9 @@ func (e *explainer) route() {
 		return
 	}
 	e.Revision, e.Request.Host, e.Request.Path = r.Revision, r.Name, r.Path
+	if r.Listener != "" {
+		e.Listener += ", " + r.Listener
+	}
 	if r.Host != nil {
 		e.Host = &Host{Name: *r.Host}
 		if h := e.modelHost(); h != nil {
@@ -452,7 +465,7 @@ func (e *explainer) problems() {
 	for _, p := range e.Result.Problems {
 		o := object{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		switch {
-		case met[o]:
+		case met[o], e.aboutListener(p):
 		case named[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
 			// It would have liked to serve this request.
 		case e.Source == nil && p.Reason == problem.UnreadableInput:

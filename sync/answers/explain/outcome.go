@@ -26,6 +26,8 @@ func (e *explainer) outcome() {
 	switch r := e.seen.Router; {
 	case r == nil:
 		e.refused()
+	case r.Host == nil && !r.Broken && r.Listener+r.Refusal != "":
+		e.refusedByListener()
 	case r.Host == nil && len(r.Notes) > 0:
 		e.answeredByStep(r.Notes[0])
 	case r.Host == nil:

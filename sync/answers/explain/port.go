@@ -75,6 +75,11 @@ func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 		}
 		e.hint("the name is not resolved; services with this port: %s", strings.Join(urls, ", "))
 	}
+	for _, p := range e.gateways().Ports {
+		if covers(p.Address) && !p.Shared && e.asked.transport == model.TCP && (address.IsValid() || len(candidates) == 0) {
+			return nil, &model.Listener{Address: p.Address, Scheme: p.Scheme}
+		}
+	}
 	for i, l := range e.Listeners {
 		if covers(l.Address) && (e.asked.transport == model.TCP || l.HTTP3) {
 			return nil, &e.Listeners[i]

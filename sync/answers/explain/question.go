@@ -24,6 +24,8 @@ type Question struct {
 	// Client is the address that asks; "" is one that nobody has (RFC 5737). It matters where trustedProxies
 	// are believed.
 	Client string `json:"client,omitempty"`
+	// Address is the one that the client connects to; "" is one at which the host is served. It matters for Gateways.
+	Address string `json:"address,omitempty"`
 	// Target takes the place of the URL's path and query, for request targets that no URL has; "" does not.
 	Target string `json:"target,omitempty"`
 }
@@ -59,8 +61,9 @@ type parsed struct {
 	method  string
 	header  []string
 	client  netip.Addr
-	address bool // name is an address
-	nobody  bool // no client was named
+	local   netip.Addr // that it connects to; invalid if that is not known
+	address bool       // name is an address
+	nobody  bool       // no client was named
 
 	transport model.Transport // "" for HTTP
 }
@@ -94,7 +97,10 @@ func (q Question) parse() (parsed, error) {
 	if err := p.headers(q.Header); err != nil {
 		return p, err
 	}
-	return p, p.from(q.Client)
+	if err := p.from(q.Client); err != nil {
+		return p, err
+	}
+	return p, p.to(q.Address)
 }
 
 func (p *parsed) authority(text string) error {
