@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -128,6 +129,8 @@ type response struct {
 // String is "closed", the name of the echo that has answered with 200, or the status.
 func (r response) String() string {
 	switch {
+	case errors.Is(r.err, context.DeadlineExceeded):
+		return "no answer"
 	case r.err != nil:
 		return "closed"
 	case r.status == http.StatusOK && r.echo.Name != "":

@@ -1,0 +1,174 @@
+package gateway_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// attachEchoes gives each named listener of the Gateway "edge" a route to an echo of the same name.
+func (s *site) attachEchoes(listeners ...string) {
+	s.t.Helper()
+	s.echoes(listeners...)
+	for _, name := range listeners {
+		s.apply("route-"+name, fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: %[1]s},
+  spec: {parentRefs: [{name: edge, sectionName: %[1]s}], rules: [{backendRefs: [{name: %[1]s, port: 80}]}]}}`, name))
+	}
+}
+
+// ingress applies an Ingress that sends a host to the echo "ingress". more is added to its spec.
+func (s *site) ingress(host, annotations, more string) {
+	s.t.Helper()
+	s.echoes("ingress")
+	s.apply("ingress", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: ingress, annotations: {%s}}, spec: {ingressClassName: headgate,
+  rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: ingress, port: {number: 80}}}}]}}], %s}}`, annotations, host, more))
+}
+
+// at is the site as seen through another address.
+func (s *site) at(address string) *site {
+	other := *s
+	other.address = address
+	return &other
+}
+
+// says waits until the output of a command has all parts, however its lines are wrapped.
+func (s *site) says(command string, parts ...string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		out := s.headgate(strings.Fields(command)...)
+		for _, part := range parts {
+			if !strings.Contains(strings.Join(strings.Fields(out), " "), part) {
+				return fmt.Errorf("%s lacks %q:\n%s", command, part, out)
+			}
+		}
+		return nil
+	})
+}
+
+// ownDaemon gives the site a daemon that no other test disturbs.
+func (s *site) ownDaemon(settings string) {
+	s.t.Helper()
+	dir, err := os.MkdirTemp(shared.dir, "own") //nolint:usetesting // the path of a socket must be short
+	must(s.t, err)
+	d := &daemon{dir: dir}
+	must(s.t, d.configure(settings))
+	must(s.t, d.start())
+	s.daemon = d
+	s.t.Cleanup(func() {
+		if err := d.stop(); err != nil || s.t.Failed() {
+			s.t.Error(err, d.logs())
+		}
+	})
+}
+
+func (s *site) occupy(address string) net.Listener {
+	s.t.Helper()
+	var l net.Listener
+	s.eventually(func() (err error) {
+		l, err = (&net.ListenConfig{}).Listen(s.t.Context(), "tcp4", address)
+		return err
+	})
+	s.t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
+func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
+	s := newSite(t)
+	s.attachEchoes("any", "wide", "narrow", "exact", "other")
+	s.gateway("{name: any, port: 80, protocol: HTTP}",
+		`{name: wide, port: 80, protocol: HTTP, hostname: "*.iso.example"}`,
+		`{name: narrow, port: 80, protocol: HTTP, hostname: "*.b.iso.example"}`,
+		"{name: exact, port: 80, protocol: HTTP, hostname: a.b.iso.example}",
+		"{name: empty, port: 80, protocol: HTTP, hostname: empty.iso.example}",
+		"{name: other, port: 443, protocol: HTTP, hostname: a.b.iso.example}")
+	for _, c := range [][2]string{
+		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"}, {"A.b.iso.example.", "exact"},
+		{"a.b.iso.example:443", "other"}, {"empty.iso.example", "404"}, {"iso.example:443", "404"},
+	} {
+		s.await(request{url: "http://" + c[0] + "/"}, c[1])
+	}
+	got := s.expect(request{url: "http://a.b.iso.example:443/", header: []string{"Host: a.b.iso.example:80"}}, "other").echo.Header
+	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
+		t.Errorf("the backend got %v", got)
+	}
+	s.at(hostAddress).expect(request{url: "http://a.b.iso.example/"}, "404")
+	s.says("explain http://x.a.b.iso.example/", s.address+":80, "+s.namespace+"/edge/narrow", "httproute")
+	s.says("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener "+s.namespace+"/edge/empty")
+}
+
+func TestGatewaysBesideIngresses(t *testing.T) {
+	own, s := newSite(t), newSite(t).at(hostAddress)
+	own.attachEchoes("http")
+	own.gateway()
+	s.secret("ingress", s.issue(nil, "ingress", "shop.beside.example"))
+	s.secret("gateway", s.issue(nil, "gateway", "*.beside.example"))
+	s.ingress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
+	s.attachEchoes("secure", "extra")
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
+  {name: secure, port: 443, protocol: HTTPS, hostname: "*.beside.example", tls: {certificateRefs: [{name: gateway}]}}]}}`)
+	s.shows(request{url: "https://blog.beside.example/"}, "secure", "gateway")
+	s.shows(request{url: "https://shop.beside.example/"}, "ingress", "ingress")
+	s.expect(request{url: "https://shop.beside.example/", header: []string{"Host: blog.beside.example"}}, "421")
+	s.await(request{url: "http://shop.beside.example:8101/"}, "extra")
+	s.says("explain https://shop.beside.example/", "an Ingress goes first")
+
+	own.await(request{url: "http://shop.beside.example/"}, "http")
+	own.expect(request{url: "https://shop.beside.example/"}, "closed")
+	own.expect(request{url: "http://shop.beside.example:8101/"}, "closed")
+
+	// The socket for all addresses outlives the Gateway that opened it.
+	own.gateway("{name: http, port: 8101, protocol: HTTP}")
+	own.await(request{url: "http://any.example:8101/"}, "http")
+	s.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
+	s.await(request{url: "http://shop.beside.example:8101/"}, "closed")
+	own.expect(request{url: "http://any.example:8101/"}, "http")
+}
+
+func TestPortsOfOneHost(t *testing.T) {
+	s := newSite(t)
+	s.ownDaemon(`listeners: {http: ["0.0.0.0:8110"], https: []}`)
+	const first, taken = "{name: first, port: 8111, protocol: HTTP}", "{name: taken, port: 8112, protocol: HTTP}"
+	other := s.occupy("0.0.0.0:8112")
+	s.attachEchoes("first", "taken", "named", "known")
+	s.gateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
+	s.await(request{url: "http://a.example:8111/"}, "first")
+	s.says("status", s.address+":8112 is taken by", "the edge hosts need port 22")
+	must(t, other.Close())
+	s.await(request{url: "http://a.example:8112/"}, "taken")
+
+	t.Log("a listener on a known port, and a Gateway on a configured one, cost no reload")
+	before, err := os.ReadFile(s.path("run/nginx.conf"))
+	must(t, err)
+	next := newSite(t)
+	next.daemon = s.daemon
+	next.attachEchoes("next")
+	next.gateway("{name: next, port: 8110, protocol: HTTP}")
+	next.await(request{url: "http://a.example:8110/"}, "next")
+	s.gateway(first, taken, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
+	s.await(request{url: "http://a.example:8111/"}, "named")
+	after, err := os.ReadFile(s.path("run/nginx.conf"))
+	if err != nil || !bytes.Equal(before, after) {
+		t.Errorf("nginx.conf has changed (%v)", err)
+	}
+
+	t.Log("after a reboot without a source, a port that was taken meanwhile costs only itself")
+	must(t, s.stop())
+	must(t, errors.Join(os.RemoveAll(s.path("run")), os.WriteFile(s.path("kubeconfig"), fmt.Appendf(nil, unreachableCluster, product.FreeAddress(t)), 0o600)))
+	settings, err := os.ReadFile(s.path("headgate.yaml"))
+	must(t, err)
+	settings = bytes.Replace(settings, []byte("manifests: ["+s.path("manifests")+"]"), []byte("kubeconfig: "+s.path("kubeconfig")), 1)
+	must(t, os.WriteFile(s.path("headgate.yaml"), settings, 0o600))
+	s.occupy("0.0.0.0:8112")
+	must(t, s.start())
+	s.await(request{url: "http://a.example:8111/"}, "named")
+	next.expect(request{url: "http://a.example:8110/"}, "next")
+}
+
+const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],
+ users: [{name: c, user: {token: none}}], contexts: [{name: c, context: {cluster: c, user: c}}]}`

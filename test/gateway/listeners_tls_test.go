@@ -1,0 +1,123 @@
+package gateway_test
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"testing"
+)
+
+// shows waits for an answer over a connection with the certificate of a subject.
+func (s *site) shows(r request, want, subject string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		if got := s.await(r, want).tls.PeerCertificates[0].Subject.CommonName; got != subject {
+			return fmt.Errorf("%s has the certificate %q, want %q", r.url, got, subject)
+		}
+		return nil
+	})
+}
+
+func TestCertificatesBelongToListeners(t *testing.T) {
+	s := newSite(t)
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	must(t, err)
+	s.secret("rsa", s.sign(nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
+	s.secret("ecdsa", s.issue(nil, "ecdsa", "*.cert.example"))
+	s.secret("deep", s.issue(nil, "deep", "a.b.cert.example"))
+	s.secret("exact", s.issue(nil, "exact", "exact.cert.example"))
+	s.attachEchoes("wide", "exact", "broken")
+	s.gateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, {name: ecdsa}, {name: deep}]}}`,
+		"{name: exact, port: 443, protocol: HTTPS, hostname: exact.cert.example, tls: {certificateRefs: [{name: exact}]}}",
+		"{name: broken, port: 443, protocol: HTTPS, hostname: broken.cert.example, tls: {certificateRefs: [{name: missing}]}}")
+	for subject, suite := range map[string]uint16{"rsa": tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ecdsa": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256} {
+		only := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}
+		s.shows(request{url: "https://a.cert.example/", tls: only}, "wide", subject)
+	}
+	s.shows(request{url: "https://a.b.cert.example/"}, "wide", "deep")
+	s.shows(request{url: "https://exact.cert.example/"}, "exact", "exact")
+	s.expect(request{url: "https://broken.cert.example/"}, "closed")
+	s.expect(request{url: "https://unknown.example/"}, "closed")
+	for host, want := range map[string]string{"b.cert.example": "wide", "exact.cert.example": "421", "broken.cert.example": "421", "unknown.example": "404"} {
+		s.expect(request{url: "https://a.cert.example/", header: []string{"Host: " + host}}, want)
+	}
+	s.says("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
+	s.says("explain https://broken.cert.example/", "the connection is closed", "missing")
+
+	s.secret("exact", s.issue(nil, "renewed", "exact.cert.example"))
+	s.shows(request{url: "https://exact.cert.example/"}, "exact", "renewed")
+	s.apply("secret-exact", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
+	s.says("status", "Secret "+s.namespace+"/exact cannot be used")
+	s.shows(request{url: "https://exact.cert.example/"}, "exact", "renewed")
+
+	// An Ingress that asks for client certificates has no say on the address of a Gateway.
+	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", certificatePEM(s.issue(nil, "ca"))))
+	s.ingress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
+	s.at(hostAddress).await(request{url: "https://a.cert.example/"}, "400")
+	s.await(request{url: "https://a.cert.example/", header: []string{"Host: b.cert.example"}}, "wide")
+}
+
+// presenting is a client that resumes sessions, and sends its certificate whichever authorities the server names.
+func presenting(c *tls.Certificate, version uint16) *tls.Config {
+	return &tls.Config{
+		InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1),
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c, nil },
+	}
+}
+
+func TestClientCertificatesPerPort(t *testing.T) {
+	s := newSite(t)
+	staff, partners := s.issue(nil, "staff"), s.issue(s.issue(nil, "root"), "partners")
+	employee, partner, nobody := s.issue(staff, "employee", "e"), s.issue(partners, "partner", "p"), &tls.Certificate{}
+	s.bundle("staff", staff)
+	s.bundle("partners", partners)
+	s.secret("server", s.issue(nil, "server", "mtls.example"))
+	s.attachEchoes("staff", "partners", "lax")
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
+  tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}, perPort: [
+    {port: 8121, tls: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: partners}]}}},
+    {port: 8122, tls: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}], mode: AllowInsecureFallback}}}]}},
+  listeners: [{name: staff, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}},
+    {name: partners, port: 8121, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}},
+    {name: lax, port: 8122, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}}]}}`)
+	const strict, other, lax = "https://mtls.example/", "https://mtls.example:8121/", "https://mtls.example:8122/"
+	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
+		s.await(request{url: strict, tls: presenting(employee, version)}, "staff")
+		// Each client brings the session of one port to the next.
+		for _, c := range []struct {
+			certificate *tls.Certificate
+			url, want   string
+		}{{partner, other, "partners"}, {partner, lax, "lax"}, {nobody, lax, "lax"}} {
+			client := presenting(c.certificate, version)
+			s.await(request{url: c.url, tls: client}, c.want)
+			s.expect(request{url: strict, tls: client}, "closed")
+		}
+		s.expect(request{url: "https://" + s.address + "/", tls: presenting(nobody, version)}, "closed")
+	}
+	s.says("explain "+strict+" --address "+s.address, "requires a valid client certificate")
+
+	client := presenting(employee, tls.VersionTLS13)
+	s.eventually(func() error {
+		if !s.await(request{url: strict, tls: client}, "staff").tls.DidResume {
+			return errors.New("the session is not resumed")
+		}
+		return nil
+	})
+
+	t.Log("connections and sessions last as long as their authority")
+	lasting := s.transport(presenting(employee, tls.VersionTLS13))
+	defer lasting.CloseIdleConnections()
+	s.expect(request{url: strict, via: lasting}, "staff")
+	s.bundle("staff", partners, staff)
+	s.await(request{url: strict, tls: presenting(partner, tls.VersionTLS13)}, "staff")
+	s.expect(request{method: "POST", url: strict, via: lasting}, "staff")
+	s.expect(request{url: strict, tls: client}, "staff")
+	s.bundle("staff", partners)
+	s.await(request{url: strict, tls: presenting(employee, tls.VersionTLS13)}, "closed")
+	s.expect(request{url: strict, via: lasting}, "closed")
+	s.expect(request{url: strict, tls: client}, "closed")
+}
