@@ -83,6 +83,33 @@ func hasAddress(t *testing.T, h *lab.Host, ip netip.Addr) bool {
 	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
 }
 
+func serviceShares(t *testing.T, proxy *lab.Proxy) {
+	e, h := single(t, proxy)
+	for round, refused := range []int{1, 0, 2} { // slots lose and get their peers
+		all := everyKind(pool4, pool6, 5000, 50, 51)
+		for i, s := range all {
+			all[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, refused, forward.Share{Weight: 1})
+		}
+		e.Serve(t, all...)
+		e.Settled(t)
+		for _, s := range all {
+			seen := map[netip.AddrPort]bool{}
+			netns.Eventually(t, lab.Patience, "both backends answer, and a share is refused", func() bool {
+				if f, err := lab.Dial(t.Context(), e.Client, anyPort, s.Key); err == nil {
+					seen[f.Pod] = true
+					_ = f.Close()
+				} else if errors.Is(err, syscall.ECONNREFUSED) {
+					seen[anyPort] = true
+				}
+				return len(seen) == 3
+			})
+			if f := figures(t, h, s); f.Error != "" || f.Refused == 0 {
+				t.Errorf("round %d, %s: %+v", round, s.Key, f)
+			}
+		}
+	}
+}
+
 func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
 	e, h := single(t, proxy)
 	all := everyKind(pool4, pool6, 5000, 50)
