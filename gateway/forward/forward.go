@@ -80,6 +80,7 @@ func Plan(m *model.Model) Desired {
 	for _, a := range m.ServiceAddresses {
 		d.Addresses[a.Address] = a.Interface
 	}
+	d.openProxyPorts(m)
 	slots := map[string]int{}
 	for _, stream := range m.Streams {
 		s := &Service{Key: Key{stream.Address, stream.Transport}, Local: !stream.InKernel()}

@@ -1,0 +1,24 @@
+package forward
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"headgate/gateway/model"
+)
+
+func TestPortsOfGatewaysReachTheProxy(t *testing.T) {
+	own := at("192.0.2.1:443")
+	d := Plan(&model.Model{
+		ServiceAddresses: []model.ServiceAddress{{Address: own.Addr()}},
+		Listeners:        []model.Listener{{Address: at("0.0.0.0:443"), HTTP3: true}, {Address: at("192.0.2.1:8080")}},
+		// Another program may have the port that the proxy does not listen on.
+		Gateways: &model.Gateways{Ports: []*model.Port{{Address: at("0.0.0.0:443")}, {Address: own}, {Address: at("192.0.2.1:6443")}, {Address: at("192.0.2.1:8080")}}},
+	})
+	got := fmt.Sprint(slices.SortedFunc(maps.Keys(d.Services), Key.Compare))
+	if got != "[tcp://192.0.2.1:443 udp://192.0.2.1:443 tcp://192.0.2.1:8080]" || !d.Services[Key{own, model.TCP}].Local {
+		t.Errorf("open ports: %s", got)
+	}
+}
