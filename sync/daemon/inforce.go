@@ -62,7 +62,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.explain.built.Store(builder.built)
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
-		d.overlay.Applied()
+		d.overlay.Applied(p.Result.Problems)
 		d.source.tell(kubestatus.Desired{
 			Snapshot: builder.built, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
 			Leases: p.Result.Leases,

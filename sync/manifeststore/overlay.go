@@ -4,8 +4,10 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/manifests"
 )
@@ -81,7 +83,8 @@ type Overlay struct {
 	mu            sync.Mutex
 	base, merged  *snapshot.Snapshot // as the loop took them last; nil before the first complete one
 	given, served *state
-	passed        chan struct{} // closed and replaced when served changes
+	waiting       map[string]bool // manifests with settings that wait for a reload
+	passed        chan struct{}   // closed and replaced when served or waiting changes
 }
 
 // NewOverlay lays a store over a source.
@@ -125,23 +128,30 @@ func (o *Overlay) Snapshot() (*snapshot.Snapshot, bool) {
 	return o.merged, true
 }
 
-// Applied is called by the loop when the proxy serves the last Snapshot.
-func (o *Overlay) Applied() {
+// Applied is called by the loop when the proxy serves the last Snapshot, but for its problems.
+func (o *Overlay) Applied(problems []problem.Problem) {
+	waiting := map[string]bool{}
+	for _, p := range problems {
+		if origin, applied := strings.CutPrefix(p.Object.Origin, snapshot.AppliedOrigin); applied && p.Reason == problem.SettingsWait {
+			name, _, _ := strings.Cut(origin, ":")
+			waiting[name] = true
+		}
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.served != o.given {
+	if o.served != o.given || !maps.Equal(o.waiting, waiting) {
 		close(o.passed)
-		o.served, o.passed = o.given, make(chan struct{})
+		o.served, o.waiting, o.passed = o.given, waiting, make(chan struct{})
 	}
 }
 
-// AwaitServed reports whether the proxy served the current manifests before ctx ended.
-func (o *Overlay) AwaitServed(ctx context.Context) bool {
+// AwaitServed reports whether the proxy served the current version of a manifest before ctx ended.
+func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 	for {
 		o.mu.Lock()
-		served, passed := o.served, o.passed
+		served, waits, passed := o.served, o.waiting[name], o.passed
 		o.mu.Unlock()
-		if served == o.state.Load() {
+		if served == o.state.Load() && !waits {
 			return true
 		}
 		select {

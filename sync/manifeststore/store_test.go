@@ -1,11 +1,13 @@
 package manifeststore
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
 
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -87,5 +89,21 @@ func TestWhatCannotBeStoredIsNotServed(t *testing.T) {
 	err := put(o, 81)
 	if after, _ := o.Snapshot(); err == nil || after != before {
 		t.Errorf("error %v, and %+v is served", err, after.Services[0])
+	}
+}
+
+func TestAManifestIsNotServedWhileItsSettingsWaitForAReload(t *testing.T) {
+	o, _ := open(t, t.TempDir())
+	must(t, put(o, 80))
+	s, _ := o.Snapshot()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	o.Applied([]problem.Problem{{Object: problem.ObjectOf("Service", &s.Services[0].Meta), Reason: problem.SettingsWait}})
+	if o.AwaitServed(ended, "shop") || !o.AwaitServed(ended, "blog") {
+		t.Error("shop must wait, and no other")
+	}
+	o.Applied(nil)
+	if !o.AwaitServed(ended, "shop") {
+		t.Error("shop still waits after the reload")
 	}
 }

@@ -98,7 +98,7 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 		exchange.Header.Set("Etag", d.Version.ETag())
 		ctx, cancel := context.WithTimeout(ctx, servedPatience)
 		defer cancel()
-		result.Served = s.Manifests.AwaitServed(ctx)
+		result.Served = s.Manifests.AwaitServed(ctx, in.Name)
 	}
 	return result, nil
 }
