@@ -6,20 +6,16 @@ import { test } from "./fixtures";
 import { largeSite } from "./manifests";
 
 const quick = Boolean(process.env.QUICK);
-const [loads, idleMs] = quick ? [3, 3000] : [7, 15_000];
+const loads = quick ? 3 : 7;
+/** As long as the page waits between two questions. */
+const idleMs = 3000;
 
-const median = (values: number[]) => Math.round(values.sort((a, b) => a - b)[values.length >> 1] ?? 0);
+const median = (values: number[]) => Number((values.sort((a, b) => a - b)[values.length >> 1] ?? 0).toPrecision(3));
 
 /** The time that all threads of some processes have spent on a core. */
 function cpuMs(pids: number[]): number {
   const files = pids.flatMap((pid) => readdirSync(`/proc/${pid}/task`).map((task) => `/proc/${pid}/task/${task}/schedstat`));
   return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, "utf8"), 10) / 1e6, 0);
-}
-
-/** Has a resolution of only 10 ms, but includes the threads that have ended: utime and stime of proc(5). */
-function daemonCpuMs(pid: number): number {
-  const fields = readFileSync(`/proc/${pid}/stat`, "utf8").replace(/.*\) /, "").split(" ");
-  return 10 * (Number(fields[11]) + Number(fields[12]));
 }
 
 /** Runs in the page, and marks the end of the first frame that has rows. */
@@ -52,10 +48,18 @@ test("make bench-dashboard", async ({ page, gateway, browser }) => {
   const idle = async (url: string) => {
     await page.goto(url);
     await setTimeout(500);
-    const [daemonBefore, proxyBefore] = [daemonCpuMs(pid), cpuMs(nginx)];
-    await setTimeout(idleMs);
-    const percent = (ms: number) => Number(((100 * ms) / idleMs).toFixed(3));
-    return { daemon_cpu_percent: percent(daemonCpuMs(pid) - daemonBefore), proxy_cpu_percent: percent(cpuMs(nginx) - proxyBefore) };
+    // The median leaves out what the daemon does now and then anyway, such as collecting garbage.
+    const percent = async (pids: number[]) => {
+      const shares: number[] = [];
+      for (let n = 0; n < loads; n++) {
+        const before = cpuMs(pids);
+        await setTimeout(idleMs);
+        shares.push((100 * (cpuMs(pids) - before)) / idleMs);
+      }
+      return median(shares);
+    };
+    const [daemon, proxy] = await Promise.all([percent([pid]), percent(nginx)]);
+    return { daemon_cpu_percent: daemon, proxy_cpu_percent: proxy };
   };
 
   await gateway.signIn(page);
@@ -73,7 +77,7 @@ test("make bench-dashboard", async ({ page, gateway, browser }) => {
 
   console.log(`${cpus().length} cores of ${cpus()[0]?.model}, Chromium ${browser.version()}; 50,000 routes of ${counts.hosts} hosts`);
   console.log(
-    `paint: median of ${loads} loads without the cache; CPU: share of one core over ${idleMs / 1000} s; routes: searched and sorted`,
+    `medians of ${loads}; paint: loads without the cache; CPU: share of one core over ${idleMs / 1000} s; routes: searched and sorted`,
   );
   console.table(result);
   console.log(`RESULT ${JSON.stringify(result)}`);

@@ -41,6 +41,8 @@ test("a viewer sees no routes, then 50,000", async ({ page, gateway }) => {
     await expect(page.getByTitle("viewer")).toBeVisible();
     await expect(card(page, "Hosts").getByRole("button")).toHaveCount(0);
     await look(page, "empty");
+    await follow(page, "Ask");
+    await expect(page.getByRole("button", { name: "Compare" })).toBeDisabled();
   });
 
   await test.step("50,000 routes are paged and searched by the daemon", async () => {

@@ -7,6 +7,7 @@ import { linkTo } from "../location";
 import { Card, Failure, Heading, Notice } from "../parts/basics";
 import { Diff, whyReload } from "../parts/diff";
 import { Problems } from "../parts/problems";
+import { useIsAdmin } from "../parts/steer";
 import type { View } from "../parts/table";
 import { Explanation } from "./explanation";
 
@@ -84,6 +85,7 @@ function Explain({ params }: View) {
 }
 
 function WhatIf() {
+  const admin = useIsAdmin();
   const [manifests, setManifests] = useState("");
   const [{ busy, data, error }, start] = useTask<DifferenceReport>();
   const submit = (event: Event) => {
@@ -106,8 +108,8 @@ function WhatIf() {
             onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && submit(event)}
           />
           <div class="row">
-            <span class="grow soft">Objects replace those of the same name.</span>
-            <button type="submit" class="primary" disabled={busy}>
+            <span class="grow soft">{admin ? "Objects replace those of the same name." : "Sign in as an admin to compare."}</span>
+            <button type="submit" class="primary" disabled={busy || !admin}>
               {busy ? "Comparing…" : "Compare"}
             </button>
           </div>

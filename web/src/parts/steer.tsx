@@ -27,6 +27,8 @@ export function Steering({ allowed, children }: Parent & { allowed: boolean }) {
   );
 }
 
+export const useIsAdmin = () => useContext(Confirm) !== undefined;
+
 /** A button that asks before it acts. Viewers do not see it. */
 export function Steer(action: Action) {
   const confirm = useContext(Confirm);
