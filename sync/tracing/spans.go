@@ -202,17 +202,28 @@ func (r *record) rule(m *model.Model) string {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
-	at, found := slices.BinarySearchFunc(m.Hosts, name, func(h *model.Host, n model.HostName) int { return cmp.Compare(h.Name, n) })
-	if !found {
-		return ""
+	for _, first := range []model.HostName{name, name.On("")} { // that of Ingresses, then those on listeners of Gateways
+		at, _ := slices.BinarySearchFunc(m.Hosts, first, func(h *model.Host, n model.HostName) int { return cmp.Compare(h.Name, n) })
+		for _, h := range m.Hosts[at:] {
+			if plain, _ := h.Name.Split(); plain != name {
+				break
+			}
+			if rule := r.ruleOf(h); rule != "" {
+				return rule
+			}
+		}
 	}
+	return ""
+}
+
+func (r *record) ruleOf(h *model.Host) string {
 	asked, _ := url.PathUnescape(r.Path) // "" if it was cut within an escape
 	cleaned := path.Clean(asked) + "/"
 	var regexes []string
 	var label []byte
 	wanted := []byte(r.Route)
-	for _, route := range m.Hosts[at].Routes {
-		if label = traffic.AppendLabel(label[:0], name, route.Source); !bytes.Equal(label, wanted) {
+	for _, route := range h.Routes {
+		if label = traffic.AppendLabel(label[:0], h.Name, route.Source); !bytes.Equal(label, wanted) {
 			continue
 		}
 		switch p := route.Match.Path; {

@@ -72,6 +72,7 @@ func ParseLabel(label string) RouteKey {
 
 // AppendLabel appends the label of a route.
 func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
+	host, _ = host.Split() // all listeners count together
 	b = append(append(b, host...), '\n')
 	if s.Name != "" {
 		b = append(append(append(b, s.Namespace...), '/'), s.Name...)
