@@ -138,7 +138,7 @@ type Host struct {
 	// older ones that it changes nothing for: a regex may take from them only what lies under its Match.Path.Under.
 	Regex bool
 	// Routes are in matching order: the first that matches wins. Exact before longer prefix before
-	// shorter; regexes in ingress-nginx's order (longer pattern first).
+	// shorter; regexes in ingress-nginx's order (longer pattern first). On a Gateway's listener: by the precedence of Gateway API.
 	Routes []*Route
 }
 

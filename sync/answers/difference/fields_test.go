@@ -295,6 +295,8 @@ func notPushed() map[string]string {
 		`.*\.Retry\.NonIdempotent`: "part of the profile",
 		`.*\.Regex`:                "the type of each path tells",
 		`.*Steps.*\.Routes`:        "only decides whether the step is optional",
+		`.*\.(Vague|Invalid)`:      "only for hosts of Gateways' listeners",
+		`.*\.Variant\..*`:          "likewise",
 		`.*\.Under`:                "is for regexes beside other paths",
 		`.*\.Literal`:              "a group stands in its place",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",

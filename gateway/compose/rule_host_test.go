@@ -1,0 +1,211 @@
+package compose_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/ingress"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/plan"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// routeBed is a Gateway with one listener, and the Services a and b in the namespaces shop and blog.
+type routeBed struct {
+	tb      testing.TB
+	s       snapshot.Snapshot
+	options compose.Options
+}
+
+func newRouteBed(tb testing.TB) *routeBed {
+	b := &routeBed{tb: tb, options: composetest.Defaults()}
+	b.options.Sources = append(b.options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"test"}})
+	b.options.Listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
+	class, gateway := &snapshot.GatewayClass{Meta: routeMeta("", "headgate")}, &snapshot.Gateway{Meta: routeMeta("shop", "edge")}
+	b.decode(`controllerName: test`, &class.Spec)
+	b.decode(`gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]`, &gateway.Spec)
+	b.s.GatewayClasses, b.s.Gateways = []*snapshot.GatewayClass{class}, []*snapshot.Gateway{gateway}
+	for _, meta := range []snapshot.Meta{routeMeta("blog", "a"), routeMeta("blog", "b"), routeMeta("shop", "a"), routeMeta("shop", "b")} {
+		b.s.Services = append(b.s.Services, &snapshot.Service{Meta: meta, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}})
+	}
+	return b
+}
+
+func routeMeta(namespace, name string) snapshot.Meta {
+	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}}
+}
+
+func (b *routeBed) decode(fields string, into any) {
+	if err := yaml.UnmarshalStrict([]byte("{"+fields+"}"), into); err != nil {
+		b.tb.Fatal(err)
+	}
+}
+
+func (b *routeBed) route(namespace, name, fields string) *snapshot.HTTPRoute {
+	r := &snapshot.HTTPRoute{Meta: routeMeta(namespace, name)}
+	b.decode(`parentRefs: [{name: edge, namespace: shop}], `+fields, &r.Spec)
+	return r
+}
+
+func (b *routeBed) put(r *snapshot.HTTPRoute) {
+	all := b.s.HTTPRoutes
+	at, found := slices.BinarySearchFunc(all, r, func(x, y *snapshot.HTTPRoute) int { return x.Compare(y.Key) })
+	rest := all[at:]
+	if found {
+		rest = rest[1:]
+	}
+	b.s.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
+}
+
+// build accepts every regex.
+func (b *routeBed) build(builder *compose.Builder) *compose.Result {
+	s := b.s
+	r := builder.Build(&s, composetest.Now())
+	if len(r.UnknownRegexes) == 0 {
+		return r
+	}
+	verdicts := map[string]string{}
+	for _, pattern := range r.UnknownRegexes {
+		verdicts[pattern] = ""
+	}
+	builder.LearnRegexes(verdicts)
+	return builder.Build(&s, composetest.Now())
+}
+
+func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
+	b, random := newRouteBed(t), rand.New(rand.NewPCG(1, 2))
+	change := func() {
+		backends := []string{"{name: a, port: 80}", "{name: gone, port: 80}", "{name: a, port: 80}, {name: b, port: 80, weight: 3}"}[random.IntN(3)]
+		b.put(b.route("shop", fmt.Sprint("r", random.IntN(300)), fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`,
+			[]string{"Exact", "PathPrefix", "RegularExpression"}[random.IntN(3)], random.IntN(150), backends)))
+	}
+	for range 400 {
+		change()
+	}
+	builder, encoder := compose.New(b.options), luastate.NewEncoder()
+	last := encoder.Encode(b.build(builder).Model)
+	for step := range 20 {
+		switch {
+		case step == 19:
+			b.s.HTTPRoutes = nil
+		case step%4 == 0:
+			b.s.HTTPRoutes = b.s.HTTPRoutes[1:]
+		default:
+			change()
+		}
+		got, want := b.build(builder), b.build(compose.New(b.options))
+		state := encoder.Encode(got.Model)
+		same := func(x, y *luastate.Object) bool { return x.Pointer == y.Pointer && x.Hash == y.Hash }
+		if !slices.EqualFunc(state.Objects, luastate.NewEncoder().Encode(want.Model).Objects, same) || !slices.Equal(got.Problems, want.Problems) {
+			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
+		}
+		// The host, the page that the rule has left, and the two halves of the one that it has entered.
+		if fresh := slices.DeleteFunc(slices.Clone(state.Objects), func(o *luastate.Object) bool { return slices.Contains(last.Objects, o) }); len(fresh) > 4+1 {
+			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
+		}
+		if step == 0 {
+			readsBack(t, state, got.Model.Hosts[0])
+		}
+		last = state
+	}
+}
+
+func readsBack(t *testing.T, state luastate.State, want *model.Host) {
+	t.Helper()
+	pointers, bodies := map[string]string{}, map[string][]byte{}
+	for _, o := range state.Objects {
+		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+	}
+	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[0]
+	if !slices.EqualFunc(got.Routes, want.Routes, func(x, y *model.Route) bool {
+		return x.Match.Equal(y.Match) && x.Variant == y.Variant && x.Source == y.Source && x.Invalid == y.Invalid
+	}) {
+		t.Error("the outline of the pages differs from the host")
+	}
+	body, pointer := func(pointer string) []byte { return bodies[pointers[pointer]] }, "host/"+string(want.Name)
+	if parts := luastate.Describe(pointer, body(pointer), luastate.References{Clients: body}); len(parts) != len(want.Routes) {
+		t.Errorf("%d of %d routes are described", len(parts), len(want.Routes))
+	}
+}
+
+func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
+	b := newRouteBed(t)
+	for i := range 20 {
+		match := fmt.Sprintf(`{path: {value: /r%02d}, headers: [{name: a, type: RegularExpression, value: x+}]},`, i)
+		b.put(b.route("blog", fmt.Sprintf("r%02d", i), `rules: [{matches: [`+strings.Repeat(match, 64)+`], backendRefs: [{name: a, port: 80}]}]`))
+	}
+	b.put(b.route("shop", "modest", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
+	r := b.build(compose.New(b.options))
+	by := map[string]*model.Route{}
+	for _, route := range r.Model.Hosts[0].Routes {
+		by[route.Source.Name] = route
+	}
+	if by["modest"].Unavailable != "" || by["r00"].Unavailable != "" {
+		t.Error("a route within its share is closed")
+	}
+	if last := by["r19"]; last.Unavailable == "" || !last.Match.Vague || last.Match.String() != "beginning /r19" {
+		t.Errorf("the youngest route is %+v", last)
+	}
+	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Object.Name == "r19" && p.Reason == problem.TooManyPaths }) {
+		t.Errorf("it is not reported: %v", r.Problems)
+	}
+}
+
+func TestRestrictionsOfTheAdministratorHoldForRules(t *testing.T) {
+	b := newRouteBed(t)
+	source := b.options.Sources[0].(ingress.Source)
+	source.GlobalAuth = map[string]string{"auth-url": "http://192.0.2.7/check"}
+	source.AnnotationDefaults.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	source.AnnotationDefaults.Values = map[string]string{"force-ssl-redirect": "true", "enable-modsecurity": "true"}
+	source.GlobalSnippets.Location = "deny 10.1.0.0/16;"
+	b.options.Sources[0], b.options.RuleMaxBodyBytes, b.options.Firewall.HasModule = source, 5<<20, true
+	b.put(b.route("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
+	m := b.build(compose.New(b.options)).Model
+	r := m.Hosts[0].Routes[0]
+	_, auth := model.StepOf[model.Auth](r.Steps)
+	_, rules := model.StepOf[model.Rules](r.Steps)
+	if !auth || !rules || !r.Profile.Firewall.Enabled || len(m.Clients) != 1 || r.Clients != m.Clients[0].ID || r.MaxBodyBytes != 5<<20 || len(r.Filters) > 0 {
+		t.Errorf("the route is %+v", r)
+	}
+}
+
+// BenchmarkOneOf5000HTTPRoutes is the way from a snapshot with one changed route to the plan of the push.
+func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
+	for name, hosts := range map[string]string{"own hosts": "hostnames: [h%[1]d.test], ", "one host": ""} {
+		b.Run(name, func(b *testing.B) {
+			bed := newRouteBed(b)
+			route := func(i int, service string) *snapshot.HTTPRoute {
+				return bed.route("shop", fmt.Sprint("r", i), fmt.Sprintf(hosts+`rules: [{matches: [{path: {value: /p%[1]d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service))
+			}
+			for i := range 5000 {
+				bed.put(route(i, "a"))
+			}
+			builder, encoder := compose.New(bed.options), luastate.NewEncoder()
+			applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
+			pass := func() {
+				state := encoder.Encode(bed.build(builder).Model)
+				plan.Diff(applied, plan.Desired{State: state}).Delta.Apply(applied.Pointers, applied.Bodies)
+				applied.State = state
+			}
+			pass()
+			versions := []*snapshot.HTTPRoute{route(2500, "b"), route(2500, "a")}
+			b.ReportAllocs()
+			for i := 0; b.Loop(); i++ {
+				bed.put(versions[i%2])
+				pass()
+			}
+		})
+	}
+}

@@ -1,0 +1,175 @@
+package gateway_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// ruleRoute writes a route of the Gateway "edge". Each rule is "matches -> Service", or written out.
+func ruleRoute(kind, metadata, hostnames string, rules ...string) string {
+	for i, rule := range rules {
+		if matches, service, short := strings.Cut(rule, "-> "); short {
+			rules[i] = fmt.Sprintf(`{matches: [%s], backendRefs: [{name: %s, port: 80}]}`, matches, service)
+		}
+	}
+	return fmt.Sprintf("{kind: %s, metadata: {name: %s}, spec: {parentRefs: [{name: edge, namespace: $NAMESPACE}], hostnames: [%s], rules: [%s]}}\n---\n",
+		kind, metadata, hostnames, strings.Join(rules, ", "))
+}
+
+// answers checks lines of "[METHOD ]host/path[ | Header: value]... -> answer". They must all hold in one pass.
+func (s *site) answers(lines ...string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		for _, line := range lines {
+			text, want, _ := strings.Cut(line, " -> ")
+			parts := strings.Split(text, " | ")
+			r := request{url: "http://" + parts[0], header: parts[1:]}
+			if method, target, named := strings.Cut(parts[0], " "); named {
+				r.method, r.url = method, "http://"+target
+			}
+			if got := s.send(r); got.String() != want {
+				return fmt.Errorf("%s: got %s", line, got)
+			}
+		}
+		return nil
+	})
+}
+
+func TestPrecedenceOfMatches(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.echoes("root", "prefix", "exact", "regex", "method", "one", "two", "query", "old", "young")
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "a.test",
+		`-> root`,
+		`{path: {value: /p/}}, {path: {value: /caf%C3%A9}} -> prefix`,
+		`{path: {value: /p}, queryParams: [{name: q, value: "a b"}]}, {queryParams: [{name: id, type: RegularExpression, value: '\d+'}]} -> query`,
+		`{path: {value: /p}, headers: [{name: X-One, value: v}, {name: x-one, value: ignored}]} -> one`,
+		`{path: {value: /p}, headers: [{name: X-One, value: v}, {name: X-Two, type: RegularExpression, value: "a|b"}]} -> two`,
+		`{path: {value: /p}, method: PUT}, {path: {type: Exact, value: /p/put}, method: PUT} -> method`,
+		`{path: {type: RegularExpression, value: '^/p/v\d+'}}, {path: {type: RegularExpression, value: '.*\.png'}, method: GET} -> regex`,
+		`{path: {type: Exact, value: /p/v1}} -> exact`)+
+		ruleRoute("HTTPRoute", "z, creationTimestamp: 2020-01-01T00:00:00Z", "a.test", `{path: {value: /age}} -> old`, `{path: {value: /age}} -> young`)+
+		ruleRoute("HTTPRoute", "b, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /age}}, {path: {value: /name}} -> young`)+
+		ruleRoute("HTTPRoute", "a, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /name}} -> old`))
+	s.answers(
+		"a.test/p -> prefix", "a.test/p/x -> prefix", "a.test/px -> root", "a.test/P -> root", "a.test/caf%c3%a9/x -> prefix", "a.test/x/../p -> prefix",
+		"a.test/p/v1 -> exact", "a.test/p/v2 -> regex", "a.test/p/V2 -> prefix", "a.test/p/v2/x -> prefix", "a.test/p/v2%0A -> prefix",
+		"a.test/p/x.png -> regex", "POST a.test/p/x.png -> prefix", "a.test/p/put -> prefix",
+		"a.test/p?q=a+b&q=c -> query", "a.test/p?q=c&q=a+b -> prefix", "a.test/p?Q=a+b -> prefix", "a.test/p?"+strings.Repeat("x&", 200)+"%71=a%20b -> query",
+		"a.test/?id=12 -> query", "a.test/?id=12x -> root", "a.test/?id -> root",
+		"a.test/p?q=a+b | X-One: v -> one", "a.test/p | X-One: V -> prefix", "a.test/p | X-One: v | X-Two: b -> two", "a.test/p | X-One: v | X-Two: ab -> one",
+		"PUT a.test/p | X-One: v | X-Two: b -> method", "a.test/age -> old", "a.test/name -> old", "b.test/ -> 404")
+}
+
+func TestPrecedenceOfHostNames(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.echoes("exact", "near", "far", "any")
+	routes := ruleRoute("HTTPRoute", "exact", "a.b.c.test", `{path: {value: /1}} -> exact`) +
+		ruleRoute("HTTPRoute", "far", `"*.test"`, `{path: {value: /2}}, {path: {value: /3}} -> far`) +
+		ruleRoute("HTTPRoute", "any", "", `{path: {type: Exact, value: /1}}, {path: {value: /4}} -> any`)
+	s.apply("routes", routes+ruleRoute("HTTPRoute", "near", `"*.c.test"`, `{path: {value: /1}}, {path: {value: /2}} -> near`))
+	s.answers("a.b.c.test/1 -> exact", "a.b.c.test/2 -> near", "a.b.c.test/3 -> far", "a.b.c.test/4 -> any", "a.b.c.test/5 -> 404",
+		"c.test/2 -> far", "test/2 -> 404", "x/2 | Host: "+strings.Repeat("a.", 200)+"c.test -> near")
+	s.apply("routes", routes)
+	s.answers("a.b.c.test/2 -> far")
+}
+
+func TestBrokenRulesStayClosedAndSpareOtherNamespaces(t *testing.T) {
+	s := newSite(t)
+	s.gateway(`{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}`)
+	s.echoes("open")
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "",
+		`{path: {value: /}}, {path: {type: Exact, value: /admin/login}} -> open`,
+		`{path: {type: RegularExpression, value: "/admin/(.*"}} -> open`,
+		`{headers: [{name: role, type: RegularExpression, value: "a)(b"}]} -> open`,
+		`{path: {value: /verb}, method: get}, {path: {type: Prefix, value: /type}}, {path: {value: two//slashes}} -> open`,
+		`{path: {value: /missing}} -> missing`, `{matches: [{path: {value: /none}}]}`,
+		`{matches: [{path: {value: /weight}}], backendRefs: [{name: open, port: 80, weight: -1}, {name: open, port: 80}]}`)+
+		ruleRoute("HTTPRoute", "other, namespace: $NAMESPACE-other", "",
+			`{path: {value: /admin/other}} -> open, namespace: $NAMESPACE`)+
+		ruleRoute("HTTPRoute", "typo, namespace: $NAMESPACE-third", "a.test", `{path: {type: RegularExpression, value: "*"}} -> open`)+
+		`{kind: ReferenceGrant, metadata: {name: other}, spec: {
+		  from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NAMESPACE-other}], to: [{group: "", kind: Service}]}}`)
+	s.answers("a.test/ -> open", "a.test/admin/login -> open", "a.test/admin/other -> open", "a.test/admin/users -> 500", "a.test/ | Role: x -> 500",
+		"a.test/verb -> 500", "a.test/verbs -> open", "a.test/type/x -> 500", "a.test/two/slashes -> 500",
+		"a.test/missing -> 500", "a.test/none -> 500", "a.test/weight -> 500")
+}
+
+func TestWeightsIncludeBrokenBackends(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.echoes("most", "never")
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
+	  {name: missing, port: 80}, {name: empty, port: 80}]}`)+`{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}`)
+	transport := s.transport(nil)
+	defer transport.CloseIdleConnections()
+	s.eventually(func() error {
+		got := map[string]int{}
+		for range 300 {
+			got[s.send(request{url: "http://a.test/", via: transport}).String()]++
+		}
+		if len(got) != 3 || got["most"] < 180 || got["500"] < 35 || got["503"] < 35 {
+			return fmt.Errorf("got %v, want about 200 from most, and 50 each of 500 and 503", got)
+		}
+		return nil
+	})
+}
+
+func TestMatchesOfGRPC(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.echoes("both", "service", "method", "regex", "header")
+	s.apply("routes", ruleRoute("GRPCRoute", "main", "",
+		`{headers: [{name: h, value: v}]} -> header`, `{method: {method: Get}} -> method`, `{method: {service: shop.Cart}} -> service`,
+		`{method: {service: shop.Cart, method: Add}} -> both`, `{method: {type: RegularExpression, service: '^blog\.[^.]+$', method: "A|B"}} -> regex`,
+		`{method: {service: Missing}} -> missing`))
+	s.answers("a.test/shop.Cart/Add -> both", "a.test/shop.Cart/Get | H: v -> service", "a.test/shop.Carts/Get | H: v -> method", "a.test/x/Gets | H: v -> header",
+		"a.test/blog.Post/B -> regex", "a.test/blog.Post/AB -> 404", "a.test/Missing/Get -> 503")
+}
+
+func TestHTTPRoutesTakeLargeBodies(t *testing.T) {
+	const size = 3 << 20
+	s := newSite(t)
+	s.gateway()
+	s.backend("sink", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n, _ := io.Copy(io.Discard, r.Body); n == size {
+			w.WriteHeader(http.StatusCreated)
+		}
+	}))
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `-> sink`))
+	s.answers("a.test/ -> 200")
+	upload := request{method: http.MethodPost, url: "http://a.test/", body: strings.Repeat("x", size)}
+	s.await(upload, "201")
+	transport := s.transport(nil)
+	defer transport.CloseIdleConnections()
+	upload.via = withoutLength{transport}
+	s.await(upload, "201")
+}
+
+type withoutLength struct{ http.RoundTripper }
+
+func (w withoutLength) RoundTrip(r *http.Request) (*http.Response, error) {
+	r.ContentLength = -1
+	return w.RoundTripper.RoundTrip(r)
+}
+
+func TestManyRulesOnOneHost(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.echoes("a", "b")
+	var routes string
+	for i := range 100 {
+		routes += ruleRoute("HTTPRoute", fmt.Sprint("r", i), "", fmt.Sprintf(
+			`{path: {value: /p%d}}, {headers: [{name: tenant, value: t%[1]d}]}, {path: {type: RegularExpression, value: "/r/.*-%[1]d"}} -> a`, i))
+	}
+	s.apply("routes", routes)
+	for _, service := range []string{"b", "a", "b"} {
+		s.apply("one", ruleRoute("HTTPRoute", "one", "", `{path: {value: /p50}, method: GET} -> `+service))
+		s.answers("x/p50 -> "+service, "PUT x/p50 -> a", "x/p0 -> a", "x/p99/x -> a", "x/p100 -> 404",
+			"x/ | Tenant: t99 -> a", "x/ | Tenant: t100 -> 404", "x/r/x-9 -> a", "x/R/x-9 -> 404")
+	}
+}
