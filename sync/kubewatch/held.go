@@ -40,6 +40,7 @@ type held struct {
 	version string          // resourceVersion
 	value   snapshot.Object // nil for an object that is of no use
 	fault   *snapshot.Fault
+	status  *snapshot.Observed // for Gateway API
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
@@ -68,8 +69,28 @@ func (m *memo) transform(kind snapshot.Kind) cache.TransformFunc {
 		if !ok {
 			return in, nil
 		}
+		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasGatewayStatus() {
+			return m.holdWithStatus(kind, custom)
+		}
 		return m.hold(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
 	}
+}
+
+func (m *memo) holdWithStatus(kind snapshot.Kind, in *unstructured.Unstructured) (*held, error) {
+	status, err := json.Marshal(in.Object["status"])
+	if err != nil {
+		return nil, err
+	}
+	if kind.Name != "Gateway" { // two thirds of a route, and of no use
+		delete(in.Object, "status")
+		in.SetManagedFields(nil)
+	}
+	h := *m.hold(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
+	h.status = &snapshot.Observed{
+		Meta:    snapshot.Meta{Key: h.id.key, UID: string(h.uid), ResourceVersion: h.version, Generation: in.GetGeneration()},
+		Version: kind.Version, Status: status,
+	}
+	return &h, nil
 }
 
 func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
@@ -133,7 +154,7 @@ func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Obje
 func (m *memo) drop(h *held) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.known[h.id] == h {
+	if known := m.known[h.id]; known != nil && known.uid == h.uid && known.version == h.version {
 		delete(m.known, h.id)
 	}
 }
@@ -170,6 +191,8 @@ func (h *handler) OnUpdate(before, in any) {
 	if o, ok := in.(*held); ok && !o.sameAs(before) {
 		h.tables.put(o)
 		h.changed()
+	} else if ok && o.status != nil {
+		h.tables.observe(o.id, o.status)
 	}
 }
 

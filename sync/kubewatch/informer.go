@@ -61,7 +61,14 @@ func (s *session) informer(
 		example = kind.New().(runtime.Object)
 	}
 	informer = cache.NewSharedIndexInformerWithOptions(requests, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
-	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, memo: s.memo, changed: s.changed})
+	changed := s.changed
+	if kind.Name == gatewayClassKind {
+		changed = func() {
+			s.noticeClasses()
+			s.changed()
+		}
+	}
+	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, memo: s.memo, changed: changed})
 	// All three fail only on an informer that was started.
 	if err := errors.Join(err, informer.SetTransform(s.memo.transform(kind)), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))

@@ -29,34 +29,32 @@ type optionalRequest struct{}
 
 // optional follows one kind that the roles may forbid, or that may not be installed. Both can change at any time.
 type optional struct {
-	session  *session
-	kind     snapshot.Kind
-	requests []*cache.ListWatch // one for each namespace
-	recheck  time.Duration
-	settled  chan struct{} // closed when the kind was first listed or refused
-	settle   func()
+	session    *session
+	kind       snapshot.Kind
+	namespaces []string
+	recheck    time.Duration
+	settled    chan struct{} // closed when the kind was first listed or refused
+	settle     func()
 }
 
-func (s *session) addOptional(kind snapshot.Kind, config Config) error {
-	o := &optional{session: s, kind: kind, recheck: config.Recheck, settled: make(chan struct{})}
+func (s *session) newOptional(kind snapshot.Kind, config Config) *optional {
+	o := &optional{session: s, kind: kind, namespaces: namespacesOf(kind, config), recheck: config.Recheck, settled: make(chan struct{})}
 	o.settle = sync.OnceFunc(func() { close(o.settled) })
-	for _, namespace := range namespacesOf(kind, config) {
-		requests, err := s.listWatch(kind, namespace)
-		if err != nil {
-			return err
-		}
-		o.requests = append(o.requests, requests)
-	}
-	s.optionals = append(s.optionals, o)
-	s.tables.markUnread(snapshot.Unread{Kind: kind.Name, Cause: snapshot.Failed, Message: "the API server has not listed the " + kind.Resource + " yet"})
-	return nil
+	return o
+}
+
+// expect marks the kind as unread until it is listed.
+func (o *optional) expect() { o.session.tables.markUnread(notListedYet(o.kind)) }
+
+func notListedYet(kind snapshot.Kind) snapshot.Unread {
+	return snapshot.Unread{Kind: kind.Name, Cause: snapshot.Failed, Message: "the API server has not listed the " + kind.Resource + " yet"}
 }
 
 // awaitOptionals gives the optional kinds time to be part of the first snapshot.
-func (s *session) awaitOptionals(ctx context.Context) {
+func (s *session) awaitOptionals(ctx context.Context, optionals []*optional) {
 	patience, cancel := context.WithTimeout(ctx, optionalPatience)
 	defer cancel()
-	for _, o := range s.optionals {
+	for _, o := range optionals {
 		if !await(patience, o.settled) && ctx.Err() == nil {
 			s.log.Warn("an optional kind is not listed yet: serving without it", "resource", o.kind.Resource)
 		}
@@ -96,17 +94,32 @@ func (o *optional) run(ctx context.Context) {
 // attempt reads the kind for as long as it can, and returns why it cannot.
 func (o *optional) attempt(ctx context.Context) (cause snapshot.Cause, message string) {
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
-	if !Installed(ctx, o.session.client, o.kind) {
-		return snapshot.NotInstalled, absent
+	kind := o.kind
+	for kind.Version = o.servedVersion(ctx); kind.Version != ""; {
+		err := o.follow(ctx, kind)
+		switch version := o.servedVersion(ctx); {
+		case version != kind.Version: // the CRD was upgraded or removed
+			kind.Version = version
+		case apierrors.IsForbidden(err):
+			return snapshot.Forbidden, read{verb: "watch", group: o.kind.Group, resource: o.kind.Resource}.advice()
+		default:
+			return snapshot.Failed, err.Error()
+		}
 	}
-	switch err := o.follow(ctx); {
-	case !Installed(ctx, o.session.client, o.kind):
-		return snapshot.NotInstalled, absent
-	case apierrors.IsForbidden(err):
-		return snapshot.Forbidden, read{verb: "watch", group: o.kind.Group, resource: o.kind.Resource}.advice()
-	default:
-		return snapshot.Failed, err.Error()
+	return snapshot.NotInstalled, absent
+}
+
+// servedVersion believes only a ready API server that a kind of Gateway API is absent: one that is starting does not know its CRDs yet.
+func (o *optional) servedVersion(ctx context.Context) string {
+	client := o.session.client
+	version := ServedVersion(ctx, client, o.kind)
+	if version != "" || o.kind.Group != snapshot.GatewayGroup || !o.session.readsGateways() || o.session.tables.cause(o.kind.Name) == snapshot.NotInstalled {
+		return version
 	}
+	if poll(ctx, client.Discovery().RESTClient()) != nil {
+		return o.kind.Version
+	}
+	return ServedVersion(ctx, client, o.kind)
 }
 
 func (o *optional) report(cause snapshot.Cause, message string) {
@@ -114,20 +127,36 @@ func (o *optional) report(cause snapshot.Cause, message string) {
 	if !o.session.tables.markUnread(snapshot.Unread{Kind: o.kind.Name, Cause: cause, Message: message}) {
 		return
 	}
-	if cause != snapshot.NotInstalled {
+	switch {
+	case cause == snapshot.NotInstalled:
+	case o.kind.Name == gatewayClassKind && !o.session.readsGateways(): // the CRDs may be there for another controller
+		o.session.log.Info("Gateway API is not read; to use it, apply the output of headgate rbac --gateway-api", "why", message)
+	case o.kind.Group == snapshot.GatewayGroup:
+		o.session.log.Warn("a kind of Gateway API cannot be read: what was read last stays", "resource", o.kind.Resource, "err", message)
+	default:
 		o.session.log.Warn("an optional kind cannot be read: serving without it", "resource", o.kind.Resource, "neededFor", o.kind.Why, "err", message)
 	}
 	o.session.changed()
 }
 
 // follow runs informers until the API server answers 403 or 404, and returns that error. They retry after any other.
-func (o *optional) follow(ctx context.Context) error {
+func (o *optional) follow(ctx context.Context, kind snapshot.Kind) error {
+	var all []*cache.ListWatch
+	for _, namespace := range o.namespaces {
+		requests, err := o.session.listWatch(kind, namespace)
+		if err != nil {
+			return err
+		}
+		all = append(all, requests)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	failed := func(_ context.Context, _ *cache.Reflector, err error) {
 		o.session.log.Debug("a watch ended", "err", err)
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			cancel(err)
+		} else if kind.Group == snapshot.GatewayGroup && apierrors.IsInternalError(err) && o.session.tables.cause(kind.Name) != "" {
+			cancel(err) // such as a broken conversion webhook, which should be reported
 		}
 	}
 	var (
@@ -135,10 +164,10 @@ func (o *optional) follow(ctx context.Context) error {
 		stores  []cache.Store
 		steps   []<-chan struct{}
 	)
-	for _, requests := range o.requests {
+	for _, requests := range all {
 		// A role that allows list but not watch must not look readable for a moment at each attempt.
 		requests, watching := onFirstWatch(requests)
-		informer, listed := o.session.informer(o.kind, requests, failed)
+		informer, listed := o.session.informer(kind, requests, failed)
 		stores, steps = append(stores, informer.GetStore()), append(steps, watching, listed.Done())
 		running.Go(func() { informer.RunWithContext(ctx) })
 	}
@@ -182,9 +211,20 @@ func onFirstWatch(requests *cache.ListWatch) (*cache.ListWatch, <-chan struct{})
 // Installed is false only if the API server says that it does not have the kind. It asks discovery, which every user may:
 // a list that no role allows is refused whether or not the resource exists.
 func Installed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
-	if !kind.Custom {
-		return true
+	return !kind.Custom || ServedVersion(ctx, client, kind) != ""
+}
+
+// ServedVersion returns the newest version of a kind that is Installed, or "".
+func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) string {
+	for _, kind.Version = range append([]string{kind.Version}, kind.Older...) {
+		if !kind.Custom || serves(ctx, client, kind) {
+			return kind.Version
+		}
 	}
+	return ""
+}
+
+func serves(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	ctx, cancel := context.WithTimeout(ctx, optionalPatience)
 	defer cancel()
 	var served metav1.APIResourceList

@@ -44,6 +44,11 @@ type session struct {
 	changed func() // what the tables hold is different
 	lease   snapshot.Key
 
+	// onDemand run once demanded is closed.
+	onDemand []*optional
+	demanded chan struct{}
+	demand   sync.Once
+
 	optionals []*optional
 	lists     []list
 	renew     chan renewal  // capacity 1: a new session has to take over
@@ -76,6 +81,8 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 		renew:  make(chan renewal, 1),
 		cancel: func() {},
 		began:  time.Now(),
+
+		demanded: make(chan struct{}),
 	}
 	changed := signs.changed
 	s.changed, s.lease = changed, config.Lease
@@ -117,13 +124,16 @@ func (s *session) addInformers(config Config) error {
 			continue
 		}
 		if kind.Optional() {
-			errs = append(errs, s.addOptional(kind, config))
+			o := s.newOptional(kind, config)
+			o.expect()
+			s.optionals = append(s.optionals, o)
 			continue
 		}
 		for _, namespace := range namespacesOf(kind, config) {
 			errs = append(errs, s.addList(kind, namespace, namespace))
 		}
 	}
+	s.addGatewayKinds(config)
 	secret, _ := snapshot.KindNamed(secretKind)
 	for _, key := range otherSecrets(config) {
 		secret.Selector = fields.OneTermEqualSelector("metadata.name", key.Name).String()
@@ -186,6 +196,13 @@ func (s *session) start(ctx context.Context) {
 	for _, o := range s.optionals {
 		s.running.Go(func() { o.run(ctx) })
 	}
+	for _, o := range s.onDemand {
+		s.running.Go(func() {
+			if await(ctx, s.demanded) {
+				o.run(ctx)
+			}
+		})
+	}
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
 	s.running.Go(func() { s.addresses.run(ctx) })
@@ -219,7 +236,10 @@ func (s *session) awaitSync(ctx context.Context) {
 			}
 		}
 	}
-	s.awaitOptionals(ctx)
+	s.awaitOptionals(ctx, s.optionals)
+	if s.readsGateways() {
+		s.awaitOptionals(ctx, s.onDemand)
+	}
 	s.named.begin(ctx)
 	s.configMaps.begin(ctx)
 	looked := make(chan struct{})

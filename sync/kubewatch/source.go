@@ -37,6 +37,12 @@ type Config struct {
 	Namespaces []string
 	// Features selects the optional kinds that are read besides the required ones.
 	Features []snapshot.Feature
+	// Controllers make a GatewayClass ours. With the feature GatewayClasses, such a class has the rest of Gateway API read.
+	Controllers []string
+	// GatewayDir keeps the objects of Gateway API over a restart; "" keeps none.
+	GatewayDir string
+	// StatusChanged is called when Observed returns something else. It must not block or call the Source. May be nil.
+	StatusChanged func(kind string, key snapshot.Key)
 	// Recheck is how often an optional kind that is forbidden or not installed is tried again; 0 means 15 s.
 	Recheck time.Duration
 	// Secrets are read besides those of Namespaces, such as the default certificate. With no Namespaces
@@ -59,6 +65,7 @@ type Source struct {
 	changed chan struct{} // capacity 1: a signal, not a queue
 	memo    *memo         // owned by Run
 	signs   *signs
+	store   *store
 	print   fingerprint             // of the newest session; owned by Run
 	token   fingerprint             // of the tokenFile when the last session began; owned by Run
 	current atomic.Pointer[session] // the one that answers; nil before the first complete one
@@ -69,6 +76,7 @@ type Source struct {
 	sure             bool           // candidate was asked for by Relist: nothing is wrong
 	wanted           []snapshot.Key // by Want
 	wantedConfigMaps []snapshot.Key
+	controllers      []string
 	trouble          string // why the kubeconfig cannot be used, "" if it can
 	since            time.Time
 }
@@ -92,6 +100,7 @@ func New(config Config) (*Source, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
+	s.controllers, s.store = config.Controllers, &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
 	s.signs = &signs{changed: s.signalFrom}
 	return s, nil
 }
@@ -210,6 +219,9 @@ func (s *Source) Run(ctx context.Context) error {
 	rescan := time.NewTicker(rescanInterval)
 	defer rescan.Stop()
 	defer s.stopAll()
+	var storing sync.WaitGroup
+	defer storing.Wait()
+	storing.Go(func() { s.store.run(ctx, s.current.Load) })
 	var used fingerprint
 	for {
 		used = s.adopt(ctx, credentials, used)
@@ -262,6 +274,7 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	s.mu.Lock()
 	old := s.candidate
 	s.candidate, s.renewing = fresh, loaded.print == s.print
+	fresh.tables.setControllers(s.controllers)
 	s.sure = s.sure && s.renewing
 	fresh.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
 	fresh.named.want(s.wanted)                //nolint:contextcheck // its watches live as long as its session
@@ -270,8 +283,19 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	if old != nil {
 		old.stop()
 	}
+	if fresh.tables.usesGateways(s.before(fresh, func(kind string) bool { return kind == gatewayClassKind }).lists) {
+		fresh.demandGateways()
+	}
 	fresh.start(ctx)
 	return loaded.print
+}
+
+// before returns what was known of the cluster of a new session, at least of the wanted kinds.
+func (s *Source) before(fresh *session, wanted func(kind string) bool) knowledge {
+	if old := s.current.Load(); old != nil && old.host == fresh.host {
+		return old.tables.knowledge()
+	}
+	return s.store.load(fresh.host, wanted)
 }
 
 // refused reports that the API server does not accept the credentials in use.
@@ -333,9 +357,20 @@ func (s *Source) swap() {
 	}
 	if old := s.current.Load(); old != nil && old.host == fresh.host {
 		fresh.configMaps.inherit(old.tables.snapshot())
-		fresh.tables.inherit(old.tables.snapshot())
 	}
+	before := s.before(fresh, func(kind string) bool { return fresh.tables.cause(kind) != "" })
+	if fresh.tables.usesGateways(before.lists) {
+		fresh.demandGateways()
+	}
+	fresh.tables.inherit(before)
+	s.mu.Lock()
+	fresh.tables.setControllers(s.controllers) // SetControllers has not seen this session since it stopped being the candidate
 	old := s.current.Swap(fresh)
+	s.mu.Unlock()
+	fresh.noticeClasses()
+	if s.config.StatusChanged != nil {
+		fresh.tables.reportStatuses(s.config.StatusChanged)
+	}
 	s.log.Info("the cluster is read completely", "apiServer", fresh.host, "objects", fresh.tables.size())
 	if old != nil {
 		old.stop()

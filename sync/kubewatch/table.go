@@ -21,6 +21,11 @@ type tables struct {
 	unread    map[string]snapshot.Unread // by kind
 	classless *snapshot.Classless
 	latest    *snapshot.Snapshot // nil when something changed since
+
+	known         map[string]bool // optional kinds that were listed, found absent, or inherited
+	controllers   []string
+	observed      map[identity]*snapshot.Observed
+	statusChanged func(kind string, key snapshot.Key)
 }
 
 func newTables() *tables {
@@ -30,6 +35,10 @@ func newTables() *tables {
 		changes: map[string]map[snapshot.Key]snapshot.Object{},
 		faults:  map[identity]snapshot.Fault{},
 		unread:  map[string]snapshot.Unread{},
+
+		known:         map[string]bool{},
+		observed:      map[identity]*snapshot.Observed{},
+		statusChanged: func(string, snapshot.Key) {},
 	}
 }
 
@@ -38,6 +47,7 @@ func (t *tables) put(h *held) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.set(h.id, h.value)
+	t.setObserved(h.id, h.status)
 	if h.fault != nil {
 		t.faults[h.id] = *h.fault
 	}
@@ -90,6 +100,7 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	}
 	t.unread[u.Kind], t.latest = u, nil
 	if u.Cause == snapshot.NotInstalled {
+		t.known[u.Kind] = true
 		t.prune(u.Kind, func(snapshot.Key) bool { return false })
 	}
 	return true
@@ -100,7 +111,7 @@ func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.unread, kind)
-	t.latest = nil
+	t.known[kind], t.latest = true, nil
 	t.prune(kind, exists)
 }
 
@@ -110,25 +121,46 @@ func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
 	for id := range t.objects {
 		if gone(id) {
 			t.set(id, nil)
+			t.setObserved(id, nil)
 		}
 	}
 }
 
 // inherit takes over what the previous session knew of the kinds that this one cannot read: a reconnect must not
 // take the routes to all pods away.
-func (t *tables) inherit(previous *snapshot.Snapshot) {
+func (t *tables) inherit(previous knowledge) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, kind := range t.kinds {
 		if u, unread := t.unread[kind.Name]; !unread || u.Cause == snapshot.NotInstalled {
 			continue
 		}
-		for o := range kind.All(previous) {
+		if previous.known[kind.Name] {
+			t.known[kind.Name], t.latest = true, nil
+		}
+		for o := range kind.All(previous.lists) {
 			if id := (identity{kind.Name, o.Metadata().Key}); t.objects[id] == nil {
 				t.set(id, o)
 			}
 		}
 	}
+}
+
+func (t *tables) knowledge() knowledge {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	k := knowledge{t.current(), map[string]bool{}}
+	for _, kind := range t.kinds {
+		k.known[kind.Name] = t.known[kind.Name] && !t.withheld(kind)
+	}
+	return k
+}
+
+// cause says why a kind is not read; "" if it is.
+func (t *tables) cause(kind string) snapshot.Cause {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.unread[kind].Cause
 }
 
 func (t *tables) has(id identity) bool {
@@ -147,15 +179,22 @@ func (t *tables) size() int {
 func (t *tables) snapshot() *snapshot.Snapshot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.current()
+}
+
+// current is called with t.mu held.
+func (t *tables) current() *snapshot.Snapshot {
 	if t.latest != nil {
 		return t.latest
 	}
 	for _, kind := range t.kinds {
-		kind.Patch(&t.lists, t.changes[kind.Name])
+		if !t.withheld(kind) {
+			kind.Patch(&t.lists, t.changes[kind.Name])
+			delete(t.changes, kind.Name)
+		}
 	}
-	clear(t.changes)
 	next := t.lists
-	next.Faults = slices.SortedFunc(maps.Values(t.faults), compareFaults)
+	next.Faults = append(slices.SortedFunc(maps.Values(t.faults), compareFaults), t.gatewayFaults()...)
 	next.Unread = slices.SortedFunc(maps.Values(t.unread), func(a, b snapshot.Unread) int { return cmp.Compare(a.Kind, b.Kind) })
 	next.Classless = t.classless
 	t.latest = &next

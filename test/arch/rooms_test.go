@@ -65,10 +65,11 @@ func rooms() []room {
 		{path: "sync/relay", uses: []string{"gateway/model", "sync/relaytls", "sync/socket", "golang.org/x/sync", "golang.org/x/sys"}},
 		{path: "sync/socket", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/folderwatch", uses: []string{"github.com/fsnotify/fsnotify"}},
-		{path: "sync/kubewatch", uses: []string{"gateway/fairshare", "gateway/htpasswd", "gateway/snapshot", "sync/folderwatch", "k8s.io"}},
-		{path: "sync/manifests", uses: []string{"gateway/snapshot", "sync/folderwatch", "k8s.io", yaml, "go.yaml.in/yaml/v3", "sigs.k8s.io/json", "github.com/google/renameio/v2"}},
+		{path: "sync/kubewatch", uses: []string{"gateway/fairshare", "gateway/htpasswd", "gateway/snapshot", "sync/folderwatch", "k8s.io", "github.com/google/renameio/v2"}},
+		{path: "sync/manifests", uses: []string{"gateway/snapshot", "sync/folderwatch", "k8s.io", yaml, "go.yaml.in/yaml/v3", "sigs.k8s.io/json", "sigs.k8s.io/gateway-api/apis", "github.com/google/renameio/v2"}},
 		{path: "sync/manifeststore", uses: []string{"gateway/snapshot", "sync/api", "sync/manifests", "github.com/google/renameio/v2"}},
-		{path: "sync/kubestatus", uses: []string{"gateway/ipam", "gateway/problem", "gateway/snapshot", "k8s.io"}},
+		{path: "sync/kubestatus", uses: []string{"gateway/ipam", "gateway/gatewayapi", "gateway/problem", "gateway/snapshot", "sync/programmed", "k8s.io", "sigs.k8s.io/gateway-api/apis"}},
+		{path: "sync/programmed", uses: []string{"gateway/gatewayapi", "gateway/ipam", "gateway/snapshot", "sync/socket", quanta}},
 		{path: "sync/nginxproc", uses: []string{"sync/luapush", "golang.org/x/sys", "github.com/google/renameio/v2", "github.com/coreos/go-systemd/v22", "github.com/vishvananda/netlink/nl"}},
 		{path: "sync/luapush", uses: []string{"gateway/luastate", "gateway/plan", "sync/socket"}},
 		{path: "sync/statelog", uses: []string{"gateway/luastate", "gateway/plan", "github.com/google/renameio/v2", "golang.org/x/sys"}},
@@ -108,7 +109,7 @@ func rooms() []room {
 		{path: "sync/daemon", uses: []string{"gateway", "sync", "vip/process", "web", "github.com/google/renameio/v2", "golang.org/x/sync"}},
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
-			"sync/account", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/relay", "sync/socket", "sync/stages",
+			"sync/account", "sync/admin", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/relay", "sync/socket", "sync/stages",
 			"gateway/forward", "gateway/model", "gateway/reach", "sync/forwarding", "sync/hostnet",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
 		}},
@@ -124,7 +125,7 @@ func rooms() []room {
 		{path: "sync/answers/apply", uses: []string{"gateway", "sync/admin", "sync/answers/difference", "sync/api", "sync/manifeststore"}},
 		{path: "sync/answers/overview", uses: []string{"gateway/shell", "sync/admin", "sync/traffic", "vip/election", "vip/process", "vip/speaker"}},
 		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/account", "sync/admin", "sync/assemble", "sync/compat", "sync/config", "sync/defaultcert", "sync/manifests", "sync/nginxproc"}},
-		{path: "sync/answers/check", uses: []string{"gateway", "sync", "vip", "k8s.io", "github.com/miekg/dns", "github.com/vishvananda/netlink", "golang.org/x/net", "golang.org/x/sys"}},
+		{path: "sync/answers/check", uses: []string{"gateway", "sync", "vip", "k8s.io", "sigs.k8s.io/gateway-api/apis", "github.com/miekg/dns", "github.com/vishvananda/netlink", "golang.org/x/net", "golang.org/x/sys"}},
 		{path: "sync/answers/bundle", uses: []string{"sync", "vip/process", "k8s.io/client-go/tools/clientcmd", "github.com/vishvananda/netlink", "golang.org/x/sys"}},
 
 		{path: "vip/election", closed: []string{"time", "net", "net/http", "os", "log", "log/slog"}},

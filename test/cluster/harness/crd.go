@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"headgate/gateway/snapshot"
@@ -13,28 +14,37 @@ func CRD(kind snapshot.Kind) string {
 	if kind.Namespaced {
 		scope = "Namespaced"
 	}
+	status := ""
+	if kind.HasGatewayStatus() {
+		status = ", subresources: {status: {}}"
+	}
 	return fmt.Sprintf(`
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
-metadata: {name: %[1]s.%[2]s}
+metadata: {name: %[1]s.%[2]s, annotations: {api-approved.kubernetes.io: "unapproved, for tests"}}
 spec:
   group: %[2]s
   scope: %[3]s
   names: {plural: %[1]s, kind: %[4]s}
   versions:
-  - {name: %[5]s, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
-`, kind.Resource, kind.Group, scope, kind.Name, kind.Version)
+  - {name: %[5]s, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}%[6]s}
+`, kind.Resource, kind.Group, scope, kind.Name, kind.Version, status)
 }
 
 // Install defines the custom ones among the kinds, and waits until discovery lists them.
 func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 	t.Helper()
+	var crds []string
 	for _, kind := range kinds {
-		if !kind.Custom {
-			continue
+		if kind.Custom {
+			crds = append(crds, CRD(kind))
 		}
-		c.Apply(t, CRD(kind))
-		c.awaitResource(t, kind.APIVersion(), kind.Resource)
+	}
+	c.Apply(t, strings.Join(crds, "---"))
+	for _, kind := range kinds {
+		if kind.Custom {
+			c.awaitResource(t, kind.APIVersion(), kind.Resource)
+		}
 	}
 }
 

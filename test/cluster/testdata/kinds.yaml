@@ -60,3 +60,53 @@ apiVersion: metallb.io/v1beta1
 kind: L2Advertisement
 metadata: {namespace: default, name: sample}
 spec: {ipAddressPools: [sample]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: sample}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {namespace: default, name: sample}
+spec: {gatewayClassName: sample, listeners: [{name: http, port: 80, protocol: HTTP}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: ListenerSet
+metadata: {namespace: default, name: sample}
+spec: {parentRef: {name: sample}, listeners: [{name: more, port: 81, protocol: HTTP}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {namespace: default, name: sample}
+spec: {parentRefs: [{name: sample}], rules: [{backendRefs: [{name: sample, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GRPCRoute
+metadata: {namespace: default, name: sample}
+spec: {parentRefs: [{name: sample}], rules: [{backendRefs: [{name: sample, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TLSRoute
+metadata: {namespace: default, name: sample}
+spec: {parentRefs: [{name: sample}], rules: [{backendRefs: [{name: sample, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TCPRoute
+metadata: {namespace: default, name: sample}
+spec: {parentRefs: [{name: sample}], rules: [{backendRefs: [{name: sample, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: UDPRoute
+metadata: {namespace: default, name: sample}
+spec: {parentRefs: [{name: sample}], rules: [{backendRefs: [{name: sample, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: ReferenceGrant
+metadata: {namespace: default, name: sample}
+spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: shop}], to: [{group: "", kind: Service}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: BackendTLSPolicy
+metadata: {namespace: default, name: sample}
+spec: {targetRefs: [{group: "", kind: Service, name: sample}], validation: {hostname: sample.test, wellKnownCACertificates: System}}

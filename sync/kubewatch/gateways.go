@@ -1,0 +1,150 @@
+package kubewatch
+
+import (
+	"slices"
+	"strings"
+
+	"headgate/gateway/snapshot"
+)
+
+const (
+	gatewayClassKind = "GatewayClass"
+	tlsPolicyKind    = "BackendTLSPolicy"
+)
+
+// SetControllers replaces Config.Controllers.
+func (s *Source) SetControllers(names []string) {
+	s.mu.Lock()
+	s.controllers = names
+	s.mu.Unlock()
+	for _, one := range s.sessions() {
+		one.tables.setControllers(names)
+		one.noticeClasses()
+	}
+	s.signalFrom()
+}
+
+// Observed returns the status of an object of Gateway API, or nil if there is no such object.
+func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.Observed {
+	current := s.current.Load()
+	if current == nil {
+		return nil
+	}
+	t := current.tables
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.observed[identity{kind, key}]
+}
+
+// addGatewayKinds prepares the kinds that are not read before a GatewayClass is ours. From then on the session keeps reading them:
+// statuses have to be withdrawn after the last class is gone.
+func (s *session) addGatewayKinds(config Config) {
+	if !slices.Contains(config.Features, snapshot.GatewayClasses) {
+		return
+	}
+	for _, kind := range snapshot.Kinds() {
+		if kind.ForGateways() && !slices.Contains(config.Features, kind.Feature) {
+			s.onDemand = append(s.onDemand, s.newOptional(kind, config))
+		}
+	}
+}
+
+func (s *session) noticeClasses() {
+	if !s.readsGateways() && s.tables.usesGateways(s.tables.snapshot()) {
+		s.demandGateways()
+	}
+}
+
+func (s *session) demandGateways() {
+	s.demand.Do(func() {
+		for _, o := range s.onDemand {
+			o.expect()
+		}
+		close(s.demanded)
+	})
+}
+
+func (s *session) readsGateways() bool {
+	select {
+	case <-s.demanded:
+		return true
+	default:
+		return false
+	}
+}
+
+func (t *tables) setControllers(names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !slices.Equal(t.controllers, names) {
+		t.controllers, t.latest = names, nil
+	}
+}
+
+func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return s.UsesGateways(t.controllers...)
+}
+
+// observe replaces the status of an object; nil removes it.
+func (t *tables) observe(id identity, status *snapshot.Observed) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setObserved(id, status)
+}
+
+func (t *tables) setObserved(id identity, status *snapshot.Observed) {
+	switch status {
+	case t.observed[id]:
+		return
+	case nil:
+		delete(t.observed, id)
+	default:
+		t.observed[id] = status
+	}
+	t.statusChanged(id.kind, id.key)
+}
+
+// reportStatuses has changed called for every status, now and whenever it changes.
+func (t *tables) reportStatuses(changed func(string, snapshot.Key)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.statusChanged = changed
+	for id := range t.observed {
+		changed(id.kind, id.key)
+	}
+}
+
+// withheld reports whether the objects of a kind stay out of snapshots. Half a list could let a request fall through to a route
+// without authentication, and a route without its policy would send plain text to a backend. t.mu is held.
+func (t *tables) withheld(kind snapshot.Kind) bool {
+	if kind.Feature != snapshot.GatewayAPI {
+		return false
+	}
+	return !t.known[kind.Name] || strings.HasSuffix(kind.Name, "Route") && !t.known[tlsPolicyKind]
+}
+
+// gatewayFaults tells those who use Gateways which kinds cannot be read. t.mu is held.
+func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
+	if !t.lists.UsesGateways(t.controllers...) {
+		return nil
+	}
+	for _, kind := range t.kinds {
+		u, unread := t.unread[kind.Name]
+		if !unread || !kind.ForGateways() || u.Cause == snapshot.NotInstalled || u == notListedYet(kind) {
+			continue
+		}
+		if u.Cause == snapshot.Forbidden {
+			u.Message = "headgate may not list and watch " + kind.Resource + ": run headgate rbac --gateway-api | kubectl apply -f -"
+		}
+		effect := "they are ignored"
+		if t.known[kind.Name] {
+			effect = "those that were read last stay in force"
+		} else if kind.Name == tlsPolicyKind {
+			effect = "no route of Gateway API is served"
+		}
+		faults = append(faults, snapshot.Fault{Kind: kind.Name, Origin: "cluster", Message: u.Message + "; until then " + effect})
+	}
+	return faults
+}
