@@ -71,7 +71,7 @@ func admit(in any) []finding {
 	case *corev1.Secret:
 		in.Type = cmp.Or(in.Type, corev1.SecretTypeOpaque)
 	}
-	return nil
+	return checkGatewayAPI(in)
 }
 
 // misspelt says what to write where a kind is nearly one of ours. Kinds of other API groups may share our names.

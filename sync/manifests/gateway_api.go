@@ -1,0 +1,45 @@
+package manifests
+
+import (
+	"fmt"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// checkGatewayAPI requires the fields without which an object would be ignored in silence. gateway/gatewayapi checks the rest.
+func checkGatewayAPI(in any) []finding {
+	var r required
+	switch in := in.(type) {
+	case *gatewayv1.GatewayClass:
+		r.need(len(in.Spec.ControllerName), "spec.controllerName", "controllerName: headgate.io/ingress")
+	case *gatewayv1.Gateway:
+		r.need(len(in.Spec.GatewayClassName), "spec.gatewayClassName", "the name of a GatewayClass")
+	case *gatewayv1.ListenerSet:
+		r.need(len(in.Spec.ParentRef.Name), "spec.parentRef.name", "the name of a Gateway")
+	case *gatewayv1.ReferenceGrant:
+		r.need(len(in.Spec.From), "spec.from", "from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: …}]")
+		r.need(len(in.Spec.To), "spec.to", `to: [{group: "", kind: Service}]`)
+		for i, from := range in.Spec.From {
+			r.need(len(from.Kind), fmt.Sprintf("spec.from[%d].kind", i), "a kind such as HTTPRoute or Gateway")
+			r.need(len(from.Namespace), fmt.Sprintf("spec.from[%d].namespace", i), "the namespace that may refer to this one")
+		}
+		for i, to := range in.Spec.To {
+			r.need(len(to.Kind), fmt.Sprintf("spec.to[%d].kind", i), "Service, Secret or ConfigMap")
+		}
+	case *gatewayv1.BackendTLSPolicy:
+		r.need(len(in.Spec.TargetRefs), "spec.targetRefs", `targetRefs: [{group: "", kind: Service, name: …}]`)
+		for i, target := range in.Spec.TargetRefs {
+			r.need(len(target.Kind), fmt.Sprintf("spec.targetRefs[%d].kind", i), "kind: Service")
+			r.need(len(target.Name), fmt.Sprintf("spec.targetRefs[%d].name", i), "the name of a Service")
+		}
+	}
+	return r
+}
+
+type required []finding
+
+func (r *required) need(length int, field, example string) {
+	if length == 0 {
+		*r = append(*r, finding{field, "is missing: write " + example})
+	}
+}
