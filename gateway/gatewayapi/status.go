@@ -53,6 +53,9 @@ func StatusesOf(report claim.Report) *Statuses {
 	return &Statuses{}
 }
 
+// FindStatus returns the entry of a key in a list of Statuses, or nil.
+func FindStatus[T any](list []*Status[T], key snapshot.Key) *Status[T] { return find(list, key) }
+
 // statusList collects changes to a sorted list that others may hold.
 type statusList[T any] struct {
 	list    []*Status[T]

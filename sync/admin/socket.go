@@ -20,6 +20,9 @@ import (
 // ErrRunning reports that another daemon holds the runtime directory.
 var ErrRunning = errors.New("another headgate runs on this runtime directory")
 
+// ProgrammedPath is where the VIP process asks, for another host, whether a Gateway is applied.
+const ProgrammedPath = "/v1/programmed"
+
 // SocketPath gives the path of the admin socket of a daemon with that runtime directory.
 func SocketPath(runtimeDir string) string { return filepath.Join(runtimeDir, "admin", "admin.sock") }
 
@@ -73,6 +76,8 @@ type Answers struct {
 	Accept http.Handler
 	// Reload answers GET and POST /v1/reload, LogLevel GET and PUT /v1/log-level; nil: neither can be changed.
 	Reload, LogLevel http.Handler
+	// Programmed answers POST ProgrammedPath; may be nil.
+	Programmed http.Handler
 	// API answers everything under /api/.
 	API http.Handler
 }
@@ -114,6 +119,9 @@ func (a Answers) handler() http.Handler {
 	}
 	if a.LogLevel != nil {
 		mux.Handle("/v1/log-level", a.LogLevel)
+	}
+	if a.Programmed != nil {
+		mux.Handle("POST "+ProgrammedPath, a.Programmed)
 	}
 	if a.API != nil {
 		mux.Handle("/api/", a.API)

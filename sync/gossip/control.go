@@ -70,6 +70,7 @@ const (
 	opUse    operation = "use"    // use the accepted secret of that ID
 	opRetire operation = "retire" // accept nothing but the secret of that ID, which must be in use
 	opForget operation = "forget" // no longer accept the secret of that ID, which must not be in use
+	opQuery  operation = "query"  // see Query
 )
 
 // request and answer are what is sealed. Secrets are in the clear inside only.
@@ -82,6 +83,7 @@ type request struct {
 	Refused  bool      `json:"refused,omitempty"`
 	Address  string    `json:"address"`
 	Turn     uint64    `json:"turn"`
+	Payload  []byte    `json:"payload,omitempty"`
 }
 
 type answer struct {
@@ -92,6 +94,7 @@ type answer struct {
 	Turn     uint64 `json:"turn"`
 	// Secrets are the valid ones, where the server's keyring is newer.
 	Secrets []string `json:"secrets,omitempty"`
+	Payload []byte   `json:"payload,omitempty"`
 }
 
 func (g greeting) check() error {

@@ -155,6 +155,7 @@ type Gossip struct {
 	keys       *memberlist.Keyring
 	ring       atomic.Pointer[keyring]
 	meta       atomic.Pointer[[]byte]
+	queries    atomic.Pointer[func([]byte) ([]byte, error)]
 	conditions *conditions
 
 	ringMu    sync.Mutex    // serialises changes of the ring

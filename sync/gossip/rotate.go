@@ -168,7 +168,7 @@ func done(op operation) string {
 		return "accepts the new key alone"
 	case opForget:
 		return "has forgotten the new key"
-	case opHello:
+	case opHello, opQuery:
 	}
 	return "answered"
 }
@@ -187,6 +187,8 @@ func (g *Gossip) perform(r request) answer {
 	var err error
 	switch r.Op {
 	case opHello:
+	case opQuery:
+		return g.answerQuery(r.Payload)
 	case opAdd:
 		var s Secret
 		if s, err = ParseSecret(r.Secret); err == nil {
@@ -199,7 +201,7 @@ func (g *Gossip) perform(r request) answer {
 	case opForget:
 		err = g.change(func(k keyring) (keyring, error) { return forget(k, r.ID) })
 	default:
-		err = fmt.Errorf("this version does not know %q", string(r.Op))
+		err = unknownOperation(r.Op)
 	}
 	if err != nil {
 		return answer{Error: err.Error()}

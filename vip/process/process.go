@@ -378,6 +378,7 @@ func (p *Process) Run(ctx context.Context) error {
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.gossip != nil {
+		p.gossip.HandleQueries(func(question []byte) ([]byte, error) { return p.answerAsHolder(second, question) })
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)
 	}
 	stages.Go(second, g, endThird, runs...)

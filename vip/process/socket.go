@@ -75,6 +75,7 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/release", trail.Handler("releaseVIP", p.command(p.release)))
 	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
 	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
+	mux.HandleFunc("POST "+holderPath, p.serveHolder)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {
 		mux.Handle(forwarding.Path, p.services.server)
