@@ -180,6 +180,8 @@ type Amount struct {
 	Secrets   int `json:"secrets"`
 	// LoadBalancers are those of Services that have this type.
 	LoadBalancers int `json:"loadBalancers,omitempty"`
+	// GatewayRoutes are the routes of Gateway API, while a Gateway is ours.
+	GatewayRoutes int `json:"gatewayRoutes,omitempty"`
 }
 
 // String says it to people.

@@ -33,6 +33,7 @@ type Paths struct {
 	Streams  string // the table of the stream process
 	Guard    string // how much was served
 	LastGood string // versions that are served in place of a newer, broken one
+	Gateways string // folder of the objects of Gateway API as they were read last
 
 	Conf          string // nginx.conf
 	PID           string
@@ -55,6 +56,7 @@ func PathsOf(c config.Config) Paths {
 		StateLog: filepath.Join(c.StateDir, "state.log"),
 		Applied:  filepath.Join(c.StateDir, "applied.json"),
 		LastGood: filepath.Join(c.StateDir, "last-good.json"),
+		Gateways: filepath.Join(c.StateDir, "gateway-api"),
 		Streams:  filepath.Join(c.StateDir, "streams.json"),
 		Guard:    filepath.Join(c.StateDir, "lossguard.json"),
 		Bodies:   filepath.Join(c.StateDir, "bodies"),
@@ -180,7 +182,7 @@ type Lack struct {
 // LossGuard says which loss is absurd.
 func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
-	return lossguard.Limits{Share: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), Hold: time.Duration(g.Hold)}
+	return lossguard.Limits{Share: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), Hold: time.Duration(g.Hold), Controllers: c.ControllerNames}
 }
 
 // Identity names what is read: what was served of something else says nothing about it.

@@ -27,6 +27,8 @@ type Limits struct {
 	Window time.Duration
 	// Hold is for how long the old objects are held at most; 0 means 10 minutes. Addresses of pods are given to other pods.
 	Hold time.Duration
+	// Controllers make a GatewayClass ours.
+	Controllers []string
 }
 
 func (l Limits) orDefaults() Limits {
@@ -134,6 +136,7 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 // Pass takes a complete snapshot in and gives what is to be served; nil means what was served before this process began.
 // It is called for each snapshot, and again as time passes while something is held.
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
+	f.raw.controllers, f.served.controllers = f.limits.Controllers, f.limits.Controllers
 	f.now, f.latest = f.raw.measure(s), s
 	if f.out == nil {
 		return f.first(now, s, signs)

@@ -9,7 +9,8 @@ import (
 )
 
 // Sizes are what a snapshot serves, as far as its loss would be felt. They decide when objects are held; those of
-// every kind are held then. Optional kinds do not count: a role that forbids them must not hold anything back.
+// every kind are held then. Other optional kinds than those of Gateway API, which are stored, do not count: a role that forbids them
+// must not hold anything back.
 type Sizes struct {
 	// Routes are paths of Ingresses whose class exists, default backends included.
 	Routes int `json:"routes"`
@@ -19,6 +20,8 @@ type Sizes struct {
 	Secrets   int `json:"secrets"`
 	// LoadBalancers are those of Services that have this type.
 	LoadBalancers int `json:"loadBalancers,omitempty"`
+	// GatewayRoutes are the routes of Gateway API, while a Gateway is ours.
+	GatewayRoutes int `json:"gatewayRoutes,omitempty"`
 }
 
 // String names what there is, for people.
@@ -27,7 +30,7 @@ func (s Sizes) String() string {
 	for _, p := range []struct {
 		n    int
 		name string
-	}{{s.Routes, "routes"}, {s.Endpoints, "endpoints"}, {s.Services, "services"}, {s.Secrets, "secrets"}, {s.LoadBalancers, "load balancers"}} {
+	}{{s.Routes, "routes"}, {s.Endpoints, "endpoints"}, {s.Services, "services"}, {s.Secrets, "secrets"}, {s.LoadBalancers, "load balancers"}, {s.GatewayRoutes, "Gateway routes"}} {
 		if p.n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.name))
 		}
@@ -40,22 +43,28 @@ func (s Sizes) String() string {
 
 func (s Sizes) each(o Sizes, visit func(a, b int) bool) bool {
 	return visit(s.Routes, o.Routes) || visit(s.Endpoints, o.Endpoints) || visit(s.Services, o.Services) || visit(s.Secrets, o.Secrets) ||
-		visit(s.LoadBalancers, o.LoadBalancers)
+		visit(s.LoadBalancers, o.LoadBalancers) || visit(s.GatewayRoutes, o.GatewayRoutes)
 }
 
 // most gives the larger one of each.
 func (s Sizes) most(o Sizes) Sizes {
-	return Sizes{max(s.Routes, o.Routes), max(s.Endpoints, o.Endpoints), max(s.Services, o.Services), max(s.Secrets, o.Secrets), max(s.LoadBalancers, o.LoadBalancers)}
+	return Sizes{
+		max(s.Routes, o.Routes), max(s.Endpoints, o.Endpoints), max(s.Services, o.Services), max(s.Secrets, o.Secrets),
+		max(s.LoadBalancers, o.LoadBalancers), max(s.GatewayRoutes, o.GatewayRoutes),
+	}
 }
 
 // minus gives how much more s has of each than o.
 func (s Sizes) minus(o Sizes) Sizes {
-	return Sizes{max(0, s.Routes-o.Routes), max(0, s.Endpoints-o.Endpoints), max(0, s.Services-o.Services), max(0, s.Secrets-o.Secrets), max(0, s.LoadBalancers-o.LoadBalancers)}
+	return Sizes{
+		max(0, s.Routes-o.Routes), max(0, s.Endpoints-o.Endpoints), max(0, s.Services-o.Services), max(0, s.Secrets-o.Secrets),
+		max(0, s.LoadBalancers-o.LoadBalancers), max(0, s.GatewayRoutes-o.GatewayRoutes),
+	}
 }
 
 // emptied reports whether nothing is left of something that traffic needs.
 func (s Sizes) emptied(now Sizes) bool {
-	return (s.Routes > 0 && now.Routes == 0) || (s.Endpoints > 0 && now.Endpoints == 0)
+	return (s.Routes > 0 && now.Routes == 0) || (s.Endpoints > 0 && now.Endpoints == 0) || (s.GatewayRoutes > 0 && now.GatewayRoutes == 0)
 }
 
 // measure counts a snapshot; what did not change since last is not counted again.
@@ -77,15 +86,28 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 		c.sizes.LoadBalancers += loadBalancers(next) - loadBalancers(old)
 	})
 	c.sizes.Services, c.sizes.Secrets = len(s.Services), len(s.Secrets)
+	c.sizes.GatewayRoutes = c.gatewayRoutes(s)
 	c.last = *s
 	return c.sizes
 }
 
 // counter is the memory of measure.
 type counter struct {
-	last    snapshot.Snapshot
-	classes map[string]struct{}
-	sizes   Sizes
+	last        snapshot.Snapshot
+	classes     map[string]struct{}
+	sizes       Sizes
+	controllers []string
+}
+
+// gatewayRoutes is 0 without a Gateway of ours: to lose that, or its class, is to lose the routes.
+func (c *counter) gatewayRoutes(s *snapshot.Snapshot) int {
+	for _, class := range s.GatewayClasses {
+		if slices.Contains(c.controllers, string(class.Spec.ControllerName)) &&
+			slices.ContainsFunc(s.Gateways, func(g *snapshot.Gateway) bool { return string(g.Spec.GatewayClassName) == class.Name }) {
+			return len(s.HTTPRoutes) + len(s.GRPCRoutes) + len(s.TLSRoutes) + len(s.TCPRoutes) + len(s.UDPRoutes)
+		}
+	}
+	return 0
 }
 
 func (c *counter) routes(in *snapshot.Ingress) int {

@@ -489,6 +489,7 @@ export interface AdminAmount {
   services: number;
   secrets: number;
   loadBalancers?: number;
+  gatewayRoutes?: number;
 }
 
 export interface AdminCertificate {
@@ -1282,6 +1283,12 @@ export interface RoutesSetting {
   value: string;
 }
 
+export interface ServicesBackend {
+  upstream: string;
+  weight: number;
+  peers: number;
+}
+
 export interface ServicesList {
   services: ServicesService[] | null;
   pools: ServicesPool[] | null;
@@ -1310,6 +1317,9 @@ export interface ServicesService {
   reason?: string;
   ready: number;
   peers: number;
+  listener?: string;
+  backends?: ServicesBackend[];
+  moreServerNames?: number;
   traffic?: ServicesTraffic;
 }
 
