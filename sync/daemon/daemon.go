@@ -31,6 +31,7 @@ import (
 	"headgate/sync/manifeststore"
 	"headgate/sync/nginxproc"
 	"headgate/sync/podreach"
+	"headgate/sync/programmed"
 	"headgate/sync/reconcile"
 	"headgate/sync/relayproc"
 	"headgate/sync/statelog"
@@ -74,7 +75,8 @@ type daemon struct {
 	site   dashboard.Site
 	apply  apply.Service
 
-	inventory *inventory
+	inventory  *inventory
+	programmed *programmed.Host
 
 	source   source
 	guard    *lossguard.Guard
@@ -101,7 +103,7 @@ func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 		problems: kubestatus.NewProblemLog(room(log, "build")),
 		level:    new(slog.LevelVar), load: func() (config.Config, error) { return c, nil },
 		loaded: make(chan struct{}, 1),
-		events: api.NewEvents(),
+		events: api.NewEvents(), programmed: newProgrammed(c),
 	}
 }
 
@@ -126,7 +128,7 @@ func (d *daemon) build(ctx context.Context) error {
 	if err := d.openMetrics(ctx); err != nil {
 		return err
 	}
-	if d.source, err = newSource(d.config, d.base.Version, d.log); err != nil {
+	if d.source, err = newSource(d.config, d.base.Version, d.programmed, d.log); err != nil {
 		return err
 	}
 	d.checker = health.New(health.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: room(d.log, "health")})

@@ -1,14 +1,17 @@
 package daemon
 
 import (
+	"net/netip"
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ingress"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/kubestatus"
+	"headgate/sync/programmed"
 	"headgate/sync/reconcile"
 )
 
@@ -63,9 +66,11 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
 		d.overlay.Applied(p.Result.Problems)
+		gateways := gatewayapi.StatusesOf(p.Result.Report)
+		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
 		d.source.tell(kubestatus.Desired{
 			Snapshot: builder.built, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
-			Leases: p.Result.Leases,
+			Leases: p.Result.Leases, Gateways: gateways, HostAddresses: func() []netip.Addr { return d.hostAddresses(f) },
 		})
 	}
 }

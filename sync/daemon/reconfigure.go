@@ -82,5 +82,8 @@ func (d *daemon) takeEffect(f *inForce) {
 	if err := d.source.publish(f.config.Publish); err != nil { // config has parsed the addresses
 		d.log.Error("publish.addresses are not changed", "err", err)
 	}
+	if d.source.setControllers != nil {
+		d.source.setControllers(f.config.ControllerNames)
+	}
 	d.level.Set(loglevel.Of(f.config.Log.Level))
 }

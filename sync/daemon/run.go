@@ -95,7 +95,7 @@ func (d *daemon) serveAdmin(ctx context.Context) error {
 		Status: d.status, Explain: d.explain, Applied: difference.Handler(d.applied), Effective: difference.Foresee(d.effective),
 		Peers: peers.Handler(d.control, d.upstreams), Reach: admin.ReachHandler(d.reachReport), Accept: d.trail.Handler("accept", admin.AcceptHandler(d.accept)),
 		Reload: d.trail.Handler("reload", admin.ReloadHandler(d)), LogLevel: d.trail.Handler("setLogLevel", loglevel.Handler(d.level, d.log)),
-		API: http.HandlerFunc(d.localAPI),
+		API: http.HandlerFunc(d.localAPI), Programmed: d.programmed,
 	})
 }
 

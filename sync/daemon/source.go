@@ -17,6 +17,7 @@ import (
 	"headgate/sync/kubewatch"
 	"headgate/sync/lossguard"
 	"headgate/sync/manifests"
+	"headgate/sync/programmed"
 	"headgate/sync/reconcile"
 )
 
@@ -33,6 +34,8 @@ type source struct {
 	tell func(kubestatus.Desired)
 	// publish replaces what is written to the status of Ingresses.
 	publish func(config.Publish) error
+	// setControllers replaces the names that make a GatewayClass ours; nil where everything is read.
+	setControllers func([]string)
 	// apiServers are refused as upstream addresses.
 	apiServers func() []netip.Addr
 	// signs tell whether a loss may be none, and relist has everything read once more; it may be nil.
@@ -50,12 +53,12 @@ func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossgu
 	})
 }
 
-func newSource(c config.Config, version string, log *slog.Logger) (source, error) {
+func newSource(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
 	if c.Standalone {
 		return newStandalone(), nil
 	}
 	if c.Kubeconfig != "" {
-		return newCluster(c, version, log)
+		return newCluster(c, version, host, log)
 	}
 	return newFolders(c, log)
 }
@@ -95,15 +98,17 @@ func noticeDeadConnections() error {
 	return nil
 }
 
-func newCluster(c config.Config, version string, log *slog.Logger) (source, error) {
+func newCluster(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
 	if err := noticeDeadConnections(); err != nil {
 		return source{}, err
 	}
 	read := kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: room(log, "kubewatch"),
-		Features: c.Features(), ConfigMaps: c.ConfigMaps(),
+		Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames, GatewayDir: assemble.PathsOf(c).Gateways,
 	}
+	var writer *kubestatus.Writer
 	if c.Status.Enabled {
+		read.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }
 		read.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}
 	}
 	cluster, err := kubewatch.New(read)
@@ -120,11 +125,14 @@ func newCluster(c config.Config, version string, log *slog.Logger) (source, erro
 		relist:     cluster.Relist,
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),
+
+		setControllers: cluster.SetControllers,
 	}
 	if !c.Status.Enabled {
 		return s, nil
 	}
-	writer, err := kubestatus.New(kubestatus.Config{
+	writer, err = kubestatus.New(kubestatus.Config{
+		Observed: cluster.Observed, Programmed: host.Ask,
 		Client: cluster.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: room(log, "kubestatus"),
 	})

@@ -122,11 +122,11 @@ func (n *notes) tell(one *note, times int) bool {
 // forgetEnds drops what is old, or of objects that are gone.
 func (n *notes) forgetEnds(s *snapshot.Snapshot, now time.Time) {
 	if len(n.ends) == 0 {
-		return // nearly always; a look at every object would take milliseconds
+		return
 	}
-	exists := uids(s)
+	kinds := snapshot.Kinds()
 	for key, one := range n.ends {
-		if !exists[key.uid] || now.Sub(one.gone) > memory {
+		if !exists(kinds, s, one.object) || now.Sub(one.gone) > memory {
 			delete(n.ends, key)
 		}
 	}
@@ -148,15 +148,14 @@ func text(p problem.Problem) string {
 	return p.Field + ": " + p.Message
 }
 
-// uids are those of all objects in a snapshot.
-func uids(s *snapshot.Snapshot) map[string]bool {
-	set := map[string]bool{}
-	for _, kind := range snapshot.Kinds() {
-		for o := range kind.All(s) {
-			set[o.Metadata().UID] = true
+func exists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object) bool {
+	for i := range kinds {
+		if kinds[i].Name == o.Kind {
+			found := kinds[i].Find(s, snapshot.Key{Namespace: o.Namespace, Name: o.Name})
+			return found != nil && found.Metadata().UID == o.UID
 		}
 	}
-	return set
+	return false
 }
 
 func (w *Writer) event(one *note) *eventsv1.Event {

@@ -106,6 +106,7 @@ func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
 				if w.leader.begin(ctx) {
 					w.log.Info("this host writes status and Events")
 					w.signal()
+					w.gateways.lookAtAll()
 				}
 			},
 			OnStoppedLeading: func() {

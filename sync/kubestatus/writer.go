@@ -1,5 +1,5 @@
 // Package kubestatus tells the cluster what happened to its objects: the addresses of the gateway in the status of
-// every served Ingress, those of load balancers in that of their Services,
+// every served Ingress, those of load balancers in that of their Services, the statuses of Gateway API,
 // and an Event for every Problem. It decides nothing about what is served. Of all edge hosts, the one that
 // holds a Lease writes; the others keep count, so that any of them can take over without repeating what was reported.
 //
@@ -13,8 +13,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,9 +26,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/programmed"
 )
 
 // Times of the Lease; a zero in Config means these. A dead writer is replaced after 30 s, one that stops after at most 9 s.
@@ -43,6 +47,10 @@ const fieldManager = snapshot.FieldManager
 type Config struct {
 	// Client gives the client to use, asked for each call; it may return nil until there is one.
 	Client func() kubernetes.Interface
+	// Observed returns the status of an object of Gateway API, or nil. Programmed asks the hosts that hold the addresses of a
+	// Gateway. Desired.Gateways needs both.
+	Observed   func(kind string, key snapshot.Key) *snapshot.Observed
+	Programmed func(context.Context, programmed.Question) programmed.Answer
 	// Addresses are published: IP addresses and DNS names. Empty publishes nothing and touches no status.
 	Addresses []string
 	// ClearOnStop removes the addresses when the last host stops. By default they stay: a restart must not flap DNS.
@@ -66,6 +74,10 @@ type Desired struct {
 	Classless []snapshot.Key
 	// Leases are the addresses of Services of type LoadBalancer.
 	Leases []ipam.Lease
+	// Gateways are the statuses of Gateway API; nil writes none.
+	Gateways *gatewayapi.Statuses
+	// HostAddresses stand in for Config.Addresses in the status of Gateways; may be nil.
+	HostAddresses func() []netip.Addr
 }
 
 // Writer writes status and Events. Its methods may be called from any goroutine.
@@ -75,6 +87,7 @@ type Writer struct {
 	wake     chan struct{} // capacity 1: a signal, not a queue
 	latest   atomic.Pointer[Desired]
 	leader   leadership
+	gateways *gatewayWriter
 	statuses flowcontrol.RateLimiter
 	events   flowcontrol.RateLimiter
 	// patchless has it logged once that Events may not be patched.
@@ -87,6 +100,7 @@ type Writer struct {
 	clearOnStop bool
 	served      servedHistory
 	notes       *notes
+	problems    map[snapshot.Key]problem.Problem // that the writer has found itself, by Gateway
 }
 
 // New makes a Writer; it writes nothing before Run. An error means a Config that cannot work.
@@ -118,7 +132,9 @@ func New(config Config) (*Writer, error) {
 		events:   flowcontrol.NewTokenBucketRateLimiter(10, 50),
 		served:   servedHistory{},
 		notes:    newNotes(),
+		problems: map[snapshot.Key]problem.Problem{},
 	}
+	w.gateways = newGatewayWriter(w)
 	if w.log == nil {
 		w.log = slog.New(slog.DiscardHandler)
 	}
@@ -158,9 +174,30 @@ func (w *Writer) Update(d Desired) {
 	if before := w.latest.Load(); before == nil || !sameServed(before, &d) {
 		w.served.update(&d)
 	}
-	w.notes.update(&d, time.Now())
+	w.updateNotes(d)
 	w.latest.Store(&d)
 	w.mu.Unlock()
+	w.signal()
+	w.gateways.poke()
+}
+
+// updateNotes is called with w.mu held.
+func (w *Writer) updateNotes(d Desired) {
+	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.problems))
+	w.notes.update(&d, time.Now())
+}
+
+// setProblem replaces what the writer reports on a Gateway; the zero value ends it.
+func (w *Writer) setProblem(gateway snapshot.Key, p problem.Problem) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.problems[gateway] == p {
+		return
+	}
+	if w.problems[gateway] = p; p == (problem.Problem{}) {
+		delete(w.problems, gateway)
+	}
+	w.updateNotes(*w.latest.Load())
 	w.signal()
 }
 
@@ -180,6 +217,7 @@ func (w *Writer) Publish(p Publishing) error {
 	w.addresses, w.clearOnStop = addresses, p.ClearOnStop
 	w.mu.Unlock()
 	w.signal()
+	w.gateways.lookAtAll()
 	return nil
 }
 
@@ -210,6 +248,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 	var election sync.WaitGroup
 	election.Go(func() { w.elect(ctx) })
+	election.Go(func() { w.gateways.dispatch(ctx) })
 	w.work(ctx)
 	election.Wait()
 	if addresses, clearThem := w.published(); w.leader.untilTheEnd() && clearThem && len(addresses) > 0 {

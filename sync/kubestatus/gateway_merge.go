@@ -1,0 +1,176 @@
+package kubestatus
+
+import (
+	"cmp"
+	"encoding/json"
+	"reflect"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// Limits of the CRDs.
+const (
+	maxConditions = 8
+	maxParents    = 32
+	maxAncestors  = 16
+	maxAddresses  = 16
+	maxMessage    = 32768
+)
+
+const (
+	conditionAccepted   = string(gatewayv1.GatewayConditionAccepted)
+	conditionProgrammed = string(gatewayv1.GatewayConditionProgrammed)
+	reasonPending       = string(gatewayv1.GatewayReasonPending)
+)
+
+// gatewayStatus has the status fields of all kinds of Gateway API. Each kind uses some of them.
+type gatewayStatus struct {
+	Conditions           []metav1.Condition               `json:"conditions"`
+	SupportedFeatures    []gatewayv1.SupportedFeature     `json:"supportedFeatures"`
+	Addresses            []gatewayv1.GatewayStatusAddress `json:"addresses"`
+	Listeners            []listenerStatus                 `json:"listeners"`
+	AttachedListenerSets *int32                           `json:"attachedListenerSets"`
+	Parents              []statusEntry                    `json:"parents"`
+	Ancestors            []statusEntry                    `json:"ancestors"`
+}
+
+// listenerStatus always writes supportedKinds, which older CRDs require.
+type listenerStatus struct {
+	Name           gatewayv1.SectionName      `json:"name"`
+	SupportedKinds []gatewayv1.RouteGroupKind `json:"supportedKinds"`
+	AttachedRoutes int32                      `json:"attachedRoutes"`
+	Conditions     []metav1.Condition         `json:"conditions"`
+}
+
+// statusEntry is what one controller says about one parent of a route, or one ancestor of a policy.
+type statusEntry struct {
+	entryFields
+	// raw is the entry as it was read. It is written back as it is, with the fields of newer releases.
+	raw json.RawMessage
+}
+
+type entryFields struct {
+	Parent     *gatewayv1.ParentReference  `json:"parentRef,omitempty"`
+	Ancestor   *gatewayv1.ParentReference  `json:"ancestorRef,omitempty"`
+	Controller gatewayv1.GatewayController `json:"controllerName"`
+	Conditions []metav1.Condition          `json:"conditions"`
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (e *statusEntry) UnmarshalJSON(text []byte) error {
+	e.raw = slices.Clone(text)
+	return json.Unmarshal(text, &e.entryFields)
+}
+
+// MarshalJSON implements json.Marshaler.
+func (e *statusEntry) MarshalJSON() ([]byte, error) {
+	if e.raw != nil {
+		return e.raw, nil
+	}
+	return json.Marshal(e.entryFields)
+}
+
+// subject is the reference of an entry with the defaults of the CRD.
+func (e *statusEntry) subject() gatewayv1.ParentReference {
+	ref := *cmp.Or(e.Parent, e.Ancestor, &gatewayv1.ParentReference{})
+	ref.Group, ref.Kind = cmp.Or(ref.Group, new(gatewayv1.Group(gatewayv1.GroupName))), cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))
+	return ref
+}
+
+// merger lays our part of a status over the observed one.
+type merger struct {
+	controllers []string
+	now         metav1.Time
+}
+
+// changes returns the fields of a merge patch; none if the status is as it should be.
+func (m merger) changes(have, want *gatewayStatus) map[string]any {
+	fields := map[string]any{}
+	compare := func(name string, have, want any) {
+		if !equality.Semantic.DeepEqual(have, want) {
+			fields[name] = want
+		}
+	}
+	compare("conditions", have.Conditions, m.conditions(have.Conditions, want.Conditions))
+	compare("supportedFeatures", have.SupportedFeatures, want.SupportedFeatures)
+	compare("addresses", have.Addresses, want.Addresses)
+	compare("listeners", have.Listeners, m.listeners(have.Listeners, want.Listeners))
+	compare("attachedListenerSets", have.AttachedListenerSets, want.AttachedListenerSets)
+	if parents, changed := m.entries(have.Parents, want.Parents, maxParents); changed {
+		fields["parents"] = parents
+	}
+	if ancestors, changed := m.entries(have.Ancestors, want.Ancestors, maxAncestors); changed {
+		fields["ancestors"] = ancestors
+	}
+	return fields
+}
+
+// ownCondition reports whether the specification leaves this type to the controller of the object.
+func ownCondition(name string) bool {
+	return slices.Contains([]string{
+		conditionAccepted, conditionProgrammed, "ResolvedRefs", "Conflicted", "PartiallyInvalid", "OverlappingTLSConfig",
+		"InsecureFrontendValidationMode", "SupportedVersion", "DefaultGateway",
+	}, name)
+}
+
+// conditions keeps the order, the conditions of others, and the transition times of those whose status stays.
+func (m merger) conditions(have, want []metav1.Condition) []metav1.Condition {
+	out := slices.DeleteFunc(append([]metav1.Condition{}, have...), func(c metav1.Condition) bool {
+		return ownCondition(c.Type) && apimeta.FindStatusCondition(want, c.Type) == nil
+	})
+	for _, c := range want {
+		c.LastTransitionTime, c.Message = m.now, cut(c.Message, maxMessage)
+		apimeta.SetStatusCondition(&out, c)
+	}
+	return out[:min(len(out), max(maxConditions, len(have)))]
+}
+
+func (m merger) listeners(have, want []listenerStatus) []listenerStatus {
+	var out []listenerStatus
+	for _, l := range want {
+		l.Conditions = m.conditions(conditionsOfListener(have, l.Name), l.Conditions)
+		l.SupportedKinds = append([]gatewayv1.RouteGroupKind{}, l.SupportedKinds...)
+		out = append(out, l)
+	}
+	return out
+}
+
+func conditionsOfListener(listeners []listenerStatus, name gatewayv1.SectionName) []metav1.Condition {
+	if at := slices.IndexFunc(listeners, func(l listenerStatus) bool { return l.Name == name }); at >= 0 {
+		return listeners[at].Conditions
+	}
+	return nil
+}
+
+// entries updates ours in their places, drops those that are stale, and appends new ones while there is room.
+func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
+	out, want = []statusEntry{}, slices.Clone(want)
+	for _, e := range have {
+		if !slices.Contains(m.controllers, string(e.Controller)) {
+			out = append(out, e)
+			continue
+		}
+		at := slices.IndexFunc(want, func(w statusEntry) bool {
+			return w.Controller == e.Controller && reflect.DeepEqual(w.subject(), e.subject())
+		})
+		if at < 0 {
+			changed = true
+			continue
+		}
+		if next := m.conditions(e.Conditions, want[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
+			e.Conditions, e.raw, changed = next, nil, true
+		}
+		out, want = append(out, e), slices.Delete(want, at, at+1)
+	}
+	for _, e := range want {
+		if len(out) < limit {
+			e.Conditions = m.conditions(nil, e.Conditions)
+			out, changed = append(out, e), true
+		}
+	}
+	return out, changed
+}

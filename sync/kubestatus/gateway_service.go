@@ -1,0 +1,231 @@
+package kubestatus
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/validation"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	kindInfrastructure = "Service of Gateway"
+	serviceSuffix      = "-headgate"
+	servicesDenied     = "the Service of a Gateway with spec.infrastructure needs the roles of headgate rbac --gateway-services"
+	// serviceNotWritten is the Reason of the Event on the Gateway.
+	serviceNotWritten problem.Reason = "ServiceNotWritten"
+)
+
+// gatewayService is a Service without a selector that leads to the addresses of a Gateway.
+type gatewayService struct {
+	owner               metav1.OwnerReference
+	labels, annotations map[string]string
+	ports               []corev1.ServicePort
+	addresses           []netip.Addr
+}
+
+// serviceKey shortens and hashes a name that a Service cannot have.
+func serviceKey(gateway snapshot.Key) snapshot.Key {
+	name := gateway.Name + serviceSuffix
+	if len(validation.IsDNS1035Label(name)) > 0 {
+		sum := sha256.Sum256([]byte(gateway.Name))
+		name = fmt.Sprintf("gw-%.40s-%x%s", strings.ReplaceAll(gateway.Name, ".", "-"), sum[:4], serviceSuffix)
+	}
+	return snapshot.Key{Namespace: gateway.Namespace, Name: name}
+}
+
+// compareServices queues the Gateways whose Service or EndpointSlices have changed. g.lock is held.
+func (g *gatewayWriter) compareServices(old, next *snapshot.Snapshot) {
+	check := func(service snapshot.Key) {
+		if gateway, found := g.owners[service]; found {
+			if g.services[gateway] != nil {
+				g.services[gateway] = nil
+			}
+			g.enqueue(object{kindInfrastructure, gateway})
+		}
+	}
+	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, next snapshot.Object) {
+		service := serviceKey(key)
+		g.owners[service] = key
+		if check(service); next == nil {
+			delete(g.owners, service)
+		}
+	})
+	if len(g.services) == 0 {
+		return
+	}
+	g.kinds["Service"].EachChange(old, next, func(key snapshot.Key, _, _ snapshot.Object) { check(key) })
+	g.kinds["EndpointSlice"].EachChange(old, next, func(_ snapshot.Key, old, next snapshot.Object) {
+		for _, o := range []snapshot.Object{old, next} {
+			if slice, ok := o.(*snapshot.EndpointSlice); ok {
+				check(slice.Service)
+			}
+		}
+	})
+}
+
+// wantedService returns nil unless the Gateway is accepted and has spec.infrastructure.
+func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, s *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
+	if s == nil || s.UID == "" || s.Gateway.Spec.Infrastructure == nil || !apimeta.IsStatusConditionTrue(s.Status.Conditions, conditionAccepted) {
+		return nil
+	}
+	seen, spec := g.config.Observed(gatewayapi.KindGateway, s.Key), &s.Gateway.Spec
+	if seen == nil || seen.UID != s.UID {
+		return nil
+	}
+	want := &gatewayService{
+		owner: metav1.OwnerReference{
+			APIVersion: snapshot.GatewayGroup + "/" + seen.Version, Kind: gatewayapi.KindGateway, Name: s.Name, UID: types.UID(s.UID), Controller: new(true),
+		},
+		labels: plainMap(spec.Infrastructure.Labels), annotations: plainMap(spec.Infrastructure.Annotations),
+		addresses: slices.DeleteFunc(ipAddresses(g.addressesOf(s)), func(a netip.Addr) bool { return !a.IsGlobalUnicast() }),
+	}
+	for label, value := range map[string]string{gatewayv1.GatewayNameLabelKey: s.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName)} {
+		if delete(want.labels, label); len(validation.IsValidLabelValue(value)) == 0 {
+			want.labels[label] = value
+		}
+	}
+	for i, l := range s.Status.Listeners {
+		want.addPort(s.Listeners[i], l.Conditions)
+	}
+	for _, set := range all.ListenerSets {
+		if set.Gateway.Key == s.Key && apimeta.IsStatusConditionTrue(set.Status.Conditions, conditionAccepted) {
+			for i, l := range set.Status.Listeners {
+				want.addPort(set.Listeners[i], l.Conditions)
+			}
+		}
+	}
+	if len(want.ports) == 0 {
+		return nil
+	}
+	return want
+}
+
+func plainMap[K, V ~string](in map[K]V) map[string]string {
+	out := map[string]string{}
+	for k, v := range in {
+		out[string(k)] = string(v)
+	}
+	return out
+}
+
+// addPort leaves out a listener that is not accepted: its port may be that of the host's SSH server.
+func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condition) {
+	port := corev1.ServicePort{Protocol: corev1.ProtocolTCP, Port: l.Port, TargetPort: intstr.FromInt32(l.Port)}
+	if l.Protocol == gatewayv1.UDPProtocolType {
+		port.Protocol = corev1.ProtocolUDP
+	}
+	port.Name = strings.ToLower(fmt.Sprint(port.Protocol, "-", l.Port))
+	if apimeta.IsStatusConditionTrue(conditions, conditionAccepted) && !slices.Contains(s.ports, port) {
+		s.ports = append(s.ports, port)
+	}
+}
+
+func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
+	if parentsUnread(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
+		return nil
+	}
+	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)
+	want := g.wantedService(d.Gateways, status)
+	g.lock.Lock()
+	last, wasOurs := g.services[key]
+	if g.services[key] = want; want == nil {
+		delete(g.services, key)
+	}
+	g.lock.Unlock()
+
+	var err error
+	gateway := g.kinds[gatewayapi.KindGateway].Find(d.Snapshot, key)
+	switch {
+	case gateway == nil: // the garbage collector follows the owner reference
+	case want != nil && !reflect.DeepEqual(want, last):
+		err = g.writeService(ctx, serviceKey(key), want)
+	case want == nil && (wasOurs || status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil):
+		err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
+	}
+	if err == nil {
+		g.setProblem(key, problem.Problem{})
+		return nil
+	}
+	g.lock.Lock()
+	g.services[key] = nil
+	g.lock.Unlock()
+	if errors.Is(err, errForeign) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
+		message := err.Error()
+		if apierrors.IsForbidden(err) {
+			message += "; " + servicesDenied
+		}
+		g.setProblem(key, problem.Problem{
+			Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten, Message: message, Warning: true,
+		})
+	}
+	return err
+}
+
+func sliceName(service string, family snapshot.Family) string {
+	return service + "-" + strings.ToLower(string(family))
+}
+
+func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want *gatewayService) error {
+	client := g.config.Client()
+	err := ensureOwned(ctx, client.CoreV1().Services(key.Namespace), key.Name, want, func(s *corev1.Service) {
+		s.Spec.Type, s.Spec.Selector, s.Spec.Ports = corev1.ServiceTypeClusterIP, nil, want.ports
+		if slices.ContainsFunc(want.addresses, netip.Addr.Is6) {
+			s.Spec.IPFamilyPolicy = new(corev1.IPFamilyPolicyPreferDualStack)
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("writing Service %s: %w", key, err)
+	}
+	for _, family := range []snapshot.Family{snapshot.IPv4, snapshot.IPv6} {
+		var endpoints []discoveryv1.Endpoint
+		for _, a := range want.addresses {
+			if snapshot.FamilyOf(a) == family {
+				endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+			}
+		}
+		api, name := client.DiscoveryV1().EndpointSlices(key.Namespace), sliceName(key.Name, family)
+		if len(endpoints) == 0 {
+			err = removeOwned(ctx, api, name, want.owner.UID)
+		} else {
+			err = ensureOwned(ctx, api, name, want, func(s *discoveryv1.EndpointSlice) {
+				s.Labels[discoveryv1.LabelServiceName], s.Labels[discoveryv1.LabelManagedBy] = key.Name, "headgate.io"
+				s.AddressType, s.Endpoints, s.Ports = discoveryv1.AddressType(family), endpoints, nil
+				for _, p := range want.ports {
+					s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.Port})
+				}
+			})
+		}
+		if err != nil {
+			return fmt.Errorf("writing EndpointSlice %s/%s: %w", key.Namespace, name, err)
+		}
+	}
+	return nil
+}
+
+func (g *gatewayWriter) removeService(ctx context.Context, key snapshot.Key, owner types.UID) error {
+	client := g.config.Client()
+	for _, family := range []snapshot.Family{snapshot.IPv4, snapshot.IPv6} {
+		if err := removeOwned(ctx, client.DiscoveryV1().EndpointSlices(key.Namespace), sliceName(key.Name, family), owner); err != nil {
+			return fmt.Errorf("deleting the EndpointSlices of Service %s: %w", key, err)
+		}
+	}
+	return removeOwned(ctx, client.CoreV1().Services(key.Namespace), key.Name, owner)
+}

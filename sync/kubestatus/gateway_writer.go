@@ -1,0 +1,230 @@
+package kubestatus
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/util/flowcontrol"
+	"k8s.io/client-go/util/workqueue"
+
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	// gatewayWritesPerSecond gives 5,000 routes their first status in 15 s.
+	gatewayWritesPerSecond = 300
+	gatewayWriteBurst      = 500
+	// longestGatewayRetry is also how long a role that was just granted may go unnoticed.
+	longestGatewayRetry = 30 * time.Second
+)
+
+// object names what is to be looked at: the status of an object, or with kindInfrastructure the Service of a Gateway.
+type object struct {
+	kind string
+	key  snapshot.Key
+}
+
+// urgent objects have workers of their own, because traffic waits for the addresses of Gateways.
+func (o object) urgent() bool {
+	return o.kind == gatewayapi.KindGateway || o.kind == gatewayapi.KindGatewayClass || o.kind == gatewayapi.KindListenerSet
+}
+
+type objectQueue = workqueue.TypedRateLimitingInterface[object]
+
+// gatewayWriter writes what belongs to Gateway API. It looks only at objects whose desired or observed state has changed.
+type gatewayWriter struct {
+	*Writer
+	kinds   map[string]snapshot.Kind
+	changed chan struct{} // capacity 1: a signal, not a queue
+	all     atomic.Bool   // everything has to be looked at
+	limiter flowcontrol.RateLimiter
+	logged  *tries
+	// current is what the workers write. It is never ahead of the queues, so no change can slip between two comparisons.
+	current atomic.Pointer[Desired]
+
+	// Of run.
+	urgent, others objectQueue
+	owners         map[snapshot.Key]snapshot.Key // Gateways by the key that their Service would have
+
+	lock     sync.Mutex // guards what follows
+	touched  map[object]struct{}
+	progress map[object]progress
+	services map[snapshot.Key]*gatewayService // by Gateway: as last written; nil: to be checked
+}
+
+func newGatewayWriter(w *Writer) *gatewayWriter {
+	g := &gatewayWriter{
+		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), logged: newTries(),
+		limiter: flowcontrol.NewTokenBucketRateLimiter(gatewayWritesPerSecond, gatewayWriteBurst),
+		owners:  map[snapshot.Key]snapshot.Key{}, touched: map[object]struct{}{}, progress: map[object]progress{},
+		services: map[snapshot.Key]*gatewayService{},
+	}
+	for _, kind := range snapshot.Kinds() {
+		g.kinds[kind.Name] = kind
+	}
+	return g
+}
+
+// StatusChanged says that Config.Observed has something new about an object. It does not block.
+func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
+	if _, mine := w.leader.state(); mine {
+		g := w.gateways
+		g.lock.Lock()
+		g.touched[object{kind, key}] = struct{}{}
+		g.lock.Unlock()
+		g.poke()
+	}
+}
+
+func (g *gatewayWriter) poke() {
+	select {
+	case g.changed <- struct{}{}:
+	default:
+	}
+}
+
+func (g *gatewayWriter) lookAtAll() {
+	g.all.Store(true)
+	g.poke()
+}
+
+// dispatch fills the queues and runs their workers until ctx ends.
+func (g *gatewayWriter) dispatch(ctx context.Context) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	start := func() objectQueue {
+		queue := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[object](firstRetry, longestGatewayRetry))
+		for range parallel {
+			workers.Go(func() { g.drain(ctx, queue) })
+		}
+		return queue
+	}
+	g.urgent, g.others = start(), start()
+	defer g.urgent.ShutDown()
+	defer g.others.ShutDown()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.changed:
+		}
+		if _, mine := g.leader.state(); mine {
+			g.advance()
+		}
+	}
+}
+
+// advance makes the newest Desired the current one, and queues what that changes.
+func (g *gatewayWriter) advance() {
+	next := g.latest.Load()
+	if next.Gateways == nil {
+		return
+	}
+	nothing := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
+	old := g.current.Swap(next)
+	g.lock.Lock()
+	defer g.lock.Unlock()
+	if old != nil {
+		g.compare(old, next)
+	}
+	if g.all.Swap(false) || old == nil || parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot) ||
+		!slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers) {
+		g.compare(nothing, next)
+	}
+	for o := range g.touched {
+		g.enqueue(o)
+	}
+	g.touched = map[object]struct{}{}
+}
+
+func (g *gatewayWriter) enqueue(o object) {
+	if o.urgent() {
+		g.urgent.Add(o)
+	} else {
+		g.others.Add(o)
+	}
+}
+
+// compare is called with g.lock held.
+func (g *gatewayWriter) compare(old, next *Desired) {
+	for _, kind := range g.kinds {
+		if kind.HasGatewayStatus() {
+			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(object{kind.Name, key}) })
+		}
+	}
+	was, is := old.Gateways, next.Gateways
+	enqueueChanges(g, gatewayapi.KindGatewayClass, was.Classes, is.Classes)
+	enqueueChanges(g, gatewayapi.KindGateway, was.Gateways, is.Gateways)
+	enqueueChanges(g, gatewayapi.KindListenerSet, was.ListenerSets, is.ListenerSets)
+	enqueueChanges(g, gatewayapi.KindBackendTLSPolicy, was.Policies, is.Policies)
+	for _, kind := range gatewayapi.RouteKinds() {
+		enqueueChanges(g, kind, was.Routes[kind], is.Routes[kind])
+	}
+	g.compareServices(old.Snapshot, next.Snapshot)
+}
+
+func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayapi.Status[T]) {
+	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
+	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, old, next *gatewayapi.Status[T]) {
+		g.enqueue(object{kind, key})
+		for _, s := range []*gatewayapi.Status[T]{old, next} {
+			if s != nil && s.Parent != nil && s.Gateway != nil {
+				g.enqueue(object{kindInfrastructure, s.Gateway.Key})
+			}
+		}
+	})
+}
+
+func (g *gatewayWriter) drain(ctx context.Context, queue objectQueue) {
+	for {
+		o, closed := queue.Get()
+		if closed {
+			return
+		}
+		again, err := g.handle(ctx, o)
+		if err != nil && ctx.Err() == nil {
+			g.logFailure(o, err, queue.NumRequeues(o))
+			queue.AddRateLimited(o)
+		} else {
+			queue.Forget(o)
+			if again > 0 {
+				queue.AddAfter(o, again)
+			}
+		}
+		queue.Done(o)
+	}
+}
+
+// handle returns when to look again although nothing changes; 0: never.
+func (g *gatewayWriter) handle(ctx context.Context, o object) (again time.Duration, err error) {
+	if _, mine := g.leader.state(); !mine || ctx.Err() != nil {
+		return 0, ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if o.kind == kindInfrastructure {
+		return 0, g.syncService(ctx, g.current.Load(), o.key)
+	}
+	return g.syncStatus(ctx, g.current.Load(), o)
+}
+
+func (g *gatewayWriter) logFailure(o object, err error, earlier int) {
+	switch {
+	case apierrors.IsConflict(err): // the watch is about to show the newer version
+	case apierrors.IsForbidden(err):
+		advice := "may not patch " + g.kinds[o.kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
+		if o.kind == kindInfrastructure {
+			advice = servicesDenied
+		}
+		if g.logged.tellOnce(advice) {
+			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)
+		}
+	case earlier == 2:
+		g.log.Warn("a write to the cluster failed: retrying", "what", o.kind+" "+o.key.String(), "err", err)
+	}
+}

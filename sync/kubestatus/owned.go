@@ -1,0 +1,94 @@
+package kubestatus
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// These annotations list the keys that were copied from the Gateway. Keys that others add are left alone.
+const (
+	copiedLabels      = "gateway.headgate.io/labels"
+	copiedAnnotations = "gateway.headgate.io/annotations"
+)
+
+var errForeign = errors.New("an object of this name exists and does not belong to the Gateway: delete it, or rename the Gateway")
+
+type apiObject[T any] interface {
+	*T
+	metav1.Object
+	DeepCopy() *T
+}
+
+// objectClient is the typed client of one kind in one namespace.
+type objectClient[T any] interface {
+	Get(context.Context, string, metav1.GetOptions) (*T, error)
+	Create(context.Context, *T, metav1.CreateOptions) (*T, error)
+	Update(context.Context, *T, metav1.UpdateOptions) (*T, error)
+	Delete(context.Context, string, metav1.DeleteOptions) error
+}
+
+func ownedBy(o metav1.Object, owner types.UID) bool {
+	ref := metav1.GetControllerOf(o)
+	return ref != nil && ref.UID == owner
+}
+
+// ensureOwned creates or updates an object of a Gateway. fill sets all but the metadata.
+func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, want *gatewayService, fill func(*T)) error {
+	have, err := api.Get(ctx, name, metav1.GetOptions{})
+	missing := apierrors.IsNotFound(err)
+	switch {
+	case missing:
+		have = new(T)
+		P(have).SetName(name)
+		P(have).SetOwnerReferences([]metav1.OwnerReference{want.owner})
+	case err != nil:
+		return err
+	case !ownedBy(P(have), want.owner.UID):
+		return errForeign
+	}
+	next := P(have).DeepCopy()
+	want.copyMetadata(P(next))
+	fill(next)
+	if missing {
+		_, err = api.Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
+	} else if !equality.Semantic.DeepEqual(have, next) {
+		_, err = api.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager})
+	}
+	return err
+}
+
+func (s *gatewayService) copyMetadata(o metav1.Object) {
+	replace := func(have, want map[string]string, list string) (map[string]string, string) {
+		out := plainMap(have)
+		for key := range strings.FieldsSeq(o.GetAnnotations()[list]) {
+			delete(out, key)
+		}
+		maps.Copy(out, want)
+		return out, strings.Join(slices.Sorted(maps.Keys(want)), " ")
+	}
+	labels, labelKeys := replace(o.GetLabels(), s.labels, copiedLabels)
+	annotations, annotationKeys := replace(o.GetAnnotations(), s.annotations, copiedAnnotations)
+	annotations[copiedLabels], annotations[copiedAnnotations] = labelKeys, annotationKeys
+	o.SetLabels(labels)
+	o.SetAnnotations(annotations)
+}
+
+// removeOwned deletes an object if it belongs to the owner. One that may not be read was not made by headgate.
+func removeOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, owner types.UID) error {
+	have, err := api.Get(ctx, name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+		return nil
+	}
+	if err != nil || !ownedBy(P(have), owner) {
+		return err
+	}
+	return api.Delete(ctx, name, *metav1.NewRVDeletionPrecondition(P(have).GetResourceVersion()))
+}
