@@ -41,6 +41,8 @@ rules:
   - {apiGroups: [crd.projectcalico.org], resources: [blockaffinities], verbs: [list, watch]}
   # With Cilium: the pod networks of each node, for routes to pods.
   - {apiGroups: [cilium.io], resources: [ciliumnodes], verbs: [list, watch]}
+  # Which Gateways are ours: the controller of their GatewayClass.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [list, watch]}
   # Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.
   - {apiGroups: [""], resources: [configmaps], verbs: [list, watch]}
 ---

@@ -17,6 +17,8 @@ type rbacFlags struct {
 	account string
 	out     string
 	output  manifestFormat
+
+	gatewayAPI, gatewayServices bool
 }
 
 func newRBAC() *cobra.Command {
@@ -32,12 +34,16 @@ there is a Role in each namespace, and headgate can read nothing in any other; t
 same ones. IngressClasses and nodes belong to no namespace and keep small ClusterRoles. With status.enabled
 false, headgate gets no permission to write. defaultCertificate adds the one Secret that it names.
 
+Of Gateway API, the roles allow only reading GatewayClasses. --gateway-api and --gateway-services each add a role,
+which stays in the cluster when the others are applied again.
+
 'headgate check' asks the API server whether each of these rules is granted.
 
 Exit codes:
   0  printed
   3  wrong usage or configuration`,
 		Example: `  headgate rbac | kubectl apply -f -
+  headgate rbac --gateway-api | kubectl apply -f -
   headgate rbac --namespaces shop,blog | kubectl apply -f -
   headgate rbac --service-account edge/headgate-blue --set status.enabled=false -o json`,
 		Args: cobra.NoArgs,
@@ -45,6 +51,8 @@ Exit codes:
 	}
 	configFlags(cmd, "namespaces")
 	cmd.Flags().StringVar(&f.account, "service-account", "headgate-system/headgate", "`namespace/name` to bind the roles to; the name begins those of the roles")
+	cmd.Flags().BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
+	cmd.Flags().BoolVar(&f.gatewayServices, "gateway-services", false, "as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
 	cmd.Flags().StringVar(&f.out, "out", "", "`file` to write to instead of standard output")
 	cmd.Flags().VarP(&f.output, "output", "o", "`format` of the output: yaml or json")
 	return cmd
@@ -59,6 +67,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 		return usageError(errors.New("--namespaces is empty: write the namespaces, or leave the flag out for roles in the whole cluster"))
 	}
 	options := rbac.From(c)
+	options.GatewayAPI, options.GatewayServices = f.gatewayAPI, f.gatewayServices
 	namespace, name, found := strings.Cut(f.account, "/")
 	if !found || len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
 		return usageError(fmt.Errorf("--service-account %q: write namespace/name, such as headgate-system/headgate", f.account))
@@ -89,6 +98,11 @@ func (f *rbacFlags) command(c config.Config) string {
 	}
 	if f.account != "headgate-system/headgate" {
 		text += " --service-account " + f.account
+	}
+	if f.gatewayServices {
+		text += " --gateway-services"
+	} else if f.gatewayAPI {
+		text += " --gateway-api"
 	}
 	return text
 }

@@ -37,7 +37,7 @@ func generalKeys() []Key {
 		{"standalone", "true or false", "Read neither a cluster nor a folder: serve only the manifests that headgate apply or the API stores on this host.", "", ByRestart},
 		{"allowApply", "true or false", "Accept headgate apply, delete and rollback, and the same through the API. If false, the manifests that are stored already stay served.", "", ByReload},
 		{"ingressClass", "name", "Value of the annotation kubernetes.io/ingress.class that selects an Ingress without spec.ingressClassName.", "", ByReload},
-		{"controllerNames", "list of domain/path", "An Ingress is served if its IngressClass has one of these values in spec.controller.", "", ByReload},
+		{"controllerNames", "list of domain/path", "An Ingress is served if its IngressClass has one of these values in spec.controller, and a Gateway if its GatewayClass has one in spec.controllerName.", "", ByReload},
 		{"takeOverIngressNginx", "true or false", "Also serve what ingress-nginx serves: controller k8s.io/ingress-nginx and the class annotation \"nginx\".", "", ByReload},
 		{"watchIngressWithoutClass", "true or false", "Also serve Ingresses that name no class. Without this, a default IngressClass of headgate only covers Ingresses that are created after it.", "", ByReload},
 		{"annotationsPrefix", "DNS name", "Prefix of the annotations that are read.", "", ByReload},

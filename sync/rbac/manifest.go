@@ -54,6 +54,10 @@ func whyOf(role string) string {
 		return "What is required and belongs to no namespace."
 	case compatRole:
 		return "The ConfigMaps that the configuration names, and no others."
+	case gatewayRole:
+		return "Gateway API. It is read once a GatewayClass names headgate."
+	case gatewayServicesRole:
+		return "A Service for each Gateway with spec.infrastructure. Whoever has this role can redirect the traffic of any Service."
 	case edgeRole:
 		return "Everything that headgate does in this namespace."
 	default:
@@ -94,10 +98,14 @@ func YAML(o Options, command string) []byte {
 	if len(o.Namespaces) > 0 {
 		scope = "in the namespaces " + strings.Join(o.Namespaces, ", ")
 	}
+	never := "never writes a spec and never reads a pod"
+	if o.GatewayServices {
+		never = "never reads a pod"
+	}
 	fmt.Fprintf(&b, `# Made by: %s
 # What headgate may do %s, and nothing else: each rule is needed, and together
-# they are enough. It never writes a spec and never reads a pod.
-`, command, scope)
+# they are enough. It %s.
+`, command, scope, never)
 	for i, n := range namespaces(o) {
 		if i > 0 {
 			b.WriteString("---\n")

@@ -26,6 +26,8 @@ type Options struct {
 	LeaseNamespace, LeaseName string
 	// LoadBalancers reports that Services of that type get addresses.
 	LoadBalancers bool
+	// GatewayAPI adds reading its kinds and writing their status. GatewayServices adds that, and writing the Services of Gateways.
+	GatewayAPI, GatewayServices bool
 	// Account is whom the roles are bound to. Its name begins the names of all roles.
 	Account Account
 }
@@ -115,7 +117,7 @@ func Rules(o Options) []Rule {
 	if o.Status {
 		rules = append(rules, lease(o)...)
 	}
-	return rules
+	return append(rules, o.gatewayRules()...)
 }
 
 // read is the rule for watching a kind.

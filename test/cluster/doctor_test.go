@@ -3,6 +3,7 @@ package cluster
 import (
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,9 +27,13 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	settings.Kubeconfig = c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
 	lines := doctor(t, settings)
-	rules := rbac.Rules(rbac.From(settings))
+	// That GatewayClasses may not be read is no warning: their CRD may be there for another controller.
+	rules := slices.DeleteFunc(rbac.Rules(rbac.From(settings)), func(r rbac.Rule) bool { return r.Kind == "GatewayClass" })
+	if first := lines["rbac"][0]; first.Verdict != check.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
+		t.Errorf("of Gateway API: %v", first)
+	}
 	refused := 0
-	for i, l := range lines["rbac"] {
+	for i, l := range lines["rbac"][1:] {
 		want := check.Fail
 		if kind, _ := snapshot.KindNamed(rules[i].Kind); kind.Optional() {
 			want = check.Warn

@@ -157,11 +157,15 @@ func adviceOnConnection(err error, host string) string {
 
 // rights asks for each rule by SelfSubjectAccessReview, which every user may create.
 func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
-	options := rbac.From(r.Config)
+	options := r.neededRoles(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)
 		return !kubewatch.Installed(ctx, client, kind)
 	})
+	var flags []string
+	if options.GatewayAPI {
+		flags = []string{"--gateway-api"}
+	}
 	missing := 0
 	for _, rule := range rules {
 		var verbs []string
@@ -182,10 +186,10 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
 		if len(verbs) > 0 {
 			missing++
 			report := r.fail
-			if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
+			if rule.Optional() {
 				report = r.warn
 			}
-			report(r.grant(), "may not %s %s: %s", strings.Join(verbs, ", "), where(rule), rule.Why)
+			report(r.grant(flags...), "may not %s %s: %s", strings.Join(verbs, ", "), where(rule), rule.Why)
 		}
 	}
 	if missing == 0 {
@@ -227,8 +231,8 @@ func where(rule rbac.Rule) string {
 }
 
 // grant is the command that fixes it; who runs it needs another kubeconfig than ours.
-func (r *run) grant() string {
-	text := "headgate rbac"
+func (r *run) grant(flags ...string) string {
+	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")
 	if r.File != "" {
 		text += " --config " + shell.Word(r.File)
 	}

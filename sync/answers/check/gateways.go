@@ -1,0 +1,39 @@
+package check
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/kubernetes"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/kubewatch"
+	"headgate/sync/rbac"
+)
+
+// neededRoles adds the roles of Gateway API if a GatewayClass is ours. Roles from before Gateway API are no reason for a warning:
+// the CRDs may be there for another controller.
+func (r *run) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
+	options := rbac.From(r.Config)
+	kind, _ := snapshot.KindNamed("GatewayClass")
+	version := kubewatch.ServedVersion(ctx, client, kind)
+	if version == "" {
+		return options
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	var classes gatewayv1.GatewayClassList
+	text, err := client.Discovery().RESTClient().Get().AbsPath("/apis", kind.Group, version, kind.Resource).SetHeader("Accept", "application/json").DoRaw(ctx)
+	if apierrors.IsForbidden(err) {
+		r.ok("the roles do not allow Gateway API; to use it: headgate rbac --gateway-api")
+		options.Features = slices.DeleteFunc(options.Features, func(f snapshot.Feature) bool { return f == kind.Feature })
+	} else if err == nil && json.Unmarshal(text, &classes) == nil {
+		options.GatewayAPI = slices.ContainsFunc(classes.Items, func(c gatewayv1.GatewayClass) bool {
+			return slices.Contains(r.Config.ControllerNames, string(c.Spec.ControllerName))
+		})
+	}
+	return options
+}
