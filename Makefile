@@ -53,7 +53,7 @@ test: ## run every test; installs and builds what is missing (root, Debian)
 # The suite has time-outs that may not be raised, so nothing runs beside it.
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
 	@scripts/install-deps.sh test
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
 	$(if $(UPDATE),$(PLAIN) go generate ./test/conformance/...)
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root)

@@ -26,6 +26,7 @@ const quick = "HTTPRouteMatching|HTTPRouteHTTPSListener|HTTPRouteRequestMirror|B
 var (
 	tests      = flag.String("tests", "quick", `"all", "quick", or a regular expression for whole names of the suite's tests`)
 	suiteFlags = flag.String("suite-flags", "", "further flags of the suite, separated by spaces")
+	hosts      = flag.Int("hosts", 1, "the number of edge hosts, at most 9")
 	update     = flag.Bool("update", false, "with -tests all: replace the report in docs/conformance")
 )
 

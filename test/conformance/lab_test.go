@@ -56,7 +56,19 @@ func newLab(t *testing.T) *lab {
 		harness.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
 	l.api.InstallGatewayAPI(t, harness.Experimental)
 	l.client = l.newHost(t, "192.0.2.3")
-	l.startEdge(t, "192.0.2.11")
+	var peers []string
+	for i := range *hosts {
+		peers = append(peers, fmt.Sprint("192.0.2.", 11+i))
+	}
+	key := filepath.Join(t.TempDir(), "gossip.key")
+	must(t, os.WriteFile(key, []byte(output(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))), 0o600))
+	for i, ip := range peers {
+		gossip := ""
+		if len(peers) > 1 {
+			gossip = fmt.Sprintf("gossip: {host: edge%d, keyFile: %s, peers: [%s]}", i+1, key, strings.Join(peers, ", "))
+		}
+		l.startEdge(t, ip, gossip)
+	}
 	return l
 }
 
@@ -91,7 +103,7 @@ func (l *lab) newHost(t *testing.T, ip string) *netns.Namespace {
 }
 
 // startEdge runs the VIP process and the daemon, which starts nginx and the stream process.
-func (l *lab) startEdge(t *testing.T, ip string) {
+func (l *lab) startEdge(t *testing.T, ip, settings string) {
 	host, dir := l.newHost(t, ip), product.PublicDir(t)
 	host.Sysctl(t, "net/ipv4/ip_forward", "0")       // a new namespace inherits it
 	host.Sysctl(t, "net/ipv4/ip_nonlocal_bind", "1") // as the package sets it
@@ -106,13 +118,13 @@ loadBalancer:
   pools:
   - {name: lan, addresses: [%[2]s]}
   - {name: static, addresses: [%[3]s], autoAssign: false}
-`, dir, pool, usable), 0o600))
+%[4]s`, dir, pool, usable, settings), 0o600))
 	command := func(arguments ...string) *exec.Cmd {
 		cmd := exec.Command(l.headgate, append(arguments, "--config", config)...)
 		cmd.Env = product.Environment()
 		return cmd
 	}
-	l.api.Apply(t, output(t, host, command("rbac")))
+	l.api.Apply(t, output(t, host, command("rbac", "--gateway-services")))
 	must(t, os.Rename(l.api.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), filepath.Join(dir, "kubeconfig")))
 
 	vip := product.RunWith(t, host.Start, command("vip", "run"), dir)
