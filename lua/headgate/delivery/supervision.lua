@@ -132,6 +132,7 @@ function _M.new(o)
         ngx.print(BODIES[status])
         return ngx.exit(ngx.HTTP_OK)
     end
+    self.fail = fail
 
     local function last(variable)
         return tonumber((get(variable) or ""):match("[%d.]*$"))

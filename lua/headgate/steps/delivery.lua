@@ -3,7 +3,7 @@ local concat, match = table.concat, string.match
 
 local _M = {}
 
-local SWITCHING_PROTOCOLS = 101
+local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
 -- Where bodies are passed on as they come, one of a known length up to this is kept for retries.
 local KEPT_BODY = 64 * 1024
 
@@ -70,6 +70,9 @@ function _M.new(env)
         end
         local d = r.delivery
         d.total = conf.requestMs and seconds(conf.requestMs) - (env.now() - d.began)
+        if d.total and d.total <= 0 then
+            return supervision.fail(GATEWAY_TIMEOUT)
+        end
         d.streamed = conf.attempts and streamed(r)
         if not conf.tls then
             return supervision.begin(d)
