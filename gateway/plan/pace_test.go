@@ -93,3 +93,15 @@ func TestPostpone(t *testing.T) {
 		t.Error("served with settings that nobody knows")
 	}
 }
+
+func TestPushedTLSWaitsClosed(t *testing.T) {
+	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
+	of := func(p model.Profile) *model.Model {
+		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Steps: []model.Step{model.Delivery{}}}}}}}
+	}
+	for _, previous := range []model.Profile{{}, {Steps: true}, {Steps: true, Supervised: true}, {Protocol: model.ProtocolHTTPS, Steps: true}} {
+		if next, _ := Postpone(of(secured), of(previous), func(p model.Profile) bool { return p == secured }); next.Hosts[0].Routes[0].Unavailable == "" {
+			t.Errorf("it is served with %+v", previous)
+		}
+	}
+}

@@ -74,7 +74,8 @@ func stepsOfEverything() []model.Step {
 			Copies: []model.Copy{{To: callee, Numerator: 1, Denominator: 3}},
 		},
 		model.Delivery{
-			TLS: &model.BackendTLS{ID: "ab"}, Request: time.Minute, Try: time.Second, Retries: &model.Retries{Attempts: 2, Codes: []uint16{503}, Backoff: time.Second},
+			TLS:     &model.BackendTLS{ID: "ab", CA: []byte("ca"), Certificate: []byte("crt"), Key: model.Secret("very secret")},
+			Request: time.Minute, Try: time.Second, Retries: &model.Retries{Attempts: 2, Codes: []uint16{503}, Backoff: time.Second},
 			Session: &model.Session{Name: "s", Header: true, Lifetime: time.Hour, Permanent: true, Key: model.Secret("0123")},
 		},
 		model.Inspection{}, model.NewTrace{},
@@ -153,8 +154,11 @@ func everything(certificate []byte) *model.Model {
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", Chain: [][]byte{certificate, certificate}, Key: model.Secret("very secret")}},
 		Clients:      []*model.Clients{clients},
-		Users:        []*model.Users{model.NewUsers(map[string]string{"ann": "very secret"})},
-		Identities:   []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
+		BackendTLS: []*model.BackendTLS{{
+			ID: "ab", ServerName: "a.test", CA: []byte("ca"), DNSNames: []string{"b.test"}, URIs: []string{"spiffe://c"}, Certificate: []byte("crt"), Key: model.Secret("very secret"),
+		}},
+		Users:      []*model.Users{model.NewUsers(map[string]string{"ann": "very secret"})},
+		Identities: []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
 	}
 }
 
@@ -297,6 +301,7 @@ func notPushed() map[string]string {
 		`.*Steps.*\.Routes`:        "only decides whether the step is optional",
 		`.*\.(Vague|Invalid)`:      "only for hosts of Gateways' listeners",
 		`.*\.Variant\..*`:          "likewise",
+		`.*Steps.*\.TLS\.[^I].*`:   "a step only names its TLS",
 		`.*\.Under`:                "is for regexes beside other paths",
 		`.*\.Literal`:              "a group stands in its place",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
@@ -312,6 +317,7 @@ func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Calls`:       "the backend of a filter",
+		`.*\.Profile\.Supervised`:  "the step Delivery",
 		`.*\.Profile\.Steps`:       "the steps",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
 		`.*\.Trace\.On`:            "enable-opentelemetry",

@@ -1,0 +1,114 @@
+package gatewayapi_test
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	bySystem = "hostname: app.example, wellKnownCACertificates: System"
+	byBundle = "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: ca}]"
+)
+
+func (s scene) policyOfApp(name, section, validation string) {
+	s.Spec("BackendTLSPolicy a/"+name, "targetRefs: [{kind: Service, name: app, "+section+"}]", "validation: {"+validation+"}")
+}
+
+func (s scene) ruleToApp(kind, fields string) {
+	s.Spec(kind+" a/route", toEdge, "rules: [{backendRefs: [{name: app, port: 80}], "+fields+"}]")
+}
+
+func (s scene) putBundle() {
+	s.Put("ConfigMap a/ca", &snapshot.ConfigMap{Data: map[string]string{"ca.crt": string(aCertificate().Data["tls.crt"])}})
+}
+
+func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.ruleToApp("HTTPRoute", "")
+	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid"
+	for _, c := range [][2]string{
+		{"hostname: app.example", invalid},
+		{"hostname: 10.0.0.1, wellKnownCACertificates: System", invalid},
+		{"hostname: app.example, wellKnownCACertificates: example.com/ours", invalid},
+		{bySystem + `, subjectAltNames: [{type: URI, uri: "spiffe://a DNS:b"}]`, invalid},
+		{"hostname: app.example, caCertificateRefs: [{kind: Bundle, name: ca}]", noCA + "InvalidKind"},
+		{"hostname: app.example, caCertificateRefs: [{kind: Secret, name: cert}]", noCA + "InvalidCACertificateRef"},
+		{byBundle, noCA + "InvalidCACertificateRef"},
+	} {
+		s.policyOfApp("policy", "", c[0])
+		s.expect("policy = edge "+c[1], "route = ok", "upstreams =")
+	}
+	s.putBundle()
+	s.expect("policy = edge ok", "upstreams = a/app/80")
+	s.Put("Secret a/ca", &snapshot.Secret{Data: map[string][]byte{"ca.crt": aCertificate().Data["tls.crt"]}})
+	s.policyOfApp("policy", "", "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: gone}, {kind: Secret, name: ca}]")
+	s.expect("policy = edge !ResolvedRefs:InvalidCACertificateRef", "upstreams = a/app/80")
+}
+
+func TestPrecedenceOfPolicies(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.ruleToApp("HTTPRoute", "")
+	for _, c := range []struct{ name, section, verdict, winner string }{
+		{"p1", "", "ok", "p1"},
+		{"p2", "", "!Accepted:Conflicted", "p1"},
+		{"p3", "sectionName: typo", "!Accepted:TargetNotFound", "p1"},
+		{"p4", "sectionName: tcp", "ok", "p4"},
+		{"p5", "sectionName: tcp", "!Accepted:Conflicted", "p4"},
+	} {
+		s.policyOfApp(c.name, c.section, "wellKnownCACertificates: System, hostname: "+c.name)
+		s.expect(c.name+" = edge "+c.verdict, "p1 = edge ok")
+		if all := s.Build().Model.BackendTLS; len(all) != 1 || string(all[0].ServerName) != c.winner {
+			t.Errorf("with %s, %s has not won", c.name, c.winner)
+		}
+	}
+}
+
+func TestInvalidSettingsOfRules(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	for fields, at := range map[string]string{
+		"timeouts: {request: 1.5s}":                                       "timeouts.request",
+		"timeouts: {request: 1s, backendRequest: 2s}":                     "timeouts.backendRequest",
+		"retry: {codes: [200]}":                                           "retry.codes[0]",
+		"retry: {attempts: -1}":                                           "retry.attempts",
+		`sessionPersistence: {sessionName: "a; Domain=b"}`:                "sessionPersistence.sessionName",
+		"sessionPersistence: {type: Header, sessionName: Content-Length}": "sessionPersistence.sessionName",
+		"sessionPersistence: {cookieConfig: {lifetimeType: Permanent}}":   "sessionPersistence.absoluteTimeout",
+	} {
+		s.ruleToApp("HTTPRoute", fields)
+		s.expect("route = !Accepted:UnsupportedValue", "route problems = spec.rules[0]."+at, "upstreams =")
+	}
+}
+
+func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
+	for _, c := range [][3]string{
+		{"HTTPRoute", "http", "timeouts: {request: 2h}, retry: {codes: [418]}"},
+		{"HTTPRoute", "kubernetes.io/h2c", "timeouts: {request: 0s}"},
+		{"GRPCRoute", "grpc", ""},
+	} {
+		s := newScene(t)
+		s.Spec("Service a/app", "ports: [{port: 80, appProtocol: "+c[1]+"}]")
+		s.edge(webListener, "tls: {backend: {clientCertificateRef: {name: cert}}}")
+		s.putBundle()
+		standing := s.Build().Model.Profiles
+		s.ruleToApp(c[0], "sessionPersistence: {}, "+c[2])
+		plain := s.Build().Model
+		s.policyOfApp("policy", "", byBundle)
+		secured := s.Build().Model
+		if !slices.Equal(plain.Profiles, standing) || !slices.Equal(secured.Profiles, standing) {
+			t.Errorf("%v needs a new profile", c)
+		}
+		d, _ := model.StepOf[model.Delivery](secured.Hosts[0].Routes[0].Steps)
+		shown := luastate.Redacted(luastate.NewEncoder().Encode(secured))
+		if len(d.TLS.Key) == 0 || bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, d.Session.Key) {
+			t.Errorf("%v: %s", c, shown)
+		}
+	}
+}
