@@ -24,8 +24,8 @@ func newExplain() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain URL",
 		Short: "Show how a request is routed, and why",
-		Long: `explain shows how a request is routed: listener, host, rule, Ingress, Service, peers, certificate and filters. If the request
-gets an error, it shows why, with the known problems of the objects involved. The result comes first.
+		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, peers, certificate and filters.
+If the request gets an error, it shows why, with the known problems of the objects involved. The result comes first.
 
 The running daemon passes the question to the proxy, so the answer is the proxy's own: the request runs through its
 parser and its router, as HTTP/1.1, but is not sent to any backend. With --manifests, explain starts a
@@ -33,6 +33,8 @@ private proxy for the folder, asks it, and stops it again. Nobody else can reach
 
 Path and query of the URL are sent as written. A Host header (-H) replaces the host of the URL,
 and a Content-Length counts even without a body. --client matters for trustedProxies and lists of client addresses.
+
+Gateways with different addresses may serve the same host. explain picks one and names the others; --address chooses.
 
 With tcp://ADDRESS:PORT or udp://ADDRESS:PORT, it shows the service that has the port, its way, source ranges and peers.
 Names are not resolved, and no packet is sent.
@@ -45,6 +47,7 @@ Exit codes:
 		Example: `  headgate explain https://shop.example.com/cart
   headgate explain http://192.0.2.10/ -H 'Host: shop.example.com' -X POST -H 'Content-Length: 5000000'
   headgate explain https://shop.example.com/ --manifests ./site
+  headgate explain 'http://shop.example.com:8080/?page=2' --address 192.0.2.21 -H 'Version: 2'
   headgate explain tcp://192.0.2.20:5432 --client 198.51.100.7
   headgate explain http://shop.example.com/ -o json | jq -r .reason`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -63,7 +66,7 @@ Exit codes:
 	flags.StringArrayVarP(&f.question.Header, "header", "H", nil, "request header `'Name: value'`; may be given several times")
 	flags.StringVarP(&f.question.Method, "method", "X", http.MethodGet, "request `method`")
 	flags.StringVar(&f.question.Client, "client", "", "`address` of the client (default: an unassigned one)")
-	flags.StringVar(&f.question.Address, "address", "", "`address` of the Gateway that the client connects to (default: one that serves the host)")
+	flags.StringVar(&f.question.Address, "address", "", "`address` that the client connects to (default: one that serves the host)")
 	outputFlag(cmd, &f.output)
 	return cmd
 }

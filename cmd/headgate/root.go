@@ -77,7 +77,7 @@ The daemon is 'headgate run'. The other commands show its state, control it, or 
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
-	root.AddCommand(newInit(), newJoin(), newRun(), newRender(), newStatus(), newTop(), newExplain(), newPeers(), newReach(), newServices(), newAccept(), newCheck(), newDoctor(), newSupportBundle(), newDiff(), newRBAC(), newMigrate(), newReload(), newLogLevel(), newGossip(), newVIP(), newDrain(), newUndrain(), newProxy(), newStream(), newVersion(), newDev())
+	root.AddCommand(newInit(), newJoin(), newRun(), newRender(), newStatus(), newTop(), newExplain(), newPeers(), newReach(), newServices(), newGateways(), newAccept(), newCheck(), newDoctor(), newSupportBundle(), newDiff(), newRBAC(), newMigrate(), newReload(), newLogLevel(), newGossip(), newVIP(), newDrain(), newUndrain(), newProxy(), newStream(), newVersion(), newDev())
 	root.AddCommand(newDashboard(), newToken(), newApply(), newDelete(), newGet(), newRollback())
 	return root
 }

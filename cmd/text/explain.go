@@ -76,6 +76,9 @@ func (p *explainPage) way(e explain.Explanation) {
 	if e.Listener != "" {
 		p.line("listener", "%s", e.Listener)
 	}
+	if g := e.Gateway; g != nil {
+		p.line("gateway", "%s, listener %s%s", g.Name, g.Listener, word(g.ListenerSet == "", "", " of ListenerSet "+g.ListenerSet))
+	}
 	if e.Host != nil {
 		name := e.Host.Name
 		if name == "" {
@@ -93,13 +96,9 @@ func (p *explainPage) way(e explain.Explanation) {
 		p.line("path", "%s", e.Request.Path)
 	}
 	if s := e.Source; s != nil {
-		name := s.Namespace + "/" + s.Name
-		if s.Origin != "" {
-			name += " (" + s.Origin + ")"
-		}
-		p.line(strings.ToLower(s.Kind), "%s", name)
+		p.line(strings.ToLower(s.Kind), "%s %s", withOrigin(s.Namespace+"/"+s.Name, s.Origin), s.Rule)
 		if s.Service != "" {
-			p.line("service", "%s", strings.TrimSuffix(s.Namespace+"/"+s.Service+" port "+s.Port, " port "))
+			p.line("service", "%s", strings.TrimSuffix(s.ServiceKey().String()+" port "+s.Port, " port "))
 		}
 	}
 	for i, f := range filters(e) {

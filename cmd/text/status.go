@@ -95,6 +95,9 @@ func (p *statusPage) revision(s admin.Status) {
 		first := s.Certificates[0]
 		p.line("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
 	}
+	if c := s.Counts; c.Gateways > 0 {
+		p.line("gateways", "%d of %d programmed; `headgate gateways` lists them", c.Gateways-c.UnprogrammedGateways, c.Gateways)
+	}
 }
 
 func (p *statusPage) proxy(s admin.Status) {

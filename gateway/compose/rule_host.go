@@ -69,6 +69,7 @@ func (h *hostBuild) part(name model.HostName, e *entry) (*rulePart, *hostOutput)
 		}
 		routes := h.ruleRoutes(e, paths[:n])
 		for _, r := range routes {
+			r.Rule = uint16(paths[0].Rule + 1)
 			part.routes = append(part.routes, &rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
 		}
 		part.cost += ruleCost(routes)

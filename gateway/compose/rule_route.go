@@ -51,6 +51,9 @@ func (h *hostBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.
 	}
 	r := h.route(&c)
 	r.Match = match
+	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
+		r.Source.Service = namespace + "/" + r.Source.Service
+	}
 	if r.Unavailable == "" {
 		r.Clients = h.openTo(h.restrictions.Clients)
 	} else {

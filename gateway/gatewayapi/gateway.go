@@ -178,10 +178,7 @@ func (g *gateway) readSets(l *lookup) {
 	for _, set := range slices.SortedFunc(maps.Keys(l.index.sets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }) {
 		p := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
 		g.members = append(g.members, p)
-		specs := make([]gatewayv1.Listener, len(set.Spec.Listeners))
-		for i, entry := range set.Spec.Listeners {
-			specs[i] = gatewayv1.Listener(entry)
-		}
+		specs := listenersOfSet(set)
 		switch {
 		case !l.admits(allowed, &set.Meta):
 			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
@@ -199,4 +196,12 @@ func (g *gateway) readSets(l *lookup) {
 			g.readListeners(l, p, specs)
 		}
 	}
+}
+
+func listenersOfSet(set *snapshot.ListenerSet) []gatewayv1.Listener {
+	specs := make([]gatewayv1.Listener, len(set.Spec.Listeners))
+	for i, entry := range set.Spec.Listeners {
+		specs[i] = gatewayv1.Listener(entry)
+	}
+	return specs
 }

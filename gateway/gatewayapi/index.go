@@ -74,6 +74,7 @@ func (x *index) takeIn(s *snapshot.Snapshot) {
 	eachKey(kindSecret, last.Secrets, s.Secrets, func(kind string, key snapshot.Key) {
 		delete(x.keyPairs, key)
 		x.changed(kind, key)
+		x.changed(listedSecret, key)
 	})
 	if !slices.Equal(last.Unread, s.Unread) {
 		x.changed(unreadKinds, snapshot.Key{})

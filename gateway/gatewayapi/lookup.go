@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
@@ -99,7 +100,8 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	if why := l.lacksGrant(from.Kind, from.Namespace, kindSecret, key); why != "" {
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
-	if l.secret(key) == nil {
+	l.dependOn(listedSecret, key)
+	if secret := find(l.index.last.Secrets, key); (secret == nil || secret.Type != string(corev1.SecretTypeTLS)) && l.secret(key) == nil {
 		return key, newFault(field, invalid, fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", key))
 	}
 	return key, nil
@@ -124,7 +126,7 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 		return key, f
 	}
 	if _, known := l.index.keyPairs[key]; !known {
-		data := l.secret(key).Data
+		data := find(l.index.last.Secrets, key).Data
 		_, err := tls.X509KeyPair(data["tls.crt"], data["tls.key"])
 		l.index.keyPairs[key] = err == nil
 	}

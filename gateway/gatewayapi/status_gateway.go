@@ -81,10 +81,10 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	}
 	s.valid = len(p.listeners) - len(invalid)
 	if len(invalid) > 0 {
-		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("%d of %d listeners are valid; see the status of %s", s.valid, len(p.listeners), strings.Join(invalid, ", ")))
+		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("%d of %d listeners are valid, but not %s", s.valid, len(p.listeners), strings.Join(invalid, ", ")))
 	}
 	if len(unresolved) > 0 {
-		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved, "see the status of the listeners "+strings.Join(unresolved, ", "))
+		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved, "listeners with unresolved references: "+strings.Join(unresolved, ", "))
 	}
 	return s
 }

@@ -2,6 +2,7 @@ package model
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -95,4 +96,21 @@ func (m Match) String() string {
 		text += " with " + m.When.String()
 	}
 	return text
+}
+
+// Variants returns the first route together with those that follow it.
+func Variants(routes []*Route) []*Route {
+	n := 1
+	for n < len(routes) && routes[n].Variant.Follows() {
+		n++
+	}
+	return routes[:n]
+}
+
+// RuleField names the rule as its object does: "spec.rules[0]", or "" if it is not known.
+func (r *Route) RuleField() string {
+	if r.Rule == 0 {
+		return ""
+	}
+	return "spec.rules[" + strconv.Itoa(int(r.Rule)-1) + "]"
 }

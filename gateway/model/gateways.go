@@ -29,6 +29,12 @@ func (id ListenerID) Owner() (owner Source, listener string) {
 	return owner, listener
 }
 
+// Describe gives "listener web of Gateway infra/edge".
+func (id ListenerID) Describe() string {
+	owner, listener := id.Owner()
+	return "listener " + listener + " of " + owner.Kind + " " + owner.Namespace + "/" + owner.Name
+}
+
 // On scopes a name to a listener: "name/listener". No request can ask for that, because nginx refuses a Host with a slash.
 func (h HostName) On(listener ListenerID) HostName { return h + "/" + HostName(listener) }
 

@@ -10,6 +10,7 @@ package model
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -176,6 +177,8 @@ type Match struct {
 type Route struct {
 	Match   Match
 	Variant Variant `json:",omitzero"`
+	// Rule counts the rules of an HTTPRoute or GRPCRoute from 1. It is for people, and is not pushed.
+	Rule    uint16 `json:",omitzero"`
 	Filters []Filter
 	// Steps need Profile.Steps.
 	Steps []Step
@@ -212,8 +215,16 @@ type Source struct {
 	Kind      string // "Ingress"
 	Namespace string
 	Name      string
-	Service   string
+	Service   string // "namespace/name" if it is in another namespace
 	Port      string
+}
+
+// ServiceName returns the Service with its namespace.
+func (s Source) ServiceName() (namespace, name string) {
+	if namespace, name, elsewhere := strings.Cut(s.Service, "/"); elsewhere {
+		return namespace, name
+	}
+	return s.Namespace, s.Service
 }
 
 // Backend is a weighted reference to an upstream.

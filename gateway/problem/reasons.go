@@ -11,6 +11,8 @@ const (
 	DoubtfulInput Reason = "DoubtfulInput"
 	// ClassNotFound: spec.ingressClassName names our class, and no such IngressClass exists.
 	ClassNotFound Reason = "ClassNotFound"
+	// NoMatchingParent: a route names no listener that exists. Objects of Gateway API have the reasons of their conditions.
+	NoMatchingParent Reason = "NoMatchingParent"
 	// ClassMissing: an Ingress names no class, and is served only because it was before.
 	ClassMissing Reason = "ClassMissing"
 	// InvalidAnnotation: the value of an annotation cannot be read.

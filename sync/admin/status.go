@@ -196,6 +196,9 @@ type Counts struct {
 	Upstreams    int `json:"upstreams"`
 	Peers        int `json:"peers"`
 	Certificates int `json:"certificates"`
+	// Of the Gateways, UnprogrammedGateways lack their address or any valid listener.
+	Gateways             int `json:"gateways,omitempty"`
+	UnprogrammedGateways int `json:"unprogrammedGateways,omitempty"`
 }
 
 // Reload is one reload of nginx.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/sync/admin"
@@ -55,6 +56,7 @@ func Status(base admin.Status, t Reports) admin.Status {
 	s.Problems = problems(l.Problems)
 	if l.Result != nil {
 		s.Counts = counts(l.Result.Model)
+		s.Counts.Gateways, s.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(l.Result.Report).CountGateways()
 		s.Health.AllDown = allDown(l.Result.Checks)
 		s.Certificates = append(s.Certificates[:len(s.Certificates):len(s.Certificates)], certificates(l.Result.Model)...)
 	}

@@ -48,6 +48,7 @@ func (d *daemon) inventoryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("listRoutes", "GET /routes", "Hosts and paths, with their sources, filters, backends, traffic and problems.", d.listRoutes),
 		api.Read("getRoute", "GET /route", "One route, with the settings that are not the default.", d.getRoute),
+		api.Read("listGateways", "GET /gateways", "Gateways with their addresses, listeners and routes, as `headgate gateways`.", d.listGateways),
 		api.Read("listUpstreams", "GET /upstreams", "The ports of Services that are served; those with pods that are out come first.", d.listUpstreams),
 		api.Read("listPods", "GET /pods", "The pods of one upstream, with their load, and why some are out.", d.listPods),
 		api.Read("listCertificates", "GET /certificates", "Certificates and their hosts; the next to expire comes first.", d.listCertificates),
@@ -80,15 +81,20 @@ func (d *daemon) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.
 }
 
 type routeQuery struct {
-	Host string `query:"host" doc:"Empty for the routes that serve any host."`
-	Type string `query:"type" doc:"exact, prefix (the default) or regex."`
-	Path string `query:"path" doc:"As in the list of routes."`
+	Host     string `query:"host" doc:"Empty for the routes that serve any host."`
+	Type     string `query:"type" doc:"exact, prefix (the default) or regex."`
+	Path     string `query:"path" doc:"As in the list of routes."`
+	Listener string `query:"listener" doc:"For a route of a Gateway, as in the list of routes."`
+	When     string `query:"when" doc:"Likewise."`
+	Object   string `query:"object" doc:"namespace/name, where several objects have the same match."`
 }
 
 func (d *daemon) getRoute(_ context.Context, in routeQuery) (routes.Detail, error) {
 	table, built := d.routeTable()
 	kind := cmp.Or(model.PathType(in.Type), model.PathPrefix)
-	hit, found := table.Find(model.HostName(in.Host), kind, in.Path)
+	hit, found := table.Find(routes.Route{
+		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: kind, Path: in.Path, When: in.When, Object: in.Object,
+	})
 	if !found {
 		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with the %s path %q", in.Host, kind, in.Path)
 	}

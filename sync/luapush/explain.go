@@ -66,12 +66,13 @@ type RouterView struct {
 	Revision uint64 `json:"revision"`
 	// Name is the host that nginx read out of the request.
 	Name string `json:"name"`
-	// Listener is that of a Gateway which got the request. Refusal says why none did, and Closed that a client gets no answer.
+	// Host is the host entry that serves Name ("" is the one for any host); nil when there is none.
+	Host *string `json:"host"`
+	// Listener is the model.ListenerID of a Gateway's listener, to which Host is then scoped. Refusal says why no listener takes
+	// the request, and Closed that a client would get no answer.
 	Listener string `json:"listener"`
 	Refusal  string `json:"refusal"`
 	Closed   bool   `json:"closed"`
-	// Host is the host entry that serves Name ("" is the one for any host); nil when there is none.
-	Host *string `json:"host"`
 	// Broken reports that there is an entry, and the worker could not decode it.
 	Broken bool `json:"broken"`
 	// Path is the path that was matched: decoded and normalised.
@@ -90,6 +91,8 @@ type RouterView struct {
 type RouteView struct {
 	// Type and Path are the rule: "exact", "prefix" or "regex".
 	Type, Path string
+	// When are its other conditions, as model.Conditions prints them.
+	When string
 	// Source is kind, namespace, name, service and port.
 	Source [5]string
 	// Unavailable: the objects behind the route are broken.

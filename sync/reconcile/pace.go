@@ -73,9 +73,9 @@ func (p *pace) told(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 
 func objectOf(source model.Source, s *snapshot.Snapshot) problem.Object {
 	o := problem.Object{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name}
-	for _, i := range s.Ingresses {
-		if i.Namespace == source.Namespace && i.Name == source.Name {
-			o.UID, o.Origin = i.UID, i.Origin
+	if kind, known := snapshot.KindNamed(source.Kind); known {
+		if found := kind.Find(s, snapshot.Key{Namespace: source.Namespace, Name: source.Name}); found != nil {
+			return problem.ObjectOf(source.Kind, found.Metadata())
 		}
 	}
 	return o

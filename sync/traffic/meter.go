@@ -125,15 +125,19 @@ func (m *Meter) miss(now time.Time, err error) {
 }
 
 // Route returns the current figures of the routes of a host that have a source. It does not allocate.
-func (m *Meter) Route(host model.HostName, source model.Source) Figures {
+func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	var buffer [256]byte
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	steps := m.routes[string(AppendLabel(buffer[:0], host, source))]
-	if steps == nil {
+	var sum counts
+	for _, source := range sources {
+		if steps := m.routes[string(AppendLabel(buffer[:0], host, source))]; steps != nil {
+			sum.add(new(ring(steps[:]).window(stepOf(m.now))))
+		}
+	}
+	if sum == (counts{}) {
 		return Figures{}
 	}
-	sum := ring(steps[:]).window(stepOf(m.now))
 	return sum.figures(m.seconds)
 }
 

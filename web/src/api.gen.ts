@@ -76,6 +76,7 @@ export interface Operations {
       method?: string;
       header?: string[];
       client?: string;
+      address?: string;
       target?: string;
     };
     response: ExplainExplanation;
@@ -377,9 +378,23 @@ export interface Operations {
       host?: string;
       type?: string;
       path?: string;
+      listener?: string;
+      when?: string;
+      object?: string;
     };
     body: undefined;
     response: RoutesDetail;
+  };
+  /** Gateways with their addresses, listeners and routes, as `headgate gateways`. */
+  listGateways: {
+    method: "GET";
+    path: "/gateways";
+    query: {
+      name?: string;
+      routes?: number;
+    };
+    body: undefined;
+    response: GatewaysList;
   };
   /** The ports of Services that are served; those with pods that are out come first. */
   listUpstreams: {
@@ -509,6 +524,8 @@ export interface AdminCounts {
   upstreams: number;
   peers: number;
   certificates: number;
+  gateways?: number;
+  unprogrammedGateways?: number;
 }
 
 export interface AdminHealth {
@@ -707,6 +724,8 @@ export interface CertificatesCertificate {
   nameCount: number;
   hosts?: string[];
   hostCount: number;
+  listeners?: string[];
+  listenerCount?: number;
   default: boolean;
   problems?: AdminProblem[];
 }
@@ -829,6 +848,7 @@ export interface ExplainExplanation {
   reason?: string;
   why?: string;
   listener?: string;
+  gateway?: ExplainGateway;
   host?: ExplainHost;
   match?: ExplainMatch;
   source?: ExplainSource;
@@ -844,6 +864,12 @@ export interface ExplainExplanation {
   revision?: number;
 }
 
+export interface ExplainGateway {
+  name: string;
+  listenerSet?: string;
+  listener: string;
+}
+
 export interface ExplainHost {
   name: string;
   tls: boolean;
@@ -852,6 +878,7 @@ export interface ExplainHost {
 export interface ExplainMatch {
   type: string;
   path: string;
+  when?: string;
 }
 
 export interface ExplainProfile {
@@ -884,6 +911,7 @@ export interface ExplainSource {
   namespace: string;
   name: string;
   origin?: string;
+  rule?: string;
   service?: string;
   port?: string;
 }
@@ -906,6 +934,68 @@ export interface FlowsyncStatus {
   refused: number;
   overruns: number;
   hosts?: FlowsyncHostStatus[];
+}
+
+export interface GatewaysAddress {
+  value: string;
+  refused?: string;
+}
+
+export interface GatewaysCondition {
+  type: string;
+  status: string;
+  reason: string;
+  message: string;
+}
+
+export interface GatewaysGateway {
+  name: string;
+  origin?: string;
+  class: string;
+  onHosts: boolean;
+  addresses?: GatewaysAddress[];
+  listeners?: GatewaysListener[];
+  listenerSets?: GatewaysPart[];
+  routes?: GatewaysRoute[];
+  routeCount: number;
+  policies?: GatewaysPart[];
+  state: string;
+  conditions?: GatewaysCondition[];
+  problem?: string;
+}
+
+export interface GatewaysList {
+  gateways: GatewaysGateway[];
+}
+
+export interface GatewaysListener {
+  id: string;
+  name: string;
+  listenerSet?: string;
+  protocol: string;
+  port: number;
+  hostname?: string;
+  attachedRoutes: number;
+  state: string;
+  conditions?: GatewaysCondition[];
+  problem?: string;
+}
+
+export interface GatewaysPart {
+  name: string;
+  state: string;
+  conditions?: GatewaysCondition[];
+  problem?: string;
+}
+
+export interface GatewaysRoute {
+  kind: string;
+  name: string;
+  origin?: string;
+  listeners?: string[];
+  state: string;
+  conditions?: GatewaysCondition[];
+  problem?: string;
 }
 
 export interface GossipCondition {
@@ -1249,6 +1339,7 @@ export interface ReachTunnel {
 export interface RoutesBackend {
   upstream: string;
   peers: number;
+  weight?: number;
   canary?: TrafficFigures;
 }
 
@@ -1263,11 +1354,17 @@ export interface RoutesRoute {
   type: string;
   path: string;
   tls: boolean;
+  listener?: string;
+  port?: number;
+  when?: string;
+  rule?: string;
   kind: string;
   object: string;
   filters?: string[];
   backends?: RoutesBackend[];
   unavailable?: string;
+  invalid?: boolean;
+  partly?: boolean;
   traffic: TrafficFigures;
   problems?: AdminProblem[];
 }

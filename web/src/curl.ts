@@ -116,6 +116,7 @@ function fromCurl(words: string[]): Question {
     method: last("request") ?? method,
     header: header.filter((line) => !/^[^:]*:\s*$/.test(line)),
     target: last("request-target"),
+    address: /^[^:]+:\d+:\[?([^,\]]+)/.exec(last("resolve") ?? "")?.[1],
   };
 }
 

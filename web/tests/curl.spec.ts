@@ -7,7 +7,7 @@ const cases: [string, Partial<Question>][] = [
   [" shop.test/ ", { url, method: "GET" }],
   [`DELETE ${url}`, { url, method: "DELETE" }],
   ["$ curl -sSI shop.test | head", { url: "http://shop.test", method: "HEAD" }],
-  [`curl -kXPUT -o out --resolve shop.test:443:127.0.0.1 ${url}`, { url, method: "PUT", header: [] }],
+  [`curl -kXPUT -o out --resolve shop.test:443:127.0.0.1 ${url}`, { url, method: "PUT", header: [], address: "127.0.0.1" }],
   [`curl '${url}' \\\n -H 'A: it'\\''s' -H "B: \\"$x\\"" -H $'C: \\u0021\\''`, { url, header: ["A: it's", 'B: "$x"', "C: !'"] }],
   [`curl ${url} -d a=1 --data-raw ä`, { method: "POST", header: [form, "Content-Length: 6"] }],
   [`curl -d '' ${url}`, { url, method: "POST" }],

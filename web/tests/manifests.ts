@@ -76,3 +76,10 @@ export function largeSite(hosts: number): string[] {
     return manifests(sites.flat().map((object) => ({ ...object, metadata: { ...object.metadata, namespace: `team-${team}` } })));
   });
 }
+
+export const gatewayApi = (kind: string, name: string, spec: object) => ({
+  apiVersion: "gateway.networking.k8s.io/v1",
+  kind,
+  metadata: { name, namespace: kind === "GatewayClass" ? undefined : namespace },
+  spec,
+});

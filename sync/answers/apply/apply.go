@@ -141,6 +141,8 @@ func isMistake(p admin.Problem) bool {
 		return false
 	case problem.InvalidAnnotation, problem.UnknownAnnotation: // a misspelled one may be meant to keep clients out
 		return true
+	case problem.ClassNotFound, problem.NoMatchingParent: // nothing of the object would be served
+		return true
 	default:
 		return !p.Warning
 	}

@@ -18,6 +18,7 @@ import (
 
 	"headgate/sync/account"
 	"headgate/sync/admin"
+	"headgate/sync/answers/gateways"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
@@ -56,6 +57,7 @@ func parts() []part {
 		{"reach.json", func(ctx context.Context, g *gathering) ([]byte, error) {
 			return indented(admin.AskReach(ctx, g.Config.RuntimeDir))
 		}, (*scrubber).text},
+		{"gateways.json", gatewayList, (*scrubber).text},
 		{"goroutines.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
 			return admin.AskGoroutines(ctx, g.Config.RuntimeDir)
 		}, (*scrubber).text},
@@ -94,6 +96,15 @@ func status(ctx context.Context, g *gathering) ([]byte, error) {
 func problems(ctx context.Context, g *gathering) ([]byte, error) {
 	s, err := admin.Ask(ctx, g.Config.RuntimeDir)
 	return indented(s.Problems, err)
+}
+
+func gatewayList(ctx context.Context, g *gathering) ([]byte, error) {
+	var list gateways.List
+	err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Method: http.MethodGet, Path: "/gateways"}, &list)
+	if err == nil && len(list.Gateways) == 0 {
+		return nil, errNone
+	}
+	return indented(list, err)
 }
 
 func vipStatus(ctx context.Context, g *gathering) ([]byte, error) {

@@ -33,6 +33,9 @@ type Certificate struct {
 	NameCount int              `json:"nameCount"`
 	Hosts     []model.HostName `json:"hosts,omitempty"`
 	HostCount int              `json:"hostCount"`
+	// Listeners are the first 20 of the ListenerCount of Gateways that use it.
+	Listeners     []model.ListenerID `json:"listeners,omitempty"`
+	ListenerCount int                `json:"listenerCount,omitempty"`
 	// Default marks the one for names that have no certificate of their own.
 	Default  bool            `json:"default"`
 	Problems []admin.Problem `json:"problems,omitempty"`
@@ -42,6 +45,7 @@ type Certificate struct {
 type Use struct {
 	certificate *model.Certificate
 	hosts       []model.HostName
+	listeners   []model.ListenerID
 	isDefault   bool
 }
 
@@ -58,9 +62,10 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 			hosts[id] = append(hosts[id], h.Name)
 		}
 	}
+	listeners := listenersOf(m)
 	uses := make([]Use, len(all))
 	for i, c := range all {
-		uses[i] = Use{c, hosts[c.ID], c.ID == fallback}
+		uses[i] = Use{c, hosts[c.ID], listeners[c.ID], c.ID == fallback}
 	}
 	slices.SortFunc(uses, func(a, b Use) int {
 		return cmp.Or(a.certificate.NotAfter.Compare(b.certificate.NotAfter), cmp.Compare(a.certificate.ID, b.certificate.ID))
@@ -68,11 +73,34 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 	return uses
 }
 
+func listenersOf(m *model.Model) map[model.CertificateID][]model.ListenerID {
+	if m.Gateways == nil {
+		return nil
+	}
+	users := map[model.CertificateID][]model.ListenerID{}
+	for _, l := range m.Gateways.Listeners {
+		for _, c := range l.Certificates {
+			users[c.ID] = append(users[c.ID], l.ID)
+		}
+	}
+	for _, s := range m.Streams {
+		for _, id := range s.Certificates {
+			if !slices.Contains(users[id], s.Listener) {
+				users[id] = append(users[id], s.Listener)
+			}
+		}
+	}
+	return users
+}
+
 // Text is what a search looks at.
 func (u Use) Text() string {
 	words := []string{string(u.certificate.ID)}
 	for _, host := range u.hosts {
 		words = append(words, string(host))
+	}
+	for _, id := range u.listeners {
+		words = append(words, string(id))
 	}
 	return strings.Join(words, " ")
 }
@@ -82,6 +110,7 @@ func (u Use) Describe(problems []problem.Problem) Certificate {
 	c := Certificate{
 		ID: string(u.certificate.ID), NotAfter: u.certificate.NotAfter, Default: u.isDefault,
 		Hosts: u.hosts[:min(len(u.hosts), maxNames)], HostCount: len(u.hosts),
+		Listeners: u.listeners[:min(len(u.listeners), maxNames)], ListenerCount: len(u.listeners),
 	}
 	namespace, name, _ := strings.Cut(c.ID, "/")
 	c.Problems = assemble.ProblemsOf(problems, "Secret", namespace, name)

@@ -3,6 +3,7 @@ package check
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -38,8 +39,13 @@ func (r *run) manifests(ctx context.Context) {
 		r.fail("edit "+f.Origin, "%s: %s", f.Origin, f.Message)
 	}
 	if faults == 0 {
-		r.ok("%s: %d Ingresses, %d Services, %d Secrets", strings.Join(r.Config.Manifests, ", "),
-			len(snapshot.Ingresses), len(snapshot.Services), len(snapshot.Secrets))
+		gateways := ""
+		routes := len(snapshot.HTTPRoutes) + len(snapshot.GRPCRoutes) + len(snapshot.TLSRoutes) + len(snapshot.TCPRoutes) + len(snapshot.UDPRoutes)
+		if len(snapshot.Gateways)+routes > 0 {
+			gateways = fmt.Sprintf(" %d Gateways, %d routes,", len(snapshot.Gateways), routes)
+		}
+		r.ok("%s: %d Ingresses,%s %d Services, %d Secrets", strings.Join(r.Config.Manifests, ", "),
+			len(snapshot.Ingresses), gateways, len(snapshot.Services), len(snapshot.Secrets))
 	}
 	r.configMap(ctx, snapshot)
 }

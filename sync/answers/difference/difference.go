@@ -43,7 +43,7 @@ type Report struct {
 // Change is one object.
 type Change struct {
 	Action Action `json:"action"`
-	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of", "setting", "port"
+	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of", "setting", "port", "listener"
 	Name   string `json:"name"`
 	// Details say what changes within it, a line each.
 	Details []string `json:"details"`

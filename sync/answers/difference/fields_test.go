@@ -304,6 +304,7 @@ func notPushed() map[string]string {
 		`.*Steps.*\.TLS\.[^I].*`:   "a step only names its TLS",
 		`.*\.Under`:                "is for regexes beside other paths",
 		`.*\.Literal`:              "a group stands in its place",
+		`.*Routes[^.]*\.Rule`:      "the number is for people",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
 		`.*Routes\[6\]\.Clients`:   "the route is closed to everybody",
 		`.*Peers\[2\]\.Weight`:     "peers that are draining have none",

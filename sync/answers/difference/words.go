@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"headgate/gateway/luastate"
+	"headgate/gateway/model"
 )
 
 // object is one as luastate.Redacted writes it.
@@ -26,6 +27,7 @@ func parseObject(text []byte, pointer string) *object {
 
 // The kinds, in the order in which they are shown.
 const (
+	listenerKind    = "listener"
 	hostKind        = "host"
 	sniKind         = "certificate of host"
 	upstreamKind    = "upstream"
@@ -34,7 +36,7 @@ const (
 )
 
 func kindRank(kind string) int {
-	return slices.Index([]string{hostKind, sniKind, upstreamKind, certificateKind, settingKind}, kind)
+	return slices.Index([]string{portKind, listenerKind, hostKind, sniKind, upstreamKind, certificateKind, settingKind}, kind)
 }
 
 // words names a pointer for people.
@@ -43,6 +45,15 @@ func words(pointer string) (kind, name string) {
 	kind = map[string]string{
 		"host": hostKind, "sni": sniKind, "upstream": upstreamKind, "cert": certificateKind, "setting": settingKind,
 	}[prefix]
+	if id, is := strings.CutPrefix(pointer, luastate.ListenerPointer); is {
+		return listenerKind, printable(id)
+	}
+	if address, is := strings.CutPrefix(pointer, luastate.PortPointer); is {
+		return portKind, address
+	}
+	if host := model.HostName(name); kind == hostKind && host.Scoped() {
+		name = host.String()
+	}
 	if name == "" {
 		name = "* (any that no other serves)"
 	}
@@ -89,7 +100,7 @@ func describe(before, after []luastate.Part) []string {
 		}
 	}
 	if order(before, after) != order(after, before) {
-		lines = append(lines, "~ the order in which regular expressions are tried")
+		lines = append(lines, "~ the order in which regular expressions or conditions are tried")
 	}
 	if len(lines) == 0 && len(before) > 0 && len(after) > 0 {
 		lines = append(lines, unknownFields)

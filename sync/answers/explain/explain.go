@@ -64,10 +64,11 @@ type Explanation struct {
 	Reason Reason `json:"reason,omitempty"`
 	Why    string `json:"why,omitempty"`
 
-	Listener string  `json:"listener,omitempty"` // "https 0.0.0.0:443 http2"
-	Host     *Host   `json:"host,omitempty"`
-	Match    *Match  `json:"match,omitempty"`
-	Source   *Source `json:"source,omitempty"`
+	Listener string   `json:"listener,omitempty"` // "https 0.0.0.0:443 http2"
+	Gateway  *Gateway `json:"gateway,omitempty"`
+	Host     *Host    `json:"host,omitempty"`
+	Match    *Match   `json:"match,omitempty"`
+	Source   *Source  `json:"source,omitempty"`
 	// Filters say what annotations such as enable-cors do to the request.
 	Filters []string `json:"filters,omitempty"`
 	// Location is where a redirect leads.
@@ -108,6 +109,8 @@ type Host struct {
 type Match struct {
 	Type string `json:"type"` // "exact", "prefix", "regex"
 	Path string `json:"path"`
+	// When are the conditions on method, headers and query.
+	When string `json:"when,omitempty"`
 }
 
 // Source is what the rule came from.
@@ -116,8 +119,15 @@ type Source struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 	Origin    string `json:"origin,omitempty"`
-	Service   string `json:"service,omitempty"`
+	Rule      string `json:"rule,omitempty"`    // "spec.rules[0] (name)"
+	Service   string `json:"service,omitempty"` // "namespace/name" if it is in another namespace
 	Port      string `json:"port,omitempty"`
+}
+
+// ServiceKey names the Service.
+func (s *Source) ServiceKey() (key snapshot.Key) {
+	key.Namespace, key.Name = model.Source{Namespace: s.Namespace, Service: s.Service}.ServiceName()
+	return key
 }
 
 // Upstream is who answers.
@@ -195,13 +205,14 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 		e.connection(ctx)
 		return e.Explanation, nil
 	}
-	l, ok := e.enter()
+	l, port, ok := e.arrival()
 	if !ok {
 		e.nobodyListens()
+		e.gatewayProblems()
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(l)
-	if e.handedOver(ctx, l) {
+	if e.routedByServerName(ctx, port) || (port == nil || port.Shared) && e.passedThrough(l) {
 		return e.Explanation, nil
 	}
 	s, err := proxy.Explain(ctx, e.asked.probe(l))
@@ -216,6 +227,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	e.route()
 	e.outcome()
 	e.problems()
+	e.gatewayProblems()
 	return e.Explanation, nil
 }
 
@@ -224,8 +236,6 @@ type explainer struct {
 	Knowledge
 	asked parsed
 	seen  luapush.Sighting
-	// entered has no port if the request is not for a Gateway.
-	entered entrance
 }
 
 func listenerName(l model.Listener) string {
@@ -244,20 +254,18 @@ func (e *explainer) nobodyListens() {
 	for _, l := range e.Listeners {
 		all = append(all, listenerName(l))
 	}
-	if slices.Contains(e.gateways().Addresses, e.asked.local) {
-		all = nil
-	}
-	for _, p := range e.gateways().Ports {
-		if a := p.Address.Addr(); len(all) < mostListed && (a == e.asked.local || !e.asked.local.IsValid()) && !p.Shared {
-			all = append(all, listenerName(model.Listener{Address: p.Address, Scheme: p.Scheme}))
-		}
-	}
 	e.Outcome, e.Reason = Failure, NoListener
 	where := string(e.asked.scheme)
 	if e.asked.port != 0 {
 		where += fmt.Sprintf(" on port %d", e.asked.port)
 	}
-	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, cmp.Or(strings.Join(all, ", "), "closed"))
+	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, strings.Join(all, ", "))
+	if e.ofGatewaysAlone() {
+		e.Why = fmt.Sprintf("no Gateway on %s listens for %s", e.asked.to, where)
+	}
+	if e.Result != nil && e.Result.Model.Gateways != nil {
+		e.hint("`headgate gateways` lists the listeners of Gateways")
+	}
 }
 
 // upstream names who answers, with its peers as a worker has them.
@@ -290,27 +298,24 @@ func (e *explainer) route() {
 		return
 	}
 	e.Revision, e.Request.Host, e.Request.Path = r.Revision, r.Name, r.Path
-	if r.Listener != "" {
-		e.Listener += ", " + r.Listener
-	}
+	e.nameListener(model.ListenerID(r.Listener))
 	if r.Host != nil {
-		e.Host = &Host{Name: *r.Host}
+		name, _ := model.HostName(*r.Host).Split()
+		e.Host = &Host{Name: string(name)}
 		if h := e.modelHost(); h != nil {
-			e.Host.TLS = h.TLS
+			e.Host.TLS = h.TLS || e.Gateway != nil && e.asked.scheme == model.HTTPS
 		}
 	}
 	v := r.Route
 	if v == nil {
 		return
 	}
-	e.Match = &Match{Type: v.Type, Path: v.Path}
+	e.Match = &Match{Type: v.Type, Path: v.Path, When: v.When}
 	if v.Type == string(model.PathPrefix) && v.Path == "" {
 		e.Match.Path = "/"
 	}
-	e.Source = &Source{Kind: v.Source[0], Namespace: v.Source[1], Name: v.Source[2], Service: v.Source[3], Port: v.Source[4]}
-	if i := e.ingress(snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}); i != nil {
-		e.Source.Origin = i.Origin
-	}
+	e.nameSource(Source{Kind: v.Source[0], Namespace: v.Source[1], Name: v.Source[2], Service: v.Source[3], Port: v.Source[4]})
+	e.nameRule()
 	e.profile(v)
 	e.Filters = r.Notes
 	if s := e.seen.Sent; s != nil {
@@ -360,16 +365,13 @@ func (e *explainer) modelRoute() *model.Route {
 	if h == nil || r.Route == nil {
 		return nil
 	}
-	at := slices.IndexFunc(h.Routes, func(m *model.Route) bool { return leadsTo(m.Match.Path, r.Route) })
-	if at < 0 {
-		return nil
+	for _, route := range h.Routes {
+		s := route.Source
+		if leadsTo(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When && [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == r.Route.Source {
+			return route
+		}
 	}
-	route := h.Routes[at]
-	s := route.Source
-	if [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} != r.Route.Source {
-		return nil
-	}
-	return route
+	return nil
 }
 
 // leadsTo reports whether a path of the model is the one that the proxy found.
@@ -381,21 +383,10 @@ func leadsTo(p model.PathMatch, found *luapush.RouteView) bool {
 	return string(p.Type) == found.Type && value == found.Path
 }
 
-func (e *explainer) ingress(key snapshot.Key) *snapshot.Ingress {
-	if e.Snapshot == nil {
-		return nil
-	}
-	at, ok := slices.BinarySearchFunc(e.Snapshot.Ingresses, key, func(i *snapshot.Ingress, k snapshot.Key) int { return i.Compare(k) })
-	if !ok {
-		return nil
-	}
-	return e.Snapshot.Ingresses[at]
-}
-
 // certificate says what the handshake showed.
 func (e *explainer) certificate() {
 	leaf := e.seen.Certificate
-	if leaf == nil {
+	if leaf == nil || e.seen.Router != nil && e.seen.Router.Closed {
 		return
 	}
 	c := &Certificate{
@@ -442,7 +433,7 @@ func (e *explainer) problems() {
 	if s := e.Source; s != nil {
 		met[object{s.Kind, s.Namespace, s.Name}] = true
 		if s.Service != "" {
-			met[object{"Service", s.Namespace, s.Service}] = true
+			met[object{"Service", s.ServiceKey().Namespace, s.ServiceKey().Name}] = true
 			for _, slice := range e.slices(s) {
 				met[object{"EndpointSlice", slice.Namespace, slice.Name}] = true
 			}
@@ -465,7 +456,7 @@ func (e *explainer) problems() {
 	for _, p := range e.Result.Problems {
 		o := object{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		switch {
-		case met[o], e.aboutListener(p):
+		case met[o]:
 		case named[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
 			// It would have liked to serve this request.
 		case e.Source == nil && p.Reason == problem.UnreadableInput:
@@ -493,7 +484,7 @@ func (e *explainer) slices(s *Source) []*snapshot.EndpointSlice {
 	}
 	var found []*snapshot.EndpointSlice
 	for _, slice := range e.Snapshot.EndpointSlices {
-		if slice.Service == (snapshot.Key{Namespace: s.Namespace, Name: s.Service}) {
+		if slice.Service == s.ServiceKey() {
 			found = append(found, slice)
 		}
 	}

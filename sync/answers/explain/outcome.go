@@ -8,7 +8,6 @@ import (
 
 	"headgate/gateway/ingress"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 )
 
 // outcome says what happens to the request, and why if it is an error.
@@ -26,10 +25,12 @@ func (e *explainer) outcome() {
 	switch r := e.seen.Router; {
 	case r == nil:
 		e.refused()
-	case r.Host == nil && !r.Broken && r.Listener+r.Refusal != "":
-		e.refusedByListener()
 	case r.Host == nil && len(r.Notes) > 0:
 		e.answeredByStep(r.Notes[0])
+	case r.Refusal != "":
+		e.refusedByListener()
+	case r.Listener != "" && r.Route == nil && !r.Broken && r.Error == "":
+		e.noRuleOnListener()
 	case r.Host == nil:
 		e.noHost(r.Broken)
 	case r.Route == nil:
@@ -106,8 +107,8 @@ func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, n
 }
 
 func (e *explainer) noRoute(regexError string) {
-	what := fmt.Sprintf("host %q", *e.seen.Router.Host)
-	if *e.seen.Router.Host == "" {
+	what := fmt.Sprintf("host %q", e.Host.Name)
+	if e.Host.Name == "" {
 		what = "the entry for any host"
 	}
 	if regexError != "" {
@@ -156,7 +157,7 @@ func (e *explainer) unserved() {
 func (e *explainer) noEndpoints() {
 	e.Reason = NoEndpoints
 	s := e.Source
-	service := fmt.Sprintf("Service %s", snapshot.Key{Namespace: s.Namespace, Name: s.Service})
+	service := fmt.Sprintf("Service %s", s.ServiceKey())
 	if port := s.Port; port != "" {
 		service += " port " + port
 	}
@@ -186,7 +187,10 @@ func (e *explainer) noEndpoints() {
 
 func (m Match) String() string {
 	if m.Type == string(model.PathRegex) {
-		return "regular expression " + m.Path
+		m.Type = "regular expression"
+	}
+	if m.When != "" {
+		m.Path += ", " + m.When
 	}
 	return m.Type + " " + m.Path
 }

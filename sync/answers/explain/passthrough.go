@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 	"headgate/sync/luapush"
 )
 
@@ -49,10 +48,7 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 }
 
 func (e *explainer) passthroughBackend(s *model.Stream) {
-	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
-	if i := e.ingress(snapshot.Key{Namespace: s.Namespace, Name: s.Name}); i != nil {
-		e.Source.Origin = i.Origin
-	}
+	e.nameSource(Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name})
 	upstreams := e.Result.Model.Upstreams
 	at := slices.IndexFunc(upstreams, func(u *model.Upstream) bool { return u.ID == s.Upstream })
 	if at < 0 {

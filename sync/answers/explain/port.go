@@ -24,7 +24,7 @@ func (q Question) parsePort(transport model.Transport, rest string) (parsed, err
 	if err := p.authority(strings.TrimSuffix(rest, "/")); err != nil || p.port == 0 {
 		return p, wrong("%q: write an address and a port, such as %s://192.0.2.20:53", q.URL, transport)
 	}
-	return p, p.from(q.Client)
+	return p, p.between(q.Client, q.Address)
 }
 
 // connection explains what happens to a new connection to a TCP or UDP port.
@@ -35,6 +35,15 @@ func (e *explainer) connection(ctx context.Context) {
 		return
 	}
 	s, listener := e.findPort()
+	if s == nil && e.asked.transport == model.TCP {
+		port := cmp.Or(e.gatewayPort(model.HTTPS), e.gatewayPort(model.HTTP))
+		if e.routedByServerName(ctx, port) {
+			return
+		}
+		if port != nil {
+			listener = cmp.Or(listener, &model.Listener{Scheme: port.Scheme, Address: port.Address})
+		}
+	}
 	switch {
 	case s != nil:
 		e.followStream(ctx, s)
@@ -47,13 +56,13 @@ func (e *explainer) connection(ctx context.Context) {
 			return p.Field == fmt.Sprintf("data[%d]", e.asked.port) ||
 				slices.Contains([]problem.Reason{problem.AllocationFailed, problem.ForeignStatus, problem.PortConflict, problem.TooManyPorts}, p.Reason)
 		})
+		e.gatewayProblems()
 	}
 }
 
 // findPort prefers a stream of the very address or server name, then a listener, then a stream of all addresses.
 func (e *explainer) findPort() (*model.Stream, *model.Listener) {
-	address, _ := netip.ParseAddr(e.asked.name) // invalid for a name
-	address = address.Unmap()
+	address := e.asked.to
 	pooled := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == address })
 	covers := func(a netip.AddrPort) bool {
 		return a.Port() == e.asked.port && (!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !pooled)
@@ -75,11 +84,6 @@ func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 		}
 		e.hint("the name is not resolved; services with this port: %s", strings.Join(urls, ", "))
 	}
-	for _, p := range e.gateways().Ports {
-		if covers(p.Address) && !p.Shared && e.asked.transport == model.TCP && (address.IsValid() || len(candidates) == 0) {
-			return nil, &model.Listener{Address: p.Address, Scheme: p.Scheme}
-		}
-	}
 	for i, l := range e.Listeners {
 		if covers(l.Address) && (e.asked.transport == model.TCP || l.HTTP3) {
 			return nil, &e.Listeners[i]
@@ -100,6 +104,8 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	e.Stream, e.Listener, e.Filters = &service, fmt.Sprintf("%s, way: %s", services.URL(s), service.Way), services.Features(s)
 	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
 	if s.Listener != "" {
+		e.nameSource(*e.Source)
+		e.nameListener(s.Listener)
 		e.Filters = append(e.Filters, services.Targets(s)...)
 	}
 	if upstream.ClientIP > 0 {

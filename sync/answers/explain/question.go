@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -24,7 +25,8 @@ type Question struct {
 	// Client is the address that asks; "" is one that nobody has (RFC 5737). It matters where trustedProxies
 	// are believed.
 	Client string `json:"client,omitempty"`
-	// Address is the one that the client connects to; "" is one at which the host is served. It matters for Gateways.
+	// Address is the one that the client connects to, which tells Gateways apart. With "", it is that of the URL, or else one
+	// that serves the host.
 	Address string `json:"address,omitempty"`
 	// Target takes the place of the URL's path and query, for request targets that no URL has; "" does not.
 	Target string `json:"target,omitempty"`
@@ -61,7 +63,7 @@ type parsed struct {
 	method  string
 	header  []string
 	client  netip.Addr
-	local   netip.Addr // that it connects to; invalid if that is not known
+	to      netip.Addr // invalid if it is not known
 	address bool       // name is an address
 	nobody  bool       // no client was named
 
@@ -97,10 +99,7 @@ func (q Question) parse() (parsed, error) {
 	if err := p.headers(q.Header); err != nil {
 		return p, err
 	}
-	if err := p.from(q.Client); err != nil {
-		return p, err
-	}
-	return p, p.to(q.Address)
+	return p, p.between(q.Client, q.Address)
 }
 
 func (p *parsed) authority(text string) error {
@@ -151,6 +150,40 @@ func (p *parsed) headers(lines []string) error {
 		if strings.ContainsAny(text, "\r\n") {
 			return wrong("%q holds a line end", text)
 		}
+	}
+	return nil
+}
+
+// serverName is the SNI that a client sends for the URL.
+func (p parsed) serverName() string {
+	if p.address {
+		return ""
+	}
+	return strings.TrimSuffix(strings.ToLower(p.name), ".")
+}
+
+// hostName is what the request asks for.
+func (p parsed) hostName() string {
+	for _, line := range p.header {
+		var named parsed
+		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, "Host") && named.authority(strings.TrimSpace(value)) == nil {
+			return named.serverName()
+		}
+	}
+	return p.serverName()
+}
+
+func (p *parsed) between(client, address string) error {
+	to, err := netip.ParseAddr(cmp.Or(address, p.name))
+	if address != "" && (err != nil || to.Zone() != "") {
+		return wrong("address %q: write an IP address, and the port in the URL", address)
+	}
+	p.to = to.Unmap()
+	if err := p.from(client); err != nil {
+		return err
+	}
+	if address != "" && !p.nobody && p.to.Is4() != p.client.Is4() {
+		return wrong("client %s cannot connect to %s: write addresses of one family", p.client, p.to)
 	}
 	return nil
 }

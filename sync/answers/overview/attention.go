@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/model"
 	"headgate/gateway/shell"
 	"headgate/sync/admin"
 	"headgate/sync/traffic"
@@ -114,8 +115,9 @@ func (a *agenda) failing(routes []traffic.RouteFigures) {
 		}
 		a.add(Critical, "route", func() (string, string, string) {
 			namespace, _, _ := strings.Cut(r.Object, "/")
+			namespace, service := model.Source{Namespace: namespace, Service: r.Service}.ServiceName()
 			return r.Host, fmt.Sprintf("%.0f%% of the requests for %s to the Service %s/%s end with a status of 500 or above",
-				100*r.ErrorShare, cmp.Or(r.Host, "any host"), namespace, r.Service), "headgate peers " + shell.Word(namespace+"/"+r.Service+"/"+r.Port)
+				100*r.ErrorShare, cmp.Or(r.Host, "any host"), namespace, service), "headgate peers " + shell.Word(namespace+"/"+service+"/"+r.Port)
 		})
 	}
 }

@@ -22,13 +22,21 @@ type Route struct {
 	Type model.PathType `json:"type"`
 	Path string         `json:"path"`
 	TLS  bool           `json:"tls"`
+	// Listener is that of a Gateway, "namespace/gateway/listener", or of a ListenerSet, with "/set" at the end. Port is its port.
+	Listener model.ListenerID `json:"listener,omitempty"`
+	Port     uint16           `json:"port,omitempty"`
+	// When are the conditions on method, headers and query, and Rule is the place in the object: "spec.rules[0]".
+	When string `json:"when,omitempty"`
+	Rule string `json:"rule,omitempty"`
 	// Kind and Object, "namespace/name", are the source of the route.
 	Kind     string    `json:"kind"`
 	Object   string    `json:"object"`
 	Filters  []string  `json:"filters,omitempty"`
 	Backends []Backend `json:"backends,omitempty"`
-	// Unavailable says why the route answers 503.
+	// Unavailable says why the route answers 503, or with Invalid 500. With Partly, that holds for one of its backends.
 	Unavailable string `json:"unavailable,omitempty"`
+	Invalid     bool   `json:"invalid,omitempty"`
+	Partly      bool   `json:"partly,omitempty"`
 	// Traffic is shared by the paths of one host and one object that lead to the same port of a Service.
 	Traffic traffic.Figures `json:"traffic"`
 	// Problems are those of its object, its Service and its certificate.
@@ -39,6 +47,8 @@ type Route struct {
 type Backend struct {
 	Upstream model.UpstreamID `json:"upstream"`
 	Peers    int              `json:"peers"`
+	// Weight is set where a rule has several backends.
+	Weight *uint32 `json:"weight,omitempty"`
 	// Canary is set for a canary, whose traffic is counted apart.
 	Canary *traffic.Figures `json:"canary,omitempty"`
 }
@@ -48,25 +58,28 @@ type Table struct {
 	Model *model.Model
 	// Problems are sorted.
 	Problems []problem.Problem
-	Traffic  func(model.HostName, model.Source) traffic.Figures
+	Traffic  func(model.HostName, ...model.Source) traffic.Figures
 }
 
 // Describe fills in a route that was found.
 func (t Table) Describe(hit Hit) Route {
 	h, r := hit.host, hit.route
 	out := Route{
-		Host: h.Name, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, Kind: r.Source.Kind,
-		Object: strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/"), Filters: appendFilters(nil, h, r),
-		Unavailable: t.unavailable(r), Traffic: t.Traffic(h.Name, r.Source), Problems: t.problems(h, r),
+		TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: r.Match.When.String(), Rule: r.RuleField(),
+		Kind: r.Source.Kind, Object: objectOf(r), Traffic: t.figures(hit),
 	}
-	for _, b := range r.Backends {
-		out.Backends = append(out.Backends, Backend{Upstream: b.Upstream, Peers: t.peers(b.Upstream)})
+	out.Host, out.Listener = h.Name.Split()
+	if port := t.portOf(out.Listener); port != nil {
+		out.Port, out.TLS = port.Address.Port(), port.Scheme == model.HTTPS
 	}
+	t.addVariants(&out, hit)
 	for _, c := range canaries(r) {
 		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.peers(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source))})
 	}
 	return out
 }
+
+func objectOf(r *model.Route) string { return strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/") }
 
 func canaries(r *model.Route) []model.Canary {
 	step, _ := model.StepOf[model.Canaries](r.Steps)
@@ -91,10 +104,11 @@ func (t Table) unavailable(r *model.Route) string {
 
 func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	namespace, secret, _ := strings.Cut(string(h.Certificate), "/")
+	serviceNamespace, service := r.Source.ServiceName()
 	var found []admin.Problem
 	for _, o := range []problem.Object{
 		{Kind: r.Source.Kind, Namespace: r.Source.Namespace, Name: r.Source.Name},
-		{Kind: "Service", Namespace: r.Source.Namespace, Name: r.Source.Service},
+		{Kind: "Service", Namespace: serviceNamespace, Name: service},
 		{Kind: "Secret", Namespace: namespace, Name: secret},
 	} {
 		if o.Name != "" {
@@ -103,6 +117,9 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	}
 	// A backend that is missing concerns the paths without one, not all paths of the object.
 	return slices.DeleteFunc(found, func(p admin.Problem) bool {
+		if r.Rule > 0 {
+			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, r.RuleField())
+		}
 		return len(r.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
 	})
 }

@@ -36,7 +36,8 @@ func shop() Table {
 			{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.BackendNotFound, Field: "spec.rules[1]"}, // of another path
 			{Object: problem.Object{Kind: "Service", Namespace: "shop", Name: "cart", UID: "1"}},
 		},
-		Traffic: func(_ model.HostName, s model.Source) traffic.Figures {
+		Traffic: func(_ model.HostName, sources ...model.Source) traffic.Figures {
+			s := sources[0]
 			return map[string]traffic.Figures{"web": {Rate: 9}, "empty": {Rate: 1, ErrorShare: 1}}[s.Name]
 		},
 	}
@@ -69,7 +70,7 @@ func TestSearch(t *testing.T) {
 
 func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
 	table := shop()
-	hit, _ := table.Find("a.test", model.PathExact, "/Cart")
+	hit, _ := table.Find(Route{Host: "a.test", Type: model.PathExact, Path: "/Cart"})
 	hit.route.Timeouts.Read, hit.route.Profile.Buffering = 7*time.Second, true
 	got := table.Settings(hit, 0)
 	for _, want := range []Setting{{"proxy-read-timeout", "7s"}, {"enable-cors", "true"}, {"proxy-buffering", "on"}} {

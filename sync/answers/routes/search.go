@@ -25,7 +25,13 @@ type Query struct {
 type Hit struct {
 	host  *model.Host
 	route *model.Route
-	rank  float64
+	// variants begin with route: a rule with several backends has one for each.
+	variants []*model.Route
+	rank     float64
+}
+
+func hitAt(h *model.Host, at int) Hit {
+	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:])}
 }
 
 // Search counts the routes that match, and returns as many of the first ones as are wanted. The error is about the query.
@@ -42,14 +48,17 @@ func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
 	m := newMatcher(q.Words)
 	var ranked []Hit
 	for _, h := range t.Model.Hosts {
-		for _, r := range h.Routes {
-			if !m.matches(h, r) || q.Troubled && t.unavailable(r) == "" && len(t.problems(h, r)) == 0 {
+		fits := func(r *model.Route) bool {
+			return m.matches(h, r) && (!q.Troubled || t.unavailable(r) != "" || len(t.problems(h, r)) > 0)
+		}
+		for i, r := range h.Routes {
+			hit := hitAt(h, i)
+			if r.Variant.Follows() || !slices.ContainsFunc(hit.variants, fits) {
 				continue
 			}
 			total++
-			hit := Hit{host: h, route: r}
 			if rank != nil {
-				hit.rank = rank(t.Traffic(h.Name, r.Source))
+				hit.rank = rank(t.figures(hit))
 			}
 			if hit.rank > 0 {
 				ranked = append(ranked, hit)
@@ -82,7 +91,11 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		return true
 	}
 	m.text, m.filters = m.text[:0], appendFilters(m.filters[:0], h, r)
-	m.add(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
+	name, listener := h.Name.Split()
+	if listener != "" {
+		m.add(string(listener), " ", strings.ToLower(r.Source.Kind+" "+r.Match.When.String()))
+	}
+	m.add(string(name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
 	m.add(r.Source.Namespace, "/", r.Source.Name)
 	if len(r.Backends) == 0 {
 		m.add(r.Source.Namespace, "/", r.Source.Service)

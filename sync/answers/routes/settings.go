@@ -1,6 +1,7 @@
 package routes
 
 import (
+	"fmt"
 	"slices"
 
 	"headgate/gateway/luastate"
@@ -21,12 +22,16 @@ type Setting struct {
 	Value string `json:"value"`
 }
 
-// Find returns the route of a host with that match.
-func (t Table) Find(host model.HostName, kind model.PathType, path string) (hit Hit, found bool) {
-	if at := slices.IndexFunc(t.Model.Hosts, func(h *model.Host) bool { return h.Name == host }); at >= 0 {
-		for _, r := range t.Model.Hosts[at].Routes {
-			if r.Match.Path.Type == kind && r.Match.Path.Value == path {
-				return Hit{host: t.Model.Hosts[at], route: r}, true
+// Find returns the first route with the same host, listener and match, and with the same object if one is named.
+func (t Table) Find(like Route) (hit Hit, found bool) {
+	if like.Listener != "" {
+		like.Host = like.Host.On(like.Listener)
+	}
+	if at := slices.IndexFunc(t.Model.Hosts, func(h *model.Host) bool { return h.Name == like.Host }); at >= 0 {
+		h := t.Model.Hosts[at]
+		for i, r := range h.Routes {
+			if r.Match.Path.Type == like.Type && r.Match.Path.Value == like.Path && r.Match.When.String() == like.When && (like.Object == "" || like.Object == objectOf(r)) {
+				return hitAt(h, i), true
 			}
 		}
 	}
@@ -42,6 +47,10 @@ func (t Table) Detail(hit Hit) Detail {
 // where no annotation sets one.
 func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	alone := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
+	host := alone.Hosts[0]
+	if hit.host.Name.Scoped() {
+		host.Name, host.Routes = hit.host.Name, hit.variants
+	}
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.Clients) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		alone.Clients = t.Model.Clients[at : at+1]
 	}
@@ -53,10 +62,17 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultBody,
 		Identities: difference.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
 	}
+	for _, r := range hit.variants[1:] {
+		glossary.Profiles = append(glossary.Profiles, r.Profile)
+	}
 	var settings []Setting
-	for _, part := range luastate.Describe("host/", bodies["host/"], glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
+	pointer := "host/" + string(host.Name)
+	for i, part := range luastate.Describe(pointer, bodies[pointer], glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
 		for _, s := range part.Settings {
 			if !s.Default && !s.Secret && s.Name != "backend" && s.Name != "from" { // those two are in the Route
+				if len(hit.variants) > 1 {
+					s.Name = fmt.Sprintf("backend %d: %s", i+1, s.Name)
+				}
 				settings = append(settings, Setting{s.Name, s.Value})
 			}
 		}

@@ -51,6 +51,12 @@ function users(c: Certificate) {
         </div>
       ))}
       <More shown={c.hosts} of={c.hostCount} />
+      {c.listeners?.map((id) => (
+        <div key={id}>
+          <span class="soft">listener</span> <a href={linkTo("routes", { q: id })}>{id}</a>
+        </div>
+      ))}
+      <More shown={c.listeners} of={c.listenerCount ?? 0} />
       {c.default && <div class="soft">any name without a certificate</div>}
     </>
   );

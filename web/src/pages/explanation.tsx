@@ -63,6 +63,12 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
             from {request.client}
           </Step>
           {e.listener && <Step name="Listener">{e.listener}</Step>}
+          {e.gateway && (
+            <Step name="Gateway">
+              <a href={linkTo("gateways/one", { name: e.gateway.name })}>{e.gateway.name}</a>, listener {e.gateway.listener}
+              {e.gateway.listenerSet && ` of ListenerSet ${e.gateway.listenerSet}`}
+            </Step>
+          )}
           {e.stream && (
             <Step name="Source">
               {e.stream.kind}{" "}
@@ -80,9 +86,10 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
           {match && (
             <Step name="Rule">
               {match.type} <code>{match.path}</code> matches <code>{request.path}</code>
+              {match.when && `, with ${match.when}`}
               {source && (
                 <p class="soft">
-                  {source.kind} {source.namespace}/{source.name} {source.origin}
+                  {source.kind} {source.namespace}/{source.name} {source.origin} {source.rule}
                 </p>
               )}
             </Step>

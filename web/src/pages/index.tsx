@@ -6,6 +6,7 @@ import type { View } from "../parts/table";
 import { Ask } from "./ask";
 import { Certificates } from "./certificates";
 import { Audit, Change, Changes } from "./changes";
+import { Gateways, OneGateway } from "./gateways";
 import { Overview } from "./overview";
 import { AllProblems, Route, Routes } from "./routes";
 import { Pods, Services } from "./services";
@@ -16,6 +17,7 @@ import { Vips } from "./vips";
 export const sections = [
   { page: "", title: "Overview" },
   { page: "routes", title: "Routes" },
+  { page: "gateways", title: "Gateways" },
   { page: "services", title: "Services" },
   { page: "certificates", title: "Certificates" },
   { page: "vips", title: "VIPs" },
@@ -27,6 +29,8 @@ const views = new Map<string, FunctionComponent<View>>([
   ["routes", Routes],
   ["routes/one", Route],
   ["routes/problems", AllProblems],
+  ["gateways", Gateways],
+  ["gateways/one", OneGateway],
   ["services", Services],
   ["services/pods", Pods],
   ["services/tcp-udp", Streams],

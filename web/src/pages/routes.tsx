@@ -10,15 +10,20 @@ import { Choice, type Column, counted, PagedTable, paging, Search, type View } f
 const anyHost = "(any host)";
 const figures = figureColumns((route: RoutesRoute) => route.traffic);
 
-function Name({ route: { host, type, path, problems } }: { route: RoutesRoute }) {
+function Name({ route: { host, type, path, listener, when, object, problems } }: { route: RoutesRoute }) {
   const worst = problems?.find((p) => !p.warning) ?? problems?.[0];
   return (
     <>
-      <a href={linkTo("routes/one", { host, type, path })}>
+      <a href={linkTo("routes/one", { host, type, path, listener, when, object: listener && object })}>
         {host || anyHost}
         <strong>{path}</strong>
       </a>{" "}
       {type !== "prefix" && <Tags words={[type]} />}
+      {listener && (
+        <p class="soft">
+          {when && `${when}, `}on {listener}
+        </p>
+      )}
       {worst && (
         <p title={worst.message}>
           <Badge tone={worst.warning ? "warn" : "bad"}>{worst.reason}</Badge>
@@ -28,21 +33,24 @@ function Name({ route: { host, type, path, problems } }: { route: RoutesRoute })
   );
 }
 
+const failure = ({ invalid, partly }: RoutesRoute) => `answers ${invalid ? 500 : 503}${partly ? " in part" : ""}`;
+
 function Backends({ route }: { route: RoutesRoute }) {
   return (
     <>
-      {route.backends?.map(({ upstream, peers, canary }) => (
+      {route.backends?.map(({ upstream, peers, canary, weight }) => (
         <div key={upstream}>
           <a href={linkTo("services/pods", { upstream })}>{upstream}</a>{" "}
           <span class="soft">
             {plural(peers, "pod")}
+            {weight !== undefined && `, weight ${weight}`}
             {canary && `, canary, ${rate(canary.rate)} req/s`}
           </span>
         </div>
       ))}
       {route.unavailable && (
         <div title={route.unavailable}>
-          <Badge tone="bad">answers 503</Badge>
+          <Badge tone="bad">{failure(route)}</Badge>
         </div>
       )}
     </>
@@ -71,7 +79,7 @@ export function Routes({ params }: View) {
     "No route has a problem."
   ) : (
     <>
-      There are no routes yet. Create an Ingress, or run <code>headgate apply -f FILE</code>.
+      There are no routes yet. Create an Ingress or an HTTPRoute, or run <code>headgate apply -f FILE</code>.
     </>
   );
   return (
@@ -90,20 +98,26 @@ export function Routes({ params }: View) {
       </div>
       <Failure error={error} />
       <Card>
-        <PagedTable page={data} params={params} columns={columns} id={(r) => `${r.host} ${r.type} ${r.path}`} empty={empty} />
+        <PagedTable
+          page={data}
+          params={params}
+          columns={columns}
+          id={(r) => [r.host, r.listener, r.type, r.path, r.when, r.object, r.rule].join(" ")}
+          empty={empty}
+        />
       </Card>
     </>
   );
 }
 
 /** A URL that the route is likely to match. */
-function exampleUrl({ tls, host, type, path }: RoutesRoute): string {
+function exampleUrl({ tls, host, port, type, path }: RoutesRoute): string {
   const literal = type === "regex" ? path.replace(/^\^|[\\([.*+?|$].*/g, "") : path;
-  return `${tls ? "https" : "http"}://${host.replace("*", "any") || "any.invalid"}${encodeURI(literal)}`;
+  return `${tls ? "https" : "http"}://${host.replace("*", "any") || "any.invalid"}${port ? `:${port}` : ""}${encodeURI(literal)}`;
 }
 
-export function Route({ params: { host, type, path } }: View) {
-  const { data, error } = useLive("GET /route", { query: { host, type, path } });
+export function Route({ params: { host, type, path, listener, when, object } }: View) {
+  const { data, error } = useLive("GET /route", { query: { host, type, path, listener, when, object } });
   if (!data) return <Failure error={error} />;
   const { route, certificate, settings } = data;
   return (
@@ -112,16 +126,17 @@ export function Route({ params: { host, type, path } }: View) {
         <a href={linkTo("ask", { request: exampleUrl(route) })}>Explain a request</a>·
         <a href={linkTo("changes", { q: route.host })}>Changes of this host</a>
       </Heading>
-      <Failure error={route.unavailable && `This route answers 503: ${route.unavailable}`} />
+      <Failure error={route.unavailable && `This route ${failure(route)}: ${route.unavailable}`} />
       <Problems problems={route.problems} />
       <div class="columns">
         <Card title="Route">
           <dl class="facts padded">
             <Fact name="Match">
-              {route.type} <code>{route.path}</code>
+              {route.type} <code>{route.path}</code> {route.when}
             </Fact>
+            <Fact name="Listener">{route.listener}</Fact>
             <Fact name="Source">
-              {route.kind} <a href={linkTo("routes", { q: route.object })}>{route.object}</a>
+              {route.kind} <a href={linkTo("routes", { q: route.object })}>{route.object}</a> {route.rule}
             </Fact>
             <Fact name="Filters">{route.filters && <Tags words={route.filters} />}</Fact>
             <Fact name="Backends">

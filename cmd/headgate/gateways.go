@@ -1,0 +1,53 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/text"
+	"headgate/sync/admin"
+	"headgate/sync/answers/gateways"
+)
+
+func newGateways() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "gateways [NAMESPACE[/NAME]]",
+		Short: "List the Gateways with their addresses, listeners and routes",
+		Long: `gateways asks the running daemon of this host for the Gateways of its classes, and shows why a listener or a route is not
+served. It is the status of Gateway API as this host computes it, so it also works for manifests, which have none.
+
+Routes that are not served come first. Without an argument, the text shows 20 routes of each Gateway. Manifests that name a
+missing class or parent are not listed here: 'headgate status' reports them.
+
+Exit codes:
+  0  shown
+  1  there is no such Gateway, or the daemon has not read its source yet
+  2  the daemon does not answer, or this user has no access to it
+  3  wrong usage or configuration`,
+		Example: `  headgate gateways
+  headgate gateways infra/edge
+  headgate gateways -o json | jq '.gateways[].routes[]? | select(.state != "serving")'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			query := url.Values{"name": args}
+			if len(args) == 0 && output == textOutput {
+				query.Set("routes", "20")
+			}
+			list, err := callAPI[gateways.List](cmd, admin.Request{Method: http.MethodGet, Path: "/gateways?" + query.Encode()})
+			if err != nil {
+				return err
+			}
+			if len(args) == 1 && len(list.Gateways) == 0 {
+				return &exitError{exitFailed, fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them", args[0])}
+			}
+			return printAnswer(cmd.OutOrStdout(), output, list, text.Gateways)
+		},
+	}
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &output)
+	return cmd
+}

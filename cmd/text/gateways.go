@@ -1,0 +1,89 @@
+package text
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"headgate/sync/admin"
+	"headgate/sync/answers/gateways"
+)
+
+// Gateways prints each Gateway with a table of its listeners and one of its routes.
+func Gateways(w io.Writer, l gateways.List) error {
+	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	if len(l.Gateways) == 0 {
+		fmt.Fprintln(t, "no Gateways: each needs a GatewayClass whose controllerName is among controllerNames; headgate status shows problems")
+	}
+	for i := range l.Gateways {
+		if i > 0 {
+			fmt.Fprintln(t)
+		}
+		printGateway(t, &l.Gateways[i])
+	}
+	if err := t.Flush(); err != nil {
+		return fmt.Errorf("write the Gateways: %w", err)
+	}
+	return nil
+}
+
+func printGateway(w io.Writer, g *gateways.Gateway) {
+	row := func(cells ...string) {
+		for i := range cells {
+			cells[i] = admin.OneLine(cells[i])
+		}
+		fmt.Fprintln(w, "  "+strings.Join(cells, "\t"))
+	}
+	fmt.Fprintln(w, admin.OneLine(fmt.Sprintf("Gateway %s, class %s: %s", withOrigin(g.Name, g.Origin), g.Class, gatewayVerdict(g.Verdict))))
+	if g.OnHosts {
+		row("on the addresses of the edge hosts")
+	}
+	for _, a := range g.Addresses {
+		row("address " + a.Value + word(a.Refused == "", "", " is not used: "+a.Refused))
+	}
+	for _, set := range g.ListenerSets {
+		if set.State == gateways.NotServing {
+			row("ListenerSet " + set.Name + ": " + gatewayVerdict(set.Verdict))
+		}
+	}
+	for _, policy := range g.Policies {
+		if policy.State != gateways.Serving {
+			row("BackendTLSPolicy " + policy.Name + ": " + gatewayVerdict(policy.Verdict))
+		}
+	}
+	fmt.Fprintln(w)
+	row("LISTENER", "PORT", "HOSTNAME", "ROUTES", "STATE")
+	for _, l := range g.Listeners {
+		row(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"), fmt.Sprint(l.AttachedRoutes), gatewayVerdict(l.Verdict))
+	}
+	if g.RouteCount == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	row("ROUTE", "LISTENERS", "STATE")
+	for _, r := range g.Routes {
+		row(r.Kind+" "+withOrigin(r.Name, r.Origin), cmp.Or(strings.Join(r.Listeners, ", "), "-"), gatewayVerdict(r.Verdict))
+	}
+	if more := g.RouteCount - len(g.Routes); more > 0 {
+		row(fmt.Sprintf("and %d more: headgate gateways %s", more, g.Name))
+	}
+}
+
+func withOrigin(name, origin string) string { return name + word(origin == "", "", " ("+origin+")") }
+
+// gatewayVerdict gives each message once: one fault often makes several conditions false.
+func gatewayVerdict(v gateways.Verdict) string {
+	parts := []string{string(v.State)}
+	for _, c := range v.Conditions {
+		if !slices.Contains(parts, c.Message) {
+			parts = append(parts, c.Message)
+		}
+	}
+	if v.Problem != "" {
+		parts = append(parts, v.Problem)
+	}
+	return strings.Join(parts, " - ")
+}

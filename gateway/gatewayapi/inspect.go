@@ -1,0 +1,56 @@
+package gatewayapi
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// RuleName returns the name of a rule of an HTTPRoute or GRPCRoute, or "".
+func RuleName(route snapshot.Object, index int) string {
+	if o, ok := route.(*snapshot.HTTPRoute); ok && index < len(o.Spec.Rules) {
+		return string(value(o.Spec.Rules[index].Name, ""))
+	}
+	if o, ok := route.(*snapshot.GRPCRoute); ok && index < len(o.Spec.Rules) {
+		return string(value(o.Spec.Rules[index].Name, ""))
+	}
+	return ""
+}
+
+// MayPrevent reports whether a problem with a field of an object can be why nothing serves a host name on a port.
+func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model.HostName, port uint16) bool {
+	covers := func(h gatewayv1.Hostname) bool { return includes(model.HostName(strings.ToLower(string(h))), name) }
+	if t := findRoute(s, object); t != nil {
+		return !strings.HasPrefix(field, "spec.rules[") && (len(t.hostnames) == 0 || slices.ContainsFunc(t.hostnames, covers))
+	}
+	var listeners []gatewayv1.Listener
+	if g := find(s.Gateways, object.Key); g != nil && object.Kind == KindGateway {
+		listeners = g.Spec.Listeners
+	} else if set := find(s.ListenerSets, object.Key); set != nil && object.Kind == KindListenerSet {
+		listeners = listenersOfSet(set)
+	}
+	for i, l := range listeners {
+		ofAnother := strings.HasPrefix(field, "spec.listeners[") && !strings.HasPrefix(field, fmt.Sprintf("spec.listeners[%d]", i))
+		if !ofAnother && l.Port == int32(port) && covers(value(l.Hostname, "")) {
+			return true
+		}
+	}
+	return false
+}
+
+// CountGateways counts all, and those that are not programmed.
+func (s *Statuses) CountGateways() (all, unprogrammed int) {
+	for _, g := range s.Gateways {
+		if !meta.IsStatusConditionTrue(g.Status.Conditions, string(gatewayv1.GatewayConditionProgrammed)) {
+			unprogrammed++
+		}
+	}
+	return len(s.Gateways), unprogrammed
+}

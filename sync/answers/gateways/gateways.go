@@ -1,0 +1,254 @@
+// Package gateways lists the Gateways with their addresses, listeners and routes, and the verdict on each. It shows the status as
+// this host computes it, so objects from manifests have one too. `headgate gateways` prints it.
+package gateways
+
+import (
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/admin"
+	"headgate/sync/assemble"
+)
+
+// State sums up the conditions of an object.
+type State string
+
+// The states.
+const (
+	Serving    State = "serving"
+	Degraded   State = "degraded" // a part of it is not served
+	NotServing State = "not serving"
+)
+
+// Verdict is a state and the conditions that are not as they should be.
+type Verdict struct {
+	State      State       `json:"state"`
+	Conditions []Condition `json:"conditions,omitempty"`
+	// Problem is one that no condition shows, such as an older route that gets all connections.
+	Problem string `json:"problem,omitempty"`
+}
+
+// Condition is one of Gateway API.
+type Condition struct {
+	Type    string `json:"type"`
+	Status  string `json:"status"`
+	Reason  string `json:"reason"`
+	Message string `json:"message"`
+}
+
+// List is sorted by name. All objects in it are named "namespace/name".
+type List struct {
+	Gateways []Gateway `json:"gateways" nullable:"false"`
+}
+
+// Gateway is one of a class of ours.
+type Gateway struct {
+	Name   string `json:"name"`
+	Origin string `json:"origin,omitempty"`
+	Class  string `json:"class"`
+	Verdict
+	// OnHosts is set if it is served on the addresses of the edge hosts.
+	OnHosts   bool      `json:"onHosts"`
+	Addresses []Address `json:"addresses,omitempty"`
+	// Listeners include those of its ListenerSets.
+	Listeners    []Listener `json:"listeners,omitempty"`
+	ListenerSets []Part     `json:"listenerSets,omitempty"`
+	// Routes are the first of RouteCount; those that are not served come first.
+	Routes     []Route `json:"routes,omitempty"`
+	RouteCount int     `json:"routeCount"`
+	// Policies are the BackendTLSPolicies of the Services that it routes to.
+	Policies []Part `json:"policies,omitempty"`
+}
+
+// Address is one that a Gateway has, or asks for in vain.
+type Address struct {
+	Value   string `json:"value"`
+	Refused string `json:"refused,omitempty"`
+}
+
+// Part is another object that belongs to a Gateway.
+type Part struct {
+	Name string `json:"name"`
+	Verdict
+}
+
+// Listener is one entry of spec.listeners.
+type Listener struct {
+	// ID is how the list of routes names it.
+	ID             model.ListenerID `json:"id"`
+	Name           string           `json:"name"`
+	ListenerSet    string           `json:"listenerSet,omitempty"`
+	Protocol       string           `json:"protocol"`
+	Port           int32            `json:"port"`
+	Hostname       string           `json:"hostname,omitempty"`
+	AttachedRoutes int32            `json:"attachedRoutes"`
+	Verdict
+}
+
+// Route is one that names the Gateway or one of its ListenerSets.
+type Route struct {
+	Kind   string `json:"kind"`
+	Name   string `json:"name"`
+	Origin string `json:"origin,omitempty"`
+	// Listeners are the names of those that it is attached to.
+	Listeners []string `json:"listeners,omitempty"`
+	Verdict
+}
+
+// Query narrows a list.
+type Query struct {
+	Name   string `query:"name" doc:"Only the Gateways of a namespace, or one: namespace/name."`
+	Routes int    `query:"routes" doc:"Most routes to list for each Gateway; all by default."`
+}
+
+// judge makes a verdict. Without the vital condition, an object serves nothing.
+func judge(conditions []metav1.Condition, vital string) Verdict {
+	v := Verdict{State: Serving}
+	for _, c := range conditions {
+		switch {
+		case c.Reason == c.Type || c.Reason == string(gatewayv1.ListenerReasonNoConflicts):
+			continue
+		case c.Type == vital && c.Status != metav1.ConditionTrue:
+			v.State = NotServing
+		case c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig), c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode):
+		case v.State == Serving:
+			v.State = Degraded
+		}
+		if one := (Condition{c.Type, string(c.Status), c.Reason, c.Message}); !slices.Contains(v.Conditions, one) {
+			v.Conditions = append(v.Conditions, one)
+		}
+	}
+	return v
+}
+
+const programmed = string(gatewayv1.GatewayConditionProgrammed)
+
+// lister finds the Gateway of a parent or a listener.
+type lister struct {
+	problems   []problem.Problem
+	byParent   map[claim.Key]*Gateway
+	byListener map[model.ListenerID]*Gateway
+	closed     map[model.ListenerID]bool
+}
+
+// Of lists the Gateways of a build.
+func Of(r *compose.Result, q Query) List {
+	all := gatewayapi.StatusesOf(r.Report)
+	l := lister{r.Problems, map[claim.Key]*Gateway{}, map[model.ListenerID]*Gateway{}, map[model.ListenerID]bool{}}
+	var found []*Gateway
+	for _, s := range all.Gateways {
+		if q.Name == "" || q.Name == s.Namespace || q.Name == s.String() {
+			found = append(found, l.addGateway(s))
+		}
+	}
+	for _, s := range all.ListenerSets {
+		l.addSet(s)
+	}
+	for _, kind := range gatewayapi.RouteKinds() {
+		for _, s := range all.Routes[kind] {
+			l.addRoute(kind, s)
+		}
+	}
+	for _, s := range all.Policies {
+		for _, a := range s.Status.Ancestors {
+			if g := l.byParent[gatewayapi.ParentKey(s.Namespace, a.AncestorRef)]; g != nil {
+				g.Policies = append(g.Policies, Part{Name: s.String(), Verdict: judge(a.Conditions, string(gatewayv1.PolicyConditionAccepted))})
+			}
+		}
+	}
+	list, order := List{Gateways: []Gateway{}}, []State{NotServing, Degraded, Serving}
+	for _, g := range found {
+		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(one Listener) bool { return one.State != NotServing }) {
+			g.State = Degraded // on the address that it had before
+		}
+		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
+		if g.RouteCount = len(g.Routes); q.Routes > 0 {
+			g.Routes = g.Routes[:min(q.Routes, g.RouteCount)]
+		}
+		list.Gateways = append(list.Gateways, *g)
+	}
+	return list
+}
+
+func (l lister) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
+	g := &Gateway{Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName), Verdict: judge(s.Status.Conditions, programmed), OnHosts: s.OnHosts}
+	for _, a := range s.Status.Addresses {
+		g.Addresses = append(g.Addresses, Address{Value: a.Value})
+	}
+	for _, wish := range s.Wishes {
+		if wish.Refused != "" && wish.Value != "" {
+			g.Addresses = append(g.Addresses, Address(wish))
+		}
+	}
+	key := claim.Key{Kind: gatewayapi.KindGateway, Key: s.Key}
+	l.byParent[key] = g
+	for i, status := range s.Status.Listeners {
+		l.addListener(key, s.Listeners[i], status)
+	}
+	return g
+}
+
+func (l lister) addSet(s *gatewayapi.Status[gatewayv1.ListenerSetStatus]) {
+	g := l.byParent[claim.Key{Kind: gatewayapi.KindGateway, Key: s.Gateway.Key}]
+	if g == nil {
+		return
+	}
+	key := claim.Key{Kind: gatewayapi.KindListenerSet, Key: s.Key}
+	l.byParent[key], g.ListenerSets = g, append(g.ListenerSets, Part{Name: s.String(), Verdict: judge(s.Status.Conditions, programmed)})
+	for i, status := range s.Status.Listeners {
+		l.addListener(key, s.Listeners[i], gatewayv1.ListenerStatus(status))
+	}
+}
+
+func (l lister) addListener(owner claim.Key, spec gatewayv1.Listener, status gatewayv1.ListenerStatus) {
+	one := Listener{
+		ID: model.NewListenerID(owner.Kind, owner.Namespace, owner.Name, string(spec.Name)), Name: string(spec.Name),
+		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes, Verdict: judge(status.Conditions, programmed),
+	}
+	if spec.Hostname != nil {
+		one.Hostname = string(*spec.Hostname)
+	}
+	if owner.Kind == gatewayapi.KindListenerSet {
+		one.ListenerSet = owner.Key.String()
+	}
+	g := l.byParent[owner]
+	g.Listeners = append(g.Listeners, one)
+	if l.byListener[one.ID] == nil { // a manifest may repeat a name
+		l.byListener[one.ID], l.closed[one.ID] = g, one.State == NotServing
+	}
+}
+
+// addRoute lists a route once for each Gateway, however many of its parents lead there.
+func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
+	conditions := map[*Gateway][]metav1.Condition{}
+	for _, p := range s.Status.Parents {
+		if g := l.byParent[gatewayapi.ParentKey(s.Namespace, p.ParentRef)]; g != nil {
+			conditions[g] = append(conditions[g], p.Conditions...)
+		}
+	}
+	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
+	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs") })
+	for g := range conditions {
+		r, open := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}, false
+		for _, id := range s.On {
+			if _, name := id.Owner(); l.byListener[id] == g {
+				r.Listeners, open = append(r.Listeners, name), open || !l.closed[id]
+			}
+		}
+		if r.State == Serving && hidden >= 0 {
+			r.State, r.Problem = Degraded, problems[hidden].Message
+		}
+		if !open {
+			r.State = NotServing
+		}
+		g.Routes = append(g.Routes, r)
+	}
+}

@@ -1,0 +1,46 @@
+package gateways
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+)
+
+func TestWhatIsNotServedComesFirst(t *testing.T) {
+	const toApp = "rules: [{backendRefs: [{name: app, port: 80}]}]"
+	w := composetest.NewWorld()
+	w.Spec("Service a/app", "ports: [{port: 80}]")
+	w.Spec("Service a/secure", "ports: [{port: 80}]")
+	w.Spec("Gateway b/other", "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]")
+	w.Spec("Gateway a/edge", "gatewayClassName: us, allowedListeners: {namespaces: {from: Same}}",
+		"listeners: [{name: mail, port: 25, protocol: TCP}, {name: bare, port: 443, protocol: HTTPS}]")
+	w.Spec("ListenerSet a/team", "parentRef: {name: edge}, listeners: [{name: web, port: 80, protocol: HTTP}]")
+	w.Spec("HTTPRoute a/both", "parentRefs: [{name: team, kind: ListenerSet}, {name: other, namespace: b}]", toApp)
+	w.Spec("HTTPRoute a/closed", "parentRefs: [{name: edge}], rules: [{backendRefs: [{name: secure, port: 80}]}]")
+	w.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: secure}], validation: {hostname: a.test, caCertificateRefs: [{kind: ConfigMap, name: none}]}")
+	w.Spec("TCPRoute a/first", "parentRefs: [{name: edge}]", toApp)
+	w.Spec("TCPRoute a/second", "parentRefs: [{name: edge}]", toApp)
+
+	for q, want := range map[Query]string{
+		{Name: "a"}:                 "a/edge degraded 4; a/closed [bare] not serving; a/second [mail] degraded; a/both [web] serving; a/first [mail] serving; a/tls not serving",
+		{Name: "a/edge", Routes: 1}: "a/edge degraded 4; a/closed [bare] not serving; a/tls not serving",
+		{Name: "b/other"}:           "b/other serving 1; a/both [] not serving",
+		{Name: "edge"}:              "",
+	} {
+		var lines []string
+		for _, g := range Of(w.Build(), q).Gateways {
+			lines = append(lines, fmt.Sprintf("%s %s %d", g.Name, g.State, g.RouteCount))
+			for _, r := range g.Routes {
+				lines = append(lines, fmt.Sprintf("%s %v %s", r.Name, r.Listeners, r.State))
+			}
+			for _, p := range g.Policies {
+				lines = append(lines, fmt.Sprintf("%s %s", p.Name, p.State))
+			}
+		}
+		if got := strings.Join(lines, "; "); got != want {
+			t.Errorf("%+v:\n got %s\nwant %s\n%s", q, got, want, composetest.Problems(w.Build()))
+		}
+	}
+}
