@@ -48,6 +48,9 @@ func (in *inputs) dirtyAliases() {
 	}
 	var names []model.HostName
 	for name := range in.dirtyHosts {
+		if name.Scoped() {
+			continue // routes have no aliases
+		}
 		for _, e := range in.byHost[name] {
 			for _, alias := range e.served.Host(name).Aliases {
 				names = append(names, alias.Name)
