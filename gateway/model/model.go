@@ -85,9 +85,9 @@ type Settings struct {
 }
 
 // LogPhase reports whether the proxy must see the end of each request: to count or trace it, or because an
-// upstream's balancing or health needs it. nginx.conf depends on it, so it changes rarely.
+// upstream's balancing or health needs it. nginx.conf depends on it, so it changes rarely, and never with the routes of a Gateway.
 func (m *Model) LogPhase() bool {
-	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || slices.ContainsFunc(m.Upstreams, (*Upstream).SeesEnds)
+	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || slices.ContainsFunc(m.Upstreams, (*Upstream).SeesEnds)
 }
 
 // HSTS is the Strict-Transport-Security header of https answers of hosts with Host.HSTS (RFC 6797).
