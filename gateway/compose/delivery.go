@@ -66,16 +66,25 @@ func (h *hostBuild) useTLS(t *model.BackendTLS) {
 func deliveryBytes(c *claim.Claim) (size int64) {
 	const perStep, perNames = 1024, 2048
 	seen := map[model.BackendTLSID]bool{}
+	count := func(d *model.Delivery) {
+		if d == nil {
+			return
+		}
+		size += perStep
+		if t := d.TLS; t != nil && !seen[t.ID] {
+			seen[t.ID] = true
+			size += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
+		}
+	}
 	for _, host := range c.Hosts {
 		for i := range host.Paths {
-			d := host.Paths[i].Settings.Delivery
-			if d == nil {
-				continue
+			p := &host.Paths[i]
+			count(p.Settings.Delivery)
+			for _, to := range p.Filters.Copies {
+				count(to.Settings.Delivery)
 			}
-			size += perStep
-			if t := d.TLS; t != nil && !seen[t.ID] {
-				seen[t.ID] = true
-				size += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
+			for _, to := range p.Filters.Checks {
+				count(to.Settings.Delivery)
 			}
 		}
 	}

@@ -43,7 +43,8 @@ func (h *hostBuild) callee(c *candidate, asked claim.Callee) (to model.Callee, w
 		to.HTTP2 = true
 	}
 	if d := asked.Settings.Delivery; d != nil && d.TLS != nil {
-		return to, "TLS to the backend of a filter is not supported"
+		h.useTLS(d.TLS)
+		to.TLS = d.TLS.ID
 	}
 	return to, ""
 }

@@ -15,9 +15,9 @@ const wholePercent = 100
 func (f *filterParser) callee(ref gatewayv1.BackendObjectReference) claim.Callee {
 	field := f.field + ".backendRef"
 	backend, port := f.ctx.backend(field, ref)
-	to := claim.Callee{Backend: backend, HTTP2: f.ctx.kind == KindGRPCRoute}
+	to := claim.Callee{Backend: backend, Settings: &claim.Settings{}, HTTP2: f.ctx.kind == KindGRPCRoute}
 	if backend.Invalid == "" {
-		to.Settings, to.Backend.Invalid = backendSettings(f.ctx, field, &claim.Settings{}, backend, port)
+		to.Settings, to.Backend.Invalid = backendSettings(f.ctx, field, to.Settings, backend, port)
 	}
 	f.out.Bytes += 2 * stepBytes
 	return to

@@ -140,6 +140,9 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	all := *first
 	all.Invalid, all.Bytes = cmp.Or(first.Invalid, second.Invalid), first.Bytes+second.Bytes
 	all.Steps, all.Copies, all.Checks = slices.Clone(all.Steps), slices.Clip(all.Copies), slices.Clip(all.Checks)
+	if p := stageBehind(first, model.Stage{}).Path; p != nil {
+		all.Bytes += (len(second.Copies) + len(second.Checks)) * (len(p.To) + len(p.Prefix))
+	}
 	for _, c := range second.Copies {
 		c.Stage = stageBehind(first, c.Stage)
 		all.Copies = append(all.Copies, c)

@@ -97,7 +97,7 @@ func encodeCall(j *jsonWriter, to model.Callee, stage model.Stage) {
 			j.field("http2").bool(to.HTTP2)
 		}
 		if to.TLS != "" {
-			j.field("tls").text(string(to.TLS))
+			j.field("tls").text(backendTLSName(to.TLS))
 		}
 	})
 	j.field("after").number(int64(stage.Edits))

@@ -7,6 +7,7 @@ local _M = {}
 
 local KEEPALIVE = { size = 32, requests = 1000, seconds = 4 }
 local SECONDS = 10
+local MAX_ANSWER = 256 * 1024
 local OWN = { ["x-headgate-call"] = true }
 
 --- Make a request of http_client.lua.
@@ -23,6 +24,7 @@ function _M.request(to, method, target, headers, socket)
     return {
         method = method, target = target, host = headers.host or "", headers = lines,
         timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile and socket,
+        max_answer = MAX_ANSWER,
     }
 end
 
@@ -53,6 +55,7 @@ function _M.server(o)
         if handover.upstream() then
             o.peers:finished(handover.upstream(), ngx.status, get)
         end
+        o.supervision.finish()
         handover.forget()
     end
 

@@ -349,7 +349,7 @@ _M.run_steps, _M.filter_steps, _M.end_steps = own_steps.run, own_steps.header, o
 --- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
 _M.call, _M.end_call = calls.server({
     ngx = ngx, get = get, state = view, upstreams = upstreams, peers = own_peers,
-    handover = handed, profiles = config.profiles,
+    handover = handed, profiles = config.profiles, supervision = supervision,
 })
 
 --- rewrite_by_lua of error pages: function(status).

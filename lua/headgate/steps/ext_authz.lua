@@ -18,8 +18,12 @@ local edit_response = require("headgate.steps.response_headers").edit
 
 local _M = {}
 
-local MAX_ANSWER = 256 * 1024
 local NONE = {}
+
+--- Like assert, without the name of this file in the message.
+local function must(value, err)
+    return value or error(err, 0)
+end
 
 --- A server may not change how a message is framed, nor where it goes.
 local function allowed(edit)
@@ -72,7 +76,7 @@ function _M.new(env)
         ngx.req.read_body()
         local body, path = ngx.req.get_body_data() or "", ngx.req.get_body_file()
         if path then
-            local file = assert(io.open(path, "rb"))
+            local file = must(io.open(path, "rb"))
             body = file:read(most + 1) or ""
             file:close()
         end
@@ -81,8 +85,8 @@ function _M.new(env)
 
     local function ask(check, r, body)
         local upstream = env.upstreams:get(check.to.upstream, env.state:stamp())
-        assert(upstream and upstream.count > 0, "it has no endpoints")
-        assert(get("hg_loop") ~= "", "it leads back to the gateway")
+        must(upstream and upstream.count > 0, "it has no endpoints")
+        must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and grpc or http
         local asked = protocol.request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
@@ -91,10 +95,10 @@ function _M.new(env)
         asked.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = calls.request(check.to, asked.method, asked.target, asked.headers,
             env.config.calls_socket)
-        request.body, request.repeatable, request.max_answer = asked.body, true, MAX_ANSWER
-        local answer = assert(exchange(upstream, request))
+        request.body, request.repeatable = asked.body, true
+        local answer = must(exchange(upstream, request))
         if request.through and answer.status == 502 then -- nginx repeats no POST by itself
-            answer = assert(exchange(upstream, request))
+            answer = must(exchange(upstream, request))
         end
         return protocol.verdict(check, answer)
     end
