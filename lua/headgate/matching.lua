@@ -14,11 +14,11 @@ local SLASH = byte("/")
 local MAX_NAMES = 32768
 local MAX_NAME_BYTES = 253
 
---- @tparam table o hosts: state:kind("host"); re_find: of ngx.re; get, body: see variable.lua;
+--- @tparam table o hosts: state:kind("host"); re_find: of ngx.re; get: see variable.lua;
 --   args: ngx.req.get_uri_args; random: as math.random; sessions: see delivery/sessions.lua
 function _M.new(o)
     return setmetatable({
-        hosts = o.hosts, re_find = o.re_find, get = o.get, body = o.body, args = o.args,
+        hosts = o.hosts, re_find = o.re_find, get = o.get, args = o.args,
         random = o.random, sessions = o.sessions, names = {}, count = 0, stamp = 0,
         -- Of the request at hand, for conditions.lua. Nobody else runs while it is matched.
         header = false, value = false, query = false, failure = false,
@@ -174,7 +174,10 @@ end
 local function pick(self, rule)
     local variants, bounds = rule.variants, rule.bounds
     local n = self.random() * bounds[#bounds]
-    for i = 1, #variants - 1 do
+    if n < bounds[1] then -- the usual two need no loop, which LuaJIT would try to compile in vain
+        return variants[1]
+    end
+    for i = 2, #variants - 1 do
         if n < bounds[i] then
             return variants[i]
         end
@@ -186,21 +189,17 @@ end
 -- @tparam table host of host()
 -- @return as router:match(), without captures
 function _M:match(host, path)
+    if host.only then
+        return host.only
+    end
     self.header, self.query, self.failure = false, false, false
     local rule = find_rule(self, host, path)
     -- After an error, any other rule could be one that was not meant for the request.
     if self.failure or not rule then
         return nil, nil, self.failure or nil
     end
-    local route = rule.route or rule.persistent and self.sessions.variant(rule.variants)
+    return rule.route or rule.persistent and self.sessions.variant(rule.variants)
         or pick(self, rule)
-    if route.inline then
-        local length = self.body()
-        if length < 0 or length > route.inline then
-            return route:for_large_body()
-        end
-    end
-    return route
 end
 
 return _M

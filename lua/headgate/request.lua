@@ -301,6 +301,9 @@ function _M.new(o)
     -- @tparam table|nil r the request of steps.lua, which is in its profile already
     local function forward(host, route, captures, path, scheme, stamp, r)
         local length = body_length()
+        if length ~= 0 and route.inline and (length < 0 or length > route.inline) then
+            route = route:for_large_body() -- see matching/hosts.lua
+        end
         if route.maxBody and length > route.maxBody then
             -- nginx's own way: it asks for no body, and closes the connection behind its answer.
             return ngx.exit(413)

@@ -155,7 +155,7 @@ _M.retry = supervision.retry
 local function new_router(found_in)
     return router.new({
         hosts = found_in, re_find = ngx.re.find, re_match = ngx.re.match, sessions = sessions,
-        get = get, body = variables.body, args = ngx.req.get_uri_args, random = math.random,
+        get = get, args = ngx.req.get_uri_args, random = math.random,
     })
 end
 

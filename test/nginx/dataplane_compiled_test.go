@@ -54,28 +54,55 @@ func TestHotPathIsCompiled(t *testing.T) {
 		t.Fatal(err)
 	}
 	bad := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
-	var list []byte
-	for range 4 { // LuaJIT draws lots: each start is another game
+	hosts := []string{"a.test", "b.test"}
+	for round := range 6 { // LuaJIT draws lots: each start is another game
 		p.kill()
+		if round == 3 {
+			hosts = p.addHTTPRoutes()
+		}
 		p.run()
 		p.push()
 		// Functions share LuaJIT's counters, so a trace may begin in one that only runs at the start.
 		if err := os.WriteFile(told, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		p.ask(3000, "a.test", "b.test")
+		p.ask(3000, hosts...)
 		aborts, err := os.ReadFile(told)
 		if err != nil {
 			t.Fatal(err)
 		}
-		list = append(list, aborts...)
-	}
-	for line := range strings.Lines(string(list)) {
-		line = strings.TrimSpace(line)
-		if bad.MatchString(line) {
-			t.Errorf("LuaJIT gave up: %s", line)
+		// So it may in one that only a worker's first request runs. LuaJIT tries a hot one about ten times before it gives up.
+		const repeatedly = 4
+		seen := map[string]int{}
+		for line := range strings.SplitSeq(string(aborts), "\n") {
+			if seen[line]++; seen[line] == repeatedly && bad.MatchString(line) {
+				t.Errorf("LuaJIT gave up: %s", line)
+			}
 		}
 	}
+}
+
+// addHTTPRoutes gives the listener to a Gateway as well, and returns a host for each common kind of rule.
+func (p *dpProxy) addHTTPRoutes() []string {
+	id := model.NewListenerID("Gateway", "d", "edge", "http")
+	p.model.Gateways = &model.Gateways{
+		Ports:     []*model.Port{{Address: p.http, Scheme: model.HTTP, Shared: true, Listeners: map[model.HostName]model.ListenerID{"": id}}},
+		Listeners: []*model.PortListener{{ID: id}},
+	}
+	rule := func(path string, when *model.Conditions, variant uint16) *model.Route {
+		r := dpRoute(model.PathPrefix, path, "d/a/80")
+		r.Match.When, r.Variant = when, model.Variant{Number: variant, Weight: 1}
+		r.MaxBodyBytes, r.Profile.BodyClass = 0, model.BodyUnlimited
+		return r
+	}
+	q := []model.ValueMatch{{Name: "q", Type: model.ValueExact, Value: "1"}}
+	p.model.Hosts = append(p.model.Hosts,
+		dpHost(model.AnyHost.On(id), rule("/", nil, 0)),
+		dpHost(model.HostName("prefix.test").On(id), rule("/b", nil, 0)),
+		dpHost(model.HostName("weights.test").On(id), rule("/", nil, 1), rule("/", nil, 2)),
+		dpHost(model.HostName("when.test").On(id), rule("/b", &model.Conditions{Method: "GET", Headers: q}, 0), rule("/b", &model.Conditions{Query: q}, 0)))
+	p.writeConf()
+	return []string{"any.test", "prefix.test", "weights.test", "when.test"}
 }
 
 // ask sends requests to hosts in turn over one kept connection.
@@ -84,7 +111,7 @@ func (p *dpProxy) ask(n int, hosts ...string) {
 	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}
 	defer client.CloseIdleConnections()
 	for i := range n {
-		req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.http.String()+"/b", http.NoBody)
+		req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.http.String()+"/b?q=1", http.NoBody)
 		if err != nil {
 			p.t.Fatal(err)
 		}

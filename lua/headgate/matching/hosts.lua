@@ -168,6 +168,8 @@ function _M.builder(o)
         end
         sort(host.lengths or NONE, longer)
         host.index = regexes.index(host.regex)
+        -- Most hosts send everything to one place: their requests read two tables less.
+        host.only = host.root == 1 and not host[1].holds and host[1].route or nil
         return host
     end
 end
