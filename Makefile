@@ -26,7 +26,7 @@ GOTEST := go test -vet=off -race -shuffle=on
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-conformance test-chaos-long check lint unit arch lua-lint lua-test shell-lint generate \
-	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation \
+	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach bench-l4
 
 help: ## print this list
@@ -141,6 +141,14 @@ bench-propagation: ## measure how fast a change in a real API server is served (
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-propagation
+
+bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside one of an Ingress (root; QUICK=1: short)
+	@scripts/install-deps.sh test
+	@$(MAKE) build testcluster
+	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu
+	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
+	@bin/bench-cpu -gateway -pairs $(if $(filter-out 0,$(QUICK)),2,7) >bin/bench-gateway-cpu.txt
+	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
 
 bench-churn: ## measure what clients notice while endpoints come and go (root; QUICK=1: short)
 	@scripts/install-deps.sh test

@@ -24,6 +24,8 @@ type plan struct {
 	pairs  int
 	// features compares headgate with and without annotations, instead of with other proxies.
 	features bool
+	// gateway compares HTTPRoutes with Ingresses.
+	gateway bool
 	// connections of one side. Few leave the clients and the backend asleep between two requests, and each write
 	// of the worker then pays for waking a process on another core: a cost of this arrangement that falls on the
 	// slower side more often, not a cost of the proxy.
@@ -43,6 +45,7 @@ func main() {
 		Flags: func(flags *flag.FlagSet) {
 			flags.StringVar(&p.only, "only", "", "run only some scenarios: their `keys` in RESULT, separated by commas")
 			flags.BoolVar(&p.features, "features", false, "measure what annotations cost, against headgate without them")
+			flags.BoolVar(&p.gateway, "gateway", false, "measure HTTPRoutes against Ingresses")
 			flags.IntVar(&p.pairs, "pairs", p.pairs, "pairs of each scenario")
 			flags.IntVar(&p.connections, "connections", p.connections, "connections of one side")
 		},

@@ -216,6 +216,9 @@ func product(ctx context.Context, s *stage.Stage, a side, p flavour) (worker, er
 	if a.site.tls != nil {
 		http, https = https, http
 	}
+	if port := a.site.gatewayPort; port != 0 { // both do, for the Gateway's own port
+		http, https = fmt.Sprint("127.0.0.1:", port+10000), fmt.Sprint("127.0.0.1:", port+20000)
+	}
 	config := edge.Config{Name: a.name, Binary: a.plan.binary, Manifests: folder, HTTP: http, HTTPS: https, Workers: 1}
 	if p.watched() {
 		// Without a listener for metrics nothing is counted.

@@ -29,7 +29,7 @@ type result struct {
 	Traefik1000 *figure.Spread `json:"traefik_1000,omitempty"`
 	Caddy1      *figure.Spread `json:"caddy_1,omitempty"`
 
-	// Features is filled by -features.
+	// Features is filled by -features and -gateway.
 	Features map[string]figure.Spread `json:"features,omitempty"`
 }
 
@@ -46,6 +46,7 @@ func budgets() map[string]float64 {
 		"static_1": 1.15, "metrics_1": 1.20, "static_1000": 0.96, "static_10000": 1.00, "upstreams_250": 1.00,
 		"tls_handshake": 1 / 0.94, // ≥ 0.94 of the handshakes a core
 		"tracing":       1.02,
+		"httproute_1":   1.03, "httproute_5000": 1.03,
 	}
 }
 
@@ -69,6 +70,9 @@ func report(ctx context.Context, out io.Writer, p plan, matches []*match, l *lat
 	if p.features {
 		base = "without"
 	}
+	if p.gateway {
+		base, heading.Command = "Ingress", stage.Command("bench-gateway")
+	}
 	table.Row("what", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms")
 	r := result{Features: map[string]figure.Spread{}}
 	fields := map[string]**figure.Spread{
@@ -80,7 +84,7 @@ func report(ctx context.Context, out io.Writer, p plan, matches []*match, l *lat
 		spread := ratios(m.samples).Rounded(3)
 		if field := fields[m.key]; field != nil {
 			*field = &spread
-		} else if p.features {
+		} else if p.features || p.gateway {
 			r.Features[m.key] = spread
 		}
 		table.Row(row(m, spread)...)

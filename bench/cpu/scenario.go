@@ -38,6 +38,9 @@ func scenarios() ([]scenario, error) {
 
 // scenarios are those that the plan chooses from.
 func (p plan) scenarios() ([]scenario, error) {
+	if p.gateway {
+		return gatewayScenarios(), nil
+	}
 	if p.features {
 		return featureScenarios()
 	}

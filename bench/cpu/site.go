@@ -18,6 +18,8 @@ type site struct {
 	tls       *identity
 	headers   string   // further request headers, as fields of a Lua table
 	feature   *feature // may be nil
+	// gatewayPort is that of a Gateway whose HTTPRoutes replace the Ingresses, or 0.
+	gatewayPort uint16
 }
 
 func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
@@ -40,8 +42,12 @@ func (s site) manifests() ([]byte, error) {
 	for u := range s.upstreams {
 		items = append(items, s.service(u)...)
 	}
-	for i := range s.hosts {
-		items = append(items, s.ingress(i, i%s.upstreams))
+	if s.gatewayPort != 0 {
+		items = append(items, s.httpRoutes()...)
+	} else {
+		for i := range s.hosts {
+			items = append(items, s.ingress(i, i%s.upstreams))
+		}
 	}
 	if s.feature != nil {
 		items = append(items, s.feature.apply(s, items[len(items)-s.hosts])...)

@@ -91,10 +91,15 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 	if err := c.grow(ctx, p.sizes[0]); err != nil {
 		return nil, err
 	}
+	return startBed(ctx, s, p, c, address, p.sizes[0])
+}
+
+// startBed starts headgate with a listener for Ingresses, and connects to its workers once it has the routes.
+func startBed(ctx context.Context, s *stage.Stage, p plan, c *bedOfRoutes, listener string, routes int) (*bed, error) {
 	workers := runtime.NumCPU()
 	g, err := edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: p.headgate, Kubeconfig: c.Kubeconfig, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: workers,
-	}, holds(p.sizes[0]))
+		Name: "edge", Binary: p.headgate, Kubeconfig: c.Kubeconfig, HTTP: listener, HTTPS: "127.0.0.1:8443", Workers: workers,
+	}, holds(routes))
 	if err != nil {
 		return nil, err
 	}

@@ -44,12 +44,13 @@ type answer struct {
 
 func (a answer) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", a.status, a.body)) }
 
-// ask sends a request to a host and waits for the answer.
-func (p *probe) ask(host string) (answer, error) {
+// ask sends a request to "host" or "host/path" and waits for the answer.
+func (p *probe) ask(target string) (answer, error) {
+	host, path, _ := strings.Cut(target, "/")
 	if err := p.conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
 		return answer{}, fmt.Errorf("set the deadline: %w", err)
 	}
-	if _, err := fmt.Fprintf(p.conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", host); err != nil {
+	if _, err := fmt.Fprintf(p.conn, "GET /%s HTTP/1.1\r\nHost: %s\r\n\r\n", path, host); err != nil {
 		return answer{}, fmt.Errorf("ask worker %d: %w", p.worker, err)
 	}
 	p.asked++

@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"k8s.io/client-go/rest"
+
+	"headgate/bench/stage"
+)
+
+const (
+	gatewayGroup = "gateway.networking.k8s.io"
+	gatewayAPI   = "/apis/" + gatewayGroup + "/v1/"
+	inNamespace  = gatewayAPI + "namespaces/" + Namespace + "/"
+)
+
+// InstallGateway installs the CRDs of HTTP routing from a folder of the official ones, a class, and the Gateway "edge".
+func (c *Cluster) InstallGateway(ctx context.Context, crds string, port uint16, hostname string) error {
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	for _, resource := range []string{"gatewayclasses", "gateways", "httproutes", "referencegrants"} {
+		text, err := os.ReadFile(filepath.Join(crds, gatewayGroup+"_"+resource+".yaml"))
+		if err != nil {
+			return fmt.Errorf("read a CRD: %w", err)
+		}
+		r := c.request(http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
+		if err := send(ctx, r.SetHeader("Content-Type", "application/yaml").Body(text)); err != nil {
+			return err
+		}
+		for send(ctx, c.request(http.MethodGet, gatewayAPI+resource)) != nil {
+			if err := stage.Wait(ctx, stage.Poll); err != nil {
+				return fmt.Errorf("wait for %s: %w", resource, err)
+			}
+		}
+	}
+	if err := c.post(ctx, gatewayAPI+"gatewayclasses", "GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
+		return err
+	}
+	return c.post(ctx, inNamespace+"gateways", "Gateway", "edge", `"gatewayClassName": "headgate", `+listeners(port, hostname))
+}
+
+// Listen replaces the listener of the Gateway.
+func (c *Cluster) Listen(ctx context.Context, port uint16, hostname string) error {
+	return c.patch(ctx, "gateways/edge", listeners(port, hostname))
+}
+
+// CreateRoute creates an HTTPRoute for the path /NAME of the hosts NAME.own.test and shared.test.
+func (c *Cluster) CreateRoute(ctx context.Context, name, service string) error {
+	spec := fmt.Sprintf(`"parentRefs": [{"name": "edge"}], "hostnames": ["%s.own.test", "shared.test"], %s`, name, rules(name, service))
+	return c.post(ctx, inNamespace+"httproutes", "HTTPRoute", name, spec)
+}
+
+// PointRoute gives it another backend.
+func (c *Cluster) PointRoute(ctx context.Context, name, service string) error {
+	return c.patch(ctx, "httproutes/"+name, rules(name, service))
+}
+
+// RemoveRoute deletes it.
+func (c *Cluster) RemoveRoute(ctx context.Context, name string) error {
+	return send(ctx, c.request(http.MethodDelete, inNamespace+"httproutes/"+name))
+}
+
+func listeners(port uint16, hostname string) string {
+	return fmt.Sprintf(`"listeners": [{"name": "http", "protocol": "HTTP", "port": %d, "hostname": %q}]`, port, hostname)
+}
+
+func rules(name, service string) string {
+	return fmt.Sprintf(`"rules": [{"matches": [{"path": {"value": "/%s"}}], "backendRefs": [{"name": %q, "port": 80}]}]`, name, service)
+}
+
+func (c *Cluster) post(ctx context.Context, path, kind, name, spec string) error {
+	body := fmt.Appendf(nil, `{"apiVersion": "%s/v1", "kind": %q, "metadata": {"name": %q}, "spec": {%s}}`, gatewayGroup, kind, name, spec)
+	return send(ctx, c.request(http.MethodPost, path).SetHeader("Content-Type", "application/json").Body(body))
+}
+
+func (c *Cluster) patch(ctx context.Context, object, spec string) error {
+	r := c.request(http.MethodPatch, inNamespace+object).SetHeader("Content-Type", "application/merge-patch+json")
+	return send(ctx, r.Body([]byte(`{"spec": {`+spec+`}}`)))
+}
+
+func (c *Cluster) request(method, path string) *rest.Request {
+	return c.Client.Discovery().RESTClient().Verb(method).AbsPath(path)
+}
+
+func send(ctx context.Context, r *rest.Request) error {
+	if err := r.Do(ctx).Error(); err != nil {
+		return fmt.Errorf("%s: %w", r.URL().Path, err)
+	}
+	return nil
+}
