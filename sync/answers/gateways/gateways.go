@@ -235,7 +235,7 @@ func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus
 		}
 	}
 	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
-	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs") })
+	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
 	for g := range conditions {
 		r, open := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}, false
 		for _, id := range s.On {
