@@ -83,7 +83,7 @@ type Result struct {
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
 	// RefusedPorts are those of RefusePorts that a listener still needs.
-	RefusedPorts []netip.AddrPort
+	RefusedPorts map[netip.AddrPort]string
 	// ClosedStreams are not in the model until they have peers.
 	ClosedStreams []*model.Stream
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
@@ -193,11 +193,13 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.shareState()
 	b.preparseSecrets()
 	b.allocate()
+	touched := slices.Collect(maps.Keys(b.inputs.dirtyHosts))
 	b.markHosts()
 	b.buildHosts()
 	b.limitServers()
 	b.limitProfiles()
 	b.placeListeners()
+	b.warnOfIngresses(touched)
 	b.buildStreams()
 	b.buildUpstreams()
 	b.sharePeers()

@@ -36,6 +36,10 @@ func (b *Builder) locate(e *entry, in *ipam.Input) {
 	})}
 	hasLease := len(leased)+len(asked.Status.Addresses) > 0
 	switch {
+	case asked.Unreadable && !hasLease: // it keeps the VIPs that it has
+		s.served = slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool { return !b.bindable(a) })
+		s.Addresses = s.served
+		return
 	case asked.Unreadable || asked.Pool != "":
 	case len(asked.Wanted) > 0 && !slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !b.configured(a) }):
 		s.Addresses, s.served = asked.Wanted, slices.Compact(slices.SortedFunc(slices.Values(asked.Wanted), netip.Addr.Compare))

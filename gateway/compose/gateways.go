@@ -19,6 +19,8 @@ type gatewayOutputs struct {
 	gatewayParts
 	sites map[claim.Key]*site
 	model *model.Gateways
+	// warned is the model for which warnOfIngresses has looked at all hosts.
+	warned *model.Gateways
 	// listeners are those of the model, and portNumbers their ports; both are nil without Gateways.
 	listeners   []model.Listener
 	portNumbers []uint16
@@ -32,7 +34,7 @@ type gatewayParts struct {
 	// seenSecrets were looked at, and the certificates of pushed are in the model.
 	seenSecrets, pushed map[snapshot.Key]struct{}
 	bundles             map[string]*authority // by their text
-	refused             []netip.AddrPort
+	refused             map[netip.AddrPort]string
 }
 
 // placedListener is a listener that has its ports.
@@ -73,6 +75,7 @@ func (b *Builder) placeListeners() {
 	g := &gatewayBuild{Builder: b, shares: listenerShares{}, gatewayParts: gatewayParts{
 		placements: map[snapshot.Key]*claim.Placement{}, placed: map[model.ListenerID]*placedListener{}, slots: slots{},
 		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*authority{},
+		refused: map[netip.AddrPort]string{},
 	}}
 	g.leases, g.joined = map[claim.Key][]model.ServiceAddress{}, map[string]string{}
 	for _, l := range b.memory.leases {
@@ -90,6 +93,9 @@ func (b *Builder) placeListeners() {
 	}
 	for key := range out.pushed {
 		b.useCertificate(key, -1)
+	}
+	if len(g.refused) == 0 {
+		g.refused = nil
 	}
 	out.gatewayParts, out.hostTLS, in.dirtyStreams = g.gatewayParts, hostTLS, true
 	g.assemble()
@@ -148,7 +154,7 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 		g.slots.add(l, a)
 		// It keeps its place although this host cannot serve it, so that all hosts settle conflicts alike.
 		if why := g.memory.refusedPorts[a]; why != "" && schemeOf(l.Protocol) != "" {
-			f.Port, f.Closed, l.served.Closed, g.refused = why, true, true, append(g.refused, a)
+			f.Port, f.Closed, l.served.Closed, g.refused[a] = why, true, true, why
 		}
 	}
 	for _, c := range l.served.Certificates {

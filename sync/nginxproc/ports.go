@@ -13,21 +13,22 @@ import (
 // Free reports whether a new socket could listen on a TCP address.
 func (*Proxy) Free(a netip.AddrPort) bool { return tryBind(a) == nil }
 
-// Unavailable says why nginx cannot listen on a TCP address, or "" if it can or does. It may be called from any goroutine.
-func (p *Proxy) Unavailable(a netip.AddrPort) string {
+// Unavailable says why nginx cannot listen on a TCP address, or "" if it can or does. supervised reports that another
+// unit of systemd has the address, and will want it again after a restart.
+func (p *Proxy) Unavailable(a netip.AddrPort) (why string, supervised bool) {
 	switch err := tryBind(a); {
 	case err == nil:
-		return ""
+		return "", false
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return fmt.Sprintf("this edge host cannot listen on %s while it lacks the address; have the administrator set the sysctl ip_nonlocal_bind to 1", a)
+		return fmt.Sprintf("this edge host cannot listen on %s while it lacks the address; have the administrator set the sysctl ip_nonlocal_bind to 1", a), false
 	case !errors.Is(err, unix.EADDRINUSE):
-		return fmt.Sprintf("this edge host cannot listen on %s: %v; write another port", a, err)
+		return fmt.Sprintf("this edge host cannot listen on %s: %v; write another port", a, err), false
 	}
 	conf, _ := os.ReadFile(p.cfg.Conf) // without it nginx has no sockets
 	ours := addresses(conf)
 	all, err := listening()
 	if err != nil && slices.Contains(ours, place{AddrPort: a}) {
-		return ""
+		return "", false
 	}
 	var holder Holder
 	if at := slices.IndexFunc(all, func(s listener) bool { return s.excludes(place{AddrPort: a}) }); at >= 0 {
@@ -35,12 +36,12 @@ func (p *Proxy) Unavailable(a netip.AddrPort) string {
 		switch holder = all[at].holder(); {
 		case !slices.Contains(ours, place{AddrPort: held}) || !p.holds(holder):
 		case held == a:
-			return ""
+			return "", false
 		default:
-			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own", a, held)
+			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own", a, held), false
 		}
 	}
-	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", a, holder)
+	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", a, holder), holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
 }
 
 // tryBind binds as nginx does. It does not listen, so it gets no connection and is in nobody's way.

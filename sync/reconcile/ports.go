@@ -15,17 +15,23 @@ import (
 
 // Ports knows where the proxy can listen; *nginxproc.Proxy does.
 type Ports interface {
-	// Unavailable says why it cannot, or "". Free is cheaper, and false also where the proxy listens itself.
-	Unavailable(netip.AddrPort) string
+	// Unavailable says why it cannot, or "", and whether the port is that of a service which gets restarted.
+	Unavailable(netip.AddrPort) (why string, supervised bool)
+	// Free is cheaper, and false also where the proxy listens itself.
 	Free(netip.AddrPort) bool
 }
 
 // ports keeps out of nginx.conf the ports of Gateways that cannot be opened: one of them would fail the whole reload.
 type ports struct {
 	refused map[netip.AddrPort]string
+	// lastHeld is when a supervised program was last seen on a refused port.
+	lastHeld map[netip.AddrPort]time.Time
 	// asking are the namespaces for which ports are about to be opened or closed, and paced those for which that has to wait.
 	asking, paced []string
 }
+
+// restartTime is how long the port of a supervised program must be free: a Gateway must not take that of an API server that restarts.
+const restartTime = 10 * time.Minute
 
 func portWaits() string {
 	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.Turn)
@@ -47,9 +53,7 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 		return r
 	}
 	refused := map[netip.AddrPort]string{}
-	for _, a := range r.RefusedPorts {
-		refused[a] = l.ports.refused[a]
-	}
+	maps.Copy(refused, r.RefusedPorts)
 	before := len(refused)
 	m := *r.Model
 	m.Listeners = keepWildcards(m.Listeners, l.memory.Opened)
@@ -89,7 +93,27 @@ func (l *Loop) unavailable(one model.Listener, all []model.Listener) string {
 		slices.ContainsFunc(all, func(other model.Listener) bool { return other.Address != one.Address && other.Covers(one.Address) }) {
 		return ""
 	}
-	return l.cfg.Ports.Unavailable(one.Address)
+	why, supervised := l.cfg.Ports.Unavailable(one.Address)
+	if !supervised {
+		return why
+	}
+	if l.ports.lastHeld == nil {
+		l.ports.lastHeld = map[netip.AddrPort]time.Time{}
+	}
+	l.ports.lastHeld[one.Address] = time.Now()
+	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", why, restartTime)
+}
+
+// freed reports whether a refused port is worth another try.
+func (l *Loop) freed(a netip.AddrPort) bool {
+	held, supervised := l.ports.lastHeld[a]
+	if l.cfg.Ports.Free(a) {
+		return !supervised || time.Since(held) >= restartTime
+	}
+	if supervised {
+		l.ports.lastHeld[a] = time.Now()
+	}
+	return !l.stale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
 // without lists the listeners of Gateways among some that others lack, whoever opened them.
@@ -152,9 +176,9 @@ func (l *Loop) retryWaiting() {
 		if why == portWaits() {
 			return turn
 		}
-		covered := func(open model.Listener) bool { return open.Address != a && open.Covers(a) }
-		return l.cfg.Ports.Free(a) || !l.stale && slices.ContainsFunc(l.cfg.Listeners, covered)
+		return l.freed(a)
 	})
+	maps.DeleteFunc(l.ports.lastHeld, func(a netip.AddrPort, _ time.Time) bool { return l.ports.refused[a] == "" })
 	if turn {
 		l.ports.paced = nil
 	}

@@ -6,9 +6,13 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
+	"headgate/sync/assemble"
+	"headgate/sync/config"
 	"headgate/test/product"
 )
 
@@ -172,3 +176,25 @@ func TestPortsOfOneHost(t *testing.T) {
 
 const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],
  users: [{name: c, user: {token: none}}], contexts: [{name: c, context: {cluster: c, user: c}}]}`
+
+func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
+	s := newSite(t).at("::1")
+	s.ownDaemon(`listeners: {http: ["[::1]:8130"], https: []}`)
+	s.secret("six", s.issue(nil, "six", "six.example"))
+	s.attachEchoes("before", "after")
+	const listener = "{name: %s, port: 8131, protocol: HTTPS, tls: {certificateRefs: [{name: six}]}}"
+	s.gateway(fmt.Sprintf(listener, "before"))
+	s.shows(request{url: "https://six.example:8131/"}, "before", "six")
+
+	text, err := os.ReadFile(assemble.PathsOf(config.Config{RuntimeDir: s.path("run")}).PID)
+	must(t, err)
+	master, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	must(t, err)
+	must(t, syscall.Kill(master, syscall.SIGKILL))
+	s.gateway(fmt.Sprintf(listener, "after"), "{name: before, port: 8132, protocol: HTTP}")
+	s.await(request{url: "http://six.example:8132/"}, "before")
+	s.await(request{url: "https://six.example:8131/"}, "after")
+	if log := s.log.String(); strings.Contains(log, "PortConflict") {
+		t.Error("the proxy's own socket was taken for that of another program")
+	}
+}

@@ -118,6 +118,6 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	s.expect(request{url: strict, tls: client}, "staff")
 	s.bundle("staff", partners)
 	s.await(request{url: strict, tls: presenting(employee, tls.VersionTLS13)}, "closed")
-	s.expect(request{url: strict, via: lasting}, "closed")
-	s.expect(request{url: strict, tls: client}, "closed")
+	s.await(request{url: strict, via: lasting}, "closed")
+	s.await(request{url: strict, tls: client}, "closed")
 }

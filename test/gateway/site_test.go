@@ -68,7 +68,7 @@ func (s *site) apply(file, manifests string) {
 // gateway applies the Gateway "edge" on the site's address. Without listeners, it has one for HTTP on port 80.
 func (s *site) gateway(listeners ...string) {
 	s.t.Helper()
-	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}], listeners: [`+
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: "$ADDRESS"}], listeners: [`+
 		cmp.Or(strings.Join(listeners, ", "), "{name: http, port: 80, protocol: HTTP}")+`]}}`)
 }
 

@@ -9,6 +9,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"net/netip"
 
 	"headgate/gateway/ipam"
 	"headgate/gateway/luastate"
@@ -41,6 +42,8 @@ type Answer struct {
 	// Streams are the TCP and UDP ports, and Leases the addresses of load balancers.
 	Streams []*model.Stream `json:"streams,omitempty"`
 	Leases  []ipam.Lease    `json:"leases,omitempty"`
+	// RefusedPorts are those of Gateways that this host cannot open.
+	RefusedPorts map[netip.AddrPort]string `json:"refusedPorts,omitempty"`
 
 	// With these the daemon builds and renders.
 	Options     Options                `json:"options"`

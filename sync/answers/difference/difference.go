@@ -156,6 +156,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	}
 	kept.Leases = c.answer.Leases
 	builder.Remember(kept)
+	builder.RefusePorts(c.answer.RefusedPorts)
 	result := builder.Build(s, now)
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
 		verdicts, err := c.daemon.CheckRegexes(ctx, unknown)

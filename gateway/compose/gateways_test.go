@@ -1,0 +1,131 @@
+package compose_test
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/model"
+	"headgate/gateway/services"
+	"headgate/gateway/snapshot"
+)
+
+const onPort80 = "{name: web, port: 80, protocol: HTTP}"
+
+func putGateway(w *composetest.World, name, address string, listeners ...string) *snapshot.Gateway {
+	if address != "" {
+		address = "{value: " + address + "}"
+	}
+	return w.Spec("Gateway "+name, "gatewayClassName: us", "addresses: ["+address+"]", "listeners: ["+strings.Join(listeners, ", ")+"]").(*snapshot.Gateway)
+}
+
+// wantPorts compares the ports, what they add to nginx.conf, and the problems.
+func wantPorts(t *testing.T, w *composetest.World, want ...string) {
+	t.Helper()
+	r := w.Build()
+	var got []string
+	for _, p := range r.Model.Gateways.Ports {
+		got = append(got, fmt.Sprintf("%s shared=%t %v", p.Address, p.Shared, p.Listeners))
+	}
+	for _, l := range r.Model.Listeners {
+		if l.OpenedBy != "" {
+			got = append(got, fmt.Sprintf("listen %s proxy=%t", l.Address, l.ProxyProtocol))
+		}
+	}
+	for _, p := range r.Problems {
+		got = append(got, fmt.Sprintf("%s %s %s", p.Object, p.Field, p.Reason))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got\n%s\nwant\n%s\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"), composetest.Problems(r))
+	}
+	if again := w.FromScratch(); !reflect.DeepEqual(again.Model.Gateways, r.Model.Gateways) || !slices.Equal(again.Problems, r.Problems) {
+		t.Error("a build from scratch differs")
+	}
+}
+
+func TestTheStatusRecordsWhereAGatewayIs(t *testing.T) {
+	w, vip := composetest.NewWorld(), netip.MustParseAddr("192.0.2.10")
+	w.Options.Addresses.ByStatus, w.Options.VIPs = true, []netip.Addr{vip}
+	putGateway(w, "a/new", "", onPort80)
+	wantPorts(t, w)
+	offered := w.Build().Leases[0].Assigned[0].Address
+	putGateway(w, "a/new", "", onPort80).Status.Addresses = []netip.Addr{offered}
+	putGateway(w, "a/before-pools", "", onPort80).Status = snapshot.AddressStatus{Ours: true, Addresses: []netip.Addr{vip}}
+	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/before-pools/web]", "192.0.2.11:80 shared=false map[(any host):a/new/web]")
+}
+
+func TestAGatewayWithoutItsAddressIsNotServedOnTheHosts(t *testing.T) {
+	w := composetest.NewWorld()
+	w.Options.Addresses.Pools[0].Ranges[0].Last = netip.MustParseAddr("192.0.2.10")
+	w.Options.Listeners[0].ProxyProtocol = true
+	putGateway(w, "a/first", "192.0.2.10", onPort80)
+	putGateway(w, "a/second", "192.0.2.10", "{name: web, port: 80, protocol: HTTP, hostname: x.example}")
+	putGateway(w, "b/same", "192.0.2.10", onPort80)
+	putGateway(w, "b/any", "", onPort80)
+	wantPorts(t, w, "192.0.2.10:80 shared=false map[(any host):a/first/web x.example:a/second/web]", "listen 192.0.2.10:80 proxy=false",
+		"Gateway b/any spec.addresses AllocationFailed", "Gateway b/same spec.addresses AllocationFailed")
+}
+
+func TestGatewaysShareTheHostsAddresses(t *testing.T) {
+	w := composetest.NewWorld()
+	w.Options.Addresses.Pools, w.Options.VIPs = nil, []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	w.Options.HostPorts = []compose.HostPort{{Port: 22}}
+	putGateway(w, "a/old", "", onPort80, "{name: more, port: 81, protocol: HTTP}")
+	putGateway(w, "b/young", "192.0.2.1", onPort80, "{name: named, port: 80, protocol: HTTP, hostname: x.example}",
+		"{name: tcp, port: 81, protocol: TCP}", "{name: udp, port: 81, protocol: UDP}", "{name: ssh, port: 22, protocol: HTTP}")
+	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/old/web]", "0.0.0.0:81 shared=false map[(any host):a/old/more]",
+		"192.0.2.1:80 shared=true map[(any host):a/old/web x.example:b/young/named]", "listen 0.0.0.0:81 proxy=false",
+		"Gateway b/young spec.listeners[0].hostname HostConflict", "Gateway b/young spec.listeners[2].port PortConflict",
+		"Gateway b/young spec.listeners[4].port PortConflict")
+
+	w.Put("Gateway a/old", nil)
+	w.Put("Gateway b/young", nil)
+	if m := w.Build().Model; m.Gateways != nil || !slices.Equal(m.Listeners, w.Options.Listeners) {
+		t.Errorf("left behind: %v, %v", m.Gateways, m.Listeners)
+	}
+}
+
+func TestTheOlderOfGatewayAndTCPServiceHasThePort(t *testing.T) {
+	w := composetest.NewWorld()
+	w.Options.Addresses.Pools = nil
+	w.Options.Sources = append(w.Options.Sources, services.PortMaps{TCP: snapshot.Key{Namespace: "a", Name: "tcp"}})
+	w.Spec("Service a/db", "ports: [{port: 80}]")
+	putGateway(w, "a/old", "", "{name: web, port: 81, protocol: HTTP}")
+	w.Apply("ConfigMap a/tcp", `data: {"81": "a/db:80", "82": "a/db:80"}`)
+	putGateway(w, "a/young", "", "{name: web, port: 82, protocol: HTTP}")
+	wantPorts(t, w, "0.0.0.0:81 shared=false map[(any host):a/old/web]", "listen 0.0.0.0:81 proxy=false",
+		"ConfigMap a/tcp data[81] PortConflict", "Gateway a/young spec.listeners[0].port PortConflict")
+}
+
+func TestARouteIsToldThatAnIngressHasItsHost(t *testing.T) {
+	w := composetest.NewWorld()
+	w.Options.Addresses.Pools = nil
+	const port = "0.0.0.0:80 shared=true map[*.example:a/edge/web]"
+	putGateway(w, "a/edge", "", `{name: web, port: 80, protocol: HTTP, hostname: "*.example"}`)
+	w.Spec("Service a/app", "ports: [{port: 80}]")
+	w.Spec("HTTPRoute a/shop", "parentRefs: [{name: edge}], hostnames: [a.shop.example], rules: [{backendRefs: [{name: app, port: 80}]}]")
+	wantPorts(t, w, port)
+	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+	w.Spec("Ingress a/shop", "ingressClassName: headgate",
+		"rules: [{host: a.shop.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]")
+	wantPorts(t, w, port, "HTTPRoute a/shop spec.hostnames HostConflict")
+	w.Put("Ingress a/shop", nil)
+	wantPorts(t, w, port)
+}
+
+func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
+	w := composetest.NewWorld()
+	for i := range 70 {
+		putGateway(w, fmt.Sprint("a/g", i), "", fmt.Sprintf("{name: web, port: %d, protocol: HTTP}", 1000+i))
+	}
+	putGateway(w, "b/late", "", "{name: web, port: 2000, protocol: HTTP}")
+	r := w.Build()
+	if l := r.Model.Listeners; len(l) != 1+64+1 || len(r.Problems) != 6 || !slices.ContainsFunc(l, func(l model.Listener) bool { return l.OpenedBy == "b" }) {
+		t.Errorf("%d listeners\n%s", len(l), composetest.Problems(r))
+	}
+}
