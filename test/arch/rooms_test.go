@@ -60,7 +60,7 @@ func rooms() []room {
 		{path: "gateway/plan", uses: []string{"gateway/model", "gateway/nginxconf", "gateway/luastate"}, closed: impure()},
 
 		{path: "sync/script"},
-		{path: "sync/relayproc", uses: []string{"gateway", "sync/relay", "github.com/google/renameio/v2", "golang.org/x/sys"}},
+		{path: "sync/relayproc", uses: []string{"gateway", "sync/relay", "sync/relaytls", "github.com/google/renameio/v2", "golang.org/x/sys"}},
 		{path: "sync/relaytls", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/relay", uses: []string{"gateway/model", "sync/relaytls", "sync/socket", "golang.org/x/sync", "golang.org/x/sys"}},
 		{path: "sync/socket", uses: []string{"golang.org/x/sys"}},
