@@ -1,0 +1,160 @@
+package gateway_test
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"strings"
+	"testing"
+	"time"
+)
+
+// greeter serves a Service that says its name, over TLS if it has a certificate.
+func (s *site) greeter(name string, certificate *tls.Certificate) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(s.t, err)
+	if certificate != nil {
+		l = tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{*certificate}})
+	}
+	s.t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			go func() {
+				_, _ = io.WriteString(c, name+"\n")
+				_, _ = io.Copy(io.Discard, c)
+				_ = c.Close()
+			}()
+		}
+	}()
+	s.service(name, l.Addr())
+}
+
+// greeting returns who answers at "name:port" and with which certificate, "alert" or "closed". Without a name it speaks no TLS.
+func (s *site) greeting(to string) string {
+	name, port, _ := strings.Cut(to, ":")
+	c, err := net.Dial("tcp", s.address+":"+port)
+	if err != nil {
+		return "closed"
+	}
+	defer func() { _ = c.Close() }()
+	_ = c.SetDeadline(time.Now().Add(patience))
+	shown := ""
+	if name != "" {
+		c = tls.Client(c, &tls.Config{ServerName: name, InsecureSkipVerify: true, VerifyConnection: func(state tls.ConnectionState) error {
+			shown = " as " + state.PeerCertificates[0].Subject.CommonName
+			return nil
+		}})
+		_, _ = io.WriteString(c, "? ? ?\n") // nginx would wait for a request
+	}
+	line, err := bufio.NewReader(c).ReadString('\n')
+	switch {
+	case err == nil:
+		return strings.TrimSpace(line) + shown
+	case strings.Contains(err.Error(), "remote error"):
+		return "alert"
+	}
+	return "closed"
+}
+
+func (s *site) awaitGreetings(want map[string]string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		for to, greeting := range want {
+			if got := s.greeting(to); got != greeting {
+				return fmt.Errorf("%s: got %q, want %q", to, got, greeting)
+			}
+		}
+		return nil
+	})
+}
+
+// awaitWords repeats a command until it prints all the texts.
+func (s *site) awaitWords(command string, texts ...string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		out := s.headgate(strings.Fields(command)...)
+		for _, text := range texts {
+			if !strings.Contains(out, text) {
+				return fmt.Errorf("%s lacks %q:\n%s", command, text, out)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *site) tlsRoute(name, listener, hosts, backends string) {
+	s.apply("route-"+name, fmt.Sprintf(`{kind: TLSRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge, sectionName: %s}], hostnames: [%s], rules: [{backendRefs: [%s]}]}}`,
+		name, listener, hosts, backends))
+}
+
+func TestTLSRoutes(t *testing.T) {
+	s := newSite(t)
+	s.echoes("web")
+	s.greeter("plain", nil)
+	s.greeter("one", s.issue(nil, "pod", "pod"))
+	s.greeter("two", s.issue(nil, "pod", "pod"))
+	s.secret("edge", s.issue(nil, "edge", "*.sni.test"))
+	s.gateway(`{name: wide, port: 443, protocol: TLS, hostname: "*.sni.test", tls: {mode: Passthrough}}`,
+		`{name: idle, port: 443, protocol: TLS, hostname: "*.idle.sni.test", tls: {mode: Passthrough}}`,
+		`{name: db, port: 443, protocol: TLS, hostname: db.sni.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
+		`{name: web, port: 443, protocol: HTTPS, hostname: web.sni.test, tls: {certificateRefs: [{name: edge}]}}`,
+		`{name: any, port: 8883, protocol: TLS, tls: {mode: Passthrough}}`)
+	s.apply("web", `{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+	var many []string
+	for i := range 4096 {
+		many = append(many, fmt.Sprintf("n%d.many.test", i))
+	}
+	s.tlsRoute("wide", "wide", `"*.test"`, `{name: one, port: 80}`)
+	s.tlsRoute("narrow", "wide", `"*.b.sni.test", db.sni.test`, `{name: two, port: 80}`)
+	s.tlsRoute("db", "db", `db.sni.test`, `{name: plain, port: 80}`)
+	s.tlsRoute("many", "any", strings.Join(many, ","), `{name: two, port: 80}`)
+	s.tlsRoute("split", "any", `split.test`, `{name: one, port: 80, weight: 3}, {name: two, port: 80, weight: 0}, {name: gone, port: 80}`)
+	s.await(request{url: "https://web.sni.test/"}, "web")
+	s.awaitGreetings(map[string]string{
+		"x.y.sni.test:443": "one as pod", "x.y.b.sni.test:443": "two as pod", "db.sni.test:443": "plain as edge", "x.idle.sni.test:443": "closed",
+		"other.test:443": "closed", "n4095.many.test:8883": "two as pod", "x.sni.test:8883": "closed", "split.test:8883": "one as pod",
+	})
+	s.eventually(func() error {
+		got := map[string]int{}
+		for range 8 {
+			got[s.greeting("split.test:8883")]++
+		}
+		if !maps.Equal(got, map[string]int{"one as pod": 6, "closed": 2}) {
+			return fmt.Errorf("weights: %v", got)
+		}
+		return nil
+	})
+
+	s.awaitWords("services "+s.namespace, "(TLSRoute n0.many.test and 4095 more)", "(TLSRoute *.b.sni.test)")
+	s.awaitWords("explain tcp://split.test:8883", s.namespace+"/split", "75% to "+s.namespace+"/one/80", "25% to nobody")
+	s.awaitWords("explain tcp://db.sni.test:443", "terminates TLS")
+	s.awaitWords("explain tcp://x.idle.sni.test:443 --address "+s.address, "no TLSRoute")
+	s.awaitWords("diff --manifests "+t.TempDir(), "of TLSRoute "+s.namespace+"/db")
+
+	s.secret("edge", s.issue(nil, "renewed", "*.sni.test"))
+	s.tlsRoute("narrow", "wide", `other.sni.test`, `{name: two, port: 80}`)
+	s.awaitGreetings(map[string]string{"db.sni.test:443": "plain as renewed", "x.y.b.sni.test:443": "one as pod"})
+}
+
+func TestBackendTLSOfStreams(t *testing.T) {
+	s := newSite(t)
+	ca := s.issue(nil, "ca")
+	s.bundle("ca", ca)
+	s.greeter("db", s.issue(ca, "pod", "db.internal"))
+	s.secret("edge", s.issue(nil, "edge", "ends.test"))
+	s.gateway(`{name: tcp, port: 5432, protocol: TCP}`, `{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
+		`{name: ends, port: 443, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`)
+	s.apply("tcp", `{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
+	s.tlsRoute("both", "null", `"*.test"`, `{name: db, port: 80}`)
+	for _, broken := range [][2]string{{"other.internal", "ca"}, {"db.internal", "missing"}} {
+		const policy = `{kind: BackendTLSPolicy, metadata: {name: db}, spec: {targetRefs: [{group: "", kind: Service, name: db}],
+ validation: {hostname: %s, caCertificateRefs: [{group: "", kind: ConfigMap, name: %s}]}}}`
+		s.apply("policy", fmt.Sprintf(policy, "db.internal", "ca"))
+		s.awaitGreetings(map[string]string{":5432": "db", "ends.test:443": "db as edge", "passes.test:443": "db as pod"})
+		s.apply("policy", fmt.Sprintf(policy, broken[0], broken[1]))
+		s.awaitGreetings(map[string]string{":5432": "closed", "ends.test:443": "closed", "passes.test:443": "db as pod"})
+	}
+}
