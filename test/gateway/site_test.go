@@ -210,7 +210,7 @@ func (s *site) eventually(check func() error) {
 		if time.Now().After(deadline) {
 			s.t.Fatalf("%v\n%s", err, s.headgate("status"))
 		}
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(20 * time.Millisecond) // between two polls
 	}
 }
 
