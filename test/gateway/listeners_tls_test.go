@@ -73,6 +73,10 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
 	staff, partners := s.issue(nil, "staff"), s.issue(s.issue(nil, "root"), "partners")
 	employee, partner, nobody := s.issue(staff, "employee", "e"), s.issue(partners, "partner", "p"), &tls.Certificate{}
+	// Only the signature tells this certificate from an employee's. Checking it leaves errors in OpenSSL, which nginx would log as alerts.
+	namesake := s.issue(nil, "staff")
+	namesake.Leaf.SubjectKeyId = nil
+	stranger := s.issue(namesake, "stranger", "s")
 	s.bundle("staff", staff)
 	s.bundle("partners", partners)
 	s.secret("server", s.issue(nil, "server", "mtls.example"))
@@ -91,7 +95,7 @@ func TestClientCertificatesPerPort(t *testing.T) {
 		for _, c := range []struct {
 			certificate *tls.Certificate
 			url, want   string
-		}{{partner, other, "partners"}, {partner, lax, "lax"}, {nobody, lax, "lax"}} {
+		}{{partner, other, "partners"}, {partner, lax, "lax"}, {stranger, lax, "lax"}, {nobody, lax, "lax"}} {
 			client := presenting(c.certificate, version)
 			s.await(request{url: c.url, tls: client}, c.want)
 			s.expect(request{url: strict, tls: client}, "closed")

@@ -75,6 +75,7 @@ return function(interface, exports)
     const char *ASN1_STRING_get0_data(void *text);
     int ASN1_STRING_length(void *text);
     void GENERAL_NAMES_free(void *names);
+    void ERR_clear_error(void);
     ]])
 
     local OK, ERROR, INVALID_HEADER, LOG_ERR = 0, -1, 40, 4
@@ -245,6 +246,12 @@ return function(interface, exports)
         end
         C.ngx_log_error_core(LOG_ERR, c.log, 0, "BackendTLSPolicy refuses the certificate: %s", why)
         return 0
+    end)
+
+    --- For SSL_set_verify: go on with any certificate. The verdict stays in the session.
+    exports.tolerate = callback("int (*)(int, void *)", 0, function()
+        C.ERR_clear_error()
+        return 1
     end)
 
     --- In the balancer phase: end the try after ms (0: never), drop an answer with one of the codes

@@ -13,7 +13,7 @@ typedef struct {
         const char *server_name, const char *names);
     void (*lift_deadline)(void *request);
     int (*dropped)(void *request);
-    void *verify;
+    void *verify, *tolerate;
 } headgate_hooks;
 ]]
 

@@ -6,6 +6,7 @@ local ssl = require "ngx.ssl"
 local get_request = require("resty.core.base").get_request
 
 local handshake = require "headgate.passthrough.handshake"
+local native = require "headgate.delivery.native"
 
 local C, ffi_string = ffi.C, ffi.string
 
@@ -40,6 +41,7 @@ local FAMILIES = { inet = 2, inet6 = 10 }
 local SHUT_RDWR = 2
 -- SSL_VERIFY_PEER and SSL_VERIFY_FAIL_IF_NO_PEER_CERT.
 local VERIFY_ALWAYS = 3
+local VERIFY_PEER = 1
 local X509_V_FLAG_PARTIAL_CHAIN = 0x80000
 local ADDRESS_BYTES = 64
 -- nginx's own contexts are hashes of 20 bytes.
@@ -90,6 +92,12 @@ end
 -- without a valid certificate. A callback cannot be removed; abs returns OpenSSL's own verdict.
 function _M.insist()
     C.headgate_set_verify(assert(handshake.current()), VERIFY_ALWAYS, C.abs)
+end
+
+--- After ngx.ssl.verify_client: admit everybody. Its own callback leaves the errors of a wrong
+-- signature in OpenSSL's queue, and nginx logs them as an alert.
+function _M.tolerate()
+    C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().tolerate)
 end
 
 --- @treturn string|nil what enter() was given for the session. The connection must have TLS.

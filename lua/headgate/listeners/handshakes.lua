@@ -80,6 +80,8 @@ function _M.new(o)
                 return o.reject()
             elseif wanted and not listener.optional then
                 connection.insist()
+            elseif wanted then
+                connection.tolerate()
             end
         end
     end
