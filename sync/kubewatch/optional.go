@@ -77,6 +77,12 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 
 func (o *optional) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
+	overdue := time.AfterFunc(optionalPatience, func() {
+		if o.session.tables.markOverdue(o.kind) {
+			o.session.changed()
+		}
+	})
+	defer overdue.Stop()
 	for {
 		cause, message := o.attempt(ctx)
 		if ctx.Err() != nil {

@@ -106,6 +106,19 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	return true
 }
 
+// markOverdue reports whether the first list of a kind is still awaited, and makes that a failure.
+func (t *tables) markOverdue(kind snapshot.Kind) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	u := t.unread[kind.Name]
+	if u != notListedYet(kind) {
+		return false
+	}
+	u.Message += ": check its health"
+	t.unread[kind.Name], t.latest = u, nil
+	return true
+}
+
 // markRead records that an optional kind was listed, and drops the objects that were deleted while nobody watched.
 func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
 	t.mu.Lock()
