@@ -156,7 +156,7 @@ func daemonMetrics() []metric {
 			if h := s.LossGuard.Held; h != nil {
 				before, now = h.Before, h.Now
 			}
-			set("routes", float64(max(0, before.Routes-now.Routes)))
+			set("routes", float64(max(0, before.Routes-now.Routes)+max(0, before.GatewayRoutes-now.GatewayRoutes)))
 			set("endpoints", float64(max(0, before.Endpoints-now.Endpoints)))
 			set("services", float64(max(0, before.Services-now.Services)))
 			set("secrets", float64(max(0, before.Secrets-now.Secrets)))

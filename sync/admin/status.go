@@ -186,7 +186,7 @@ type Amount struct {
 
 // String says it to people.
 func (a Amount) String() string {
-	return fmt.Sprintf("%d routes, %d endpoints, %d services, %d secrets", a.Routes, a.Endpoints, a.Services, a.Secrets)
+	return fmt.Sprintf("%d routes, %d endpoints, %d services, %d secrets", a.Routes+a.GatewayRoutes, a.Endpoints, a.Services, a.Secrets)
 }
 
 // Counts are the sizes of what is served.
