@@ -44,10 +44,10 @@ type gatewayWriter struct {
 	all     atomic.Bool   // everything has to be looked at
 	limiter flowcontrol.RateLimiter
 	logged  *tries
-	// current is what the workers write. It is never ahead of the queues, so no change can slip between two comparisons.
+	// current is what the workers write. They never see a state that dispatch skips, whose changes would not be queued.
 	current atomic.Pointer[Desired]
 
-	// Of run.
+	// Of dispatch.
 	urgent, others objectQueue
 	owners         map[snapshot.Key]snapshot.Key // Gateways by the key that their Service would have
 

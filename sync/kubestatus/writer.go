@@ -248,7 +248,9 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 	var election sync.WaitGroup
 	election.Go(func() { w.elect(ctx) })
-	election.Go(func() { w.gateways.dispatch(ctx) })
+	if w.config.Observed != nil {
+		election.Go(func() { w.gateways.dispatch(ctx) })
+	}
 	w.work(ctx)
 	election.Wait()
 	if addresses, clearThem := w.published(); w.leader.untilTheEnd() && clearThem && len(addresses) > 0 {

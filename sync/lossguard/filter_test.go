@@ -492,3 +492,21 @@ func TestLoadBalancersCountByThemselves(t *testing.T) {
 		t.Errorf("%d Services are served: the loss of all load balancers was believed", got)
 	}
 }
+
+func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
+	class, gateway := &snapshot.GatewayClass{}, &snapshot.Gateway{}
+	class.Name, class.Spec.ControllerName, gateway.Spec.GatewayClassName = "edge", "example.org/ours", "edge"
+	whole := snapshot.Snapshot{GatewayClasses: []*snapshot.GatewayClass{class}, Gateways: []*snapshot.Gateway{gateway}}
+	for i := range 20 {
+		whole.HTTPRoutes = append(whole.HTTPRoutes, &snapshot.HTTPRoute{Meta: snapshot.Meta{Key: key(i)}})
+	}
+	less, now := whole, time.Unix(10_000, 0)
+	less.GatewayClasses = nil
+	for controller, want := range map[string]int{"example.org/ours": 1, "example.org/other": 0} {
+		f := NewFilter(Limits{Controllers: []string{controller}}, Sizes{})
+		f.Pass(now, &whole, Signs{Healthy: true})
+		if got := len(f.Pass(now, &less, Signs{}).GatewayClasses); got != want {
+			t.Errorf("as %s: %d classes are served, want %d", controller, got, want)
+		}
+	}
+}

@@ -33,3 +33,25 @@ func TestNodesAndBlocksThatAreLeftOut(t *testing.T) {
 		}
 	}
 }
+
+func TestGatewayAPI(t *testing.T) {
+	for text, want := range map[string]string{
+		`v1beta1, kind: HTTPRoute, spec: {parentRefs: [{name: web}]}`: "",
+		`v1alpha2, kind: TCPRoute, spec: {parentRefs: [{name: web}]}`: "",
+		`v1alpha2, kind: BackendTLSPolicy`:                            "write apiVersion: gateway.networking.k8s.io/v1",
+		`v1, kind: HttpRoute`:                                         "kind: HTTPRoute",
+		`v1, kind: HTTPRoute, spec: {rules: [{filter: []}]}`:          "spec.rules[0].filter",
+		`v1, kind: Gateway, spec: {listeners: [{port: http}]}`:        "port: is of type string",
+		`v1, kind: Gateway`:                                           "spec.gatewayClassName: is missing",
+		`v1, kind: BackendTLSPolicy, spec: {targetRefs: [{name: a}]}`: "spec.targetRefs[0].kind: is missing",
+	} {
+		r := parse("a.yaml", []byte("---\n{metadata: {name: a}, apiVersion: gateway.networking.k8s.io/"+text+"}"))
+		got := ""
+		for _, f := range r.faults {
+			got += f.Message
+		}
+		if (len(r.objects) == 1) != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("%s: %d objects and %q, want %q", text, len(r.objects), got, want)
+		}
+	}
+}

@@ -69,7 +69,7 @@ func rooms() []room {
 		{path: "sync/manifests", uses: []string{"gateway/snapshot", "sync/folderwatch", "k8s.io", yaml, "go.yaml.in/yaml/v3", "sigs.k8s.io/json", "sigs.k8s.io/gateway-api/apis", "github.com/google/renameio/v2"}},
 		{path: "sync/manifeststore", uses: []string{"gateway/problem", "gateway/snapshot", "sync/api", "sync/manifests", "github.com/google/renameio/v2"}},
 		{path: "sync/kubestatus", uses: []string{"gateway/ipam", "gateway/gatewayapi", "gateway/problem", "gateway/snapshot", "sync/programmed", "k8s.io", "sigs.k8s.io/gateway-api/apis"}},
-		{path: "sync/programmed", uses: []string{"gateway/gatewayapi", "gateway/ipam", "gateway/snapshot", "sync/socket", quanta}},
+		{path: "sync/programmed", uses: []string{"gateway/gatewayapi", "gateway/ipam", "gateway/snapshot", "sync/socket", quanta, "sigs.k8s.io/gateway-api/apis"}},
 		{path: "sync/nginxproc", uses: []string{"sync/luapush", "golang.org/x/sys", "github.com/google/renameio/v2", "github.com/coreos/go-systemd/v22", "github.com/vishvananda/netlink/nl"}},
 		{path: "sync/luapush", uses: []string{"gateway/luastate", "gateway/plan", "sync/socket"}},
 		{path: "sync/statelog", uses: []string{"gateway/luastate", "gateway/plan", "github.com/google/renameio/v2", "golang.org/x/sys"}},

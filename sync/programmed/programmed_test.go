@@ -1,0 +1,53 @@
+package programmed
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+)
+
+func applied(generation int64, vip string, listener metav1.ConditionStatus) Applied {
+	return Applied{VIPs: []netip.Addr{netip.MustParseAddr(vip)}, Statuses: &gatewayapi.Statuses{Gateways: []*gatewayapi.Status[gatewayv1.GatewayStatus]{{
+		Meta: &snapshot.Meta{Generation: generation}, Parent: &gatewayapi.Parent{OnHosts: true},
+		Status: gatewayv1.GatewayStatus{
+			Conditions: []metav1.Condition{{Type: "Programmed", Status: metav1.ConditionTrue}},
+			Listeners:  []gatewayv1.ListenerStatus{{Conditions: []metav1.Condition{{Type: "Programmed", Status: listener}}}},
+		},
+	}}}}
+}
+
+func TestTheHolderDecides(t *testing.T) {
+	var holder Host
+	writer := Host{AskHolder: func(ctx context.Context, _ netip.Addr, question []byte) (string, []byte, error) {
+		w := httptest.NewRecorder()
+		holder.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(question)))
+		return "b", w.Body.Bytes(), nil
+	}}
+	writer.Set(applied(2, "192.0.2.1", "True"))
+	for _, c := range []struct {
+		holder   Applied
+		whole    bool
+		listener string
+	}{
+		{applied(2, "192.0.2.1", "True"), true, ""},
+		{applied(2, "192.0.2.1", "False"), true, "does not serve this listener"},
+		{applied(1, "192.0.2.1", "True"), false, "edge host b holds 192.0.2.1: this generation"},
+		{applied(2, "192.0.2.2", "True"), false, "the address is not served"},
+	} {
+		holder.Set(c.holder)
+		a := writer.Ask(t.Context(), Question{Kind: "Gateway", Generation: 2})
+		if (a.Why(Whole) == "") != c.whole || (a.Why(0) == "") != (c.listener == "") || !strings.Contains(a.Why(0), c.listener) {
+			t.Errorf("%+v, want %v and %q", a, c.whole, c.listener)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/util/jsonpath"
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/kubestatus"
+	"headgate/sync/kubewatch"
+	"headgate/sync/programmed"
+	"headgate/sync/rbac"
+	"headgate/test/cluster/harness"
+)
+
+// gatewayScene is a cluster, and what an edge host keeps over a restart.
+type gatewayScene struct {
+	*harness.Cluster
+	settings config.Config
+	dir      string
+	version  string // of Gateway API
+	holder   atomic.Pointer[programmed.Answer]
+}
+
+// gatewayHost is a daemon without a proxy.
+type gatewayHost struct {
+	*kubewatch.Source
+	log  *journal
+	stop func()
+}
+
+func (g *gatewayScene) startHost(t *testing.T) gatewayHost {
+	t.Helper()
+	log := &journal{}
+	logger := log.logger(t)
+	var writer *kubestatus.Writer
+	source, err := kubewatch.New(kubewatch.Config{
+		Kubeconfig: g.settings.Kubeconfig, Features: []snapshot.Feature{snapshot.GatewayClasses}, Controllers: g.settings.ControllerNames,
+		GatewayDir: g.dir, Recheck: 300 * time.Millisecond, Logger: logger,
+		StatusChanged: func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) },
+	})
+	if err == nil {
+		writer, err = kubestatus.New(kubestatus.Config{
+			Client: source.Client, Observed: source.Observed, Addresses: []string{"192.0.2.10"}, Identity: "edge", Logger: logger,
+			Programmed: func(context.Context, programmed.Question) programmed.Answer { return *g.holder.Load() },
+		})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	builder := compose.New(assemble.Build(g.settings))
+	stopSource, stopWriter := start(t, source.Run), start(t, writer.Run)
+	start(t, func(ctx context.Context) error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-source.Changed():
+			}
+			if s, ok := source.Snapshot(); ok {
+				r := builder.Build(s, time.Now())
+				writer.Update(kubestatus.Desired{Snapshot: s, Problems: r.Problems, Gateways: gatewayapi.StatusesOf(r.Report)})
+			}
+		}
+	})
+	return gatewayHost{source, log, func() { stopWriter(); stopSource() }}
+}
+
+// allow applies all roles, but for reading one resource of Gateway API.
+func (g *gatewayScene) allow(t *testing.T, except string) {
+	t.Helper()
+	options := rbac.From(g.settings)
+	options.GatewayServices = true
+	if except == "" {
+		g.Apply(t, roles(t, options, nil, nil))
+		awaitRoles(t, g.settings.Kubeconfig, rbac.Rules(options))
+		return
+	}
+	rule, verbs := rbac.Rule{Group: snapshot.GatewayGroup, Resource: except}, []string{"list", "watch"}
+	g.Apply(t, roles(t, options, &rule, verbs))
+	awaitRight(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, false)
+}
+
+// object is the manifest of "Kind/name".
+func (g *gatewayScene) object(id, spec string) string {
+	kind, name, _ := strings.Cut(id, "/")
+	return fmt.Sprintf("---\napiVersion: %s/%s\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n", snapshot.GatewayGroup, g.version, kind, name, spec)
+}
+
+func (g *gatewayScene) resource(id string) (client dynamic.ResourceInterface, name string) {
+	kindName, name, _ := strings.Cut(id, "/")
+	kind, _ := snapshot.KindNamed(kindName)
+	if kind.Group == snapshot.GatewayGroup {
+		kind.Version = g.version
+	}
+	all := dynamic.NewForConfigOrDie(g.Config()).Resource(schema.GroupVersionResource{Group: kind.Group, Version: kind.Version, Resource: kind.Resource})
+	if kind.Namespaced {
+		return all.Namespace("default"), name
+	}
+	return all, name
+}
+
+// get prints fields as kubectl -o jsonpath does, or the error.
+func (g *gatewayScene) get(t *testing.T, id, template string) string {
+	t.Helper()
+	client, name := g.resource(id)
+	path := jsonpath.New(id).AllowMissingKeys(true)
+	if err := path.Parse(template); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	o, err := client.Get(t.Context(), name, metav1.GetOptions{})
+	if err == nil {
+		err = path.Execute(&out, o.Object)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return out.String()
+}
+
+func (g *gatewayScene) await(t *testing.T, id, template, want string) {
+	t.Helper()
+	harness.Eventually(t, soon, func() error {
+		if got := g.get(t, id, template); got != want {
+			return fmt.Errorf("%s %s: %q, want %q\n%s", id, template, got, want, g.get(t, id, "{.status}"))
+		}
+		return nil
+	})
+}
+
+// patch applies a JSON patch that is written as YAML.
+func (g *gatewayScene) patch(t *testing.T, id, operations string, subresource ...string) {
+	t.Helper()
+	client, name := g.resource(id)
+	text, err := yaml.YAMLToJSON([]byte("[" + operations + "]"))
+	if err == nil {
+		_, err = client.Patch(t.Context(), name, types.JSONPatchType, text, metav1.PatchOptions{}, subresource...)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (g *gatewayScene) awaitEvent(t *testing.T, id, text string) {
+	t.Helper()
+	mentions(t, text, func() any { return events(t, g.Cluster, "default", g.get(t, id, "{.metadata.uid}")) })
+}
+
+func mentions(t *testing.T, text string, read func() any) {
+	t.Helper()
+	harness.Eventually(t, soon, func() error {
+		if got := fmt.Sprint(read()); !strings.Contains(got, text) {
+			return fmt.Errorf("no %q in %s", text, got)
+		}
+		return nil
+	})
+}

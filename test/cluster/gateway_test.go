@@ -1,0 +1,183 @@
+package cluster
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/programmed"
+	"headgate/sync/rbac"
+	"headgate/test/cluster/harness"
+)
+
+const (
+	ourClass     = "controllerName: headgate.io/ingress"
+	plainGateway = "gatewayClassName: ours, listeners: [{name: http, port: 80, protocol: HTTP}]"
+	isAccepted   = `conditions[?(@.type=="Accepted")]`
+	isProgrammed = `conditions[?(@.type=="Programmed")]`
+	foreign      = `{type: example.org/Seen, status: "True", reason: Seen, message: "", lastTransitionTime: "2020-01-01T00:00:00Z"}`
+)
+
+// The steps build on one another.
+func TestGatewayAPI(t *testing.T) {
+	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1beta1"}
+	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the roles of the first release
+	g.holder.Store(&programmed.Answer{})
+	_ = t.Run("kinds and roles arrive", g.arrival) && t.Run("routes", g.routes) && t.Run("Programmed", g.programmed) &&
+		t.Run("infrastructure", g.infrastructure) && t.Run("a restart without rights", g.restart) && t.Run("kinds leave", g.departure)
+}
+
+func (g *gatewayScene) arrival(t *testing.T) {
+	h := g.startHost(t)
+	if s := complete(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
+		t.Errorf("without CRDs: %v %v", s.Faults, s.Unread)
+	}
+	var old []snapshot.Kind
+	for _, name := range []string{"GatewayClass", "Gateway", "HTTPRoute", "BackendTLSPolicy"} {
+		kind, _ := snapshot.KindNamed(name)
+		kind.Version = kind.Older[0]
+		old = append(old, kind)
+	}
+	g.Install(t, old...)
+	g.Apply(t, g.object("GatewayClass/ours", ourClass)+g.object("Gateway/web", plainGateway)+g.object("HTTPRoute/shop", "parentRefs: [{name: web}]"))
+	mentions(t, `level=INFO msg="Gateway API is not read`, func() any { return h.log })
+	if s := complete(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
+		t.Errorf("with the old roles: %v %v", s.Faults, s.Unread)
+	}
+
+	g.allow(t, "backendtlspolicies")
+	s := sees(t, h.Source, func(s *snapshot.Snapshot) error {
+		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") ||
+			strings.Contains(fmt.Sprint(s.Unread), "HTTPRoute") {
+			return fmt.Errorf("faults %v, unread %v", s.Faults, s.Unread)
+		}
+		return nil
+	})
+	if len(s.HTTPRoutes) > 0 {
+		t.Error("routes are served although their policies are unknown")
+	}
+	mentions(t, "may not list, watch backendtlspolicies", func() any { return doctor(t, g.settings)["rbac"] })
+	g.allow(t, "")
+	g.await(t, "HTTPRoute/shop", "{.status.parents[*]."+isAccepted+".status}", "True")
+
+	g.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
+	g.version = "v1" // v1alpha3 is not served any more
+	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+
+		g.object("BackendTLSPolicy/shop", `targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
+		g.object("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
+	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name}", "web")
+	g.await(t, "GatewayClass/ours", "{.status."+isAccepted+`.status} {.status.supportedFeatures[?(@.name=="UDPRoute")].name}`, "True UDPRoute")
+}
+
+func (g *gatewayScene) routes(t *testing.T) {
+	const route, parents = "HTTPRoute/shared", "{.status.parents[*].parentRef.name}"
+	entry := func(parent, controller string) string {
+		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`, parent, controller, foreign, strings.Replace(foreign, "example.org/Seen", "Accepted", 1))
+	}
+	g.Apply(t, g.object(route, "parentRefs: [{name: a}, {name: web}, {name: z}], rules: [{backendRefs: [{name: absent, port: 80}]}]"))
+	g.patch(t, route, fmt.Sprintf("{op: add, path: /status, value: {parents: [%s, %s, %s, %s]}}",
+		entry("z", "example.org/other"), entry("stale", "headgate.io/ingress"), entry("web", "headgate.io/ingress"), entry("a", "example.org/other")), "status")
+	h := g.startHost(t)
+	g.await(t, route, parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+isAccepted+".lastTransitionTime}",
+		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
+	g.awaitEvent(t, route, "absent")
+
+	before := complete(t, h.Source).HTTPRoutes[0]
+	for !strings.Contains(h.log.String(), "another writer keeps changing our status") {
+		g.patch(t, route, "{op: replace, path: /status/parents/1/conditions/1/reason, value: Mine}", "status")
+		g.await(t, route, "{.status.parents[1].conditions[1].reason}", "Accepted")
+	}
+	if complete(t, h.Source).HTTPRoutes[0] != before {
+		t.Error("a status made a new version of the route")
+	}
+	g.Apply(t, g.object(route, "parentRefs: [{name: a}, {name: z}]"))
+	g.await(t, route, parents, "z a")
+	if strings.Contains(h.log.String(), "kind=GatewayClass") {
+		t.Error("a status that was right was written again")
+	}
+}
+
+func (g *gatewayScene) programmed(t *testing.T) {
+	const gateway = "Gateway/second"
+	const verdicts = "{.status." + isProgrammed + ".reason}: {.status.listeners[*]." + isProgrammed + ".reason}"
+	g.holder.Store(&programmed.Answer{Pending: "not yet"})
+	h := g.startHost(t)
+	g.Apply(t, g.object(gateway, "gatewayClassName: ours, allowedListeners: {namespaces: {from: Same}}, "+
+		"listeners: [{name: a, port: 81, protocol: HTTP}, {name: b, port: 82, protocol: HTTP}]")+
+		g.object("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
+	g.await(t, gateway, "{.status.addresses[*].value} "+verdicts, "192.0.2.10 Pending: Pending Pending")
+	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+foreign+"}", "status")
+	g.holder.Store(&programmed.Answer{Closed: []int{1}})
+	g.await(t, gateway, verdicts, "Programmed: Programmed Pending")
+	g.holder.Store(&programmed.Answer{})
+	g.await(t, gateway, "{.status.conditions[0].reason} "+verdicts, "Seen Programmed: Programmed Programmed")
+	g.await(t, "ListenerSet/more", verdicts, "Programmed: Programmed")
+
+	// Neither another writer nor a VIP without a holder takes it back.
+	h.stop()
+	g.holder.Store(&programmed.Answer{Pending: "nobody holds it"})
+	defer g.holder.Store(&programmed.Answer{})
+	g.startHost(t)
+	g.Apply(t, g.object("HTTPRoute/third", "parentRefs: [{name: second}]"))
+	g.await(t, gateway, "{.status.listeners[0].attachedRoutes} "+verdicts, "1 Programmed: Programmed Programmed")
+}
+
+func (g *gatewayScene) infrastructure(t *testing.T) {
+	const service, slice = "Service/web-headgate", "EndpointSlice/web-headgate-ipv4"
+	const theirs = "apiVersion: v1\nkind: Service\nmetadata: {name: web-headgate}\nspec: {ports: [{port: 1}]}\n"
+	g.startHost(t)
+	g.Apply(t, theirs+g.object("Gateway/web", plainGateway+", infrastructure: {labels: {a: one}, annotations: {b: two}}"))
+	g.awaitEvent(t, "Gateway/web", "does not belong to the Gateway")
+	g.await(t, service, "{.spec.ports[*].port}{.metadata.labels}", "1")
+
+	g.Delete(t, theirs)
+	g.await(t, service, `{.spec.ports[*].port} {.metadata.labels.a} {.metadata.annotations.b} {.metadata.ownerReferences[0].name} `+
+		`{.metadata.labels.gateway\.networking\.k8s\.io/gateway-name}`, "80 one two web web")
+	g.await(t, slice, "{.endpoints[*].addresses[*]}:{.ports[*].port}", "192.0.2.10:80")
+	g.patch(t, slice, "{op: replace, path: /ports/0/port, value: 9}")
+	g.await(t, slice, "{.ports[*].port}", "80")
+
+	g.patch(t, service, "{op: add, path: /metadata/labels/theirs, value: kept}")
+	g.Apply(t, g.object("Gateway/web", plainGateway+", infrastructure: {labels: {c: three}}"))
+	g.await(t, service, "{.metadata.labels.a}{.metadata.annotations.b}{.metadata.labels.c} {.metadata.labels.theirs}", "three kept")
+	g.Apply(t, g.object("Gateway/web", plainGateway))
+	g.await(t, service, "", `services "web-headgate" not found`)
+	mentions(t, "not found", func() any { return g.get(t, slice, "") })
+}
+
+func (g *gatewayScene) restart(t *testing.T) {
+	h := g.startHost(t)
+	before := complete(t, h.Source)
+	h.stop()
+	g.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-gateway-api}\n---\n"+
+		"apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-optional}")
+	awaitRight(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
+	g.Delete(t, g.object("HTTPRoute/third", ""))
+
+	h = g.startHost(t)
+	s := complete(t, h.Source)
+	if len(s.GatewayClasses) != 1 || len(s.Gateways) != 2 || len(s.BackendTLSPolicies) != 1 || len(s.Namespaces) == 0 ||
+		len(s.HTTPRoutes) != 3 || !reflect.DeepEqual(s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec) {
+		t.Fatalf("the first snapshot lacks objects: %+v", s)
+	}
+	mentions(t, "those that were read last stay in force", func() any { return complete(t, h.Source).Faults })
+	g.allow(t, "")
+	sees(t, h.Source, func(s *snapshot.Snapshot) error {
+		if len(s.HTTPRoutes) != 2 || len(s.Faults) > 0 {
+			return fmt.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
+		}
+		return nil
+	})
+}
+
+func (g *gatewayScene) departure(t *testing.T) {
+	g.Delete(t, g.object("GatewayClass/ours", "")) // while no daemon runs
+	h := g.startHost(t)
+	g.await(t, "HTTPRoute/shop", "{.status.parents}", "[]")
+	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
+	g.await(t, "Gateway/second", "{.status.addresses[*].value} {.status."+isProgrammed+".status}{.status.listeners}", "192.0.2.10 Unknown")
+	g.Delete(t, harness.GatewayCRDs(t, harness.Standard, "httproutes"))
+	mentions(t, "HTTPRoute NotInstalled", func() any { return complete(t, h.Source).Unread })
+}
