@@ -15,6 +15,9 @@
 #takeOverIngressNginx: true
 #compat: {ingressNginx: {configMap: ingress-nginx/ingress-nginx-controller}}
 
+# IngressClasses and GatewayClasses with this controller are served. Gateways need the roles of 'headgate rbac --gateway-api'.
+#controllerNames: [headgate.io/ingress]
+
 # Export traces by OTLP/HTTP: a share of all requests, errors, and slow ones.
 #tracing: {endpoint: "http://127.0.0.1:4318", share: 1%, slow: 2s}
 
