@@ -1,0 +1,244 @@
+package gateway_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// arrival is a request as a backend got it.
+type arrival struct {
+	Name, Method, Target, Host, Proto string
+	Header                            http.Header
+	Payload                           []byte
+}
+
+func arrivalOf(name string, r *http.Request) arrival {
+	body, _ := io.ReadAll(r.Body) // a short one fails the comparison
+	return arrival{name, r.Method, r.RequestURI, r.Host, r.Proto, r.Header, body}
+}
+
+func (r response) arrival() (a arrival) {
+	_ = json.Unmarshal([]byte(r.body), &a) // zero if the gateway has answered
+	return a
+}
+
+// reporter answers with the arrival, and with the headers that the request lists in Answer-With.
+func reporter(name string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		for _, line := range r.Header.Values("Answer-With") {
+			key, value, _ := strings.Cut(line, "=")
+			w.Header().Add(key, value)
+		}
+		_ = json.NewEncoder(w).Encode(arrivalOf(name, r))
+	}
+}
+
+// filtered is a rule for a prefix that leads to the Service web.
+func filtered(prefix string, filters ...string) string {
+	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: web, port: 80}], filters: [%s]}`, prefix, strings.Join(filters, ", "))
+}
+
+// serveFiltered applies the Service web and a route, and waits until they are served, with all that was applied before.
+func (s *site) serveFiltered(rules ...string) {
+	s.t.Helper()
+	s.backend("web", reporter("web"))
+	ready := filtered("/ready", `{type: URLRewrite, urlRewrite: {hostname: ready.test}}`)
+	s.apply("filtered", `{kind: HTTPRoute, metadata: {name: filtered}, spec: {parentRefs: [{name: edge}], hostnames: [shop.test], rules: [`+
+		strings.Join(append(rules, ready), ", ")+`]}}`)
+	s.await(request{url: "http://shop.test/ready"}, "web")
+}
+
+// hasHeaders takes "Name: value|value"; nothing behind the colon means that the header is missing.
+func hasHeaders(t *testing.T, got http.Header, lines ...string) {
+	t.Helper()
+	for _, line := range lines {
+		name, want, _ := strings.Cut(line, ":")
+		if text := strings.Join(got.Values(name), "|"); text != strings.TrimSpace(want) {
+			t.Errorf("%s: got %q, want %q", name, text, want)
+		}
+	}
+}
+
+func TestHeaderFilters(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.backend("h2c", reporter("h2c"), "appProtocol: kubernetes.io/h2c")
+	const filters = `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [gone, X-Real-IP],
+		set: [{name: data, value: '${host} "$1";'}, {name: DATA, value: second}, {name: host, value: inner.test}, {name: X-Forwarded-Proto, value: https},
+		      {name: X-Forwarded-Prefix, value: /p}, {name: Content-Length, value: "1"}],
+		add: [{name: list, value: c}, {name: Cookie, value: b=2}, {name: X-Forwarded-For, value: 192.0.2.1}]}},
+		{type: ResponseHeaderModifier, responseHeaderModifier: {remove: [Server, gone], set: [{name: a_b, value: $1}], add: [{name: Set-Cookie, value: b=2}]}}`
+	s.serveFiltered(filtered("/web", filters), strings.ReplaceAll(filtered("/web", filters), "web", "h2c"),
+		filtered("/server", `{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: Server, value: shop}]}}`),
+		`{matches: [{path: {value: /backend}}], filters: [`+filters+`], backendRefs: [{name: web, port: 80, filters: [
+		 {type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: list, value: d}], remove: [data]}}]}]}`)
+
+	for _, name := range []string{"web", "h2c"} {
+		got := s.expect(request{method: "POST", url: "http://shop.test/" + name, body: "body", header: []string{
+			"Gone: 1", "Gone: 2", "Data: 1", "Data: 2", "List: a", "List: b", "Cookie: a=1", "Answer-With: Gone=1", "Answer-With: Set-Cookie=a=1",
+		}}, name)
+		a := got.arrival()
+		hasHeaders(t, a.Header, "Gone:", "X-Real-IP:", `Data: ${host} "$1";`, "List: a,b,c", "Cookie: a=1; b=2", "X-Forwarded-Proto: https",
+			"X-Forwarded-Prefix: /p", "X-Forwarded-Host: shop.test")
+		hasHeaders(t, got.header, "Server:", "Gone:", "A_b: $1", "Set-Cookie: a=1|b=2")
+		if a.Host != "inner.test" || string(a.Payload) != "body" || !strings.HasSuffix(a.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
+			t.Errorf("the backend got %+v", a)
+		}
+	}
+	hasHeaders(t, s.expect(request{url: "http://shop.test/server"}, "web").header, "Server: shop")
+	hasHeaders(t, s.expect(request{url: "http://shop.test/backend"}, "web").arrival().Header, "List: c,d", "Data:")
+}
+
+func TestRedirectsAndRewrites(t *testing.T) {
+	s := newSite(t)
+	s.gateway("{name: a, port: 80, protocol: HTTP}", "{name: b, port: 8080, protocol: HTTP}")
+	s.backend("h2c", reporter("web"), "appProtocol: kubernetes.io/h2c")
+	redirect := func(fields string) string { return "{type: RequestRedirect, requestRedirect: {" + fields + "}}" }
+	rewrite := func(fields string) string { return "{type: URLRewrite, urlRewrite: {" + fields + "}}" }
+	const prefix = "path: {type: ReplacePrefixMatch, replacePrefixMatch: "
+	s.serveFiltered(
+		filtered("/host", redirect("hostname: new.test")), filtered("/secure", redirect("scheme: https, statusCode: 308")),
+		filtered("/port", redirect("port: 443, statusCode: 303")), filtered("/strip", redirect(prefix+"/}")),
+		filtered("/old/", rewrite(prefix+"/new/}")), filtered("/bare", rewrite(prefix+`""}`)), filtered("/%C3%A4", rewrite(prefix+"/ö}")),
+		filtered("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
+		strings.Replace(filtered("/h2c", rewrite(prefix+"/new}")), "web", "h2c", 1),
+		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
+	s.await(request{url: "http://shop.test:8080/ready"}, "web")
+
+	for target, want := range map[string]string{
+		"/host/a%2Fb/?q=%26":      "302 http://new.test/host/a%2Fb/?q=%26",
+		":8080/host":              "302 http://new.test:8080/host",
+		":8080/secure/":           "308 https://shop.test/secure/",
+		"/port":                   "303 http://shop.test:443/port",
+		"/strip//other.test/%0d":  "302 http://shop.test/other.test/%0d",
+		":8080/backend":           "307 http://shop.test/backend",
+		"/old":                    "200 shop.test/new",
+		"/old/":                   "200 shop.test/new/",
+		"//%6Fld/a%2fb//%3B?q=%2": "200 shop.test/new/a%2fb//%3B?q=%2",
+		"/old/../old/a%3Fb":       "200 shop.test/new/a%3Fb",
+		"/old/%2e%2e%2Fold/a":     "200 shop.test/new/a",
+		"/old/..;/a":              "200 shop.test/new/..%3B/a",
+		"/old/%252e%252e/a":       "200 shop.test/new/%252e%252e/a",
+		"/bare?q":                 "200 shop.test/?q",
+		"/bare/a":                 "200 shop.test/a",
+		"/%c3%a4/a":               "200 shop.test/%C3%B6/a",
+		"/full/a?q":               "200 inner.test/a%2Fb%20$1%0D%0A?q",
+		"/h2c/a%20b?q":            "200 shop.test/new/a%20b?q",
+	} {
+		r := s.send(request{url: "http://shop.test" + target})
+		if got := fmt.Sprint(r.status, " ", cmp.Or(r.header.Get("Location"), r.arrival().Host+r.arrival().Target)); got != want {
+			t.Errorf("%s: got %s, want %s", target, got, want)
+		}
+	}
+	for target, want := range map[string]string{"/old/a%2Fb": "/new/a%2Fb", ":8080/host": "http://new.test:8080/host"} {
+		if said := s.headgate("explain", "http://"+s.address+target, "-H", "Host: shop.test"); !strings.Contains(said, want) {
+			t.Errorf("explain lacks %s:\n%s", want, said)
+		}
+	}
+}
+
+func TestCORSFilter(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.serveFiltered(
+		filtered("/some", `{type: CORS, cors: {allowOrigins: ["https://*.a.test", "https://b.test:443", "http://*:8080"], allowMethods: [PUT, GET]}}`),
+		filtered("/all", `{type: CORS, cors: {allowOrigins: ["*"], allowMethods: ["*"], allowHeaders: ["*"], exposeHeaders: ["*"], allowCredentials: true}}`))
+	const allow = "Access-Control-Allow-"
+	for origin, allowed := range map[string]bool{
+		"https://x.y.a.test": true, "https://b.test": true, "http://c.test:8080": true,
+		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false, "https://*.a.test": false, "null": false,
+	} {
+		want := []string{allow + "Origin:", allow + "Methods:"}
+		if allowed {
+			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"}
+		}
+		r := request{method: "OPTIONS", url: "http://shop.test/some", header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"}}
+		hasHeaders(t, s.expect(r, "web").header, want[0], "Vary: Origin", allow+"Credentials:")
+		r.header = append(r.header, "Access-Control-Request-Method: PUT")
+		hasHeaders(t, s.expect(r, "204").header, want...)
+	}
+	r := request{url: "http://shop.test/all", header: []string{
+		"Origin: https://c.test", "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: a, b", "Answer-With: Total=1",
+	}}
+	if exposed := s.expect(r, "web").header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
+		t.Errorf("exposed are %q", exposed)
+	}
+	r.method = "OPTIONS"
+	hasHeaders(t, s.expect(r, "204").header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b", allow+"Credentials: true")
+}
+
+func TestBadFiltersCloseTheirRule(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	bad := [][2]string{
+		{`{type: Magic}`, `"Magic" is not a known filter`},
+		{`{type: ExtensionRef, extensionRef: {group: a.test, kind: Login, name: a}}`, `no filters of kind "Login"`},
+		{`{type: ExternalAuth}`, "needs the field externalAuth"},
+		{`{type: CORS, cors: {}, externalAuth: {}}`, "settings of another type"},
+		{`{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: nobody, port: 80}}}`, "nobody"},
+		{`{type: URLRewrite, urlRewrite: {}}, {type: RequestRedirect, requestRedirect: {}}`, "cannot be combined"},
+		{`{type: CORS, cors: {}}, {type: CORS, cors: {}}`, "cannot be repeated"},
+		{`{type: RequestRedirect, requestRedirect: {statusCode: 200}}`, "write 301"},
+		{`{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: "b\r\nc: d"}]}}`, "control character"},
+		{`{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}, fraction: {numerator: 0, denominator: 0}}}`, "share of mirrored"},
+	}
+	rules := []string{filtered("/")}
+	for i, b := range bad {
+		rules = append(rules, filtered(fmt.Sprint("/", i), b[0]))
+	}
+	s.serveFiltered(rules...)
+	for i := range bad {
+		s.expect(request{url: fmt.Sprint("http://shop.test/", i)}, "500")
+	}
+	s.eventually(func() error {
+		status := strings.ReplaceAll(s.headgate("status", "-o", "json"), `\"`, `"`)
+		for _, b := range bad {
+			if !strings.Contains(status, b[1]) {
+				return fmt.Errorf("the status lacks %q", b[1])
+			}
+		}
+		return nil
+	})
+}
+
+func TestFiltersLeaveNginxConfAlone(t *testing.T) {
+	s := newSite(t)
+	s.daemon = &daemon{dir: t.TempDir()} // never started
+	must(t, s.configure(sharedSettings))
+	render := func(file string) string {
+		out := t.TempDir()
+		said := s.headgate("render", "--out", out, "--set", "runtimeDir=/run/headgate")
+		text, err := os.ReadFile(filepath.Join(out, file))
+		if err != nil {
+			t.Fatal(err, said)
+		}
+		return string(text)
+	}
+	s.gateway()
+	s.backend("web", reporter("web"))
+	s.backend("h2c", reporter("h2c"), "appProtocol: kubernetes.io/h2c")
+	s.securedBackend("secured", "secured.test", reporter("secured"))
+	before := render("nginx.conf")
+	const headers = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Real-IP, value: very secret}]}}`
+	s.apply("routes", `{kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [`+strings.Join([]string{
+		filtered("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), authBy("secured", "protocol: GRPC")), filtered("/b", `{type: RequestRedirect, requestRedirect: {}}`),
+		strings.ReplaceAll(filtered("/web", headers), "web", "h2c"), strings.ReplaceAll(filtered("/web", headers), "web", "secured"),
+	}, ", ")+`]}}
+---
+{kind: GRPCRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], hostnames: [b.test], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+headers+`]}]}}`)
+	if after := render("nginx.conf"); after != before {
+		added := slices.DeleteFunc(strings.Split(after, "\n"), func(line string) bool { return strings.Contains(before, line) })
+		t.Errorf("the routes have changed nginx.conf:\n%s", strings.Join(added, "\n"))
+	}
+	if state := render("state.json"); strings.Count(state, "set X-Real-IP") != 4 || strings.Contains(state, "very secret") {
+		t.Errorf("want four filters, without their values:\n%s", state)
+	}
+}

@@ -1,0 +1,137 @@
+package gateway_test
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+)
+
+func mirrorTo(name string, fields ...string) string {
+	return fmt.Sprintf(`{type: RequestMirror, requestMirror: {backendRef: {name: %s, port: 80}, %s}}`, name, strings.Join(fields, ", "))
+}
+
+// securedBackend serves a Service over TLS, with a certificate for a host. Its BackendTLSPolicy expects NAME.test.
+func (s *site) securedBackend(name, host string, handler http.Handler) {
+	s.t.Helper()
+	ca, server := s.issue(nil, "authority"), httptest.NewUnstartedServer(handler)
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*s.issue(ca, host, host)}}
+	server.EnableHTTP2, server.Config.ErrorLog = true, log.New(io.Discard, "", 0)
+	server.StartTLS()
+	s.t.Cleanup(server.Close)
+	s.bundle(name, ca)
+	s.apply("policy-"+name, fmt.Sprintf(`{kind: BackendTLSPolicy, metadata: {name: %[1]s}, spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}],
+		validation: {hostname: %[1]s.test, caCertificateRefs: [{group: "", kind: ConfigMap, name: %[1]s}]}}}`, name))
+	s.service(name, server.Listener.Addr())
+}
+
+// copies holds the last request of each mirror.
+type copies struct{ sync.Map }
+
+func (c *copies) of(name string) http.HandlerFunc {
+	return func(_ http.ResponseWriter, r *http.Request) { c.Store(name, arrivalOf(name, r)) }
+}
+
+// awaitCopy repeats a request until a mirror has it: copies may be lost.
+func (s *site) awaitCopy(c *copies, name string, r request) (a arrival) {
+	s.t.Helper()
+	s.eventually(func() error {
+		last, _ := c.Load(name)
+		if a, _ = last.(arrival); string(a.Payload) == r.body {
+			return nil
+		}
+		if got := s.send(r); string(got.arrival().Payload) != r.body {
+			s.t.Fatalf("the backend has not got the body: %s", got)
+		}
+		return fmt.Errorf("mirror %s has no copy of %d bytes", name, len(r.body))
+	})
+	return a
+}
+
+func TestMirrorFilters(t *testing.T) {
+	s, seen := newSite(t), &copies{}
+	var half, none atomic.Int32
+	s.gateway()
+	s.backend("plain", seen.of("plain"))
+	s.backend("h2c", seen.of("h2c"), "appProtocol: kubernetes.io/h2c")
+	s.securedBackend("secured", "secured.test", seen.of("secured"))
+	s.securedBackend("impostor", "other.test", seen.of("impostor"))
+	s.backend("half", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { half.Add(1) }))
+	s.backend("none", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { none.Add(1) }))
+	s.backend("silent", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	s.serveFiltered(filtered("/share", mirrorTo("half", "fraction: {numerator: 1, denominator: 2}"), mirrorTo("none", "percent: 0")),
+		filtered("/silent", mirrorTo("silent"), mirrorTo("missing")),
+		filtered("/old", mirrorTo("impostor"), mirrorTo("plain"),
+			`{type: URLRewrite, urlRewrite: {hostname: inner.test, path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`, mirrorTo("h2c"), mirrorTo("secured")))
+
+	for _, body := range []string{"small", strings.Repeat("large", 40_000)} {
+		for name, want := range map[string]string{
+			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0", "secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
+		} {
+			a := s.awaitCopy(seen, name, request{method: "PUT", url: "http://shop.test/old/a%2Fb?q", body: body, header: []string{"A: b", "X-Headgate-Call: a"}})
+			if got := a.Method + " " + a.Host + a.Target + " " + a.Proto; got != want {
+				t.Errorf("mirror %s got %s, want %s", name, got, want)
+			}
+			hasHeaders(t, a.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:")
+		}
+	}
+	kept := s.transport(nil)
+	defer kept.CloseIdleConnections()
+	s.expect(request{url: "http://shop.test/silent", via: kept}, "web")
+	var sent int32
+	s.eventually(func() error {
+		for range 20 {
+			s.expect(request{url: "http://shop.test/share", via: kept}, "web")
+		}
+		if sent += 20; half.Load() < 100 {
+			return errors.New("too few copies")
+		}
+		return nil
+	})
+	if _, trusted := seen.Load("impostor"); trusted || none.Load() > 0 || half.Load() > sent*4/5 {
+		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t", sent, half.Load(), none.Load(), trusted)
+	}
+}
+
+func TestMirrorOfGRPC(t *testing.T) {
+	s, seen := newSite(t), &copies{}
+	s.secret("tls", s.issue(nil, "shop", "shop.test"))
+	s.gateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
+	s.backend("copy", seen.of("copy"))
+	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/shop.Cart/Stream" {
+			_, _ = w.Write([]byte(" "))
+			_ = http.NewResponseController(w).Flush()
+		}
+		reporter("web")(w, r)
+	}))
+	s.apply("route", `{kind: GRPCRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+mirrorTo("copy")+`]}]}}`)
+	call := request{method: "POST", url: "https://shop.test/shop.Cart/Add", header: []string{"Content-Type: application/grpc"}}
+	s.await(call, "web")
+	transport := s.transport(nil)
+	defer transport.CloseIdleConnections()
+	call.via = withoutLength{transport}
+	for _, size := range []int{1, 12_000} {
+		call.body = string(grpcFrameOf(make([]byte, size)))
+		hasHeaders(t, s.awaitCopy(seen, "copy", call).Header, "Content-Type: application/grpc", "Te: trailers")
+	}
+
+	// This client ends its body only after the answer has begun.
+	body, more := io.Pipe()
+	stream, err := http.NewRequestWithContext(t.Context(), "POST", "https://shop.test/shop.Cart/Stream", body)
+	must(t, err)
+	stream.Header.Set("Content-Type", "application/grpc")
+	res, err := (&http.Client{Transport: transport, Timeout: patience}).Do(stream)
+	must(t, err)
+	must(t, errors.Join(more.Close(), res.Body.Close()))
+	if res.StatusCode != http.StatusOK {
+		t.Errorf("the stream got %d", res.StatusCode)
+	}
+}
