@@ -11,6 +11,6 @@ func newMigrate() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newMigrateMetalLB())
+	cmd.AddCommand(newMigrateIngress(), newMigrateMetalLB())
 	return cmd
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -33,11 +32,7 @@ Exit codes:
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, read := args[0], os.ReadFile
-			if name == "-" {
-				name, read = "stdin", func(string) ([]byte, error) { return io.ReadAll(cmd.InOrStdin()) }
-			}
-			content, err := read(name)
+			name, content, err := readFileOrStdin(cmd, args[0])
 			if err != nil {
 				return usageError(err)
 			}

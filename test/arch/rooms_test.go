@@ -32,6 +32,7 @@ func rooms() []room {
 	return []room{
 		{path: "cmd", uses: []string{"*"}},
 		{path: "cmd/text", uses: []string{"gateway", "sync", "vip"}, closed: impure()},
+		{path: "cmd/ingresses", uses: []string{"gateway", apis, quanta, yaml, "sigs.k8s.io/gateway-api/apis"}, closed: impure()},
 		{path: "cmd/metallb", uses: []string{"gateway", "sync/config", "go.yaml.in/yaml/v3"}, closed: impure()},
 		{path: "cmd/keepalived", uses: []string{"sync/config"}, closed: impure()},
 

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/dynamic"
+
+	"headgate/cmd/ingresses"
+	"headgate/gateway/ingress"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+	"headgate/sync/kubewatch"
+	"headgate/sync/manifests"
+)
+
+type migrateIngressFlags struct {
+	ingresses.Options
+	gateway string
+	output  output
+}
+
+func newMigrateIngress() *cobra.Command {
+	f := &migrateIngressFlags{output: textOutput}
+	cmd := &cobra.Command{
+		Use:   "ingress [FILE...]",
+		Short: "Translate Ingresses into a Gateway and its routes",
+		Long: `ingress reads Ingresses and their Services from files; - is standard input. Without files it reads the configured cluster.
+It prints a Gateway and its routes, and changes nothing. Comments list what Gateway API cannot say.
+
+A path with access control becomes a rule that answers 500, never an open one. Give all Ingresses of a host at once: one that is
+missing cannot protect its paths.
+
+Exit codes:
+  0  everything is translated
+  1  something is closed or not translated, or the Ingresses cannot be read
+  3  wrong usage, or a file cannot be read`,
+		Example: `  kubectl get ingresses,services -A -o yaml | headgate migrate ingress - > routes.yaml
+  headgate migrate ingress --kubeconfig ~/.kube/config --class nginx --gateway edge/public`,
+		RunE: f.run,
+	}
+	configFlags(cmd, "kubeconfig", "namespaces")
+	cmd.Flags().StringVar(&f.Class, "class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
+	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
+	cmd.Flags().StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of its GatewayClass")
+	outputFlag(cmd, &f.output)
+	return cmd
+}
+
+func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
+	c, err := loadConfig(cmd, config.NoSource)
+	if err != nil {
+		return err
+	}
+	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
+	f.Gateway.Namespace, f.Gateway.Name, _ = strings.Cut(f.gateway, "/")
+	if len(validation.IsDNS1123Label(f.Gateway.Namespace))+len(validation.IsDNS1123Label(f.Gateway.Name)) > 0 {
+		return usageError(fmt.Errorf("--gateway %q: write namespace/name, such as edge/public", f.gateway))
+	}
+	input := &snapshot.Snapshot{}
+	add := func(name string, content []byte) {
+		s := manifests.Decode(name, content)
+		input.Ingresses, input.Services = append(input.Ingresses, s.Ingresses...), append(input.Services, s.Services...)
+		input.Faults = append(input.Faults, s.Faults...)
+	}
+	for _, file := range files {
+		name, content, err := readFileOrStdin(cmd, file)
+		if err != nil {
+			return usageError(err)
+		}
+		add(name, content)
+	}
+	if len(files) == 0 {
+		if c.Kubeconfig == "" {
+			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
+		}
+		if err := listIngresses(cmd.Context(), c, add); err != nil {
+			return &exitError{exitFailed, err}
+		}
+	}
+	return f.translate(cmd.OutOrStdout(), input)
+}
+
+func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
+	m, err := ingresses.Translate(input, f.Options)
+	if err != nil {
+		return &exitError{exitFailed, err}
+	}
+	err = printAs(out, f.output, m, func(w io.Writer) error {
+		text, err := m.YAML()
+		if err == nil {
+			_, err = w.Write(text)
+		}
+		return err
+	})
+	if err == nil && len(m.Closed)+len(m.Lost) > 0 {
+		return &exitError{exitFailed, fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(m.Closed), len(m.Lost))}
+	}
+	return err
+}
+
+// readFileOrStdin also gives the name for messages.
+func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []byte, err error) {
+	if file == "-" {
+		content, err = io.ReadAll(cmd.InOrStdin())
+		return "stdin", content, err
+	}
+	content, err = os.ReadFile(file)
+	return file, content, err
+}
+
+// listIngresses hands each Ingress and Service of the cluster to add, as a manifest.
+func listIngresses(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
+	rest, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: version})
+	if err != nil {
+		return err
+	}
+	rest.Timeout = time.Minute
+	client, err := dynamic.NewForConfig(rest)
+	if err != nil {
+		return fmt.Errorf("use %s: %w", c.Kubeconfig, err)
+	}
+	if len(c.Namespaces) == 0 {
+		c.Namespaces = []string{metav1.NamespaceAll}
+	}
+	for _, resource := range []schema.GroupVersionResource{{Group: "networking.k8s.io", Version: "v1", Resource: "ingresses"}, {Version: "v1", Resource: "services"}} {
+		for _, namespace := range c.Namespaces {
+			list, err := client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
+			if err != nil {
+				return fmt.Errorf("list %s: %w", resource.Resource, err)
+			}
+			for _, item := range list.Items {
+				content, err := item.MarshalJSON()
+				if err != nil {
+					return fmt.Errorf("read %s: %w", resource.Resource, err)
+				}
+				add(item.GetNamespace()+"/"+item.GetName(), content)
+			}
+		}
+	}
+	return nil
+}

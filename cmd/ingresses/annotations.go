@@ -1,0 +1,76 @@
+package ingresses
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// translated are the annotations that this package looks at. It reports by itself the values that it cannot translate.
+var translated = regexp.MustCompile(`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
+	`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
+	`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
+
+func (t *translation) listUntranslated(c *claim.Claim, in *snapshot.Ingress) {
+	for full := range in.Annotations {
+		switch prefix, name, _ := strings.Cut(full, "/"); prefix {
+		case cmp.Or(t.Source.AnnotationPrefix, annotations.DefaultPrefix), annotations.ServicePrefix:
+			if !translated.MatchString(name) {
+				report(&t.Lost, c, "annotation %s: %s", name, advice(name))
+			}
+		case "cert-manager.io":
+			report(&t.Lost, c, "cert-manager stops renewing the certificate when the Ingress is deleted; write a Certificate for its Secret")
+		default:
+			if strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy") || prefix == "konghq.com" {
+				report(&t.Lost, c, "annotation %s is for another controller; check that it does not control access", full)
+			}
+		}
+	}
+	for _, p := range c.Problems {
+		if !p.Warning {
+			report(&t.Lost, c, "%s: %s", p.Field, p.Message)
+		}
+	}
+}
+
+func advice(name string) string {
+	switch name {
+	case "auth-url":
+		return "an ExternalAuth filter can replace it if the server supports Envoy's ext_authz"
+	case "auth-tls-secret":
+		return "spec.tls.frontend of a Gateway checks client certificates, but for all hosts of a port"
+	case "custom-headers":
+		return "write the headers of the ConfigMap into a ResponseHeaderModifier"
+	case "load-balance":
+		return "write headgate.io/load-balance on the Service"
+	case "proxy-body-size":
+		return "httpRouteMaxBodySize in headgate.yaml holds for all routes"
+	case "proxy-read-timeout", "proxy-send-timeout":
+		return "it bounds a pause, while timeouts.backendRequest of a rule bounds the whole response; choose a value for that"
+	case "proxy-next-upstream", "proxy-next-upstream-tries":
+		return "see retry of a rule"
+	}
+	return "Gateway API has no field for it"
+}
+
+// guard says why a path is not open to everybody, or gives "".
+func guard(c *claim.Claim, p *claim.Path) string {
+	switch f := p.Filters; {
+	case c.Invalid != "" || c.Withheld != "":
+		return "the Ingress is invalid"
+	case c.Clients != nil:
+		return "it has a list of client addresses"
+	case f.Auth != nil || c.Listener.ClientCertificates != nil:
+		return "it needs authentication"
+	case f.Rules != nil && !model.AllOptional([]model.Step{f.Rules.Rules}):
+		return "a snippet may control access"
+	case c.Guards != "" || f.Firewall != nil:
+		return "it has access control or ModSecurity"
+	}
+	return ""
+}

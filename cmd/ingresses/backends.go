@@ -1,0 +1,150 @@
+package ingresses
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// maxWeight is the limit of the CRD.
+const maxWeight = 1_000_000
+
+func reference(service string, port uint16) gatewayv1.BackendObjectReference {
+	return gatewayv1.BackendObjectReference{Name: gatewayv1.ObjectName(service), Port: new(gatewayv1.PortNumber(port))}
+}
+
+func (p path) speaks(protocols ...model.Protocol) bool {
+	return p.Settings.Proxying != nil && slices.Contains(protocols, p.Settings.Proxying.Protocol)
+}
+
+// port gives name and number of the backend's port, as far as they are known.
+func (t *translation) port(p path) snapshot.ServicePort {
+	b := p.Backend
+	if service := t.services[snapshot.Key{Namespace: p.of.Meta.Namespace, Name: b.Service}]; service != nil {
+		if service.Type == snapshot.ServiceExternalName {
+			report(&t.Notes, p.of, "Service %s is of type ExternalName; check the condition ResolvedRefs of the route", b.Service)
+		}
+		for _, port := range service.Ports {
+			if port.Number == b.PortNumber || port.Name == b.PortName && b.PortName != "" {
+				return port
+			}
+		}
+	}
+	return snapshot.ServicePort{Name: b.PortName, Number: b.PortNumber}
+}
+
+func (t *translation) backend(p path) (ref gatewayv1.HTTPBackendRef, closed string) {
+	port := t.port(p)
+	switch {
+	case p.Backend.Invalid != "":
+		return ref, p.Backend.Invalid
+	case port.Number == 0:
+		return ref, fmt.Sprintf("the number of port %s is unknown; add Service %s to the input", port.Name, p.Backend.Service)
+	case p.speaks(model.ProtocolFastCGI) || p.Settings.Proxying != nil && p.Settings.Proxying.AutoHTTP:
+		return ref, "Gateway API lacks its backend-protocol"
+	}
+	ref.BackendObjectReference = reference(p.Backend.Service, port.Number)
+	return ref, ""
+}
+
+// secure writes the policy for a backend that speaks TLS.
+func (t *translation) secure(p path) {
+	namespace, service, port := p.of.Meta.Namespace, p.Backend.Service, t.port(p).Name
+	key := namespace + "/" + service + "/" + port
+	if !p.speaks(model.ProtocolHTTPS, model.ProtocolGRPCS) || t.policies[key] {
+		return
+	}
+	t.policies[key] = true
+	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{})
+	name, ca := cmp.Or(string(tls.Name), service+"."+namespace+".svc"), cmp.Or(tls.Secret, service+"-ca")
+	report(&t.Lost, p.of, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s", ca, name)
+	if tls.Secret != "" {
+		report(&t.Lost, p.of, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
+	}
+	t.add("BackendTLSPolicy", namespace, service, gatewayv1.BackendTLSPolicySpec{
+		TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{{
+			LocalPolicyTargetReference: gatewayv1.LocalPolicyTargetReference{Kind: "Service", Name: gatewayv1.ObjectName(service)},
+			SectionName:                unlessZero(gatewayv1.SectionName(port)),
+		}},
+		Validation: gatewayv1.BackendTLSPolicyValidation{
+			Hostname: gatewayv1.PreciseHostname(name), CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
+		},
+	})
+}
+
+func (t *translation) session(p path) *gatewayv1.SessionPersistence {
+	b := p.Settings.Balancing
+	if b == nil || !b.Affinity {
+		return nil
+	}
+	report(&t.Notes, p.of, "sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
+	s := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
+	if len(p.of.Hosts) == 1 && len(p.of.Hosts[0].Paths) == 1 {
+		s.SessionName = unlessZero(b.Cookie.Name)
+	}
+	if life := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); life > 0 {
+		s.AbsoluteTimeout = new(gatewayv1.Duration(min(life, 99999*time.Hour).String()))
+		s.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
+	}
+	return s
+}
+
+func (p path) canaryOf(main path) bool {
+	c := p.of
+	return p.sameMatch(main) && c.Meta.Namespace == main.of.Meta.Namespace && !c.Canary.Guarded && !c.Canary.Restricted && c.Invalid == ""
+}
+
+// withCanaries gives the rule its weights, and puts a rule before it for each header or cookie.
+func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
+	var rules []gatewayv1.HTTPRouteRule
+	own, total, left := slices.Clone(main.BackendRefs), 0, 0
+	when := func(kind gatewayv1.HeaderMatchType, name, value string, to ...gatewayv1.HTTPBackendRef) {
+		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: to, Matches: []gatewayv1.HTTPRouteMatch{{
+			Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{{Type: &kind, Name: gatewayv1.HTTPHeaderName(name), Value: value}},
+		}}})
+	}
+	for _, other := range h.canaries {
+		if !other.canaryOf(p) || len(own) == 0 {
+			continue
+		}
+		c, inherited := other.of.Canary, path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.of}
+		backend, why := t.backend(inherited)
+		if why != "" {
+			report(&t.Lost, other.of, "%s", why)
+			continue
+		}
+		t.secure(inherited)
+		switch {
+		case c.Header == "":
+		case c.Value != "":
+			when(gatewayv1.HeaderMatchExact, c.Header, c.Value, backend)
+		case c.Pattern != "":
+			when(gatewayv1.HeaderMatchRegularExpression, c.Header, ".*(?:"+c.Pattern+").*", backend)
+		default:
+			when(gatewayv1.HeaderMatchExact, c.Header, "always", backend)
+			when(gatewayv1.HeaderMatchExact, c.Header, "never", own...)
+		}
+		if cookie := `(.*; ?)?` + regexp.QuoteMeta(c.Cookie); c.Cookie != "" {
+			when(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
+			when(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", own...)
+		}
+		if c.Weight > 0 {
+			if total == 0 {
+				total, left = min(c.Total, maxWeight), min(c.Total, maxWeight)
+			}
+			weight := max(1, min(c.Weight, c.Total)*total/c.Total)
+			left = max(0, left-weight)
+			backend.Weight, main.BackendRefs[0].Weight = new(int32(weight)), new(int32(left))
+			main.BackendRefs = append(main.BackendRefs, backend)
+		}
+	}
+	return append(rules, main)
+}

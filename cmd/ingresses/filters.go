@@ -1,0 +1,81 @@
+package ingresses
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/model"
+)
+
+// set splits a header value. The CRDs refuse duplicates, and other entries beside "*".
+func set[T ~string](text string) []T {
+	var all []T
+	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
+		if word == "*" {
+			return []T{"*"}
+		}
+		if !slices.Contains(all, T(word)) {
+			all = append(all, T(word))
+		}
+	}
+	return all
+}
+
+func (t *translation) cors(p path) []gatewayv1.HTTPRouteFilter {
+	c, found := model.StepOf[model.CORS](p.Filters.Steps)
+	if !found {
+		return nil
+	}
+	f := &gatewayv1.HTTPCORSFilter{
+		AllowMethods: set[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)), MaxAge: int32(min(max(1, c.MaxAge), math.MaxInt32)),
+		AllowHeaders: set[gatewayv1.HTTPHeaderName](c.Headers), ExposeHeaders: set[gatewayv1.HTTPHeaderName](c.Expose),
+		// Browsers refuse the "*" of an Ingress with credentials. A filter would name each origin, and so admit them all.
+		AllowCredentials: unlessZero(c.Credentials && !slices.Contains(c.Origins, "*")),
+	}
+	for _, origin := range set[string](strings.Join(c.Origins, ",")) {
+		if origin != "*" && !strings.HasPrefix(origin, "http://") && !strings.HasPrefix(origin, "https://") {
+			report(&t.Lost, p.of, "cors-allow-origin %s: Gateway API knows only http and https", origin)
+			continue
+		}
+		if strings.Contains(origin, "*.") {
+			report(&t.Notes, p.of, "the wildcard in the origin %s now stands for any number of labels", origin)
+		}
+		f.AllowOrigins = append(f.AllowOrigins, gatewayv1.CORSOrigin(origin))
+	}
+	return []gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterCORS, CORS: f}}
+}
+
+func (t *translation) headers(p path) []gatewayv1.HTTPRouteFilter {
+	step, _ := model.StepOf[model.RequestHeaders](p.Filters.Steps)
+	var f gatewayv1.HTTPHeaderFilter
+	for _, h := range step.Set {
+		if strings.Contains(h.Value, "$") {
+			report(&t.Lost, p.of, "header %s: a filter cannot fill in variables", h.Name)
+		} else {
+			f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(h.Name), Value: h.Value})
+		}
+	}
+	if f.Set == nil {
+		return nil
+	}
+	return []gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &f}}
+}
+
+func (t *translation) mirror(p path) []gatewayv1.HTTPRouteFilter {
+	m := p.Filters.Mirror
+	if m == nil {
+		return nil
+	}
+	service, own := strings.CutSuffix(strings.TrimSuffix(m.URL.Host, ".cluster.local"), "."+p.of.Meta.Namespace+".svc")
+	if !own || m.NoBody || m.URL.TLS || cmp.Or(m.URL.Target, requestURI) != requestURI {
+		report(&t.Lost, p.of, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
+		return nil
+	}
+	return []gatewayv1.HTTPRouteFilter{{
+		Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: &gatewayv1.HTTPRequestMirrorFilter{BackendRef: reference(service, m.URL.Port)},
+	}}
+}

@@ -1,0 +1,142 @@
+package ingresses
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// host is what all Ingresses say about one name.
+type host struct {
+	name     model.HostName
+	paths    []path // the oldest Ingress first
+	canaries []path
+	// tls is the Ingress that asks for TLS, or nil; secret has no name for the default certificate.
+	tls    *claim.Claim
+	secret snapshot.Key
+	// closed says why all paths are closed.
+	closed string
+	// passed is the path whose backend gets the TLS connections, or nil.
+	passed *path
+	// listener is that of port 443, or nil.
+	listener *gatewayv1.ParentReference
+}
+
+type path struct {
+	*claim.Path
+	of *claim.Claim
+}
+
+// hosts gives the hosts and aliases of the claims, sorted by name.
+func (t *translation) hosts(claims []*claim.Claim) []*host {
+	all := map[model.HostName]*host{}
+	each := func(visit func(*claim.Claim, *claim.Host, *host)) {
+		for _, c := range claims {
+			for i := range c.Hosts {
+				name := c.Hosts[i].Name
+				all[name] = cmp.Or(all[name], &host{name: name})
+				visit(c, &c.Hosts[i], all[name])
+			}
+		}
+	}
+	each(func(c *claim.Claim, from *claim.Host, h *host) {
+		h.readTLS(c)
+		if c.Listener.ClientCertificates != nil {
+			h.closed = "its host asks for client certificates"
+		}
+		t.addPath(h, path{c.Root, c})
+		for i := range from.Paths {
+			t.addPath(h, path{&from.Paths[i], c})
+		}
+	})
+	each(func(c *claim.Claim, from *claim.Host, h *host) { t.addPath(h, path{from.Fallback, c}) })
+	for _, h := range all {
+		t.judge(h)
+	}
+	each(func(c *claim.Claim, from *claim.Host, h *host) {
+		for _, a := range from.Aliases {
+			all[a.Name] = cmp.Or(all[a.Name], h.alias(c, a))
+		}
+	})
+	sorted := slices.SortedFunc(maps.Values(all), func(a, b *host) int { return cmp.Compare(a.name, b.name) })
+	return slices.DeleteFunc(sorted, func(h *host) bool { return len(h.paths) == 0 })
+}
+
+func (t *translation) addPath(h *host, p path) {
+	if p.Path == nil {
+		return
+	}
+	switch at := slices.IndexFunc(h.paths, p.sameMatch); {
+	case p.of.Canary != nil:
+		h.canaries = append(h.canaries, p)
+	case at < 0:
+		h.paths = append(h.paths, p)
+	case !p.IsFallback():
+		report(&t.Notes, p.of, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[at].of.Key())
+		if p.of.Meta.Created.Equal(h.paths[at].of.Meta.Created) && guard(p.of, p.Path) != "" { // files rarely say which is older
+			h.closed = "two Ingresses have the same path of its host, and one restricts it"
+		}
+	}
+}
+
+func (p path) sameMatch(o path) bool {
+	return p.Exact == o.Exact && (p.Value == o.Value || !p.Exact && withoutSlash(p.Value) == withoutSlash(o.Value))
+}
+
+func (h *host) readTLS(c *claim.Claim) {
+	named := c.Listener.TLSNaming(h.name)
+	for i, s := range c.Listener.TLS {
+		if len(s.Hosts) == 0 || slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) }) {
+			named = cmp.Or(named, &c.Listener.TLS[i])
+		}
+	}
+	if named != nil && h.secret.Name == "" {
+		h.tls, h.secret = c, snapshot.Key{Namespace: c.Meta.Namespace, Name: named.Secret}
+	}
+}
+
+// judge finds what one path means for the whole host.
+func (t *translation) judge(h *host) {
+	regex := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
+	for _, p := range h.paths {
+		switch {
+		case p.Filters.Rules != nil && p.Filters.Rules.HostWide != "":
+			h.closed = "a server-snippet restricts its host"
+		case regex && guard(p.of, p.Path) != "":
+			h.closed = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
+		}
+		if p.of.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
+			h.passed = cmp.Or(h.passed, &p)
+		}
+		if p.Filters.ToHTTPS == claim.RedirectAlways {
+			h.tls = cmp.Or(h.tls, p.of)
+		}
+		if h.name == model.AnyHost || h.name.Wildcard() {
+			report(&t.Notes, p.of, "the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
+		}
+	}
+	for _, c := range h.canaries {
+		if !slices.ContainsFunc(h.paths, c.canaryOf) {
+			report(&t.Lost, c.of, "canary %s%s has access control of its own, or no main path", string(h.name), c.Value)
+		}
+	}
+}
+
+func (h *host) alias(c *claim.Claim, a claim.Alias) *host {
+	other := *h
+	other.name, other.secret.Name, other.passed = a.Name, "", nil
+	if other.readTLS(c); other.secret.Name == "" {
+		other.secret = h.secret
+	}
+	if a.Redirect {
+		step := model.Redirect{Status: permanentRedirect, To: model.Template("${scheme}://" + h.name + requestURI)}
+		other.paths = []path{{&claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{Steps: []model.Step{step}}, Settings: &claim.Settings{}}, c}}
+	}
+	return &other
+}

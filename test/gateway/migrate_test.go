@@ -1,0 +1,74 @@
+package gateway_test
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// ingressToMigrate takes annotations without their prefix.
+func ingressToMigrate(name, host, path, service string, annotations ...string) string {
+	for i := range annotations {
+		annotations[i] = "nginx.ingress.kubernetes.io/" + annotations[i]
+	}
+	tls := ""
+	if host == "secure" {
+		tls = "{hosts: [secure.migrate.test], secretName: tls}"
+	}
+	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {%s}}, spec: {ingressClassName: headgate, tls: [%s],
+		rules: [{host: %s.migrate.test, http: {paths: [{path: %q, pathType: ImplementationSpecific, backend: {service: {name: %s, port: {name: main}}}}]}}]}}`,
+		name, strings.Join(annotations, ", "), tls, host, path, service)
+}
+
+func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
+	s := newSite(t)
+	s.backend("web", reporter("web"))
+	s.backend("next", reporter("next"))
+	s.secret("tls", s.issue(nil, "secure", "secure.migrate.test"))
+	s.apply("ingresses", strings.Join([]string{
+		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`, `cors-allow-origin: "https://a.test"`),
+		ingressToMigrate("canary", "shop", "/", "next", `canary: "true"`, "canary-by-header: Canary", "canary-by-cookie: beta"),
+		ingressToMigrate("moved", "shop", "/moved", "web", `permanent-redirect: "https://new.test$request_uri"`),
+		ingressToMigrate("admin", "shop", "/admin", "web", "whitelist-source-range: 192.0.2.0/24"),
+		ingressToMigrate("api", "api", "/api(/|$)(.*)", "web", "rewrite-target: /v1/$2", "x-forwarded-prefix: /api"),
+		ingressToMigrate("items", "api", "/items/[0-9]+", "next", `use-regex: "true"`),
+		ingressToMigrate("secure", "secure", "/", "web"),
+		ingressToMigrate("all", "secure", "/", "next", `canary: "true"`, `canary-weight: "100"`),
+	}, "\n---\n"))
+	file := func(name string) string { return s.path("manifests/" + s.namespace + "-" + name + ".yaml") }
+	cmd := s.command(t.Context(), "migrate", "ingress", "--gateway", s.namespace+"/edge", file("ingresses"), file("service-web"), file("service-next"))
+	out, err := cmd.Output()
+	if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "shop.migrate.test/admin: it has a list of client addresses") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out), "  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
+
+	s.await(request{url: "http://shop.migrate.test/admin"}, "500") // until then, the Ingresses answer on this address, too
+	old := *s
+	old.address = hostAddress
+	summary := func(r response) string {
+		a := r.arrival()
+		return fmt.Sprintln(r.header.Get("Location"), r.header.Get("Access-Control-Allow-Origin"), a.Host, a.Target, a.Header.Get("X-Forwarded-Prefix"))
+	}
+	for _, c := range [][]string{
+		{"web", "http://api.migrate.test/api/a%2Fb?q"}, {"next", "http://api.migrate.test/ITEMS/12/a"}, {"404", "http://api.migrate.test/items/a"},
+		{"302", "http://shop.migrate.test/"}, {"301", "http://shop.migrate.test/moved/a?q"}, {"web", "http://alias.migrate.test/a"},
+		{"web", "http://shop.migrate.test/a", "Origin: https://a.test"}, {"web", "http://shop.migrate.test/a", "Origin: https://b.test"},
+		{"next", "http://shop.migrate.test/a", "Canary: always"}, {"next", "http://shop.migrate.test/a", "Cookie: a=1; beta=always"},
+		{"web", "http://shop.migrate.test/a", "Canary: never", "Cookie: beta=always"},
+		{"308", "http://secure.migrate.test/a?q"}, {"next", "https://secure.migrate.test/a"},
+	} {
+		r := request{url: c[1], header: c[2:]}
+		s.eventually(func() error { // an Ingress is served without CORS until nginx has reloaded
+			if was, is := summary(old.await(r, c[0])), summary(s.await(r, c[0])); is != was {
+				return fmt.Errorf("%q: the Ingress gives %q, the route %q", c, was, is)
+			}
+			return nil
+		})
+	}
+	for _, url := range []string{"http://shop.migrate.test/admin/a", "http://alias.migrate.test/admin"} {
+		old.expect(request{url: url}, "403")
+		s.expect(request{url: url, header: []string{"Canary: always"}}, "500")
+	}
+}
