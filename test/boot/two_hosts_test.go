@@ -1,6 +1,7 @@
 package boot
 
 import (
+	"crypto/x509"
 	"fmt"
 	"strings"
 	"testing"
@@ -20,12 +21,16 @@ type pair struct {
 	lab   lab
 	pod   *backend
 	hosts [2]*host
+
+	pristine [2]string      // kernelState before the installation
+	roots    *x509.CertPool // of the Gateway
 }
 
 func TestTwoHostsShareAnAddress(t *testing.T) {
 	l := theLab()
 	l.index(t)
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge2", 22), newHost(t, l, "edge3", 23)}}
+	startUDPEcho(t)
 	p.configure(t)
 	for _, stage := range []struct {
 		name string
@@ -38,8 +43,10 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 		{"a mistake in the configuration", p.mistake},
 		{"kill -9 of the VIP process", p.kill},
 		{"networkd configures anew", p.networkd},
+		{"a load balancer and a Gateway", p.pool},
 		{"reboot", p.rebootOwner},
 		{"power cut", p.powerCut},
+		{"removal", p.removed},
 	} {
 		if !t.Run(stage.name, stage.run) {
 			return // what follows builds on it
@@ -50,6 +57,10 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 // configure sets both hosts up as docs/howto/two-hosts-with-a-vip.md says.
 func (p *pair) configure(t *testing.T) {
 	for i, h := range p.hosts {
+		netns.Eventually(t, bootLimit, "the address of "+h.name, func() bool {
+			p.pristine[i] = h.must(t, kernelState)
+			return strings.Contains(p.pristine[i], h.address)
+		})
 		h.apt(t, "install headgate="+oldVersion)
 		h.write(t, "/etc/headgate/manifests/shop.yaml", objects)
 		if i == 0 {
@@ -137,9 +148,13 @@ func (p *pair) rebootOwner(t *testing.T) {
 	if l.freshFailures() > 0 || failed > askers/2 {
 		t.Errorf("%d requests failed, %d of them on connections of their own", failed, l.freshFailures())
 	}
+	p.servesPool(t, p.hosts[0])
 }
 
+// powerCut: a connection through the kernel goes on, and the host comes back without its daemon.
 func (p *pair) powerCut(t *testing.T) {
+	p.hosts[0].must(t, "systemctl mask --no-reload headgate")
+	open := p.holdCopied(t)
 	l := startLoad(t, sharedAddress)
 	l.await(t, askers)
 	p.hosts[0].cut()
@@ -151,8 +166,14 @@ func (p *pair) powerCut(t *testing.T) {
 	if l.result.Requests == failed {
 		t.Error("nothing was served")
 	}
+	p.servesPool(t, p.hosts[1])
+	p.finish(t, open)
 	during(t, sharedAddress, "its return", func() {
 		p.hosts[0].boot(t, p.lab)
 		p.settled(t, p.hosts[0])
 	})
+	p.servesPool(t, p.hosts[0])
+	if s := p.hosts[0].state(t, "headgate"); s != "inactive" {
+		t.Errorf("the daemon is %s", s)
+	}
 }

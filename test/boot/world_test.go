@@ -70,6 +70,7 @@ func (b *backend) let(t *testing.T, n int) {
 // hold answers in two parts, which together are backendWord.
 func (b *backend) hold(w http.ResponseWriter, r *http.Request) {
 	const first = len(backendWord) / 2
+	w.Header().Set("Source", r.RemoteAddr)
 	_, _ = io.WriteString(w, backendWord[:first]) // a client that left is not told
 	if err := http.NewResponseController(w).Flush(); err != nil {
 		return // likewise

@@ -1,0 +1,215 @@
+package boot
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/bench/load"
+	"headgate/test/cluster/harness"
+)
+
+// Addresses of the pool.
+const (
+	balancerAddress = "10.77.0.110"
+	gatewayAddress  = "10.77.0.111"
+)
+
+const pooledObjects = `
+apiVersion: v1
+kind: Service
+metadata: {namespace: default, name: plain}
+spec:
+  type: LoadBalancer
+  loadBalancerClass: headgate.io/load-balancer
+  loadBalancerIP: ` + balancerAddress + `
+  ports: [{name: t, port: 80}, {name: u, port: 53, protocol: UDP}]
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {namespace: default, name: plain-1, labels: {kubernetes.io/service-name: plain}}
+addressType: IPv4
+ports: [{name: t, port: 8080}, {name: u, port: 8080, protocol: UDP}]
+endpoints: [{addresses: [` + backendAddress + `]}]
+---
+apiVersion: v1
+kind: Secret
+metadata: {namespace: default, name: edge}
+type: kubernetes.io/tls
+stringData: {tls.crt: %q, tls.key: %q}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: headgate}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {namespace: default, name: edge}
+spec:
+  gatewayClassName: headgate
+  addresses: [{value: ` + gatewayAddress + `}]
+  listeners:
+  - {name: http, protocol: HTTP, port: 81}
+  - {name: tls, protocol: TLS, port: 993, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {namespace: default, name: shop}
+spec: {parentRefs: [{name: edge, sectionName: http}], rules: [{backendRefs: [{name: shop, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TLSRoute
+metadata: {namespace: default, name: shop}
+spec: {parentRefs: [{name: edge, sectionName: tls}], hostnames: [example.com], rules: [{backendRefs: [{name: shop, port: 80}]}]}
+`
+
+// kernelState prints what TCP and UDP services change in the kernel.
+const kernelState = "nft list tables; ip -4 -o address | cut -d/ -f1; ip rule; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding"
+
+func startUDPEcho(t *testing.T) {
+	socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(backendAddress+":8080")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = socket.Close() })
+	go func() {
+		b := make([]byte, 64)
+		for n, from, err := socket.ReadFrom(b); err == nil; n, from, err = socket.ReadFrom(b) {
+			_, _ = socket.WriteTo(b[:n], from) // the client asks again
+		}
+	}()
+}
+
+func askUDP(address string) error {
+	conn, err := net.Dial("udp", address)
+	if err != nil {
+		return err
+	}
+	_ = conn.SetDeadline(time.Now().Add(time.Second)) // the write fails, too
+	if _, err = conn.Write([]byte("?")); err == nil {
+		_, err = conn.Read(make([]byte, 1))
+	}
+	return errors.Join(err, conn.Close())
+}
+
+// pool adds a pool, a load balancer and a Gateway to running hosts. The stages that follow have them, too.
+func (p *pair) pool(t *testing.T) {
+	vault := startVault(t) // for its certificate
+	key, err := x509.MarshalPKCS8PrivateKey(vault.TLS.Certificates[0].PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.roots = x509.NewCertPool()
+	p.roots.AddCert(vault.Certificate())
+	for _, h := range p.hosts {
+		h.write(t, "/etc/headgate/headgate.yaml", h.read(t, "/etc/headgate/headgate.yaml")+
+			"loadBalancer: {pools: [{name: lan, addresses: ["+balancerAddress+"-"+gatewayAddress+"]}]}\n")
+		h.must(t, "systemctl reload headgate")
+		h.write(t, "/etc/headgate/manifests/pooled.yaml", fmt.Sprintf(pooledObjects,
+			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vault.Certificate().Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+	}
+	p.servesPool(t, p.hosts[0])
+	open := p.hold(t, "kernel", "HTTP", "h2c", "TLS")
+	p.hosts[0].must(t, "systemctl restart headgate")
+	p.servesPool(t, p.hosts[0])
+	p.finish(t, open)
+}
+
+// way leads to the backend through an address of the pool.
+type way struct {
+	url       string
+	transport *http.Transport
+}
+
+func (p *pair) ways() map[string]way {
+	var h2c http.Protocols
+	h2c.SetUnencryptedHTTP2(true)
+	return map[string]way{
+		"kernel": {"http://" + balancerAddress, &http.Transport{}},
+		"HTTP":   {"http://" + gatewayAddress + ":81", &http.Transport{}},
+		"h2c":    {"http://" + gatewayAddress + ":81", &http.Transport{Protocols: &h2c}},
+		"TLS":    {"https://" + gatewayAddress + ":993", &http.Transport{TLSClientConfig: &tls.Config{ServerName: "example.com", RootCAs: p.roots}}},
+	}
+}
+
+// servesPool waits until the host has the addresses of the pool, and each way works.
+func (p *pair) servesPool(t *testing.T, at *host) {
+	t.Helper()
+	harness.Eventually(t, bootLimit, func() error {
+		if out := at.must(t, "ip -brief address show dev host0"); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
+			return fmt.Errorf("%s has only %s", at.name, out)
+		}
+		errs := []error{askUDP(balancerAddress + ":53")}
+		for name, w := range p.ways() {
+			if err := load.Get(t.Context(), &http.Client{Transport: w.transport, Timeout: 5 * time.Second}, w.url).Expect(backendWord); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", name, err))
+			}
+			w.transport.CloseIdleConnections()
+		}
+		return errors.Join(errs...)
+	})
+}
+
+// hold begins a request on each of the ways, whose answer stays open until finish.
+func (p *pair) hold(t *testing.T, names ...string) map[string]*http.Response {
+	t.Helper()
+	open := map[string]*http.Response{}
+	for _, name := range names {
+		w := p.ways()[name]
+		t.Cleanup(w.transport.CloseIdleConnections)
+		harness.Eventually(t, bootLimit, func() error { // a worker may not have the route yet
+			response, err := (&http.Client{Transport: w.transport, Timeout: 5 * bootLimit}).Get(w.url + holdPath)
+			if open[name] = response; err == nil && response.StatusCode != http.StatusOK {
+				return errors.Join(fmt.Errorf("%s: %s", name, response.Status), response.Body.Close())
+			}
+			return err
+		})
+	}
+	return open
+}
+
+func (p *pair) finish(t *testing.T, open map[string]*http.Response) {
+	t.Helper()
+	p.pod.let(t, len(open))
+	for name, response := range open {
+		if body, err := io.ReadAll(response.Body); errors.Join(err, response.Body.Close()) != nil || string(body) != backendWord {
+			t.Errorf("the open request by %s got %q, %v", name, body, err)
+		}
+	}
+}
+
+// holdCopied opens a connection through the first host's kernel, and waits until the second one's has it.
+func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
+	t.Helper()
+	open := p.hold(t, "kernel")
+	source := netip.MustParseAddrPort(open["kernel"].Header.Get("Source"))
+	harness.Eventually(t, bootLimit, func() error {
+		out, err := p.hosts[1].run(t.Context(), "cat", "/proc/net/nf_conntrack")
+		if !strings.Contains(out, fmt.Sprintf("sport=8080 dport=%d ", source.Port())) {
+			return fmt.Errorf("no copy in %s (%w)", out, err)
+		}
+		return nil
+	})
+	return open
+}
+
+// removed takes the package off one host, which hands its addresses over, and then off the last one.
+func (p *pair) removed(t *testing.T) {
+	for i, h := range p.hosts {
+		p.servesPool(t, h)
+		h.must(t, "dpkg --remove headgate")
+		if now := h.must(t, kernelState); now != p.pristine[i] {
+			t.Errorf("%s is left with:\n%s\nBefore the installation it had:\n%s", h.name, now, p.pristine[i])
+		}
+	}
+}
