@@ -75,6 +75,22 @@ func TestOtherControllers(t *testing.T) {
 	c.expect("ours .3:25")
 }
 
+func TestAnAdoptedStatusIsWrittenOnlyOnRequest(t *testing.T) {
+	const both = "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: "
+	for _, wish := range []struct{ annotation, policy, want string }{
+		{"", "PreferDualStack", "p .7:25"},
+		{"metallb.io/address-pool: lan", "PreferDualStack", "p .7:25"},
+		{"metallb.io/loadBalancerIPs: 192.0.2.7", "PreferDualStack", "p .7:25"},
+		{"metallb.io/loadBalancerIPs: '2001:db8::1'", "PreferDualStack", "p .7:25, p [2001:db8::1]:25"},
+		{"", "RequireDualStack", "p .7:25, p [2001:db8::1]:25"},
+	} {
+		c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9", "2001:db8::1"))
+		c.balancer("p", wish.annotation, both+wish.policy)
+		c.writeStatus("p", snapshot.AddressStatus{Addresses: addresses("192.0.2.7")})
+		c.expect(wish.want)
+	}
+}
+
 func TestSharing(t *testing.T) {
 	c := newLAN(t)
 	const key = "metallb.universe.tf/allow-shared-ip: dns"

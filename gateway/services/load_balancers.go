@@ -75,7 +75,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	// Without a class, the status may be that of another installation of headgate.
 	c.Addresses.Status.Ours = lb.Status.Ours && lb.Class != ""
 	readWish(c, s)
-	c.Addresses.Families = familiesOf(s, c.Addresses.Wanted)
+	c.Addresses.Families = withoutPreferred(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
 	for i, port := range s.Ports {
 		field, transport := fmt.Sprintf("spec.ports[%d]", i), model.Transport(strings.ToLower(port.Protocol))
@@ -102,6 +102,19 @@ func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 		return []snapshot.Family{snapshot.FamilyOf(wanted[0])}
 	}
 	return []snapshot.Family{snapshot.IPv4}
+}
+
+// withoutPreferred leaves out a family that another controller has not given and that the Service only prefers: that is no reason to
+// overwrite its status.
+func withoutPreferred(families []snapshot.Family, lb *snapshot.LoadBalancer, wanted []netip.Addr) []snapshot.Family {
+	if lb.Status.Ours || lb.RequireDualStack || len(lb.Status.Addresses) != 1 {
+		return families
+	}
+	given := snapshot.FamilyOf(lb.Status.Addresses[0])
+	if !slices.Contains(families, given) || slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != given }) {
+		return families
+	}
+	return []snapshot.Family{given}
 }
 
 func readWish(c *claim.Claim, s *snapshot.Service) {
