@@ -1,10 +1,14 @@
 package vip
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
+	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
@@ -96,4 +100,58 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	netns.Eventually(t, lab.Patience, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
 	b.StopVIP(t)
 	survive("stopped")
+}
+
+// serviceThreeHosts loses two owners in turn. The clients were bound to their pod before the other pods came.
+func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
+	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, Pool: true})
+	pods := e.NewPods(t, 50, 51, 52)
+	for i, h := range e.Hosts {
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20", fmt.Sprint("priority: ", 150-i))
+	}
+	const clients = 6
+	for n := range clients {
+		lab.AddAddresses(t, e.Client, 201+n)
+	}
+	e.Start(t)
+	var all []forward.Service
+	serve := func(pods ...int) {
+		all = everyKind(pool4, pool6, 5000, pods...)
+		for i := range all {
+			all[i].Affinity = time.Hour
+		}
+		e.Serve(t, all...)
+	}
+	var flows []*lab.Flow
+	more := func() {
+		for _, s := range all {
+			address := map[bool]func(int) netip.Addr{true: lab.Address4, false: lab.Address6}[s.Address.Addr().Is4()]
+			for n := range clients {
+				f := connect(t, e.Client, netip.AddrPortFrom(address(201+n), uint16(20000+len(flows))), s)
+				if flows = append(flows, f); f.Pod.Addr() != address(50) {
+					t.Fatalf("%s leads %s to %s", s.Key, f.LocalAddr(), f.Pod)
+				}
+			}
+		}
+	}
+	serve(50)
+	e.Gather(t, e.Hosts[0])
+	more()
+	serve(50, 51, 52)
+	for i, owner := range e.Hosts[:2] {
+		for _, h := range e.Hosts[i+1:] {
+			netns.Eventually(t, lab.Patience, h.Name+" knows all flows and bindings", func() bool {
+				return h.Tracks(t, flows) == len(flows) && strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == 2*clients*len(all)
+			})
+		}
+		e.LAN.Unplug(t, owner.Namespace, lab.Interface)
+		owner.KillVIP(t)
+		pods.Push(owner.Name)
+		for _, f := range flows {
+			if err := f.Survives(t.Context(), pods, owner.Name); err != nil {
+				t.Fatalf("after the death of %s: %v", owner.Name, err)
+			}
+		}
+		more()
+	}
 }

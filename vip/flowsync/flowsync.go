@@ -27,6 +27,9 @@ type Edge interface {
 	Owner(a netip.Addr) (host string, carried bool)
 	// Keys have 32 bytes each. The first one identifies this host, and all are accepted.
 	Keys() [][]byte
+	// Bindings lists the session affinity of the carried addresses, as flows from port 0. Bind takes that of other hosts.
+	Bindings() ([]conntrack.Flow, error)
+	Bind(peers map[conntrack.Key]netip.AddrPort) error
 }
 
 // Config is what a Copier needs.
@@ -45,9 +48,11 @@ type Copier struct {
 	flush, taken    chan struct{} // capacity 1: one token is enough
 	sent            atomic.Int64
 	refused, missed atomic.Uint64
+	resend          atomic.Bool // all bindings
 
-	mu    sync.Mutex // guards links
-	links map[string]*link
+	mu      sync.Mutex // guards the rest
+	links   map[string]*link
+	arrived map[conntrack.Key]netip.AddrPort // bindings
 }
 
 // New starts nothing.
@@ -122,6 +127,7 @@ func (c *Copier) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { c.accept(network, listener) })
 	running.Go(func() { c.connect(network) })
+	running.Go(func() { c.copyBindings(ctx) })
 	newSender(c, table, events).run(ctx)
 	pause(network, retryInterval) // the last flows are on their way
 	hangUp()

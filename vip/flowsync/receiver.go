@@ -124,6 +124,8 @@ func (r *receiver) take(op byte, f conntrack.Flow) error {
 		if err := r.table.Add(f); !errors.Is(err, unix.EEXIST) {
 			return err
 		}
+	case opBind:
+		r.bind(f)
 	case opDelete:
 		if r.fromOwner(f) {
 			return r.table.Delete(f.Key)

@@ -142,6 +142,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	}
 	if whole {
 		clear(s.copies)
+		s.resend.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
 	if err := s.sweep(carried, now); err != nil {

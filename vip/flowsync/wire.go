@@ -20,6 +20,8 @@ const (
 
 	opPut    = 'P'
 	opDelete = 'D'
+	// opBind is the session affinity of a client, whose port is 0.
+	opBind = 'B'
 	// A snapshot is an opCover for each address, the flows of these addresses, and opEnd.
 	opCover = 'C'
 	opEnd   = 'E'

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/forward"
 )
 
-func sticky(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
+// Sticky reports whether the kernel keeps session affinity for a service, which may be nil.
+func Sticky(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
 
 // affinityMaps lead from a client to the address and to the port of its peer. nft 1.0.6 cannot load a rule that stores both at once.
 func affinityMaps(s *forward.Service) [2]string {
@@ -35,7 +36,7 @@ func (t *table) endRemember() {
 			return slices.Concat(t.ip(source, first), value, part{&expr.Dynset{SrcRegKey: first, SrcRegData: spare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity}})
 		}
 		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)), compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), address)
-		if clients := affinityMaps(s); sticky(s) { // the protocol comes twice: nft does not list the match before a port
+		if clients := affinityMaps(s); Sticky(s) { // the protocol comes twice: nft does not list the match before a port
 			rule(match, ours(), update(clients[0], t.ip(destination, spare)), protocol(protocolOf(s.Key)), update(clients[1], port(destination, spare)))
 		}
 		rule(match, accept()) // also if the set is full
@@ -43,12 +44,12 @@ func (t *table) endRemember() {
 	rule(compare(masked(ct(expr.CtKeySTATUS), native(destinationNAT), native(0)), expr.CmpOpEq, native(0)...), accept())
 	wildcards := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
-		if key.Address.Addr().IsUnspecified() && sticky(s.Service) {
+		if key.Address.Addr().IsUnspecified() && Sticky(s.Service) {
 			wildcards[key.Address.Port()] = append(wildcards[key.Address.Port()], s.Service)
 		}
 	}
 	for key, s := range t.services {
-		if ip := key.Address.Addr(); !ip.IsUnspecified() && (sticky(s.Service) || wildcards[key.Address.Port()] != nil) {
+		if ip := key.Address.Addr(); !ip.IsUnspecified() && (Sticky(s.Service) || wildcards[key.Address.Port()] != nil) {
 			write(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
 		}
 	}

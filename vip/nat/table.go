@@ -184,7 +184,7 @@ func (t *table) update(services map[forward.Key]*forward.Service) error {
 		if !t.has(key.Address.Addr()) || s.Equal(old.Service) {
 			continue
 		}
-		if t.write(s); known && sticky(s) {
+		if t.write(s); known && Sticky(s) {
 			bound = append(bound, s)
 		}
 		if err := t.commitIfFull(); err != nil {

@@ -1,0 +1,80 @@
+package flowsync
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"headgate/vip/conntrack"
+)
+
+const (
+	// Bindings are read every bindInterval, or less often where that would take more than one part in bindShare of the time.
+	bindInterval, bindShare = time.Second, 20
+	// maxArrived bounds the bindings of other hosts that wait for the kernel.
+	maxArrived = 1 << 18
+)
+
+// sentBinding is what the other hosts have been told about a client.
+type sentBinding struct {
+	peer    netip.AddrPort
+	expires time.Time
+}
+
+// copyBindings copies session affinity in both directions. The kernel reports no changes of it, so it is read again and again.
+func (c *Copier) copyBindings(ctx context.Context) {
+	var sent map[conntrack.Key]sentBinding
+	for took := time.Duration(0); pause(ctx, max(bindInterval, bindShare*took)); {
+		if c.resend.Swap(false) {
+			sent = nil
+		}
+		c.mu.Lock()
+		arrived := c.arrived
+		c.arrived = nil
+		c.mu.Unlock()
+		if err := c.Edge.Bind(arrived); err != nil && c.refused.Add(1) == 1 {
+			c.Log.Warn("the kernel refused copies of session affinity; further ones are only counted", "err", err)
+		}
+		began := time.Now()
+		bindings, err := c.Edge.Bindings()
+		if err != nil {
+			c.Log.Debug("session affinity is not copied completely", "err", err)
+		}
+		sent = c.sendBindings(bindings, sent, began)
+		took = min(time.Since(began), time.Duration(len(bindings))*100*time.Microsecond) // more is a wait for the CPU, not work
+	}
+}
+
+// sendBindings sends those that are new, or that their clients have prolonged by more than a tenth.
+func (c *Copier) sendBindings(bindings []conntrack.Flow, old map[conntrack.Key]sentBinding, now time.Time) map[conntrack.Key]sentBinding {
+	var records []byte
+	sent := make(map[conntrack.Key]sentBinding, len(bindings))
+	for _, b := range bindings {
+		told, left := old[b.Key], time.Duration(b.TimeoutSeconds)*time.Second
+		if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // seconds are rounded
+			told, records = sentBinding{b.Peer, now.Add(left)}, appendRecord(records, opBind, b)
+		}
+		sent[b.Key] = told
+	}
+	if len(records) > 0 {
+		c.eachLink(func(l *link) { l.send(records) })
+	}
+	return sent
+}
+
+// bind notes a binding from the owner of its address. A host that has just started may not know the owner yet.
+func (r *receiver) bind(b conntrack.Flow) {
+	if owner, _ := r.Edge.Owner(b.Service.Addr()); owner != r.host && owner != "" {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.arrived == nil {
+		r.arrived = map[conntrack.Key]netip.AddrPort{}
+	}
+	if len(r.arrived) < maxArrived {
+		r.arrived[b.Key] = b.Peer
+	} else {
+		r.refused.Add(1)
+	}
+}
