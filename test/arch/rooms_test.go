@@ -111,7 +111,7 @@ func rooms() []room {
 		// The VIP process works without the daemon and the cluster.
 		{path: "vip/process", uses: []string{
 			"sync/account", "sync/admin", "sync/audit", "sync/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/luapush", "sync/relay", "sync/socket", "sync/stages",
-			"gateway/forward", "gateway/model", "gateway/reach", "sync/forwarding", "sync/hostnet",
+			"gateway/forward", "gateway/ipam", "gateway/model", "gateway/reach", "sync/forwarding", "sync/hostnet",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
 		}},
 

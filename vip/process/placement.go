@@ -10,17 +10,15 @@ import (
 	"time"
 
 	"headgate/gateway/forward"
+	"headgate/gateway/ipam"
 	"headgate/gateway/reach"
 	"headgate/sync/config"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
 
-const (
-	// groupsPerFamily must be the same on all hosts and in all releases, as must groupName.
-	groupsPerFamily     = 8
-	maxServiceAddresses = 2000
-)
+// groupsPerFamily must be the same on all hosts and in all releases, as must groupName.
+const groupsPerFamily = 8
 
 // groupName depends on the address alone, so no change of other addresses or of pools moves it to another group.
 func groupName(a netip.Addr) string {
@@ -101,8 +99,8 @@ func (p *placement) interfaceOf(c config.Config, s site, a netip.Addr, named str
 		return "", errors.New("it is not a routable unicast address: take it out of its pool")
 	case p.taken[a] != "":
 		return "", fmt.Errorf("it is %s: take it out of its pool", p.taken[a])
-	case len(p.network.Pooled) == maxServiceAddresses:
-		return "", fmt.Errorf("the limit is %d: let Services share addresses", maxServiceAddresses)
+	case len(p.network.Pooled) == ipam.MaxAddresses:
+		return "", fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
 	}
 	if at := s.networkOf(a); at >= 0 {
 		if _, err := config.ParseVIP(netip.PrefixFrom(a, s.Networks[at].Prefix.Bits()).String()); err != nil {
