@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
+	"net/netip"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -36,8 +40,8 @@ and a Content-Length counts even without a body. --client matters for trustedPro
 
 Gateways with different addresses may serve the same host. explain picks one and names the others; --address chooses.
 
-With tcp://ADDRESS:PORT or udp://ADDRESS:PORT, it shows the service that has the port, its way, source ranges and peers.
-Names are not resolved, and no packet is sent.
+With tcp://HOST:PORT or udp://HOST:PORT, it shows the service that has the port, its way, source ranges and peers.
+A name is resolved where the address matters. Nothing is sent to the service.
 
 Exit codes:
   0  a backend answers, or the client is redirected
@@ -79,12 +83,17 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err := f.question.Check(); err != nil {
 		return usageError(err)
 	}
-	var e explain.Explanation
-	if cmd.Flags().Changed("manifests") {
-		e, err = daemon.ExplainManifests(cmd.Context(), c, version, f.question)
-	} else {
-		e, err = explain.Ask(cmd.Context(), c.RuntimeDir, f.question)
+	ask := func(q explain.Question) (explain.Explanation, error) {
+		if cmd.Flags().Changed("manifests") {
+			return daemon.ExplainManifests(cmd.Context(), c, version, q)
+		}
+		return explain.Ask(cmd.Context(), c.RuntimeDir, q)
 	}
+	e, err := explain.Resolving(f.question, ask, func(name string) ([]netip.Addr, error) {
+		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
+		defer cancel()
+		return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+	})
 	if err != nil {
 		return explainError(err)
 	}

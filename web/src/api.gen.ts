@@ -859,6 +859,7 @@ export interface ExplainExplanation {
   profile?: ExplainProfile;
   certificate?: ExplainCertificate;
   stream?: ServicesService;
+  unresolved?: string;
   problems: AdminProblem[] | null;
   hints: string[] | null;
   revision?: number;

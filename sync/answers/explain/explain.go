@@ -80,6 +80,8 @@ type Explanation struct {
 	Certificate *Certificate `json:"certificate,omitempty"`
 	// Stream is the TCP or UDP service that has the port.
 	Stream *services.Service `json:"stream,omitempty"`
+	// Unresolved is the name in a tcp:// or udp:// URL, if the answer is a guess without its address.
+	Unresolved string `json:"unresolved,omitempty"`
 	// Problems are those of the objects that the request meets, or that name its host.
 	Problems []admin.Problem `json:"problems"`
 	// Hints are further facts that may lead to the cause.

@@ -77,12 +77,13 @@ func (e *explainer) findPort() (*model.Stream, *model.Listener) {
 			candidates = append(candidates, s)
 		}
 	}
-	if !address.IsValid() && len(candidates) > 0 {
+	if !address.IsValid() && slices.ContainsFunc(candidates, func(s *model.Stream) bool { return !s.Address.Addr().IsUnspecified() }) {
+		e.Unresolved = e.asked.name
 		var urls []string
 		for _, s := range candidates[:min(len(candidates), mostListed)] {
 			urls = append(urls, services.URL(s))
 		}
-		e.hint("the name is not resolved; services with this port: %s", strings.Join(urls, ", "))
+		e.hint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
 	}
 	for i, l := range e.Listeners {
 		if covers(l.Address) && (e.asked.transport == model.TCP || l.HTTP3) {

@@ -1,0 +1,19 @@
+package explain
+
+import (
+	"net/netip"
+	"testing"
+)
+
+func TestANameChoosesTheService(t *testing.T) {
+	answers := map[string]Explanation{"": {Listener: "a guess", Unresolved: "db.test"}, "192.0.2.1": {Reason: NoListener}, "192.0.2.2": {Listener: "db"}}
+	ask := func(q Question) (Explanation, error) { return answers[q.Address], nil }
+	for want, address := range map[string]string{"db": "::ffff:192.0.2.2", "a guess": "192.0.2.1"} {
+		e, err := Resolving(Question{URL: "tcp://db.test:5432", Client: "10.0.0.1"}, ask, func(string) ([]netip.Addr, error) {
+			return []netip.Addr{netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr(address)}, nil
+		})
+		if err != nil || e.Listener != want || len(e.Hints) != 1 {
+			t.Errorf("%s: got %+v and %v, want %s", address, e, err, want)
+		}
+	}
+}
