@@ -17,6 +17,7 @@ import (
 	"headgate/cmd/text"
 	"headgate/sync/admin"
 	"headgate/sync/answers/overview"
+	"headgate/sync/answers/services"
 	"headgate/sync/config"
 )
 
@@ -26,7 +27,11 @@ type top struct {
 	view       text.TopView
 	interval   time.Duration
 	routes     int
+	counted    time.Time // when the connections of services were
 }
+
+// countInterval spares the host, which walks through all tracked connections to count those of services.
+const countInterval = 10 * time.Second
 
 func newTop() *cobra.Command {
 	var t top
@@ -37,6 +42,7 @@ func newTop() *cobra.Command {
 		Short: "Show traffic, hosts, VIPs and what needs attention, live",
 		Long: `top is the dashboard's overview in a terminal. It shows what needs a person, the traffic of this host now and over the last
 hour, the hosts of the group, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
+The TCP and UDP services with the most open connections are updated every 10 seconds; for JSON, use headgate services.
 
 Keys: e switches between the busiest routes and those with the most errors, q ends. It keeps running while the daemon restarts.
 With --once or -o json, or without a terminal, it prints once.
@@ -84,6 +90,11 @@ Exit codes:
 
 func (t *top) ask(ctx context.Context) (o overview.Overview, err error) {
 	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: fmt.Sprint("/overview?routes=", t.routes)}, &o)
+	if err == nil && time.Since(t.counted) > countInterval {
+		var list services.List
+		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list) // there are none before the source is read
+		t.view.Services, t.counted = list.Services, time.Now()
+	}
 	return o, err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"headgate/sync/admin"
 	"headgate/sync/answers/overview"
+	"headgate/sync/answers/services"
 	"headgate/sync/traffic"
 )
 
@@ -19,6 +20,8 @@ type TopView struct {
 	// Width and Height are those of the terminal.
 	Width, Height int
 	Failing       bool
+	// Services are the TCP and UDP services, which an overview does not have.
+	Services []services.Service
 }
 
 // sparkWidth leaves room for a label and a value in 80 columns.
@@ -33,6 +36,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	v.attention(t, o)
 	topTraffic(t, o.Traffic)
 	v.group(t, o)
+	v.services(t)
 	v.routes(t, o.Traffic)
 	_ = t.Flush() // a builder takes everything
 	_, err := io.WriteString(w, v.Fit(page.String()))
@@ -154,6 +158,23 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	}
 	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
+	}
+}
+
+// services lists the busiest ones, or those that do not serve.
+func (v TopView) services(w io.Writer) {
+	const most = 10
+	list := slices.DeleteFunc(slices.Clone(v.Services), func(s services.Service) bool { return v.Failing && s.State == services.Serving })
+	if len(list) == 0 {
+		return
+	}
+	open := func(s services.Service) uint64 { return cmp.Or(s.Traffic, new(services.Traffic)).Active }
+	slices.SortStableFunc(list, func(a, b services.Service) int { return cmp.Compare(open(b), open(a)) })
+	shown := min(most, v.room(len(list)))
+	fmt.Fprintln(w)
+	_ = Services(w, services.List{Services: list[:shown]}) // a builder takes everything
+	if n := len(list) - shown; n > 0 {
+		fmt.Fprintf(w, "and %d more: headgate services\n", n)
 	}
 }
 

@@ -57,7 +57,7 @@ func (d *daemon) group(ctx context.Context) overview.Group {
 	c := d.inForce.Load().config
 	status, err := process.Ask(ctx, process.PathsOf(c))
 	switch {
-	case len(c.VIP.All()) == 0:
+	case !c.SharesAddresses():
 		err = nil
 	case status.StartedWithoutVIPs(c):
 		err = errors.New("the VIP process was started before VIPs were configured")
