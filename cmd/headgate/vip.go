@@ -261,7 +261,7 @@ Open requests get that time to finish (with vip.keepFlows: 0s they are cut). If 
 leaves them for the next start, so that a restart loses nothing. It does nothing while the process runs.
 
 The routes to pods and the rules of TCP and UDP services stay, because traffic uses them.
---routes removes them, too; the package does that when it is removed.`,
+--routes removes them and all addresses at once; the package does that when it is removed.`,
 		Example: `  ExecStopPost=/usr/bin/headgate vip cleanup
   systemctl stop headgate-vip && headgate vip cleanup --routes`,
 		Args: cobra.NoArgs,
@@ -274,11 +274,11 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 			if err != nil {
 				return usageError(err)
 			}
-			text, err := process.Cleanup(c, log)
-			if err == nil && routes {
-				var removed string
-				removed, err = process.RemoveRoutes(c)
-				text += "\n" + removed
+			var text string
+			if routes {
+				text, err = process.RemoveAll(c)
+			} else {
+				text, err = process.Cleanup(c, log)
 			}
 			if err != nil {
 				return &exitError{exitFailed, err}

@@ -298,7 +298,7 @@ func serviceHost(t *testing.T, proxy *lab.Proxy) {
 	h.StopVIP(t)
 	out, err := h.Command(t, "vip", "cleanup", "--routes")
 	_, stored := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
-	if now := shell(t, h.Namespace, state); err != nil || now != before || stored == nil || hasAddress(t, h, pool4) || h.Tracks(t, []*lab.Flow{held}) > 0 {
+	if now := shell(t, h.Namespace, state); err != nil || strings.Contains(out, "stay") || now != before || stored == nil || hasAddress(t, h, pool4) || h.Tracks(t, []*lab.Flow{held}) > 0 {
 		t.Errorf("something is left: %v\n%s\n%s", err, out, now)
 	}
 

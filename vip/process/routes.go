@@ -83,15 +83,19 @@ func (p *Process) countRoutes() Routes {
 	return count
 }
 
-// RemoveRoutes removes the routes to pods and the TCP and UDP services from the kernel and from the disk. The error wraps ErrRunning while the process runs.
-// The text says what it did.
-func RemoveRoutes(c config.Config) (string, error) {
+// RemoveAll removes the VIPs, the routes to pods and the TCP and UDP services from the kernel and from the disk. The error wraps
+// ErrRunning while the process runs. The text says what it did.
+func RemoveAll(c config.Config) (string, error) {
 	p := PathsOf(c)
 	lock, err := claim(p)
 	if err == nil {
 		defer func() { _ = lock.Close() }() // nothing was written
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
+	}
+	// Addresses go first: without its rules, a service address would expose all ports of the host.
+	if err := removeAddresses(p); err != nil {
+		return "", fmt.Errorf("remove the addresses: %w", err)
 	}
 	count, err := noderoutes.Remove()
 	if err = errors.Join(err, removeServices(p)); err != nil {
@@ -100,5 +104,5 @@ func RemoveRoutes(c config.Config) (string, error) {
 	if err := os.Remove(p.Routes); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("forget the routes: %w", err)
 	}
-	return fmt.Sprintf("routes to pods removed: %d", count), nil
+	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are off\nroutes to pods removed: %d", count), nil
 }

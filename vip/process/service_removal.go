@@ -13,20 +13,27 @@ import (
 	"headgate/vip/nat"
 )
 
-// removeServices removes the addresses, rules, settings, flows and the file of the services.
-func removeServices(p Paths) error {
-	_, stored := os.Stat(p.Services)
-	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
-		return nil // there have been none
+// removeAddresses removes the shared addresses, also those that are kept for open connections.
+func removeAddresses(p Paths) error {
+	if _, err := os.Stat(p.Dir); errors.Is(err, fs.ErrNotExist) {
+		return nil // no VIP process has run since the boot
 	}
-	// Without its rules, a service address would expose all ports of the host.
 	kept, err := flows.New(flows.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
 	defer kept.Close()
+	return errors.Join(addr.Cleanup(p.Addresses), kept.Clear())
+}
+
+// removeServices removes the rules, settings, flows and the file of the services.
+func removeServices(p Paths) error {
+	_, stored := os.Stat(p.Services)
+	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
+		return nil // there have been none
+	}
 	links, err := net.Interfaces()
-	if err = errors.Join(err, addr.Cleanup(p.Addresses), kept.Clear()); err != nil {
+	if err != nil {
 		return err
 	}
 	rules, err := nat.Open(p.Settings, func() {})
