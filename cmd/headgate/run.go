@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -62,6 +63,9 @@ Keys and their values. For example, proxy.mode is "proxy: {mode: …}" in the fi
 			defer done()
 			load := func() (config.Config, error) { return loadConfig(cmd, config.Source) }
 			if err := daemon.Run(ctx, c, daemon.Options{Version: version, Log: log, Level: level, Load: load, File: file}); err != nil {
+				if errors.As(err, new(*config.FieldError)) {
+					return usageError(err)
+				}
 				return &exitError{exitFailed, err}
 			}
 			return nil

@@ -96,7 +96,14 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	p.LogLevel = loglevel.Handler(level, log)
 	log.Info("the VIP process starts", "version", version, "scheduler", process.Scheduler())
-	if err := p.Run(cmd.Context()); err != nil {
+	p.SharesNow = func() bool {
+		next, err := loadConfig(cmd, config.NoSource)
+		return err == nil && next.SharesAddresses()
+	}
+	if err := p.Run(cmd.Context()); errors.Is(err, process.ErrStartOver) {
+		log.Info("the VIP process starts over", "reason", process.ErrStartOver)
+		return runVIP(cmd, nil)
+	} else if err != nil {
 		return &exitError{exitFailed, err}
 	}
 	log.Info("the VIP process stopped")

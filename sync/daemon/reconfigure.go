@@ -16,7 +16,7 @@ import (
 
 // Compare implements admin.Reloader.
 func (d *daemon) Compare() (admin.Reconfiguration, error) {
-	next, err := d.load()
+	next, err := d.loadNext()
 	if err != nil {
 		return admin.Reconfiguration{}, err
 	}
@@ -44,7 +44,7 @@ func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
 func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	d.reloading.Lock()
 	defer d.reloading.Unlock()
-	next, err := d.load()
+	next, err := d.loadNext()
 	if err != nil {
 		d.log.Warn("the configuration is not reloaded", "err", err)
 		return admin.Reconfiguration{}, err
@@ -70,6 +70,9 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	d.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
 	d.takeEffect(f)
 	d.keepAccepted()
+	if !before.config.SharesAddresses() {
+		r.RestartVIP = sharePools(ctx, f.config, r.RestartVIP)
+	}
 	r.Done = true
 	d.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)
 	return r, nil

@@ -42,10 +42,14 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 	}
 	d := makeDaemon(c, o.Version, o.Log)
 	d.level, d.load, d.file = o.Level, o.Load, o.File
+	if err := d.checkPools(c); err != nil {
+		return err
+	}
 	if err := d.open(ctx); err != nil {
 		return err
 	}
 	d.keepAccepted()
+	sharePools(ctx, c, nil)
 	d.log.Info("headgate starts", "version", o.Version, "source", d.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
 		return err

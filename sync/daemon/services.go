@@ -14,7 +14,6 @@ import (
 	"headgate/sync/admin"
 	"headgate/sync/answers/services"
 	"headgate/sync/api"
-	"headgate/sync/config"
 	"headgate/sync/relay"
 )
 
@@ -43,17 +42,6 @@ func (d *daemon) services(ctx context.Context) (services.List, error) {
 		}
 	}
 	return list, nil
-}
-
-// restartsForPools adds what a reload cannot do for pools: start sharing addresses, and start watching Namespaces.
-func (d *daemon) restartsForPools(next config.Config, r *admin.Reconfiguration) {
-	const key = "loadBalancer.pools"
-	if now := d.inForce.Load().config; next.LoadBalancer.Enabled() && !now.LoadBalancer.Enabled() && len(now.VIP.All()) == 0 {
-		r.RestartVIP = append(r.RestartVIP, key)
-	}
-	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) && !slices.Contains(d.config.Features(), snapshot.NamespaceLabels) {
-		r.Restart = append(r.Restart, key)
-	}
 }
 
 func (d *daemon) serviceMetrics(ctx context.Context) admin.Collector {

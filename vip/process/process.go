@@ -37,6 +37,8 @@ import (
 type Process struct {
 	// LogLevel answers /v1/log-level on the admin socket; it is set before Run. nil: the level is fixed.
 	LogLevel http.Handler
+	// SharesNow reads the configuration again, and reports whether it is valid and has addresses. It is set before Run, or nil.
+	SharesNow func() bool
 
 	config  config.Config
 	host    string
@@ -62,6 +64,7 @@ type Process struct {
 	routes    *noderoutes.Keeper
 	services  *services
 	keys      *keys
+	startOver chan struct{}    // capacity 1: one token is enough
 	speaker   *speaker.Speaker // nil: this host has no VIP, and of all parts only socket, routes and services
 	faults    []string         // of this host's settings, found at the start
 
@@ -109,6 +112,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	p := &Process{
 		config: c, host: host, version: version, started: time.Now(), log: log, paths: PathsOf(c), scheduler: Scheduler(),
 		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), rest: newRest(isRealtime()),
+		startOver: make(chan struct{}, 1),
 	}
 	if err := p.open(ctx); err != nil {
 		return nil, errors.Join(err, p.close())
@@ -372,7 +376,7 @@ func (p *Process) Run(ctx context.Context) error {
 	defer endThird()
 	runs := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
-		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes)
+		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
 		stages.Go(first, g, endSecond, p.speaker.Run)
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)

@@ -75,6 +75,7 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/release", trail.Handler("releaseVIP", p.command(p.release)))
 	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
 	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
+	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
 	mux.HandleFunc("POST "+holderPath, p.serveHolder)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {
@@ -253,7 +254,7 @@ func Ask(ctx context.Context, p Paths) (Status, error) {
 	return s, nil
 }
 
-// Command gives an order ("move", "release", "drain", "undrain") and returns what happened. The error wraps ErrUnreachable,
+// Command gives an order ("move", "release", "drain", "undrain", "start-over") and returns what happened. The error wraps ErrUnreachable,
 // or ErrRefused with what the process says.
 func Command(ctx context.Context, p Paths, name string, o Order) (string, error) {
 	body, err := json.Marshal(o)

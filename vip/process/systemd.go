@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -46,7 +47,9 @@ func (p *Process) notify(ctx context.Context, look func() unitState) error {
 	for {
 		select {
 		case <-ctx.Done():
-			p.send(daemon.SdNotifyStopping)
+			if !errors.Is(context.Cause(ctx), ErrStartOver) {
+				p.send(daemon.SdNotifyStopping)
+			}
 			return nil
 		case <-ticker.C:
 		}

@@ -80,6 +80,15 @@ func (e *Edge) StartDaemon() {
 	})
 }
 
+// Reload adds top-level keys to the configuration, and has the daemon read it.
+func (e *Edge) Reload(settings string) {
+	text, err := os.ReadFile(e.config)
+	e.lab.must(err)
+	e.lab.write(e.Name+".yaml", string(text)+settings)
+	_, err = e.Headgate("reload")
+	e.lab.must(err)
+}
+
 // Headgate runs a command of the binary on the host, with its configuration.
 func (e *Edge) Headgate(arguments ...string) (string, error) {
 	return e.output(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.config})...)
