@@ -6,6 +6,7 @@ local _M = {}
 
 local VARINT, BYTES = 0, 2
 local FIXED_SIZES = { [1] = 8, [5] = 4 }
+local MAX_REPEATS = 1024
 local MINUS_ONE = ("\255"):rep(9) .. "\1"
 
 local function varint(n)
@@ -57,6 +58,7 @@ function _M.read(text)
             value, at = sub(text, at, at + size - 1), at + size
         end
         last[number], all[number] = value, all[number] or {}
+        assert(#all[number] < MAX_REPEATS, "a field is repeated too often")
         table.insert(all[number], value)
     end
     return last, all

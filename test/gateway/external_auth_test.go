@@ -125,6 +125,10 @@ func grpcAuthz(w http.ResponseWriter, r *http.Request) {
 		status = "13"
 	case "broken":
 		answer = answer[:len(answer)-1]
+	case "two lines":
+		answer = protoBytes(3, protoBytes(2, pair(1, "x-real-ip", "192.0.2.1\r\nRole: admin")))
+	case "endless":
+		answer = protoBytes(3, slices.Repeat(protoBytes(2, pair(1, "a", "b")), 300))
 	case "terse":
 		answer = code(7)
 	default:
@@ -160,6 +164,8 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		s.expect(as("terse"), "403")
 		s.expect(as("error"), "500")
 		s.expect(as("broken"), "500")
+		s.expect(as("two lines"), "500")
+		s.expect(as("endless"), "500")
 	}
 	s.expect(request{url: "http://shop.test/not-grpc"}, "500")
 }

@@ -19,6 +19,8 @@ local edit_response = require("headgate.steps.response_headers").edit
 local _M = {}
 
 local NONE = {}
+-- For all servers of one request. Each edit searches all headers, and may copy one.
+local MAX_EDITS, MAX_EDIT_BYTES = 256, 64 * 1024
 
 --- Like assert, without the name of this file in the message.
 local function must(value, err)
@@ -30,6 +32,17 @@ local function allowed(edit)
     local key = edit[2]:lower()
     return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http_client.NOT_PASSED[key]
         and key ~= "cdn-loop"
+end
+
+--- Raise an error for edits that would hold up the worker, or begin another header.
+-- @tparam table used counts those of the request
+local function vet(edits, used)
+    for _, edit in ipairs(edits) do
+        used.edits, used.bytes = used.edits + 1, used.bytes + #edit[2] + #edit[3]
+        must(used.edits <= MAX_EDITS and used.bytes <= MAX_EDIT_BYTES,
+            "it changes more than 256 headers or 64 KiB")
+        must(not edit[3]:find("[%z\r\n]"), "the value of a header has a line break or NUL")
+    end
 end
 
 local function headers_for(check, r)
@@ -100,7 +113,10 @@ function _M.new(env)
         if request.through and answer.status == 502 then -- nginx repeats no POST by itself
             answer = must(exchange(upstream, request))
         end
-        return protocol.verdict(check, answer)
+        local verdict = protocol.verdict(check, answer)
+        vet(verdict.request or NONE, r.ext_authz)
+        vet(verdict.response, r.ext_authz)
+        return verdict
     end
 
     local function admit(r, verdict)
@@ -156,7 +172,7 @@ function _M.new(env)
     end
 
     function hooks.access(conf, r)
-        r.ext_authz = {}
+        r.ext_authz = { edits = 0, bytes = 0 } -- and the list of edits for the response
         for _, check in ipairs(conf.checks) do
             if r.explaining then
                 r:note("the authentication server " .. check.to.upstream
