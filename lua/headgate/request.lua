@@ -2,6 +2,7 @@
 -- redirect), or its upstream, pool and policy are handed over and it goes on into its profile.
 local ADMITTED = require("headgate.peers").ADMITTED
 local admits = require("headgate.clients").admits
+local has_dot_segments = require("headgate.target").has_dot_segments
 local previous_load = require "headgate.previous_load"
 local label = require("headgate.metrics").label
 local redirect = require "headgate.redirect"
@@ -413,6 +414,10 @@ function _M.new(o)
                 o.report:failed("host/" .. (host.id or host.name), "regex: " .. err)
             end
             return answer(err and 503 or 404)
+        end
+        -- A peer that resolves none would serve "/admin/../open" without the rule for "/admin".
+        if host.listener and not host.only and has_dot_segments(get("request_uri"), path) then
+            ngx.req.set_uri(path, false, true)
         end
         if route.noLog then
             var.headgate_log = "0"

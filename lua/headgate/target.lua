@@ -2,11 +2,12 @@
 -- the client's spelling, and holds no dot segment that could lead out of a new prefix.
 local escape = require("headgate.spelling").escape
 
-local char, find, gsub = string.char, string.find, string.gsub
+local byte, char, find, gsub = string.byte, string.char, string.find, string.gsub
 local match, sub = string.match, string.sub
 
 local _M = {}
 
+local QUESTION_MARK = byte("?")
 local WHOLE = { to = "", prefix = "" }
 
 local function unhex(digits)
@@ -15,6 +16,16 @@ end
 
 local function decode(text)
     return (gsub(text, "%%(%x%x)", unhex))
+end
+
+--- Has nginx resolved "." or ".." in the path of a request?
+-- @tparam string target $request_uri, or its path
+-- @tparam string path $uri
+function _M.has_dot_segments(target, path)
+    if target == path or byte(target, #path + 1) == QUESTION_MARK then
+        return false -- nothing has made it shorter
+    end
+    return gsub(decode(match(target, "^[^?#]*")), "//+", "/") ~= path
 end
 
 --- Skip the first n bytes of the decoded path, and the slashes that follow them.
@@ -41,7 +52,7 @@ local function rest(raw, path, n)
         return ""
     end
     -- Servlet containers read "..;" as "..".
-    if find(path, "/..;", 1, true) or raw ~= path and gsub(decode(raw), "//+", "/") ~= path then
+    if find(path, "/..;", 1, true) or _M.has_dot_segments(raw, path) then
         return (gsub(escape(sub(path, n + 1)), "/%.%.;", "/..%%3B"))
     end
     local kept = raw == path and sub(raw, n + 2) or behind(raw, n)
@@ -72,7 +83,9 @@ end
 function _M.send(r, target)
     local ngx = r.phase.ngx
     if find(r.route.pool or "", "grpc", 1, true) then -- grpc_pass takes no target
-        ngx.req.set_uri(decode(match(target, "^[^?]*")), false, true)
+        -- nginx would not encode the ";" again.
+        local path = gsub(decode(match(target, "^[^?]*")), "/%.%.;", "/..%%3B")
+        ngx.req.set_uri(path, false, true)
     elseif r.explaining then
         ngx.var.headgate_target = target
     else
