@@ -54,7 +54,7 @@ func (c conf) retries(w *writer, p profile) {
 		return
 	}
 	w.block(func() {
-		w.lines("rewrite_by_lua_block { headgate.retry() }")
+		w.lines("rewrite_by_lua_block { headgate.retry() }", "lua_check_client_abort on;") // a pause may last for hours
 		c.responsePhases(w)
 		failedTries(w, p)
 		c.inspect(w, p)

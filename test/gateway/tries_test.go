@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -177,5 +178,28 @@ func TestDeadlines(t *testing.T) {
 	_, _ = io.WriteString(conn, "still open\n")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); line != "still open\n" {
 		t.Errorf("the deadline has ended an upgraded connection: %v", err)
+	}
+}
+
+func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	b := s.scriptedRules(map[string]string{"pause": "retry: {codes: [503], backoff: 1h}"})
+	const target = "/http/pause?do=503"
+	conn, err := net.DialTCP("tcp", nil, &net.TCPAddr{IP: net.ParseIP(s.address), Port: 80})
+	must(t, err)
+	defer func() { _ = conn.Close() }()
+	_, _ = io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: a.test\r\n\r\n")
+	s.eventually(func() error {
+		if len(b.seen(target)) == 0 {
+			return fmt.Errorf("%s was not tried", target)
+		}
+		return nil
+	})
+	s.expect(request{url: "http://a.test/http/pause"}, "200") // meanwhile the pause begins
+	must(t, conn.CloseWrite())
+	must(t, conn.SetDeadline(time.Now().Add(patience)))
+	if _, err := io.ReadAll(conn); os.IsTimeout(err) {
+		t.Error("nginx keeps the connection of a client that has left")
 	}
 }
