@@ -3,6 +3,8 @@ package compose
 import (
 	"fmt"
 	"net/netip"
+
+	"headgate/gateway/model"
 )
 
 // What the listeners of one namespace may take. Each port number is a server in nginx.conf that repeats all profiles.
@@ -36,7 +38,11 @@ func (all listenerShares) of(namespace string) *listenerShare {
 	return all[namespace]
 }
 
-func (l *placedListener) nameBytes() int { return len(l.Host) + len(l.ID) + len(`"":"",`) }
+func (l *placedListener) nameBytes() int { return nameBytes(l.Host, l.ID) }
+
+func nameBytes(host model.HostName, id model.ListenerID) int {
+	return len(host) + len(id) + len(`"":"",`)
+}
 
 // tlsBytes are the sizes of what a listener needs in the proxy for TLS, by ID.
 func (l *placedListener) tlsBytes() map[string]int {

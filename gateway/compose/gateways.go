@@ -19,8 +19,7 @@ type gatewayOutputs struct {
 	gatewayParts
 	sites map[claim.Key]*site
 	model *model.Gateways
-	// warned is the model for which warnOfIngresses has looked at all hosts.
-	warned *model.Gateways
+	names hostNames
 	// listeners are those of the model, and portNumbers their ports; both are nil without Gateways.
 	listeners   []model.Listener
 	portNumbers []uint16
@@ -99,6 +98,7 @@ func (b *Builder) placeListeners() {
 	}
 	out.gatewayParts, out.hostTLS, in.dirtyStreams = g.gatewayParts, hostTLS, true
 	g.assemble()
+	b.noteListeners()
 	b.notes.set("listeners", "", g.problems)
 }
 

@@ -102,17 +102,21 @@ func TestTheOlderOfGatewayAndTCPServiceHasThePort(t *testing.T) {
 		"ConfigMap a/tcp data[81] PortConflict", "Gateway a/young spec.listeners[0].port PortConflict")
 }
 
-func TestARouteIsToldThatAnIngressHasItsHost(t *testing.T) {
+func TestTheYoungerOfRouteAndIngressIsTold(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
 	const port = "0.0.0.0:80 shared=true map[*.example:a/edge/web]"
 	putGateway(w, "a/edge", "", `{name: web, port: 80, protocol: HTTP, hostname: "*.example"}`)
 	w.Spec("Service a/app", "ports: [{port: 80}]")
-	w.Spec("HTTPRoute a/shop", "parentRefs: [{name: edge}], hostnames: [a.shop.example], rules: [{backendRefs: [{name: app, port: 80}]}]")
+	const route = "parentRefs: [{name: edge}], hostnames: [a.shop.example], rules: [{backendRefs: [{name: app, port: 80}]}]"
+	w.Spec("HTTPRoute a/shop", route)
 	wantPorts(t, w, port)
 	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	w.Spec("Ingress a/shop", "ingressClassName: headgate",
 		"rules: [{host: a.shop.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]")
+	wantPorts(t, w, port, "Ingress a/shop spec.rules HostConflict")
+	w.Put("HTTPRoute a/shop", nil)
+	w.Spec("HTTPRoute a/shop", route)
 	wantPorts(t, w, port, "HTTPRoute a/shop spec.hostnames HostConflict")
 	w.Put("Ingress a/shop", nil)
 	wantPorts(t, w, port)

@@ -113,7 +113,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Model: &model.Model{
 			Settings:     b.settings,
 			Listeners:    b.modelListeners(),
-			Gateways:     b.gateways.model,
+			Gateways:     b.gateways.names.model,
 			Hosts:        b.hostList,
 			Upstreams:    b.upstreamList,
 			Certificates: b.certificates,

@@ -85,13 +85,14 @@ func (s *streamBuild) takePlaces(e *entry, c *claim.Stream, l *placedListener) (
 	return names
 }
 
-// isolated reports whether, on all addresses of a listener, a more specific one gets the connections for a name.
+// isolated reports whether, on all addresses of a listener, a more specific one gets the connections for a name. Between
+// the Gateways of two namespaces, hostNames decides.
 func (s *streamBuild) isolated(l *placedListener, name model.HostName) bool {
 	return !slices.ContainsFunc(l.addresses, func(a netip.AddrPort) bool {
 		listeners := s.gateways.slots[portNumber{l.Port, l.transport()}][a.Addr()].listeners
 		if len(listeners) > 1 {
 			for pattern := range model.ServerNamePatterns(string(name)) {
-				if first := listeners[pattern]; first != nil {
+				if first := listeners[pattern]; first != nil && first.gateway.parsed.Meta.Namespace == l.gateway.parsed.Meta.Namespace {
 					return first == l
 				}
 			}

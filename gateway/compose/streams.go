@@ -94,6 +94,7 @@ func (b *Builder) buildStreams() {
 		}
 	}
 	s.composePassthrough()
+	b.gateways.names.notePlaces(s.places)
 	for ref := range s.refs {
 		b.useUpstream(ref, nil)
 	}

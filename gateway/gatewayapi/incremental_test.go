@@ -3,6 +3,7 @@ package gatewayapi_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"reflect"
 	"regexp"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/gatewayapi"
+	"headgate/gateway/model"
 )
 
 // randomEdits are names and objects in which <x|y> stands for one of x and y.
@@ -21,14 +23,16 @@ func randomEdits() [][2]string {
 		ca        = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from + "}, {name: two, allowedRoutes: " + from +
 			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host + ", tls: {certificateRefs: [" + secret + "]}>}]"
-		parent  = "{<name: <g|h>, namespace: a|name: g, namespace: a|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
+		parent  = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
 		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
 		backend = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
 		hosts   = ", hostnames: [<|" + host + "|x.example, y.example>]"
 	)
 	return [][2]string{
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
-		{"Gateway a/<g|h>", "spec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example>}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
+			",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}"},
+		{"Gateway <a/g|a/h|b/g>", "spec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
 			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
 		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
@@ -48,6 +52,11 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	for seed := range uint64(6) {
 		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
 		s.Origin = []string{"", "site.yaml:1"}[seed%2]
+		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+		if seed%3 > 0 { // all share the hosts' addresses
+			s.Options.Addresses.Pools = nil
+			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
+		}
 		choose := func(text string) string {
 			for strings.Contains(text, "<") {
 				text = choice.ReplaceAllStringFunc(text, func(group string) string {

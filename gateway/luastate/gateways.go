@@ -12,7 +12,7 @@ import (
 const (
 	AuthoritiesPointer = "setting/listener-ca/" // {"pem"}
 	ListenerPointer    = "setting/listener/"    // {"closed", "stream", "certificates": [{"certificate", "algorithm", "names"}], "authorities", "optional"}
-	PortPointer        = "setting/port/"        // {"tls", "shared", "stream", "listeners": {host name: ID}}
+	PortPointer        = "setting/port/"        // {"tls", "shared", "stream", "listeners": {host name: ID}, "kept": likewise}
 	PortsPointer       = "setting/ports"        // {"addresses": [of Gateways alone], "ports": ["address:port"]}
 )
 
@@ -26,6 +26,7 @@ const (
 	fieldTLS          = "tls"
 	fieldShared       = "shared"
 	fieldListeners    = "listeners"
+	fieldKept         = "kept"
 	fieldAddresses    = "addresses"
 	fieldPorts        = "ports"
 )
@@ -97,6 +98,13 @@ func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool)
 		}
 	})
 	j.field(fieldStream).bool(stream)
+	if len(p.Kept) > 0 {
+		j.field(fieldKept).object(func() {
+			for _, name := range slices.Sorted(maps.Keys(p.Kept)) {
+				j.field(string(name)).text(string(p.Kept[name]))
+			}
+		})
+	}
 }
 
 // describeGateways gives nil for a pointer of something else.
@@ -113,6 +121,10 @@ func describeGateways(pointer string, f fields) []Part {
 		listeners := read[map[model.HostName]string](f, fieldListeners)
 		for _, name := range slices.Sorted(maps.Keys(listeners)) {
 			w = w.add("listener for "+name.String(), listeners[name], "")
+		}
+		kept := read[map[model.HostName]string](f, fieldKept)
+		for _, name := range slices.Sorted(maps.Keys(kept)) {
+			w = w.add("listener that keeps "+name.String(), kept[name], "")
 		}
 	case pointer == PortsPointer:
 		w = w.add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").

@@ -65,6 +65,8 @@ type Port struct {
 	Shared bool
 	// Listeners has each listener under its host name. A wildcard stands for one or more labels.
 	Listeners map[HostName]ListenerID
+	// Kept are host names of routes that stay with their listener, unless an Ingress or a listener has a more specific one.
+	Kept map[HostName]ListenerID `json:",omitempty"`
 }
 
 // PortListener is a listener of the protocol HTTP, HTTPS or TLS.

@@ -104,7 +104,21 @@ local function of_ingress(self, name)
         or self.handshakes[name] or self.handshakes[wildcard]
 end
 
+--- The listener whose route keeps a name, unless somebody has a more specific one.
+local function keeper(self, port, name)
+    local wildcard = gsub(name, "^[^.]+%.", "*.")
+    local nearest = most_specific(name, function(n)
+        local ingress = port.shared and (n == name or n == wildcard) and self.has_host(n)
+        return (port.kept[n] or port.listeners[n] or ingress) and n
+    end)
+    return port.kept[nearest or ""]
+end
+
 local function search(self, port, name)
+    local kept = port.kept and keeper(self, port, name)
+    if kept then
+        return kept
+    end
     local named, any = name ~= "", port.listeners[""]
     if named and port.shared and of_ingress(self, name) then
         return nil

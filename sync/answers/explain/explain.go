@@ -214,7 +214,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(l)
-	if e.routedByServerName(ctx, port) || (port == nil || port.Shared) && e.passedThrough(l) {
+	if e.routedByServerName(ctx, port) || e.openToIngresses(port) && e.passedThrough(l) {
 		return e.Explanation, nil
 	}
 	s, err := proxy.Explain(ctx, e.asked.probe(l))

@@ -36,7 +36,21 @@ func covering(name string) iter.Seq[model.HostName] {
 	}
 }
 
-func listenerOf(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
+// keeper returns the listener whose route keeps a name against Ingresses and other listeners, or "".
+func (e *explainer) keeper(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
+	for host := range covering(name) {
+		ingress := port.Shared && host.Covers(name) && hostNamed(e.Result.Model.Hosts, string(host)) != nil
+		if port.Kept[host] != "" || port.Listeners[host] != "" || ingress {
+			return port.Kept[host], host
+		}
+	}
+	return "", ""
+}
+
+func (e *explainer) listenerOf(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
+	if id, host := e.keeper(port, name); id != "" {
+		return id, host
+	}
 	for host := range covering(name) {
 		if id, found := port.Listeners[host]; found {
 			return id, host
@@ -68,7 +82,7 @@ func (e *explainer) streamOn(port *model.Port, id model.ListenerID, name string)
 }
 
 func (e *explainer) interestOf(port *model.Port, name string) interest {
-	id, host := listenerOf(port, name)
+	id, host := e.listenerOf(port, name)
 	if id == "" {
 		return noListenerFits
 	}
@@ -83,7 +97,10 @@ func (e *explainer) interestOf(port *model.Port, name string) interest {
 	return listenerOfAnyHost
 }
 
-func (e *explainer) interestOfIngresses(name string) interest {
+func (e *explainer) interestOfIngresses(port *model.Port, name string) interest {
+	if id, _ := e.keeper(port, name); id != "" && port.Shared {
+		return noListenerFits
+	}
 	hosts := e.Result.Model.Hosts
 	_, parent, _ := strings.Cut(name, ".")
 	switch {
@@ -93,6 +110,11 @@ func (e *explainer) interestOfIngresses(name string) interest {
 		return routeOfAnyHost
 	}
 	return noListenerFits
+}
+
+// openToIngresses reports whether one may get the server name at a port, which may be nil.
+func (e *explainer) openToIngresses(port *model.Port) bool {
+	return port == nil || port.Shared && e.interestOfIngresses(port, e.asked.serverName()) != noListenerFits
 }
 
 // ofGatewaysAlone reports whether the question names an address that serves no Ingress.
@@ -138,19 +160,19 @@ func (e *explainer) gatewayPort(scheme model.Scheme) *model.Port {
 	}
 	best := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
 	certain := e.ofGatewaysAlone() || e.asked.to.IsValid() && best.Address.Port() == number
-	chosen, _ := listenerOf(best, name)
+	chosen, _ := e.listenerOf(best, name)
 	wanted := e.interestOf(best, name)
-	if best.Shared && wanted == routeNamesHost && e.interestOfIngresses(name) == routeNamesHost {
+	if best.Shared && wanted == routeNamesHost && e.interestOfIngresses(best, name) == routeNamesHost {
 		e.hint("%s has routes for this host, but on %s an Ingress goes first", chosen.Describe(), best.Address)
 	}
-	if _, configured := e.asked.listener(e.Listeners); configured && !certain && e.interestOfIngresses(name) >= wanted {
+	if _, configured := e.asked.listener(e.Listeners); configured && !certain && e.interestOfIngresses(best, name) >= wanted {
 		best, chosen = nil, ""
 	} else if best.Address.Port() != number {
 		e.hint("the URL names no port; this is the way on port %d", best.Address.Port())
 	}
 	var more []string
 	for _, port := range ports {
-		id, _ := listenerOf(port, name)
+		id, _ := e.listenerOf(port, name)
 		if id != chosen && !port.Shared && port.Address.Port() == number && wanted > listenerOfAnyHost && e.interestOf(port, name) == wanted {
 			more = append(more, fmt.Sprintf("%s (%s)", port.Address.Addr(), id.Describe()))
 		}
@@ -177,10 +199,10 @@ func (e *explainer) arrival() (l model.Listener, port *model.Port, ok bool) {
 // routedByServerName explains a connection to a listener of the protocol TLS, and reports whether it is one.
 func (e *explainer) routedByServerName(ctx context.Context, port *model.Port) bool {
 	name := e.asked.serverName()
-	if port == nil || port.Shared && (name == "" || e.interestOfIngresses(name) == routeNamesHost) {
+	if port == nil || port.Shared && (name == "" || e.interestOfIngresses(port, name) == routeNamesHost) {
 		return false
 	}
-	id, _ := listenerOf(port, name)
+	id, _ := e.listenerOf(port, name)
 	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, func(l *model.PortListener) bool { return l.ID == id && l.Stream }) {
 		return false
 	}

@@ -1,0 +1,62 @@
+package gateway_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"testing"
+)
+
+func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
+	s, rival := newSite(t).at(hostAddress), newSite(t).at(hostAddress)
+	s.ownDaemon(`listeners: {http: ["0.0.0.0:8150"], https: ["0.0.0.0:8151"]}`)
+	rival.daemon = s.daemon
+	staff, strangers := s.issue(nil, "staff"), s.issue(nil, "strangers")
+	s.bundle("staff", staff)
+	s.secret("own", s.issue(nil, "own", "*.old.example"))
+	s.echoes("route")
+	s.greeter("db", s.issue(nil, "pod", "pod"))
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
+  tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}}},
+  listeners: [{name: http, port: 8150, protocol: HTTP}, {name: https, port: 8151, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}},
+    {name: tls, port: 8151, protocol: TLS, hostname: "*.db.example", tls: {mode: Passthrough}}]}}`)
+	for name, kind := range map[string][2]string{"named": {"HTTPRoute", "shop.old.example, blog.example"}, "any": {"HTTPRoute"}, "db": {"TLSRoute", "a.db.example, b.db.example"}} {
+		s.apply(name, fmt.Sprintf(`{kind: %s, metadata: {name: %s, creationTimestamp: "2020-01-01T00:00:00Z"}, spec: {parentRefs: [{name: edge}], hostnames: [%s],
+  rules: [{backendRefs: [{name: %s, port: 80}]}]}}`, kind[0], name, kind[1], map[string]string{"HTTPRoute": "route", "TLSRoute": "db"}[kind[0]]))
+	}
+	const shop = "https://shop.old.example:8151/"
+	employee := s.issue(staff, "employee", "e")
+	unharmed := func() {
+		t.Helper()
+		s.shows(request{url: shop, tls: presenting(employee, tls.VersionTLS13)}, "route", "own")
+		s.expect(request{url: shop, tls: presenting(s.issue(strangers, "stranger", "s"), tls.VersionTLS13)}, "closed")
+		s.expect(request{url: shop}, "closed")
+		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
+			s.expect(request{url: "http://" + host + ":8150/"}, "route")
+		}
+		s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod", "b.db.example:8151": "db as pod"})
+	}
+	s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod"})
+	s.says("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
+
+	rival.secret("rival", s.issue(nil, "rival", "*.old.example"))
+	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", certificatePEM(strangers)))
+	rival.attachEchoes("free")
+	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
+  {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
+  {name: db, port: 8151, protocol: TLS, hostname: b.db.example, tls: {mode: Passthrough}}]}}`)
+	s.await(request{url: "http://free.example:8150/"}, "free")
+	unharmed()
+	s.says("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
+
+	for _, c := range [][2]string{{"", "(any host)"}, {"a.db.example", "a.db.example"}, {"shop.old.example", "shop.old.example"}} {
+		rival.ingress(c[0], "", "")
+		s.says("status", c[1]+" on port 8151 belongs to the older")
+		unharmed()
+	}
+	s.says("explain "+shop, "httproute "+s.namespace+"/named")
+
+	t.Log("nor do the authorities of an Ingress admit anybody")
+	rival.ingress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
+	s.await(request{url: "https://other.old.example:8151/"}, "400")
+	unharmed()
+}
