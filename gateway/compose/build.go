@@ -84,6 +84,8 @@ type Result struct {
 	Pools  []ipam.Pool
 	// RefusedPorts are those of RefusePorts that a listener still needs.
 	RefusedPorts map[netip.AddrPort]string
+	// ForwardedPorts are those of TCP listeners on the hosts' own addresses. RefusePorts may name them, too.
+	ForwardedPorts []netip.AddrPort
 	// ClosedStreams are not in the model until they have peers.
 	ClosedStreams []*model.Stream
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.

@@ -34,6 +34,7 @@ type gatewayParts struct {
 	seenSecrets, pushed map[snapshot.Key]struct{}
 	bundles             map[string]*authority // by their text
 	refused             map[netip.AddrPort]string
+	forwarded           []netip.AddrPort
 }
 
 // placedListener is a listener that has its ports.
@@ -56,7 +57,7 @@ type gatewayBuild struct {
 	problems []problem.Problem
 }
 
-// RefusePorts says why the proxy of this host cannot listen on some addresses. It replaces what was said before, and the next Build
+// RefusePorts says why this host cannot listen on some addresses. It replaces what was said before, and the next Build
 // closes the listeners of Gateways that need them.
 func (b *Builder) RefusePorts(why map[netip.AddrPort]string) {
 	if !maps.Equal(why, b.memory.refusedPorts) {
@@ -153,8 +154,8 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 	for _, a := range l.addresses {
 		g.slots.add(l, a)
 		// It keeps its place although this host cannot serve it, so that all hosts settle conflicts alike.
-		if why := g.memory.refusedPorts[a]; why != "" && schemeOf(l.Protocol) != "" {
-			f.Port, f.Closed, l.served.Closed, g.refused[a] = why, true, true, why
+		if why := g.refusedHere(l, a); why != "" {
+			f.Port, f.Closed, l.served.Closed = why, true, true
 		}
 	}
 	for _, c := range l.served.Certificates {

@@ -133,3 +133,13 @@ func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
 		t.Errorf("%d listeners\n%s", len(l), composetest.Problems(r))
 	}
 }
+
+func TestANodeKeepsThePortsOfKubernetes(t *testing.T) {
+	w := composetest.NewWorld()
+	w.Options.OwnAddresses, w.Options.Addresses.Pools = []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
+	putGateway(w, "a/edge", "", "{name: api, port: 6443, protocol: HTTP}", "{name: etcd, port: 2379, protocol: TCP}", "{name: udp, port: 10250, protocol: UDP}")
+	const port = "0.0.0.0:6443 shared=false map[(any host):a/edge/api]"
+	wantPorts(t, w, port, "listen 0.0.0.0:6443 proxy=false")
+	w.Put("Node edge", &snapshot.Node{InternalIPs: w.Options.OwnAddresses})
+	wantPorts(t, w, port, "Gateway a/edge spec.listeners[0].port PortConflict", "Gateway a/edge spec.listeners[1].port PortConflict")
+}

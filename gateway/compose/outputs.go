@@ -132,6 +132,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Leases:         b.memory.leases,
 		Pools:          b.streams.pools,
 		RefusedPorts:   b.gateways.refused,
+		ForwardedPorts: b.gateways.forwarded,
 		ClosedStreams:  closed,
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
 		Backends:       b.backendList,

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -41,6 +42,37 @@ func (p *Proxy) Unavailable(a netip.AddrPort) (why string, supervised bool) {
 			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own", a, held), false
 		}
 	}
+	return takenBy(a, holder)
+}
+
+// InUse says which program would get the connections to a TCP address that is to be forwarded, or "". Loopback is not forwarded,
+// and nginx and the stream process give way.
+func (p *Proxy) InUse(a netip.AddrPort) (why string, supervised bool) {
+	if tryBind(a) == nil {
+		return "", false
+	}
+	all, _ := listening() // then nobody is blamed
+	for _, s := range all {
+		if s.address.Addr().Unmap().IsLoopback() || !s.excludes(place{AddrPort: a}) {
+			continue
+		}
+		if h := s.holder(); !p.holds(h) && !h.isHeadgate() {
+			return takenBy(a, h)
+		}
+	}
+	return "", false
+}
+
+// isHeadgate reports whether the holder may be the stream process. Its name can change with an upgrade.
+func (h Holder) isHeadgate() bool {
+	if h.PID == 0 && h.Unit == unitOf(os.Getpid()) || h.Unit == "headgate-stream.service" {
+		return true
+	}
+	one, ok := inspect(h.PID)
+	return ok && strings.Contains(one.title, " stream run")
+}
+
+func takenBy(a netip.AddrPort, holder Holder) (why string, supervised bool) {
 	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", a, holder), holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
 }
 

@@ -19,6 +19,8 @@ type Ports interface {
 	Unavailable(netip.AddrPort) (why string, supervised bool)
 	// Free is cheaper, and false also where the proxy listens itself.
 	Free(netip.AddrPort) bool
+	// InUse is like Unavailable for a port that is forwarded, and needs no socket of the proxy.
+	InUse(netip.AddrPort) (why string, supervised bool)
 }
 
 // ports keeps out of nginx.conf the ports of Gateways that cannot be opened: one of them would fail the whole reload.
@@ -26,6 +28,8 @@ type ports struct {
 	refused map[netip.AddrPort]string
 	// lastHeld is when a supervised program was last seen on a refused port.
 	lastHeld map[netip.AddrPort]time.Time
+	// forwarded are the ports of TCP listeners that were found unused.
+	forwarded map[netip.AddrPort]bool
 	// asking are the namespaces for which ports are about to be opened or closed, and paced those for which that has to wait.
 	asking, paced []string
 }
@@ -49,12 +53,13 @@ func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
 // withPorts returns r with the listeners that nginx is to have, or nil if ports were refused and it must be built again.
 func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	l.ports.asking = nil
-	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.memory.Opened)+len(l.ports.refused) == 0 {
+	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.memory.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
 		return r
 	}
 	refused := map[netip.AddrPort]string{}
 	maps.Copy(refused, r.RefusedPorts)
 	before := len(refused)
+	l.checkForwarded(r.ForwardedPorts, refused)
 	m := *r.Model
 	m.Listeners = keepWildcards(m.Listeners, l.memory.Opened)
 	running := !l.stale && l.memory.Generation == l.applied.Config.Generation
@@ -93,14 +98,33 @@ func (l *Loop) unavailable(one model.Listener, all []model.Listener) string {
 		slices.ContainsFunc(all, func(other model.Listener) bool { return other.Address != one.Address && other.Covers(one.Address) }) {
 		return ""
 	}
-	why, supervised := l.cfg.Ports.Unavailable(one.Address)
+	return l.askAbout(one.Address, l.cfg.Ports.Unavailable)
+}
+
+// checkForwarded adds the new ports of TCP listeners that a program of this host has to refused. The kernel would leave the
+// connections to that program, and nothing would tell.
+func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPort]string) {
+	unused := make(map[netip.AddrPort]bool, len(wanted))
+	for _, a := range wanted {
+		if refused[a] == "" && !l.ports.forwarded[a] && !l.cfg.Layout.Private {
+			if why := l.askAbout(a, l.cfg.Ports.InUse); why != "" {
+				refused[a] = why
+			}
+		}
+		unused[a] = refused[a] == ""
+	}
+	l.ports.forwarded = unused
+}
+
+func (l *Loop) askAbout(a netip.AddrPort, ask func(netip.AddrPort) (string, bool)) string {
+	why, supervised := ask(a)
 	if !supervised {
 		return why
 	}
 	if l.ports.lastHeld == nil {
 		l.ports.lastHeld = map[netip.AddrPort]time.Time{}
 	}
-	l.ports.lastHeld[one.Address] = time.Now()
+	l.ports.lastHeld[a] = time.Now()
 	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", why, restartTime)
 }
 

@@ -31,6 +31,8 @@ func (p *onePort) Unavailable(a netip.AddrPort) (string, bool) {
 	return "taken", true
 }
 
+func (p *onePort) InUse(a netip.AddrPort) (string, bool) { return p.Unavailable(a) }
+
 func (p *onePort) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r, a := p.fakeBuilder.Build(s, now), netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))
 	r.Model.Gateways = &model.Gateways{}

@@ -3,7 +3,10 @@ package gateway_test
 import (
 	"crypto/tls"
 	"fmt"
+	"net/netip"
 	"testing"
+
+	"headgate/sync/nginxproc"
 )
 
 func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
@@ -59,4 +62,26 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	rival.ingress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
 	s.await(request{url: "https://other.old.example:8151/"}, "400")
 	unharmed()
+}
+
+func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
+	s := newSite(t).at(hostAddress)
+	other := s.occupy("0.0.0.0:8152")
+	s.occupy("127.0.0.1:8153")
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
+  listeners: [{name: taken, port: 8152, protocol: TCP}, {name: local, port: 8153, protocol: TCP}]}}`)
+	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 not serving", "0.0.0.0:8152 is taken by", "8153/TCP - 0 serving")
+	must(t, other.Close())
+	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 serving")
+
+	t.Log("the stream process is no other program")
+	ca := s.issue(nil, "ca")
+	s.bundle("ca", ca)
+	s.greeter("db", s.issue(ca, "pod", "db.internal"))
+	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
+		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
+	s.awaitGreetings(map[string]string{":8152": "db"})
+	if why, _ := new(nginxproc.Proxy).InUse(netip.MustParseAddrPort("0.0.0.0:8152")); why != "" {
+		t.Error(why)
+	}
 }
