@@ -112,6 +112,8 @@ local function read_head(socket, wait)
                 return nil, "the answer is not valid HTTP"
             end
             if answer.status >= 200 then
+                -- nginx passes on what follows a 1xx as an endless body, and reads no next request.
+                answer.persistent = answer.persistent and from == 1
                 return answer, sub(text, stop + 4)
             end
             from, searched = stop + 4, stop + 4
@@ -211,12 +213,13 @@ local function may_repeat(request, why)
     return why ~= "timeout" and (request.repeatable or not request.body)
 end
 
---- Leave the choice of the peer to a server of this nginx.
-local function through(tcp, request, wait)
+--- Leave the choice of the peer to a server of this nginx. Upstreams share no connection to it, so
+-- that stray bytes of one cannot pass for the answer of another.
+local function through(tcp, id, request, wait)
     while true do
         local socket = tcp()
         socket:settimeout(CONNECT_MS)
-        local ok, err = socket:connect(request.through)
+        local ok, err = socket:connect(request.through, { pool = "through " .. id })
         if not ok then
             return nil, err
         end
@@ -245,7 +248,7 @@ function _M.new(o)
             return left > 0
         end
         if request.through then
-            return through(o.tcp, request, wait)
+            return through(o.tcp, life.id, request, wait)
         end
         local tries, err = 0, "it has no endpoints"
         while tries < TRIES and o.now() < deadline do

@@ -169,3 +169,20 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	}
 	s.expect(request{url: "http://shop.test/not-grpc"}, "500")
 }
+
+// nginx takes 103 for the final status, and passes on all that follows as its body. That must not answer later checks.
+func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.securedBackend("strict", "strict.test", http.HandlerFunc(httpAuthz))
+	s.securedBackend("chatty", "chatty.test", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusEarlyHints)
+	}))
+	s.serveFiltered(filtered("/strict", authBy("strict", "protocol: HTTP")), filtered("/chatty", authBy("chatty", "protocol: HTTP")))
+	oneWorker := s.transport(nil)
+	defer oneWorker.CloseIdleConnections()
+	for range 2 {
+		s.expect(request{url: "http://shop.test/chatty", via: oneWorker}, "web")
+		s.expect(request{url: "http://shop.test/strict", via: oneWorker}, "302")
+	}
+}
