@@ -148,6 +148,7 @@ local handed = handover.new({ get_request = base.get_request })
 local sessions, backend_tls, supervision = delivery.new({
     ngx = ngx, ssl = ssl, get = get, get_request = base.get_request, place = handed.place,
     state = view, upstreams = upstreams, now = steady, random = math.random,
+    closed = connection.closed,
 })
 --- rewrite_by_lua after a failed try in a supervised profile.
 _M.retry = supervision.retry

@@ -197,6 +197,8 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 		return nil
 	})
 	s.expect(request{url: "http://a.test/http/pause"}, "200") // meanwhile the pause begins
+	// nginx does not see an end that follows unread bytes, such as the last alert of TLS.
+	_, _ = io.WriteString(conn, "\r\n")
 	must(t, conn.CloseWrite())
 	must(t, conn.SetDeadline(time.Now().Add(patience)))
 	if _, err := io.ReadAll(conn); os.IsTimeout(err) {

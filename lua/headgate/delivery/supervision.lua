@@ -11,13 +11,14 @@ local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
 
 local _M = {}
 
-local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
+local CLIENT_CLOSED, BAD_GATEWAY, GATEWAY_TIMEOUT = 499, 502, 504
 local BODIES = { [BAD_GATEWAY] = "502 Bad Gateway\n", [GATEWAY_TIMEOUT] = "504 Gateway Time-out\n" }
 local NOT_IDEMPOTENT = { POST = true, PATCH = true, LOCK = true }
 local JITTER = 0.25
 
 --- @tparam table o ngx; get: reads variables of nginx; get_request: of resty.core.base; place: see
---   handover.lua; state; tls: pushed settings, built by tls.lua; sessions; now; random
+--   handover.lua; state; tls: pushed settings, built by tls.lua; sessions; now; random;
+--   closed: see listeners/connection.lua
 -- @treturn table used: true once a request was supervised; and the functions below
 function _M.new(o)
     local ngx, get, place, now = o.ngx, o.get, o.place, o.now
@@ -152,6 +153,19 @@ function _M.new(o)
         return d.life:failed(address, status, get("upstream_header_time"), mark)
     end
 
+    --- @treturn boolean false if the client has left meanwhile
+    local function wait(seconds)
+        while seconds > 0 do
+            ngx.update_time()
+            ngx.sleep(min(seconds, 1) + 0.002) -- nginx rounds both the time and the pause down
+            if o.closed() then
+                return false
+            end
+            seconds = seconds - 1
+        end
+        return true
+    end
+
     --- rewrite_by_lua after a 502 or 504 of nginx: answer, or wait and let it try again.
     function self.retry()
         local d = requests[place()]
@@ -173,9 +187,8 @@ function _M.new(o)
             d.tried[d.address] = true
         end
         local pause, left = d.backoff * (1 + JITTER * o.random()), d.deadline - now()
-        if pause > 0 and left > 0 then
-            ngx.update_time()
-            ngx.sleep(min(pause, left) + 0.002) -- nginx rounds both the time and the pause down
+        if not wait(min(pause, left)) then
+            return ngx.exit(CLIENT_CLOSED)
         end
         if now() >= d.deadline then
             return fail(GATEWAY_TIMEOUT)

@@ -1,6 +1,7 @@
 --- What ngx.ssl does not offer of a client's connection. Above all, the session ID context of
 -- OpenSSL names the authorities that a session was verified with: OpenSSL resumes a session only in
 -- the context that made it, and a request can read the context back.
+local bit = require "bit"
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
 local get_request = require("resty.core.base").get_request
@@ -35,10 +36,12 @@ void ERR_clear_error(void);
 void headgate_set_verify(void *ssl, int mode, int (*callback)(int)) __asm__("SSL_set_verify");
 int abs(int n);
 int shutdown(int fd, int how);
+typedef struct { int fd; short asked, found; } headgate_polled;
+int headgate_poll(headgate_polled *sockets, unsigned long count, int ms) __asm__("poll");
 ]]
 
 local FAMILIES = { inet = 2, inet6 = 10 }
-local SHUT_RDWR = 2
+local SHUT_RDWR, POLLRDHUP = 2, 0x2000
 -- SSL_VERIFY_PEER and SSL_VERIFY_FAIL_IF_NO_PEER_CERT.
 local VERIFY_ALWAYS = 3
 local VERIFY_PEER = 1
@@ -135,6 +138,13 @@ function _M.verify_again(id, authorities)
     C.X509_STORE_CTX_free(check)
     C.ERR_clear_error()
     return valid and C.SSL_SESSION_set1_id_context(session, id, #id) == 1
+end
+
+--- Has the client of a request closed its connection? lua_check_client_abort misses an end that
+-- follows unread bytes, as it does with TLS.
+function _M.closed()
+    local socket = ffi.new("headgate_polled", current().fd, POLLRDHUP)
+    return C.headgate_poll(socket, 1, 0) == 1 and bit.band(socket.found, POLLRDHUP) ~= 0
 end
 
 --- End the connection of a request without an answer. Of HTTP/2, nginx would reset only the
