@@ -132,11 +132,16 @@ func (c conf) tls(w *writer) {
 	w.lines("")
 }
 
+// keepNone is for a pool that must keep no connections. nginx keeps them by default since 1.29.7, and refuses "keepalive 0" before.
+const keepNone = literal("keepalive_requests 1;")
+
 func (c conf) keepConnections(w *writer, idle time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))
 		w.directive("keepalive_time", inTime(p.Time))
 		w.directive("keepalive_timeout", inTime(idle))
 		w.directive("keepalive_requests", number(p.Requests))
+	} else {
+		w.lines(keepNone)
 	}
 }

@@ -37,8 +37,12 @@ func (c conf) securedPools(w *writer) {
 			c.keepConnections(w, min(c.http.Pool.Timeout, securedIdle))
 		}, "upstream", join{literal("headgate_https_"), i})
 	}
-	w.block(func() { picked(w, c.unavailableTLS) }, "upstream headgate_https_unkept")
-	w.block(func() { picked(w, c.unavailableTLS) }, "upstream headgate_grpcs_unkept")
+	for _, pool := range []literal{"headgate_https_unkept", "headgate_grpcs_unkept"} {
+		w.block(func() {
+			picked(w, c.unavailableTLS)
+			w.lines(keepNone)
+		}, "upstream", pool)
+	}
 }
 
 func (p profile) retryLocation() literal { return literal("@" + p.Name() + "_again") }
