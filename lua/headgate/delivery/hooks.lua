@@ -31,7 +31,7 @@ return function(interface, exports)
         uintptr_t address[3], tries, start_time;
         void *get, *free, *notify, *data, *set_session, *save_session, *local;
         int type, rcvbuf;
-        void *log;
+        void *log[2]; /* the second since nginx 1.31.3, which has sndbuf before it */
     } peer;
     typedef struct { uintptr_t status, response_time, connect_time, header_time; } try_state;
     typedef struct {
@@ -260,8 +260,9 @@ return function(interface, exports)
     exports.begin_try = callback(
         "bool (*)(request *, double, const char *, void *, const char *, const char *)", false,
         function(r, ms, codes, context, server_name, names)
-            local log = r.connection.log
-            if r.upstream == nil or r.upstream.peer.log ~= log or r.connection.read.log ~= log then
+            local log, u = r.connection.log, r.upstream
+            if u == nil or u.peer.log[0] ~= log and u.peer.log[1] ~= log
+                or r.connection.read.log ~= log then
                 return false
             end
             local watch = watches[place(r)] or new_watch(r)
