@@ -57,7 +57,8 @@ end
 function _M.compile(rule)
     local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
     for _, h in ipairs(rule.headers or NONE) do
-        local variable = "http_" .. gsub(h[1], "-", "_")
+        -- HTTP/3 has no Host header.
+        local variable = h[1] == "host" and "headgate_host" or "http_" .. gsub(h[1], "-", "_")
         holds = both(holds, condition(read_variable, variable, h[2], h[4] or h[3]))
     end
     for _, q in ipairs(rule.query or NONE) do

@@ -1,0 +1,95 @@
+package gateway_test
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
+
+	"headgate/sync/nginxproc"
+	"headgate/test/product"
+)
+
+// overQUIC connects to port 8171 of the site's address, and presents a client certificate.
+func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
+	transport := &http3.Transport{
+		TLSClientConfig: presenting(c, tls.VersionTLS13),
+		QUICConfig:      &quic.Config{HandshakeIdleTimeout: patience},
+		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
+			return quic.DialAddr(ctx, net.JoinHostPort(s.address, "8171"), t, q)
+		},
+	}
+	s.t.Cleanup(func() { _ = transport.Close() })
+	return transport
+}
+
+func TestGatewayOverHTTP3(t *testing.T) {
+	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	must(t, err)
+	if !found.Features.HTTP3 {
+		t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
+	}
+	s := newSite(t)
+	s.ownDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
+publish: {httpsPort: 8171}`)
+	ca, partners := s.issue(nil, "ca"), s.issue(nil, "partners")
+	employee, partner, nobody := s.issue(ca, "employee", "e"), s.issue(partners, "partner", "p"), &tls.Certificate{}
+	s.bundle("ca", ca)
+	s.bundle("clients", ca)
+	s.secret("server", s.issue(nil, "server", "*.quic.test"))
+	s.attachEchoes("a", "b")
+	s.service("pod", s.securePod(ca, &sync.Map{}))
+	s.backend("tries", &scripted{tries: map[string][]time.Time{}})
+	s.backend("h2c", &scripted{tries: map[string][]time.Time{}}, "appProtocol: kubernetes.io/h2c")
+	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+routeOfService("pod")+
+		`{kind: HTTPRoute, metadata: {name: tries}, spec: {parentRefs: [{name: edge}], rules: [
+  {matches: [{path: {value: /retry}}], retry: {codes: [409]}, backendRefs: [{name: tries, port: 80}]},
+  {matches: [{path: {value: /h2c}}], retry: {codes: [409]}, backendRefs: [{name: h2c, port: 80}]},
+  {matches: [{path: {value: /deadline}}], timeouts: {request: 50ms}, backendRefs: [{name: tries, port: 80}]},
+  {matches: [{path: {value: /host}, headers: [{name: Host, value: "a.quic.test:8171"}]}], backendRefs: [{name: b, port: 80}]},
+  {matches: [{path: {value: /old}}], filters: [{type: RequestRedirect, requestRedirect: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}]}]}}`)
+	gateway := func(more string) {
+		s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}], listeners: [
+  {name: a, port: 8171, protocol: HTTPS, hostname: a.quic.test, tls: {certificateRefs: [{name: server}]}},
+  {name: b, port: 8171, protocol: HTTPS, hostname: b.quic.test, tls: {certificateRefs: [{name: server}]}}], `+more+`}}`)
+	}
+	const url = "https://a.quic.test:8171/"
+	gateway("")
+	if got := s.await(request{url: url}, "a").header.Get("Alt-Svc"); got != `h3=":8171"; ma=86400` {
+		t.Errorf("Alt-Svc is %q", got)
+	}
+	client := s.overQUIC(nobody)
+	s.shows(request{url: url, via: client}, "a", "server")
+	for target, want := range map[string]string{"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b"} {
+		s.expect(request{url: url + target, via: client}, want)
+	}
+	for _, target := range []string{"retry", "h2c"} {
+		if got := s.expect(request{method: "POST", url: url + target + "?do=409,409", body: "again", via: client}, "200"); got.body != "again" {
+			t.Errorf("%s: the last try has the body %q", target, got.body)
+		}
+	}
+	if got := s.expect(request{url: url + "old/x", via: client}, "302").header.Get("Location"); got != url+"new/x" {
+		t.Errorf("Location is %q", got)
+	}
+	s.expect(request{url: url, header: []string{"Host: b.quic.test"}, via: client}, "421")
+	s.expect(request{url: "https://unknown.test:8171/", via: client}, "closed")
+
+	t.Log("client certificates")
+	gateway(`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: clients}]}}}}`)
+	s.await(request{url: url}, "closed")
+	lasting := s.overQUIC(employee)
+	s.await(request{url: url, via: lasting}, "a")
+	s.await(request{url: url, via: s.overQUIC(nobody)}, "closed")
+	s.await(request{url: url, via: s.overQUIC(partner)}, "closed")
+	s.bundle("clients", partners, ca)
+	s.await(request{url: url, via: s.overQUIC(partner)}, "a")
+	s.expect(request{method: "POST", url: url, via: lasting}, "a")
+	s.bundle("clients", partners)
+	s.await(request{url: url, via: lasting}, "closed")
+}
