@@ -74,6 +74,11 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		r.body += "x"
 		s.expect(r, "413")
 	}
+	h2c := s.transport(nil)
+	defer h2c.CloseIdleConnections()
+	h2c.Protocols = &http.Protocols{}
+	h2c.Protocols.SetUnencryptedHTTP2(true)
+	s.await(request{url: "http://shop.test/body", header: []string{"Authorization: ann"}, via: h2c}, "web") // has no Content-Length
 }
 
 func grpcFrameOf(message []byte) []byte {

@@ -86,7 +86,10 @@ function _M.new(env)
             and not env.bodies:enter(r.host.name, length, route.maxBody, route.profile) then
             return nil, 507
         end
-        ngx.req.read_body()
+        -- lua-nginx-module 0.10.26 refuses all requests of HTTP/2 that have no Content-Length.
+        if not pcall(ngx.req.read_body) then
+            return length == 0 and "" or nil, 411
+        end
         local body, path = ngx.req.get_body_data() or "", ngx.req.get_body_file()
         if path then
             local file = must(io.open(path, "rb"))
