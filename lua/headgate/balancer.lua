@@ -413,7 +413,8 @@ function _M.new(o)
 
     return function()
         -- Without a peer set nginx takes the server of the pool, which answers 503.
-        local upstream = upstreams:get(handed() or "", state:stamp())
+        local id = handed() or ""
+        local upstream = upstreams:get(id, state:stamp()) or upstreams:last(id)
         if not upstream or upstream.count == 0 then
             return
         end

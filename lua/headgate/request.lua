@@ -111,6 +111,7 @@ function _M.new(o)
     local misdirected = o.misdirected
     local distrust, body_length, bodies = o.distrust, o.body, o.bodies
     local trace = o.trace
+    local serve
 
     --- nginx would ask a client that waits (Expect: 100-continue) for a body that nobody reads.
     local function ask_for_no_body()
@@ -311,6 +312,15 @@ function _M.new(o)
         end
         local id = r and r.backend or route.backend or _M.pick_backend(route, o.random)
         local upstream = upstreams:get(id, stamp)
+        -- A push may have given the route another backend, and deleted this one, since the match.
+        if not upstream and r then
+            upstream = not r.explaining and upstreams:last(id)
+        elseif not upstream then
+            state:refresh() -- a push tells the other workers only at its end
+            if state:stamp() ~= stamp then
+                return serve(scheme)
+            end
+        end
         if not upstream or upstream.count == 0 then
             return answer(503, nil, r)
         end
@@ -373,7 +383,7 @@ function _M.new(o)
         return ngx.exec("@" .. route.profile)
     end
 
-    return function(scheme)
+    function serve(scheme)
         local stamp = state:stamp()
         local name, header = get("host") or "", get("headgate_host")
         if header ~= name or name == "" then
@@ -435,6 +445,8 @@ function _M.new(o)
         end
         return forward(host, route, captures, path, scheme, stamp)
     end
+
+    return serve
 end
 
 return _M

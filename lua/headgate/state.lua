@@ -41,7 +41,7 @@ function _M:kind(kind, build)
     -- that is in no cache, where there are many.
     local c = setmetatable({
         state = self, prefix = kind .. "/", build = build, values = {}, hashes = {}, fresh = {},
-        stamp = 0,
+        stamp = 0, deleted = {},
     }, collection_mt)
     self.collections[#self.collections + 1] = c
     return c
@@ -142,6 +142,12 @@ local function keep(self, name, value)
     return nil, true
 end
 
+local function note_deleted(self, name)
+    local last = self.values[name] or self.deleted[name]
+    self:forget(name)
+    self.deleted[name] = last
+end
+
 local function load(self, name, stamp)
     if self.stamp ~= stamp then
         clear(self.fresh)
@@ -150,7 +156,7 @@ local function load(self, name, stamp)
     local state, pointer = self.state, self.prefix .. name
     local hash = state.dict:get(pointer)
     if not hash then
-        self:forget(name)
+        note_deleted(self, name)
         state.report:fine(pointer)
         return nil
     end
@@ -161,7 +167,7 @@ local function load(self, name, stamp)
     local before = self.values[name] or nil
     body, hash = read_body(state.dict, pointer, hash)
     if not hash then
-        self:forget(name)
+        note_deleted(self, name)
         return nil
     end
     if body then
@@ -211,6 +217,14 @@ end
 -- @tparam string name
 function collection:forget(name)
     self.values[name], self.hashes[name], self.fresh[name] = nil, nil, nil
+    self.deleted[name] = nil
+end
+
+--- What an object was that get() has not found, for requests that were on their way to it. It is
+-- known until the next sweep.
+-- @tparam string name
+function collection:last(name)
+    return self.deleted[name]
 end
 
 --- Read an object again, without keeping it.
@@ -237,6 +251,7 @@ function _M:sweep()
     end
     self.swept = deletes
     for _, c in pairs(self.collections) do
+        clear(c.deleted)
         local names = {}
         for name in pairs(c.values) do
             names[#names + 1] = name

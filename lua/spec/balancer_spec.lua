@@ -55,7 +55,7 @@ describe("balancer", function()
                 exit = function(code) calls.exit = code end,
             },
             api = api, state = { stamp = function() return 1 end },
-            upstreams = { get = function() return upstream end },
+            upstreams = { get = function() return upstream end, last = function() end },
             spare = { given = not o.no_spare },
         })()
         return calls

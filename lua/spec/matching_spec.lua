@@ -74,6 +74,17 @@ describe("the hosts of a Gateway's listener", function()
         assert.same({}, report.errors)
     end)
 
+    it("are known to requests on their way until the sweep after their deletion", function()
+        local id = "a.test/" .. LISTENER
+        local host = hosts:get(id, stamp)
+        dict:delete(POINTER)
+        view.meta:safe_set("deletes", 1)
+        assert.is_nil(hosts:get(id, stamp + 1) or hosts:get(id, stamp + 2))
+        assert.equal(host, hosts:last(id))
+        view:sweep()
+        assert.is_nil(hosts:last(id))
+    end)
+
     it("are never served without one of their pages", function()
         dict:delete("body/old")
         assert.same({ nil, true }, { own:host_on(LISTENER, "a.test", stamp) })

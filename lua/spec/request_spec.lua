@@ -29,14 +29,15 @@ local function run(o)
     end
     request.new({
         ngx = ngx, state = {
-            stamp = function() return 1 end,
+            stamp = function() return o.stamp or 1 end,
+            refresh = function() o.stamp = o.pushed end,
             committed = function() return o.revision or 1 end,
         }, report = fixture.report(),
         router = {
             host = function(_, name) out.host = name return o.host, o.broken end,
             match = function() return o.route, o.captures, o.err end,
         },
-        upstreams = { get = function() return o.upstream end },
+        upstreams = o.upstreams or { get = function() return o.upstream end },
         settings = { get = function() return o.settings end },
         profiles = { known = true }, random = o.random, peers = o.peers,
         get = function(name) return o.var[name] end, handover = handed, logged = o.logged,
@@ -63,6 +64,15 @@ describe("request", function()
         assert.equal("1,2,3,4", out.var.headgate_policy)
         assert.is_nil(out.status)
         assert.is_nil(out.exec)
+    end)
+
+    it("matches again when a push has just replaced the backend", function()
+        local o = { var = { host = "h" }, host = HOST, route = { backend = "old" } }
+        o.upstreams = { get = function(_, id)
+            o.pushed, o.route = 2, { backend = "new" }
+            return id == "new" and UP or nil
+        end }
+        assert.equal("new", run(o).upstream)
     end)
 
     it("gives it an ID, and tells the access log where there is one", function()
