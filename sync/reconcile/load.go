@@ -57,9 +57,13 @@ func (l *Loop) render(m *model.Model, size int64, keep []model.Profile) (nginxco
 }
 
 func renderFor(m *model.Model, size int64, layout nginxconf.Layout) (nginxconf.Config, error) {
+	return nginxconf.Render(withStateBytes(m, size), layout)
+}
+
+func withStateBytes(m *model.Model, size int64) *model.Model {
 	sized := *m
 	sized.Settings.StateMemoryBytes = size
-	return nginxconf.Render(&sized, layout)
+	return &sized
 }
 
 // layout is how nginx.conf is rendered with these profiles beside those of the model.

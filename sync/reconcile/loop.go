@@ -196,6 +196,7 @@ type Loop struct {
 	why      error     // why the proxy cannot answer, as far as that is known; nil once it does
 	waiting  time.Time // since when the first pass waits for ExternalNames or probes
 	asking   struct{ secrets, configMaps asking }
+	rendered nginxconf.Cache
 	debounce debouncer
 	retry    backOff
 	rival    rivalry

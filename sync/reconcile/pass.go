@@ -352,7 +352,7 @@ func (l *Loop) stateBytes(m *model.Model) int64 {
 
 func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
 	size := l.stateBytes(m)
-	config, err := l.render(m, size, nil)
+	config, err := l.rendered.Render(withStateBytes(m, size), l.layout(nil))
 	if err != nil {
 		return plan.Desired{}, err
 	}

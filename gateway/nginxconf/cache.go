@@ -1,0 +1,36 @@
+package nginxconf
+
+import (
+	"reflect"
+
+	"headgate/gateway/model"
+)
+
+// Cache saves rendering after a change that is only pushed: each profile takes a part of a millisecond. The zero value is ready.
+// It is not safe for concurrent use.
+type Cache struct {
+	from   *renderInput
+	config Config
+}
+
+// renderInput is all that Render depends on.
+type renderInput struct {
+	model    model.Model // without hosts, upstreams and certificates
+	layout   Layout
+	logPhase bool
+}
+
+// Render gives what the function Render gives. The caller must not change that.
+func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
+	in := &renderInput{*m, l, m.LogPhase()}
+	in.model.Profiles = profilesOf(m)
+	in.model.Hosts, in.model.Upstreams, in.model.Certificates = nil, nil, nil
+	if reflect.DeepEqual(in, c.from) {
+		return c.config, nil
+	}
+	config, err := Render(m, l)
+	if err == nil {
+		c.from, c.config = in, config
+	}
+	return config, err
+}

@@ -1,0 +1,38 @@
+package nginxconf
+
+import (
+	"bytes"
+	"testing"
+
+	"headgate/gateway/model"
+)
+
+func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
+	var cache Cache
+	var last Config
+	m, layout := model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("127.0.0.1:80")}}, testLayout()
+	host := func(name model.HostName) []*model.Host {
+		return []*model.Host{{Name: name, Routes: []*model.Route{routeOf(model.Profile{Buffering: true})}}}
+	}
+	for _, step := range []struct {
+		what   string
+		change func()
+		reused bool
+	}{
+		{"the start", func() {}, false},
+		{"a profile", func() { m.Hosts = host("a.test") }, false},
+		{"a host", func() { m.Hosts = host("b.test") }, true},
+		{"a setting", func() { m.Settings.WorkerConnections++ }, false},
+		{"the layout", func() { layout.KeepPassthrough = true }, false},
+	} {
+		step.change()
+		got, err := cache.Render(&m, layout)
+		if want, _ := Render(&m, layout); err != nil || !bytes.Equal(got.Text, want.Text) {
+			t.Fatalf("after %s the cache differs from Render: %v", step.what, err)
+		}
+		if reused := last.Text != nil && &last.Text[0] == &got.Text[0]; reused != step.reused {
+			t.Errorf("after %s: reused is %t", step.what, reused)
+		}
+		last = got
+	}
+}
