@@ -66,6 +66,7 @@ func newHost(t *testing.T, l lab, name string, number int) *host {
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(h.root, syscall.MNT_DETACH) })
 	h.write(t, "/etc/hostname", name+"\n")
+	h.write(t, "/etc/resolv.conf", "nameserver 127.0.0.1\n") // the tree has that of the machine that made it
 	h.write(t, "/etc/apt/sources.list", "deb [trusted=yes] file:/repo ./\n")
 	h.write(t, "/etc/systemd/network/10-host0.network",
 		fmt.Sprintf("[Match]\nName=host0\n[Network]\nAddress=%s/24\nGateway=%s\nIPv6AcceptRA=no\n", h.address, serverAddress))
