@@ -24,7 +24,8 @@ type sentBinding struct {
 // copyBindings copies session affinity in both directions. The kernel reports no changes of it, so it is read again and again.
 func (c *Copier) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
-	for took := time.Duration(0); pause(ctx, max(bindInterval, bindShare*took)); {
+	var took [2]time.Duration // one slow round may have waited for the CPU
+	for pause(ctx, max(bindInterval, bindShare*min(took[0], took[1]))) {
 		if c.resend.Swap(false) {
 			sent = nil
 		}
@@ -41,7 +42,7 @@ func (c *Copier) copyBindings(ctx context.Context) {
 			c.Log.Debug("session affinity is not copied completely", "err", err)
 		}
 		sent = c.sendBindings(bindings, sent, began)
-		took = min(time.Since(began), time.Duration(len(bindings))*100*time.Microsecond) // more is a wait for the CPU, not work
+		took = [2]time.Duration{took[1], time.Since(began)}
 	}
 }
 
