@@ -79,6 +79,11 @@ func figures(t *testing.T, h *lab.Host, s forward.Service) forward.Figures {
 	return all[s.Key]
 }
 
+func doctor(t *testing.T, h *lab.Host) string {
+	out, _ := h.Command(t, "doctor", "--set", "manifests="+t.TempDir(), "--set", "dns.servers=127.0.0.1:53")
+	return out
+}
+
 func hasAddress(t *testing.T, h *lab.Host, ip netip.Addr) bool {
 	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
 }
@@ -194,7 +199,8 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 	e, h := single(t, proxy)
 	(&lab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
 	stranger, process := e.Join(t, 201), lab.Service(model.TCP, lab.Address4(121), 22)
-	process.Local = true
+	walled := lab.Service(model.TCP, pool6, 993)
+	process.Local, walled.Local = true, true
 	restricted := append(everyKind(pool4, pool6, 5000, 50), process)
 	for i := range restricted {
 		s, client := &restricted[i], lab.Address6(200)
@@ -210,7 +216,7 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 	own, occupied, inward := lab.Service(model.TCP, lab.Address4(1), 22, 50), lab.Service(model.TCP, lab.Address4(128), 22, 50), lab.Service(model.TCP, pool4, 5003, 1)
 	occupant := e.Join(t, 128)
 	connect(t, occupant, anyPort, own)
-	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward})...)
+	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward, walled})...)
 	e.Settled(t)
 	for _, s := range restricted {
 		// With UDP, the pod then replies to the service's own port.
@@ -219,6 +225,12 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 		netns.Eventually(t, lab.Patience, "denied packets are counted", func() bool { unanswered(t, stranger, s); return figures(t, h, s).Denied > 0 })
 	}
 	connect(t, stranger, anyPort, everybody)
+	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; add rule inet own in tcp dport 993 drop'")
+	netns.Eventually(t, lab.Patience, "doctor names the port of a process that the firewall closes, and no other", func() bool {
+		unanswered(t, e.Client, walled)
+		out := doctor(t, h)
+		return strings.Contains(out, "ufw allow 993/tcp") && strings.Count(out, "ufw allow") == 1
+	})
 	for _, s := range append(everyKind(pool4, pool6, 22), nobody) {
 		unanswered(t, e.Client, s)
 	}
@@ -276,7 +288,7 @@ func serviceHost(t *testing.T, proxy *lab.Proxy) {
 	netns.Eventually(t, lab.Patience, "the firewall keeps its say", func() bool { unanswered(t, e.Client, all[0]); return h.Status(t).Services.Blocked > 0 })
 	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")
 	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
-	if out, _ := h.Command(t, "doctor", "--set", "manifests="+t.TempDir(), "--set", "dns.servers=127.0.0.1:53"); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
+	if out := doctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
 		t.Errorf("doctor:\n%s", out)
 	}
 	shell(t, h.Namespace, fix)

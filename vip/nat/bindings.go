@@ -35,20 +35,18 @@ func Bindings(s *forward.Service, rest func()) (map[netip.Addr]Binding, error) {
 	}
 	defer reader.Close()
 	t, all := table{family: familyOf(s), rest: rest, reader: reader}, map[netip.Addr]Binding{}
-	read := func(a nfnetlink.Attributes) {
-		for _, e := range a.At(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All {
-			client, _ := netip.AddrFromSlice(e.At(unix.NFTA_SET_ELEM_KEY).At(unix.NFTA_DATA_VALUE))
-			peer, value := all[client].Peer, e.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
-			if ip, is := netip.AddrFromSlice(value); is {
-				peer = netip.AddrPortFrom(ip, peer.Port())
-			} else if len(value) == 2 {
-				peer = netip.AddrPortFrom(peer.Addr(), binary.BigEndian.Uint16(value))
-			}
-			all[client] = Binding{peer, time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond}
+	read := func(key, e nfnetlink.Attributes) {
+		client, _ := netip.AddrFromSlice(key)
+		peer, value := all[client].Peer, e.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
+		if ip, is := netip.AddrFromSlice(value); is {
+			peer = netip.AddrPortFrom(ip, peer.Port())
+		} else if len(value) == 2 {
+			peer = netip.AddrPortFrom(peer.Addr(), binary.BigEndian.Uint16(value))
 		}
+		all[client] = Binding{peer, time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond}
 	}
 	for _, set := range affinityMaps(s) {
-		if err := t.list(unix.NFT_MSG_GETSETELEM, read, nfnetlink.Text(unix.NFTA_SET_ELEM_LIST_SET, set)...); err != nil {
+		if err := t.elements(set, read); err != nil {
 			return nil, err
 		}
 	}

@@ -112,7 +112,7 @@ func TestFirewallObstacles(t *testing.T) {
 			chain + "add rule inet f c ct status dnat accept; add rule inet f c reject'": "[]",
 			"iptables-nft -P FORWARD DROP":                                               "iptables -I FORWARD",
 			"iptables-nft -P FORWARD DROP; iptables-nft -I FORWARD " + IPTablesRule:      "[]",
-			"ip6tables-nft -P FORWARD DROP; ip6tables-nft -N ufw6-before-forward":        "/etc/ufw/before6.rules",
+			"ip6tables-nft -P FORWARD DROP; ip6tables-nft -N ufw6-before-forward":        "/etc/ufw/after6.rules",
 		} {
 			shell("nft flush ruleset; " + rules)
 			if got, err := FirewallObstacles(); err != nil || !strings.Contains(fmt.Sprint(got), want) {

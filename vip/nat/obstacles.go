@@ -95,8 +95,8 @@ func FirewallObstacles() ([]Obstacle, error) {
 		place := familyName(c.family) + " " + c.name + " " + c.chain
 		fix := fmt.Sprintf("nft insert rule %s ct mark and %#x != 0 accept, and add that rule to the firewall's configuration", place, conntrack.Mark)
 		six := strings.TrimPrefix(familyName(c.family), "ip")
-		if ufw[c.firewall] {
-			fix = fmt.Sprintf("add '-A ufw%s-before-forward %s' to /etc/ufw/before%[1]s.rules, then run ufw reload", six, IPTablesRule)
+		if ufw[c.firewall] { // after the rules of 'ufw route', so that they keep their say
+			fix = fmt.Sprintf("add '-A ufw%s-after-forward %s' before COMMIT in /etc/ufw/after%[1]s.rules, then run ufw reload", six, IPTablesRule)
 		} else if c.chain == "FORWARD" && c.family != unix.NFPROTO_INET {
 			fix = fmt.Sprintf("ip%stables -I FORWARD %s, and add that rule to the firewall's configuration", six, IPTablesRule)
 		}

@@ -72,6 +72,7 @@ func (t *table) writeFrame() {
 	t.writeExemption()
 	t.writeScreen()
 	t.writeTranslation()
+	t.writeInput()
 }
 
 // toService goes on in the chain of the service that is the given end of the packet.

@@ -168,6 +168,7 @@ func last(p netip.Prefix) netip.Addr {
 func (t *table) writePick(s *forward.Service) []string {
 	rule := t.chain(&nftables.Chain{Name: name(s.Key, "pick")})
 	if s.Local {
+		rule(t.notePort(offeredPorts))
 		rule(count(name(s.Key, "connections")), accept())
 		return nil
 	}

@@ -105,6 +105,15 @@ func (t *table) list(kind uint16, each func(nfnetlink.Attributes), filter ...byt
 	return err
 }
 
+// elements hands out those of a set, each with its key.
+func (t *table) elements(set string, each func(key, element nfnetlink.Attributes)) error {
+	return t.list(unix.NFT_MSG_GETSETELEM, func(a nfnetlink.Attributes) {
+		for _, e := range a.At(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All {
+			each(e.At(unix.NFTA_SET_ELEM_KEY).At(unix.NFTA_DATA_VALUE), e)
+		}
+	}, nfnetlink.Text(unix.NFTA_SET_ELEM_LIST_SET, set)...)
+}
+
 // identity differs for each table that ever had our name; 0 means that there is none.
 func (t *table) identity() (handle uint64) {
 	_ = t.reader.Do(t.request(unix.NFT_MSG_GETTABLE, 0), func(m nfnetlink.Message) { handle = m.Attributes.At(tableHandle).Number() })

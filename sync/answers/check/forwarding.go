@@ -15,7 +15,8 @@ func (r *run) forwarding(ctx context.Context) {
 		return
 	}
 	before := len(r.lines)
-	for _, o := range nat.SettingObstacles() {
+	ports, _ := nat.PortObstacles() // FirewallObstacles fails alike
+	for _, o := range append(nat.SettingObstacles(), ports...) {
 		r.warn(o.Fix, "%s", o.Message)
 	}
 	chains, err := nat.FirewallObstacles()

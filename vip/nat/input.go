@@ -1,0 +1,65 @@
+package nat
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/vip/nfnetlink"
+)
+
+// Connections to the proxy and the stream process pass the input hook. Two sets remember their ports on service addresses, before the
+// firewalls and after them.
+const (
+	offeredPorts = "ports_before_firewall"
+	passedPorts  = "ports_after_firewall"
+	portMemory   = 5 * time.Minute
+)
+
+// notePort is for chains of the type nat, which see only the first packet of a connection.
+func (t *table) notePort(set string) part {
+	return slices.Concat(in(t.ip(destination, first), pooledSet), syn(expr.CmpOpEq), local(source, expr.CmpOpNeq), port(destination, first),
+		part{&expr.Dynset{SrcRegKey: first, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portMemory}})
+}
+
+func (t *table) writeInput() {
+	for _, set := range []string{offeredPorts, passedPorts} {
+		t.addSet(&nftables.Set{Name: set, KeyType: nftables.TypeInetService, Dynamic: true, HasTimeout: true, Size: 1<<16 - 1})
+	}
+	t.hook("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)(t.notePort(passedPorts))
+}
+
+// PortObstacles names the ports of processes on service addresses that clients have tried lately, and none has reached.
+func PortObstacles() ([]Obstacle, error) {
+	reader, err := nfnetlink.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer reader.Close()
+	var found []Obstacle
+	for _, f := range families() {
+		t, blocked := table{family: f, rest: func() {}, reader: reader}, map[uint64]bool{}
+		err := errors.Join(
+			t.elements(offeredPorts, func(key, _ nfnetlink.Attributes) { blocked[key.Number()] = true }),
+			t.elements(passedPorts, func(key, _ nfnetlink.Attributes) { delete(blocked, key.Number()) }))
+		if err != nil {
+			return nil, fmt.Errorf("read the nftables sets: %w", err)
+		}
+		for _, number := range slices.Sorted(maps.Keys(blocked)) {
+			o := Obstacle{
+				fmt.Sprintf("a firewall has stopped the connections to port %d of the service addresses, which a process on this host serves", number),
+				fmt.Sprintf("ufw allow %[1]d/tcp; or firewall-cmd --permanent --add-port=%[1]d/tcp && firewall-cmd --reload; or 'tcp dport %[1]d accept' in the input chain", number),
+			}
+			if !slices.Contains(found, o) {
+				found = append(found, o)
+			}
+		}
+	}
+	return found, nil
+}
