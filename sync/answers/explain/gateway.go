@@ -17,8 +17,8 @@ import (
 
 // The reasons of listeners of Gateways.
 const (
-	Misdirected      Reason = "Misdirected"    // the host belongs to another listener than the TLS handshake
-	ConnectionClosed Reason = "ListenerClosed" // the connection is closed without an answer
+	Misdirected      Reason = "Misdirected"      // the host belongs to another listener than the TLS handshake
+	ConnectionClosed Reason = "ConnectionClosed" // the connection is closed without an answer
 )
 
 // Gateway is the listener of a Gateway that takes the request. Objects are named "namespace/name".
