@@ -99,6 +99,10 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // the step and its profile need one another
 			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
 		}
+		if served && previous.Profile.Protocol != r.Profile.Protocol && previous.Source.Service != r.Source.Service {
+			namespace, _ := previous.Source.ServiceName()
+			served = namespace == r.Source.Namespace // nobody checks the grant for a backend that is no longer named
+		}
 		if served {
 			changed.Profile, changed.PeerHost = previous.Profile, previous.PeerHost
 			if previous.Profile.Protocol != r.Profile.Protocol {

@@ -251,7 +251,7 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 }
 
 // guardMeanwhile keeps hosts that refuse anybody from being held during a search, because the version that the proxy has may admit more.
-// They do without their new profiles instead.
+// They do without their new profiles instead. So do the hosts of Gateways, from which a route may have been detached.
 func (l *Loop) guardMeanwhile(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
@@ -261,7 +261,7 @@ func (l *Loop) guardMeanwhile(m *model.Model) *model.Model {
 	}
 	next, _ := plan.Postpone(m, l.pace.last, func(p model.Profile) bool { return l.lacks(m, p) })
 	for i, h := range m.Hosts {
-		if !slices.ContainsFunc(h.Routes, refuses) {
+		if !h.Name.Scoped() && !slices.ContainsFunc(h.Routes, refuses) {
 			next.Hosts[i] = h
 		}
 	}
