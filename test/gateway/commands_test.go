@@ -99,5 +99,6 @@ func TestCommandsKnowGateways(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(draft, filepath.Base(file)), bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4")), 0o600))
 	}
 	command("diff --manifests "+draft, "host shop.commands.test on $NS/edge/http", "weight 3 -> 4", "listener $OTHER/edge/http")
+	command("render --manifests "+draft, "NoMatchingParent")
 	command("explain http://shop.commands.test/split --manifests "+draft, "4 to $NS/web/80")
 }
