@@ -125,7 +125,7 @@ func (t *translation) writeGateway() {
 		spec.AllowedListeners = &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromSame)}}
 		from = append(from, gatewayv1.ReferenceGrantFrom{Group: gatewayv1.GroupName, Kind: "ListenerSet", Namespace: from[0].Namespace})
 	}
-	t.Notes = append(t.Notes, "give the Gateway an address of its own: on an address of the Ingresses, its routes may get their requests at once")
+	t.Notes = append(t.Notes, "to try the routes, give the Gateway an address of its own: on an address of the Ingresses, they go first until they are deleted")
 	t.add("Gateway", t.Gateway.Namespace, t.Gateway.Name, spec)
 	for i := maxListeners; i < len(t.listeners); i += maxListeners {
 		set := gatewayv1.ListenerSetSpec{ParentRef: gatewayv1.ParentGatewayReference{Name: gatewayv1.ObjectName(t.Gateway.Name)}}
