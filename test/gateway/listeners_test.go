@@ -102,8 +102,8 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 		t.Errorf("the backend got %v", got)
 	}
 	s.at(hostAddress).expect(request{url: "http://a.b.iso.example/"}, "404")
-	s.says("explain http://x.a.b.iso.example/", s.address+":80, "+s.namespace+"/edge/narrow", "httproute")
-	s.says("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener "+s.namespace+"/edge/empty")
+	s.says("explain http://x.a.b.iso.example/", s.address+":80", s.namespace+"/edge, listener narrow", "httproute")
+	s.says("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
 }
 
 func TestGatewaysBesideIngresses(t *testing.T) {
