@@ -44,6 +44,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 			}
 		case model.PathRegex:
 			regexes = append(regexes, regex{r.Match.Path, n})
+		case model.PathBeginning: // only the hosts of listeners have it
 		}
 	}
 	var j jsonWriter

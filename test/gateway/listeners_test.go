@@ -58,7 +58,7 @@ func (s *site) says(command string, parts ...string) {
 // ownDaemon gives the site a daemon that no other test disturbs.
 func (s *site) ownDaemon(settings string) {
 	s.t.Helper()
-	dir, err := os.MkdirTemp(shared.dir, "own") //nolint:usetesting // the path of a socket must be short
+	dir, err := os.MkdirTemp(shared.dir, "own") // the path of a socket must be short
 	must(s.t, err)
 	d := &daemon{dir: dir}
 	must(s.t, d.configure(settings))
