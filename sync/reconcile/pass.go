@@ -113,12 +113,7 @@ func (l *Loop) finish(p Pass) {
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
 	s := l.completed(snap)
 	r := l.compose(s)
-	if l.cfg.Resolver != nil {
-		l.cfg.Resolver.Want(r.ExternalNames)
-	}
-	if l.cfg.Checker != nil {
-		l.cfg.Checker.Want(r.Checks)
-	}
+	l.want(r)
 	if l.waitForNames(s, r.ExternalNames) || l.waitForNamed(r) || l.waitForWays() {
 		return nil, nil
 	}
@@ -141,10 +136,22 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 		return nil, fmt.Errorf("check %d regular expressions: %w", len(r.UnknownRegexes), err)
 	}
 	l.cfg.Builder.LearnRegexes(verdicts)
-	if r = l.compose(s); l.waitForWays() {
+	r = l.compose(s)
+	l.want(r) // the rules that waited for the verdicts may have other backends
+	if l.waitForWays() {
 		return nil, nil
 	}
 	return r, nil
+}
+
+// want asks for the names and health checks of a result.
+func (l *Loop) want(r *compose.Result) {
+	if l.cfg.Resolver != nil {
+		l.cfg.Resolver.Want(r.ExternalNames)
+	}
+	if l.cfg.Checker != nil {
+		l.cfg.Checker.Want(r.Checks)
+	}
 }
 
 func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
