@@ -29,8 +29,8 @@ type Claim struct {
 	Meta *snapshot.Meta
 	// Object is the version that the claim was read from.
 	Object Object
-	// Derived is set if the claim also depends on what other objects permit. It has no last good version, which could keep alive
-	// what they have withdrawn.
+	// Derived is set if the claim also depends on what other objects permit. An earlier claim is never served in its place, because
+	// that could keep alive what they have withdrawn.
 	Derived bool
 
 	Listener Listener
@@ -49,6 +49,8 @@ type Claim struct {
 	Guards string
 	// Patterns are the regular expressions of Filters.Rules.
 	Patterns []Pattern
+	// Unchecked are regular expressions of matches whose RegexVerdict the source waits for.
+	Unchecked []string
 
 	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths answer 503.
 	Invalid string

@@ -155,3 +155,20 @@ func (b Backend) Port() string {
 	}
 	return strconv.Itoa(int(b.PortNumber))
 }
+
+// Regexes lists the regular expressions of the match of a rule. Only its first variant has any.
+func (p *Path) Regexes() []string {
+	if p.Variant.Follows() {
+		return nil
+	}
+	var patterns []string
+	if p.Regex {
+		patterns = append(patterns, p.Value)
+	}
+	for _, v := range p.When.Values() {
+		if v.Type == model.ValueRegex {
+			patterns = append(patterns, v.Value)
+		}
+	}
+	return patterns
+}

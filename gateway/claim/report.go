@@ -12,7 +12,14 @@ type Reporter interface {
 	Named() (secrets, configMaps []snapshot.Key)
 	// Report is called at the end of each build.
 	Report(Findings) Report
+	// UseRegexVerdicts is called before the first Read, and whenever the proxy has checked more.
+	UseRegexVerdicts(RegexVerdict)
+	// Inherit copies what its predecessor, which may be nil, remembers beyond Keep. It is called before the first Read.
+	Inherit(Reader)
 }
+
+// RegexVerdict says why a regular expression of a match cannot be run, or returns "". known is false until the proxy has checked it.
+type RegexVerdict func(pattern string) (why string, known bool)
 
 // Findings are what became of the claims.
 type Findings struct {

@@ -179,6 +179,7 @@ func New(o Options) *Builder {
 	for _, source := range o.Sources {
 		b.readers[source.Kind()] = source.NewReader()
 	}
+	b.shareRegexVerdicts()
 	b.options.Listeners = sortedListeners(o.Listeners)
 	b.profile = o.Settings.DefaultProfile
 	b.profile.BodyClass = bodyClass(o.DefaultMaxBodyBytes)
@@ -226,6 +227,7 @@ func (b *Builder) LearnRegexes(verdicts map[string]string) {
 			changed[pattern] = true
 		}
 	}
+	b.shareRegexVerdicts()
 	for e := range b.inputs.withPatterns {
 		learn := func(pattern string) {
 			if changed[pattern] {

@@ -25,6 +25,9 @@ func (g *gatewayBuild) readCertificates(l *placedListener, f *claim.ListenerFaul
 		case cert == nil && err == nil:
 			f.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, tlsSecretType)
 			continue
+		case err != nil && cert != nil:
+			f.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
+			g.keepCertificate(key, cert)
 		case err != nil:
 			f.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served, if there is one", key, err)
 		}
@@ -35,7 +38,7 @@ func (g *gatewayBuild) readCertificates(l *placedListener, f *claim.ListenerFaul
 				named = cert.named()
 			}
 		}
-		// After a restart of the daemon, only the proxy and the stream process have the last good certificate of a broken Secret.
+		// If a Secret broke while the daemon was down, only the proxy and the stream process have its last good certificate.
 		l.served.Certificates = append(l.served.Certificates, named)
 	}
 	if len(l.certificates) == 0 && (l.Protocol == claim.ListenHTTPS || len(l.Certificates) > 0) {

@@ -32,7 +32,8 @@ type gatewayParts struct {
 	slots      slots
 	// seenSecrets were looked at, and the certificates of pushed are in the model.
 	seenSecrets, pushed map[snapshot.Key]struct{}
-	bundles             map[string]*authority // by their text
+	kept                map[snapshot.Key]*KeptSecret // see Kept.Certificates
+	bundles             map[string]*authority        // by their text
 	refused             map[netip.AddrPort]string
 	forwarded           []netip.AddrPort
 }
@@ -75,7 +76,7 @@ func (b *Builder) placeListeners() {
 	g := &gatewayBuild{Builder: b, shares: listenerShares{}, gatewayParts: gatewayParts{
 		placements: map[snapshot.Key]*claim.Placement{}, placed: map[model.ListenerID]*placedListener{}, slots: slots{},
 		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*authority{},
-		refused: map[netip.AddrPort]string{},
+		refused: map[netip.AddrPort]string{}, kept: map[snapshot.Key]*KeptSecret{},
 	}}
 	g.leases, g.joined = map[claim.Key][]model.ServiceAddress{}, map[string]string{}
 	for _, l := range b.memory.leases {

@@ -112,6 +112,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 		}
 		in.dirtySecrets[key] = struct{}{}
 	})
+	b.forgetDeletedCertificates()
 	snapshot.EachChange(in.last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
 		put(in.configMaps, key, configMap)
 		b.hostsOfConfigMap.each(key, func(name model.HostName) { in.dirtyHosts[name] = struct{}{} })

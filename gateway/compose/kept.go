@@ -17,6 +17,8 @@ type Kept struct {
 	// PeerSecrets are the good versions of all Secrets that are named for TLS to peers: one that cannot be read when the daemon
 	// starts is no reason to answer 503.
 	PeerSecrets []*KeptSecret
+	// Certificates are the last good versions of the broken Secrets of listeners, whose status must say that they still serve.
+	Certificates []*KeptSecret `json:",omitempty"`
 	// Leases keep addresses stable where no status records them, or their pool is gone. The oldest object comes first.
 	Leases []ipam.Lease `json:",omitempty"`
 }
@@ -28,7 +30,7 @@ type KeptService struct {
 	Annotations map[string]string
 }
 
-// KeptSecret is the last good version of a Secret for TLS to peers, in PEM.
+// KeptSecret is the last good version of a Secret for TLS, in PEM.
 type KeptSecret struct {
 	snapshot.Key
 	Certificate []byte   `json:",omitempty"`
@@ -50,7 +52,7 @@ func (KeptData) GoString() string { return "[redacted]" }
 // Equal reports whether both hold the same pointers.
 func (k Kept) Equal(o Kept) bool {
 	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && slices.Equal(k.PeerSecrets, o.PeerSecrets) &&
-		slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal)
+		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal)
 }
 
 // LastGood gives what is to be kept over a restart of the daemon.
@@ -63,7 +65,7 @@ func (b *Builder) LastGood() Kept {
 		}
 		versions = append(versions, served)
 	}
-	k := Kept{Kept: b.keepVersions(versions), Leases: b.memory.leases}
+	k := Kept{Kept: b.keepVersions(versions), Certificates: b.keptCertificates(), Leases: b.memory.leases}
 	for key, last := range b.memory.services {
 		if last.of != b.inputs.services[key] {
 			k.Services = append(k.Services, last.kept)
@@ -81,6 +83,7 @@ func (b *Builder) LastGood() Kept {
 // present options is forgotten.
 func (b *Builder) Remember(k Kept) {
 	b.memory.leases = k.Leases
+	b.rememberCertificates(k.Certificates)
 	for _, v := range b.restoreVersions(k.Kept) {
 		b.rememberRegexes(v)
 		if v.Withheld == "" {

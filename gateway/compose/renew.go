@@ -3,6 +3,8 @@ package compose
 import (
 	"maps"
 	"slices"
+
+	"headgate/gateway/claim"
 )
 
 // Renew makes a Builder with other options that remembers what b remembers: last good versions, the proxy's verdicts,
@@ -22,5 +24,10 @@ func (b *Builder) Renew(o Options) *Builder {
 		}
 	}
 	maps.DeleteFunc(next.memory.lastGood, func(_ objectID, v *version) bool { return v.Withheld != "" })
+	for kind, reader := range next.readers {
+		if reporter, ok := reader.(claim.Reporter); ok {
+			reporter.Inherit(b.readers[kind])
+		}
+	}
 	return next
 }

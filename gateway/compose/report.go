@@ -16,6 +16,14 @@ func (b *Builder) addReport(r *Result) {
 	}
 }
 
+func (b *Builder) shareRegexVerdicts() {
+	for _, reader := range b.readers {
+		if reporter, ok := reader.(claim.Reporter); ok {
+			reporter.UseRegexVerdicts(b.regexVerdict)
+		}
+	}
+}
+
 // unionOfKeys merges two sorted lists.
 func unionOfKeys(a, b []snapshot.Key) []snapshot.Key {
 	if len(b) == 0 {

@@ -122,18 +122,25 @@ func certainBeginning(pattern string) string {
 
 // judgeRegex says why a pattern of a match cannot be run, or returns "".
 func (h *hostBuild) judgeRegex(v *version, p *claim.Path, pattern string) string {
+	why, known := h.regexVerdict(pattern)
+	if known && why != "" {
+		h.problems = append(h.problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex,
+			why+"; write a PCRE; until then the requests that it may be meant for fail"))
+	}
+	return why
+}
+
+// regexVerdict is a claim.RegexVerdict.
+func (b *Builder) regexVerdict(pattern string) (why string, known bool) {
 	for _, form := range regexForms(pattern) {
-		switch verdict, known := h.memory.verdicts[form]; {
-		case !known:
-			return "the proxy has not yet checked the regular expressions of the match"
+		switch verdict, checked := b.memory.verdicts[form]; {
+		case !checked:
+			return "the proxy has not yet checked the regular expressions of the match", false
 		case verdict != "":
-			why := fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(pattern), verdict)
-			h.problems = append(h.problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex,
-				why+"; write a PCRE; until then the requests that it may be meant for fail"))
-			return why
+			return fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(pattern), verdict), true
 		}
 	}
-	return ""
+	return "", true
 }
 
 // regexForms must both compile: "a)(b" does only within a group, and "\Qa" only without.
@@ -143,17 +150,8 @@ func regexForms(pattern string) []string { return []string{pattern, model.WholeR
 func rulePatterns(host *claim.Host) []string {
 	var patterns []string
 	for i := range host.Paths {
-		p := &host.Paths[i]
-		if p.Variant.Follows() {
-			continue
-		}
-		if p.Regex {
-			patterns = append(patterns, regexForms(p.Value)...)
-		}
-		for _, v := range p.When.Values() {
-			if v.Type == model.ValueRegex {
-				patterns = append(patterns, regexForms(v.Value)...)
-			}
+		for _, pattern := range host.Paths[i].Regexes() {
+			patterns = append(patterns, regexForms(pattern)...)
 		}
 	}
 	return patterns

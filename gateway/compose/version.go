@@ -28,6 +28,9 @@ func newVersion(c *claim.Claim) *version {
 	for _, pattern := range c.Patterns {
 		v.patterns = append(v.patterns, pattern.Text)
 	}
+	for _, pattern := range c.Unchecked {
+		v.patterns = append(v.patterns, regexForms(pattern)...)
+	}
 	for i := range c.Hosts {
 		if c.Hosts[i].Name.Scoped() {
 			v.patterns = sortedUnique(append(v.patterns, rulePatterns(&c.Hosts[i])...), strings.Compare)

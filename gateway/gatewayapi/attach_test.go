@@ -52,7 +52,7 @@ func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
 	s.Put("ReferenceGrant a/right", nil)
 	s.expect("upstreams =", "hosts = @web")
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+broken+"]")
-	s.expect("shop = !Accepted:UnsupportedValue", "edge.web = 0 ok")
+	s.expect("shop = !Accepted:UnsupportedValue !ResolvedRefs:RefNotPermitted", "edge.web = 0 ok", "upstreams =")
 	s.Apply("Namespace b", "metadata: {labels: {banned: now}}")
 	s.expect("hosts =")
 }

@@ -10,12 +10,13 @@ import (
 
 // An evaluation reads objects, by kind and key, or one of these derived facts.
 const (
-	listedSecret    = "listed Secret" // one that the watch need not be asked for
-	grantsIn        = "grants in"     // a namespace, as the name of the key
-	policiesOf      = "policies of"   // a Service
-	gatewaysOf      = "gateways of"   // a Service: those that route to it
-	defaultGateways = "default ones"  // without a key
-	unreadKinds     = "unread kinds"  // without a key
+	listedSecret    = "listed Secret"  // one that the watch need not be asked for
+	grantsIn        = "grants in"      // a namespace, as the name of the key
+	policiesOf      = "policies of"    // a Service
+	gatewaysOf      = "gateways of"    // a Service: those that route to it
+	defaultGateways = "default ones"   // without a key
+	regexVerdicts   = "regex verdicts" // without a key
+	unreadKinds     = "unread kinds"   // without a key
 )
 
 // relation maps a key to a set, and holds no empty set.

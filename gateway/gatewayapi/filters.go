@@ -60,6 +60,10 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 
 // grpcFilters reads the filters of a GRPCRoute, which are a subset of those of an HTTPRoute.
 func grpcFilters(ctx *routeContext, field string, filters []gatewayv1.GRPCRouteFilter) *claim.Filters {
+	return httpFilters(ctx, field, asHTTPFilters(filters), claim.Match{})
+}
+
+func asHTTPFilters(filters []gatewayv1.GRPCRouteFilter) []gatewayv1.HTTPRouteFilter {
 	same := make([]gatewayv1.HTTPRouteFilter, len(filters))
 	for i, f := range filters {
 		same[i] = gatewayv1.HTTPRouteFilter{
@@ -67,7 +71,7 @@ func grpcFilters(ctx *routeContext, field string, filters []gatewayv1.GRPCRouteF
 			ResponseHeaderModifier: f.ResponseHeaderModifier, RequestMirror: f.RequestMirror, ExtensionRef: f.ExtensionRef,
 		}
 	}
-	return httpFilters(ctx, field, same, claim.Match{})
+	return same
 }
 
 func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {

@@ -10,6 +10,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -22,6 +23,11 @@ func RuleName(route snapshot.Object, index int) string {
 		return string(value(o.Spec.Rules[index].Name, ""))
 	}
 	return ""
+}
+
+// InvalidatesRule reports whether a problem of a rule with this reason makes its route fall back.
+func InvalidatesRule(reason string) bool {
+	return slices.Contains([]string{string(gatewayv1.RouteReasonUnsupportedValue), string(gatewayv1.RouteReasonIncompatibleFilters), string(problem.InvalidRegex)}, reason)
 }
 
 // MayPrevent reports whether a problem with a field of an object can be why nothing serves a host name on a port.

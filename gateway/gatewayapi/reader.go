@@ -21,6 +21,9 @@ type reader struct {
 	// routed counts the references to a Service, by Gateway.
 	routed map[snapshot.Key]map[snapshot.Key]int
 
+	history      history
+	regexVerdict claim.RegexVerdict
+
 	claims map[claim.Key]*claim.Claim
 	change func(claim.Key, *claim.Claim) // during Read
 	board  board
@@ -31,6 +34,7 @@ func newReader(s Source) *reader {
 		Source: s, index: newIndex(), contests: newContests(), board: newBoard(s),
 		gateways: map[snapshot.Key]*gateway{}, parents: map[claim.Key]*parent{}, routes: map[claim.Key]*route{},
 		routed: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
+		history: history{valid: map[claim.Key]snapshot.Object{}, outdated: map[claim.Key]snapshot.Object{}},
 	}
 }
 
@@ -84,9 +88,6 @@ func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	}
 	return true, nil
 }
-
-func (*reader) Keep([]*claim.Claim, *snapshot.Kept)  {}
-func (*reader) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
 func (r *reader) Named() (secrets, configMaps []snapshot.Key) {
 	return r.keysRead(kindSecret), r.keysRead(kindConfigMap)

@@ -20,12 +20,13 @@ func RouteKinds() []string {
 // route is a route of any kind, and where it attaches.
 type route struct {
 	kind      string
+	object    snapshot.Object
 	meta      *snapshot.Meta
 	common    *gatewayv1.CommonRouteSpec
 	hostnames []gatewayv1.Hostname
 	rules     int
 	// HTTPRoutes and GRPCRoutes have paths. The other kinds have backends, by rule.
-	paths    func(*routeContext) []claim.Path
+	paths    pathReader
 	backends [][]gatewayv1.BackendRef
 
 	lookup   *lookup
@@ -35,40 +36,55 @@ type route struct {
 	// lost are the listeners on which an older route of the other kind has one of its host names.
 	lost map[model.ListenerID]model.HostName
 	uses []serviceUse
+	// fallback is nil while its own rules are served.
+	fallback *fallback
 }
+
+// pathReader translates the rules of one version of a route.
+type pathReader func(*routeContext) []claim.Path
 
 func (t *route) key() claim.Key { return keyOf(t.kind, t.meta.Key) }
 
 // findRoute returns nil if the snapshot has no such route.
 func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
-	t := &route{kind: key.Kind}
 	switch key.Kind {
 	case KindHTTPRoute:
-		if o := find(s.HTTPRoutes, key.Key); o != nil {
-			t.meta, t.common, t.hostnames, t.rules = &o.Meta, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
-			t.paths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
-		}
+		return routeIn(s.HTTPRoutes, key.Key)
 	case KindGRPCRoute:
-		if o := find(s.GRPCRoutes, key.Key); o != nil {
-			t.meta, t.common, t.hostnames, t.rules = &o.Meta, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
-			t.paths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
-		}
+		return routeIn(s.GRPCRoutes, key.Key)
 	case KindTLSRoute:
-		if o := find(s.TLSRoutes, key.Key); o != nil {
-			t.meta, t.common, t.hostnames, t.rules = &o.Meta, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
-			t.backends = streamRules(o.Spec.Rules)
-		}
+		return routeIn(s.TLSRoutes, key.Key)
 	case KindTCPRoute:
-		if o := find(s.TCPRoutes, key.Key); o != nil {
-			t.meta, t.common, t.rules, t.backends = &o.Meta, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
-		}
+		return routeIn(s.TCPRoutes, key.Key)
 	case KindUDPRoute:
-		if o := find(s.UDPRoutes, key.Key); o != nil {
-			t.meta, t.common, t.rules, t.backends = &o.Meta, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
-		}
+		return routeIn(s.UDPRoutes, key.Key)
 	}
-	if t.meta == nil {
-		return nil
+	return nil
+}
+
+func routeIn[T any, P listed[T]](list []*T, key snapshot.Key) *route {
+	if o := find[T, P](list, key); o != nil {
+		return routeOf(P(o))
+	}
+	return nil
+}
+
+func routeOf(o snapshot.Object) *route {
+	t := &route{object: o, meta: o.Metadata()}
+	switch o := o.(type) {
+	case *snapshot.HTTPRoute:
+		t.kind, t.common, t.hostnames, t.rules = KindHTTPRoute, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
+		t.paths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
+	case *snapshot.GRPCRoute:
+		t.kind, t.common, t.hostnames, t.rules = KindGRPCRoute, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
+		t.paths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
+	case *snapshot.TLSRoute:
+		t.kind, t.common, t.hostnames, t.rules = KindTLSRoute, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
+		t.backends = streamRules(o.Spec.Rules)
+	case *snapshot.TCPRoute:
+		t.kind, t.common, t.rules, t.backends = KindTCPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
+	case *snapshot.UDPRoute:
+		t.kind, t.common, t.rules, t.backends = KindUDPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
 	}
 	return t
 }
@@ -107,12 +123,14 @@ func (r *reader) reattach(key claim.Key) *route {
 	}
 	l, t := r.begin(key), findRoute(r.last, key)
 	if t == nil {
+		r.history.drop(key)
 		r.publish(key, nil)
 		return nil
 	}
 	t.lookup = l
 	r.bind(t)
 	if len(t.bindings) == 0 {
+		r.history.drop(key)
 		r.publish(key, orphan(t.kind, t.meta, t.missing))
 		return nil
 	}
@@ -121,11 +139,23 @@ func (r *reader) reattach(key claim.Key) *route {
 	return t
 }
 
-// translate makes the claim of a route. Rules are translated once for each Gateway, because TLS to backends depends on it.
+// translate makes the claim of a route.
 func (r *reader) translate(t *route) {
 	r.countUses(t.uses, -1)
+	t.fallback = nil
+	c, paths := t.claimWith(t.paths)
+	if t.paths != nil {
+		c = r.chooseRules(t, c, paths)
+	}
+	r.countUses(t.uses, 1)
+	r.board.staleRoutes[t.key()] = struct{}{}
+	r.publish(t.key(), c)
+}
+
+// claimWith translates rules once for each Gateway, because TLS to backends depends on it. The paths are those for one of them.
+func (t *route) claimWith(rules pathReader) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
-	c := newClaim(t.kind, t.meta)
+	c = newClaim(t.kind, t.meta)
 	if warning := orphan(t.kind, t.meta, t.missing); warning != nil {
 		c.Problems = warning.Problems
 	}
@@ -137,21 +167,19 @@ func (r *reader) translate(t *route) {
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		if group := byGateway[b.gateway.Key]; group[0] == b {
-			t.translateFor(group, c)
+			paths = t.translateFor(group, rules, c)
 		}
 	}
 	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return cmp.Compare(a.Name, b.Name) })
-	r.countUses(t.uses, 1)
-	r.board.staleRoutes[t.key()] = struct{}{}
-	r.publish(t.key(), c)
+	return c, paths
 }
 
 // translateFor adds what the route asks of one Gateway to its claim.
-func (t *route) translateFor(bindings []*binding, c *claim.Claim) {
+func (t *route) translateFor(bindings []*binding, rules pathReader, c *claim.Claim) []claim.Path {
 	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: bindings[0].gateway, claim: c}
 	var paths []claim.Path
-	if t.paths != nil {
-		paths = t.paths(ctx)
+	if rules != nil {
+		paths = rules(ctx)
 	}
 	room := maxRoutePaths
 	for i := range c.Hosts {
@@ -188,4 +216,5 @@ func (t *route) translateFor(bindings []*binding, c *claim.Claim) {
 			t.uses = append(t.uses, serviceUse{service: service, gateway: ctx.gateway.Key})
 		}
 	}
+	return paths
 }

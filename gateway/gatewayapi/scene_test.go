@@ -2,6 +2,7 @@ package gatewayapi_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,8 +51,11 @@ func (s scene) grant(name, fromKind, fromNamespace, to string) {
 // brief gives the conditions that are not the usual ones, with "!" before those that are false.
 func (s scene) brief(meta *snapshot.Meta, conditions []metav1.Condition) string {
 	var words []string
+	fallsBack := slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
+		return c.Type == "PartiallyInvalid" && strings.HasPrefix(c.Message, "Fall Back")
+	})
 	for _, c := range conditions {
-		if c.ObservedGeneration != meta.Generation {
+		if c.ObservedGeneration != meta.Generation && (!fallsBack || c.Type != "Accepted") {
 			s.t.Errorf("%s of %s has generation %d, want %d", c.Type, meta.Key, c.ObservedGeneration, meta.Generation)
 		}
 		switch {

@@ -1,6 +1,6 @@
 // Package gatewayapi turns the objects of Gateway API into claims, and computes their status. Which listeners a route attaches to,
 // and which references it may follow, depends on other objects: each evaluation records what it reads, and runs again only when
-// some of that changes. The outcome depends on the newest snapshot alone, never on earlier ones.
+// some of that changes. Of earlier snapshots, only the last valid rules of routes count.
 package gatewayapi
 
 import (

@@ -76,25 +76,37 @@ func (t *route) status(rejected []*fault) *Status[gatewayv1.RouteStatus] {
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		refused, dropped := t.judgeRules(slices.Concat(b.invalid, rejected))
+		accepted := t.meta
+		if _, closed := invalidRules(rejected); t.fallback != nil && b.refused == nil && closed == nil {
+			s.Fallback, s.FallbackOn = t.fallback.to, b.addListeners(s.FallbackOn)
+			if refused, dropped = t.judgeFallback(); refused == nil {
+				accepted = s.Fallback.Metadata()
+			}
+		}
 		if b.refused != nil {
 			refused = b.refused
 		}
 		conditions := []metav1.Condition{
-			holdsUnless(t.meta, gatewayv1.RouteConditionAccepted, refused), holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, b.unresolved),
+			holdsUnless(accepted, gatewayv1.RouteConditionAccepted, refused), holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, b.unresolved),
 		}
 		if refused == nil {
-			for _, a := range b.attached {
-				s.On = append(s.On, a.listener.id)
-			}
+			s.On = b.addListeners(s.On)
 			if dropped != nil {
 				conditions = append(conditions, holdsBecause(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
 			}
 		}
 		s.Status.Parents = append(s.Status.Parents, gatewayv1.RouteParentStatus{ParentRef: b.ref, ControllerName: b.controller, Conditions: conditions})
 	}
-	slices.Sort(s.On)
-	s.On = slices.Compact(s.On)
 	return s
+}
+
+// addListeners adds those that the route is attached to, to a sorted set.
+func (b *binding) addListeners(ids []model.ListenerID) []model.ListenerID {
+	for _, a := range b.attached {
+		ids = append(ids, a.listener.id)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // judgeRules returns all if no rule is valid, else some if any is invalid. A fault outside of a rule counts for all.
@@ -102,16 +114,35 @@ func (t *route) judgeRules(faults []*fault) (all, some *fault) {
 	if len(faults) == 0 {
 		return nil, nil
 	}
-	invalid := map[int]struct{}{}
-	for _, f := range faults {
-		var rule int
-		if n, _ := fmt.Sscanf(f.field, "spec.rules[%d]", &rule); n == 0 {
-			return f, nil
-		}
-		invalid[rule] = struct{}{}
+	invalid, outside := invalidRules(faults)
+	if outside != nil {
+		return outside, nil
 	}
 	if len(invalid) >= t.rules {
 		return faults[0], nil
 	}
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
+}
+
+// judgeFallback is judgeRules for a route whose earlier rules are served. The specification forbids PartiallyInvalid if no rule is valid.
+func (t *route) judgeFallback() (all, some *fault) {
+	first := t.fallback.faults[0]
+	f := newFault("", first.reason, fmt.Sprintf("Fall Back: %s: %s", t.fallback, first))
+	if all, _ = t.judgeRules(t.fallback.faults); all != nil {
+		return f, nil
+	}
+	return nil, f
+}
+
+// invalidRules returns the indexes of the rules with faults, or the first fault outside of a rule.
+func invalidRules(faults []*fault) (invalid map[int]struct{}, outside *fault) {
+	invalid = map[int]struct{}{}
+	for _, f := range faults {
+		var rule int
+		if n, _ := fmt.Sscanf(f.field, "spec.rules[%d]", &rule); n == 0 {
+			return nil, f
+		}
+		invalid[rule] = struct{}{}
+	}
+	return invalid, nil
 }

@@ -66,8 +66,11 @@ func Read(path string) (compose.Kept, error) {
 		return compose.Kept{}, fmt.Errorf("read last good versions from %s: %w", path, err)
 	}
 	kept.Ingresses = without(kept.Ingresses)
+	kept.HTTPRoutes = without(kept.HTTPRoutes)
+	kept.GRPCRoutes = without(kept.GRPCRoutes)
 	kept.Services = without(kept.Services)
 	kept.PeerSecrets = without(kept.PeerSecrets)
+	kept.Certificates = without(kept.Certificates)
 	return kept, nil
 }
 

@@ -1,6 +1,7 @@
 package composetest
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -89,6 +90,20 @@ func (w *World) Build() *compose.Result {
 
 // FromScratch builds again with nothing but the memory of the last Build.
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
+
+// Restart replaces the Builder by one that knows only what a daemon stores, and returns that.
+func (w *World) Restart() (kept compose.Kept) {
+	text, err := json.Marshal(w.builder.LastGood())
+	if err == nil {
+		err = json.Unmarshal(text, &kept)
+	}
+	if err != nil {
+		panic(err)
+	}
+	w.builder = compose.New(w.Options)
+	w.builder.Remember(kept)
+	return kept
+}
 
 // buildWith plays a proxy that rejects the regular expressions with the word "broken".
 func (w *World) buildWith(b *compose.Builder) *compose.Result {

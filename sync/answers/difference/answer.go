@@ -53,6 +53,9 @@ type Answer struct {
 	Ways        *reach.Table           `json:"ways,omitempty"`
 	StateDir    string                 `json:"stateDir"`
 	LastGood    string                 `json:"lastGood"` // file
+	// Manifests are the daemon's folders. Objects are those of its last build, and known only within its process.
+	Manifests []string           `json:"manifests,omitempty"`
+	Objects   *snapshot.Snapshot `json:"-"`
 
 	// IngressNginx names the ConfigMaps that Options depend on, and Foresee gives the Options of other versions of them.
 	IngressNginx config.IngressNginx `json:"ingressNginx,omitzero"`

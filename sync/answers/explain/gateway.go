@@ -74,9 +74,15 @@ func (e *explainer) nameRule() {
 		return
 	}
 	e.Source.Rule = r.RuleField()
-	if name := gatewayapi.RuleName(e.object(e.Source), int(r.Rule)-1); name != "" {
+	route, version := e.object(e.Source), ""
+	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
+	if s := gatewayapi.FindStatus(gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind], routeKey); s != nil && s.Fallback != nil {
+		route, version = s.Fallback, " of "+gatewayapi.ServedRules(s.Fallback)
+	}
+	if name := gatewayapi.RuleName(route, int(r.Rule)-1); name != "" {
 		e.Source.Rule += " (" + name + ")"
 	}
+	e.Source.Rule += version
 	if r.Variant.Number == 0 {
 		return
 	}

@@ -1,0 +1,41 @@
+package compose
+
+import (
+	"encoding/pem"
+	"maps"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// keepCertificate notes the last good certificate of a listener's broken Secret. Its entry keeps its pointer while the Secret is broken.
+func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certificate) {
+	kept := g.gateways.kept[key]
+	if kept == nil {
+		kept = &KeptSecret{Key: key, PrivateKey: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: c.model.Key})}
+		for _, der := range c.model.Chain {
+			kept.Certificate = append(kept.Certificate, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+		}
+	}
+	g.kept[key] = kept
+}
+
+func (b *Builder) keptCertificates() []*KeptSecret {
+	return slices.SortedFunc(maps.Values(b.gateways.kept), func(x, y *KeptSecret) int { return x.Compare(y.Key) })
+}
+
+func (b *Builder) rememberCertificates(kept []*KeptSecret) {
+	for _, k := range kept {
+		data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey}
+		if c, err := parseCertificate(&snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: tlsSecretType, Data: data}); err == nil {
+			b.memory.certificates[k.Key] = c
+		}
+	}
+}
+
+// forgetDeletedCertificates is for Secrets that were deleted before the first snapshot.
+func (b *Builder) forgetDeletedCertificates() {
+	if len(b.inputs.last.Secrets) == 0 {
+		maps.DeleteFunc(b.memory.certificates, func(key snapshot.Key, _ *certificate) bool { return b.inputs.secrets[key] == nil })
+	}
+}

@@ -1,0 +1,160 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// history is all that a reader takes from earlier snapshots.
+type history struct {
+	// valid has the newest version of each HTTPRoute and GRPCRoute whose rules were all valid, and outdated those of them that have
+	// a successor.
+	valid, outdated map[claim.Key]snapshot.Object
+}
+
+func (h history) drop(key claim.Key) {
+	delete(h.valid, key)
+	delete(h.outdated, key)
+}
+
+// fallback is an earlier version of a route whose rules are served, and the faults of the newest.
+type fallback struct {
+	to     snapshot.Object
+	faults []*fault
+}
+
+func (f *fallback) String() string { return ServedRules(f.to) + " are served" }
+
+// ServedRules names the rules of Status.Fallback. Manifests have no generation.
+func ServedRules(o snapshot.Object) string {
+	if generation := o.Metadata().Generation; generation > 0 {
+		return fmt.Sprintf("the last valid rules (generation %d)", generation)
+	}
+	return "the last valid rules"
+}
+
+// chooseRules takes the claim and paths of the newest version of a route, and returns the claim to serve. Earlier rules are
+// translated anew, so that they keep nothing which others have withdrawn.
+func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
+	key, unresolved := t.key(), t.bindings[0].unresolved
+	ofRegexes, rejected := r.judgeRegexes(t, newest, paths)
+	faults := slices.Concat(t.bindings[0].invalid, ofRegexes)
+	if len(faults) == 0 {
+		r.history.valid[key] = t.object
+		delete(r.history.outdated, key)
+		return newest
+	}
+	valid := r.history.valid[key]
+	if valid == nil || valid == t.object || valid.Metadata().UID != t.meta.UID {
+		r.history.drop(key)
+		return newest
+	}
+	r.history.outdated[key] = valid
+	earlier := routeOf(valid)
+	if !earlier.standsInFor(t, faults) {
+		return newest
+	}
+	c, _ := t.claimWith(earlier.paths)
+	t.fallback, c.Unchecked = &fallback{to: valid, faults: faults}, newest.Unchecked
+	for i := range t.bindings {
+		t.bindings[i].unresolved = cmp.Or(t.bindings[i].unresolved, unresolved)
+	}
+	c.Problems = t.fallback.joinProblems(c.Problems, append(newest.Problems, rejected...))
+	return c
+}
+
+// joinProblems says of each problem that only one version has, which one that is.
+func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Problem {
+	const inServed, inNewest = 1, 2
+	where := map[problem.Problem]int{}
+	for _, p := range served {
+		where[p] |= inServed
+	}
+	for _, p := range newest {
+		where[p] |= inNewest
+	}
+	var all []problem.Problem
+	for p, in := range where {
+		switch in {
+		case inServed:
+			p.Message = "in " + ServedRules(f.to) + ": " + p.Message
+		case inNewest:
+			p.Message += "; meanwhile " + f.String()
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// judgeRegexes returns a fault for each regular expression that the proxy has not accepted, and a problem for each that it has
+// rejected. It asks for the missing verdicts in the claim.
+func (r *reader) judgeRegexes(t *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
+	for i := range paths {
+		for _, pattern := range paths[i].Regexes() {
+			why, known := r.regexVerdict(pattern)
+			if why == "" {
+				continue
+			}
+			field := c.Object.PathFields(paths[i].Position).Match
+			if known {
+				why += "; write a PCRE"
+				rejected = append(rejected, c.Problem(field, problem.InvalidRegex, why))
+			} else {
+				c.Unchecked = append(c.Unchecked, pattern)
+				t.lookup.dependOn(regexVerdicts, snapshot.Key{})
+			}
+			faults = append(faults, newFault(field, gatewayv1.RouteReasonUnsupportedValue, why))
+		}
+	}
+	return faults, rejected
+}
+
+func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
+	r.regexVerdict = verdict
+	r.changed(regexVerdicts, snapshot.Key{})
+}
+
+func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
+	byKey := func(a, b snapshot.Object) int { return a.Metadata().Compare(b.Metadata().Key) }
+	for _, o := range slices.SortedFunc(maps.Values(r.history.outdated), byKey) {
+		switch o := o.(type) {
+		case *snapshot.HTTPRoute:
+			into.HTTPRoutes = append(into.HTTPRoutes, o)
+		case *snapshot.GRPCRoute:
+			into.GRPCRoutes = append(into.GRPCRoutes, o)
+		}
+	}
+}
+
+func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
+	for _, o := range kept.HTTPRoutes {
+		r.remember(o)
+	}
+	for _, o := range kept.GRPCRoutes {
+		r.remember(o)
+	}
+	return nil
+}
+
+func (r *reader) Inherit(from claim.Reader) {
+	if before, ok := from.(*reader); ok {
+		for _, o := range before.history.valid {
+			r.remember(o)
+		}
+	}
+}
+
+// remember leaves it to the next Read to find out whether the route still exists, and has a successor.
+func (r *reader) remember(o snapshot.Object) {
+	key := routeOf(o).key()
+	r.history.valid[key], r.history.outdated[key] = o, o
+	r.stale.add(key.Kind, key.Key)
+}

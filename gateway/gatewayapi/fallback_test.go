@@ -1,0 +1,139 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	authFilter  = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: app, port: 80}, http: {allowedHeaders: []}}}"
+	extension   = "{type: ExtensionRef, extensionRef: {kind: Login, name: x}}"
+	invalidRule = "{matches: [{path: {value: /x}, method: get}]}"
+)
+
+func regexRule(pattern string, filters ...string) string {
+	return fmt.Sprintf("{matches: [{path: {type: RegularExpression, value: '%s'}}], filters: [%s], backendRefs: [{name: app, port: 80}]}", pattern, strings.Join(filters, ", "))
+}
+
+func rules(list ...string) string { return "rules: [" + strings.Join(list, ", ") + "]" }
+
+// servedPaths lists host and path of all routes, with "!" after those that fail.
+func servedPaths(r *compose.Result) string {
+	var paths []string
+	for _, h := range r.Model.Hosts {
+		name, _ := h.Name.Split()
+		for _, route := range h.Routes {
+			paths = append(paths, string(name)+route.Match.Path.Value+strings.Repeat("!", min(1, len(route.Unavailable))))
+		}
+	}
+	slices.Sort(paths)
+	return strings.Join(paths, " ")
+}
+
+func (s scene) serves(want string) {
+	s.t.Helper()
+	if r := s.Build(); servedPaths(r) != want {
+		s.t.Errorf("%q is served, want %q\n%s", servedPaths(r), want, composetest.Problems(r))
+	}
+}
+
+func TestWhenARouteFallsBack(t *testing.T) {
+	a, b, guarded, typo := regexRule("/a"), regexRule("/b"), regexRule("/a", authFilter), regexRule("/b(broken")
+	for name, c := range map[string]struct{ before, after, want string }{
+		"rejected regex":        {rules(a), rules(typo), "/a"},
+		"unsupported value":     {rules(a), rules(b, invalidRule), "/a"},
+		"incompatible filters":  {rules(a), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a"},
+		"never valid":           {rules(a, typo), rules(b, invalidRule), "/b /x!"},
+		"missing Service":       {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
+		"ExtensionRef":          {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
+		"unknown filter":        {rules(a), rules(regexRule("/a", "{type: Login}")), "/a!"},
+		"same guard":            {rules(guarded, b), rules(guarded, typo), "/a /b"},
+		"new guard":             {rules(a), rules(guarded, invalidRule), "/a /x!"},
+		"new guard of backend":  {rules(a), rules(strings.Replace(a, "80", "80, filters: ["+authFilter+"]", 1), invalidRule), "/a /x!"},
+		"changed guard":         {rules(guarded), rules(strings.Replace(guarded, "HTTP", "FTP", 1)), "/a!"},
+		"guard on other paths":  {rules(guarded), rules(regexRule("/b(broken", authFilter)), "/b!"},
+		"withdrawn exception":   {rules(b, guarded), rules(guarded, invalidRule), "/a /x!"},
+		"other host":            {"hostnames: [in], " + rules(a), "hostnames: [out], " + rules(a, typo), "out/a"},
+		"other host, less rule": {"hostnames: [in], " + rules(a, b), "hostnames: [out], " + rules(a, invalidRule), "out/a out/x!"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t)
+			s.edge(webListener)
+			s.Spec("HTTPRoute a/shop", toEdge, c.before)
+			s.Build()
+			s.Spec("HTTPRoute a/shop", toEdge, c.after)
+			if got := servedPaths(s.FromScratch()); got != c.want {
+				t.Errorf("with new options %q is served, want %q", got, c.want)
+			}
+			s.serves(c.want)
+			s.Restart()
+			s.serves(c.want)
+		})
+	}
+}
+
+func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
+	const good, bad = "{backendRefs: [{name: app, port: 80}]}", "{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
+	for _, kind := range []string{"HTTPRoute", "GRPCRoute"} {
+		s := newScene(t)
+		s.edge(webListener)
+		edit := func(list ...string) *snapshot.Meta { return s.Spec(kind+" a/shop", toEdge, rules(list...)).Metadata() }
+		keeps := func(want int) {
+			t.Helper()
+			if kept := s.Restart(); len(kept.HTTPRoutes)+len(kept.GRPCRoutes) != want {
+				t.Errorf("%+v is kept, want %d routes", kept, want)
+			}
+		}
+		valid := edit(good)
+		s.serves("/")
+		keeps(0)
+		s.serves("/")
+
+		edit(good, bad)
+		s.expect("shop = PartiallyInvalid:UnsupportedValue", "shop problems = spec.rules[1].matches[0]", "edge.web = 1 ok")
+		r, served := s.Build(), fmt.Sprintf("the last valid rules (generation %d) are served", valid.Generation)
+		c := gatewayapi.StatusesOf(r.Report).Routes[kind][0].Status.Parents[0].Conditions
+		if c[0].ObservedGeneration != valid.Generation || !strings.HasPrefix(c[2].Message, "Fall Back: "+served+": spec.rules[1]") || !strings.HasSuffix(r.Problems[0].Message, served) {
+			t.Errorf("%+v\n%s", c, composetest.Problems(r))
+		}
+		edit(bad)
+		s.expect("shop = !Accepted:UnsupportedValue")
+		keeps(1)
+		s.serves("/")
+
+		edit(bad).UID = "another"
+		s.serves("/!")
+		edit(good)
+		s.serves("/")
+		edit(bad)
+		s.serves("/")
+		keeps(1)
+		s.Put(kind+" a/shop", nil)
+		s.serves("")
+		keeps(0)
+	}
+}
+
+func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.Spec("HTTPRoute a/shop", toEdge, toApp)
+	b := compose.New(s.Options)
+	b.Build(s.Snapshot, composetest.Now())
+	s.Spec("HTTPRoute a/shop", toEdge, rules(regexRule("/a+")))
+	waiting, verdicts := b.Build(s.Snapshot, composetest.Now()), map[string]string{}
+	for _, pattern := range waiting.UnknownRegexes {
+		verdicts[pattern] = ""
+	}
+	b.LearnRegexes(verdicts)
+	if checked := b.Build(s.Snapshot, composetest.Now()); servedPaths(waiting) != "/" || servedPaths(checked) != "/a+" || len(waiting.Problems) > 0 {
+		t.Errorf("%q is served, then %q\n%s", servedPaths(waiting), servedPaths(checked), composetest.Problems(waiting))
+	}
+}

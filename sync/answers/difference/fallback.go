@@ -1,0 +1,49 @@
+package difference
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+	"headgate/sync/manifeststore"
+)
+
+// addValidRoutes adds the routes that the daemon would fall back to. Its file has only those that are invalid already.
+func (c *comparison) addValidRoutes(kept *snapshot.Kept, now time.Time) {
+	served, err := servedObjects(c.answer, now)
+	if err != nil {
+		c.note("the daemon's manifests cannot be read, so a route that becomes invalid is shown without its last valid rules: %v", err)
+		return
+	}
+	invalid := map[claim.Key]bool{}
+	for _, p := range c.answer.Problems {
+		if strings.HasPrefix(p.Field, "spec.rules[") && gatewayapi.InvalidatesRule(p.Reason) {
+			invalid[claim.Key{Kind: p.Kind, Key: snapshot.Key{Namespace: p.Namespace, Name: p.Name}}] = true
+		}
+	}
+	kept.HTTPRoutes = append(validRoutes(served.HTTPRoutes, gatewayapi.KindHTTPRoute, invalid), kept.HTTPRoutes...)
+	kept.GRPCRoutes = append(validRoutes(served.GRPCRoutes, gatewayapi.KindGRPCRoute, invalid), kept.GRPCRoutes...)
+}
+
+func validRoutes[T snapshot.Object](routes []T, kind string, invalid map[claim.Key]bool) []T {
+	return slices.DeleteFunc(slices.Clone(routes), func(o T) bool { return invalid[claim.Key{Kind: kind, Key: o.Metadata().Key}] })
+}
+
+func servedObjects(a Answer, now time.Time) (s *snapshot.Snapshot, err error) {
+	if a.Objects != nil {
+		return a.Objects, nil
+	}
+	s = &snapshot.Snapshot{}
+	if len(a.Manifests) > 0 {
+		if s, err = read(a, a.Manifests, now); err != nil {
+			return nil, err
+		}
+	}
+	if applied, unread := manifeststore.Open(a.StateDir); unread == nil { // Compare reports the error
+		s = applied.Over(s)
+	}
+	return s, nil
+}

@@ -1,0 +1,59 @@
+package gateway_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
+	s := newSite(t)
+	s.ownDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
+	route := func(name, pattern, service string) {
+		s.apply("routes", ruleRoute("HTTPRoute", "shop", "fallback.test",
+			"{name: "+name+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+service+", port: 80}]}"))
+	}
+	certificate, cart := s.issue(nil, "shop", "fallback.test"), request{url: "https://fallback.test:8371/cart/1"}
+	s.echoes("old", "new")
+	s.secret("cert", certificate)
+	s.gateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
+	route("first", "/cart/(.+)", "old")
+	s.await(cart, "old")
+	s.says("explain "+cart.url, "(first)")
+
+	t.Log("diff foresees the fall back")
+	draft, file := t.TempDir(), s.namespace+"-routes.yaml"
+	must(t, os.CopyFS(draft, os.DirFS(s.path("manifests"))))
+	text, err := os.ReadFile(filepath.Join(draft, file))
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
+	if out := s.headgate("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") || strings.Contains(out, "host fallback.test") {
+		t.Error(out)
+	}
+
+	route("second", "/cart/(.+", "new")
+	s.apply("secret-cert", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: cert}, stringData: {tls.crt: garbage, tls.key: garbage}}")
+	unchanged := func() {
+		t.Helper()
+		s.says("explain "+cart.url, "spec.rules[0] (first) of the last valid rules", "is not accepted")
+		s.says("gateways "+s.namespace+"/edge", "Fall Back", "last good certificate")
+		if got := s.await(cart, "old"); !bytes.Equal(got.tls.PeerCertificates[0].Raw, certificate.Certificate[0]) {
+			t.Error("another certificate is served")
+		}
+		if out := s.headgate("gateways", s.namespace+"/edge"); strings.Contains(out, "not serving") {
+			t.Error(out)
+		}
+	}
+	unchanged()
+	must(t, s.stop())
+	must(t, s.start())
+	unchanged()
+	if out := s.headgate("diff"); strings.Contains(out, s.namespace+"/") {
+		t.Error(out)
+	}
+
+	route("third", "/cart/([0-9]+)", "new")
+	s.await(cart, "new")
+}
