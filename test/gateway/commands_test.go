@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -89,6 +90,19 @@ func TestCommandsKnowGateways(t *testing.T) {
 	get("/routes?q=$NS/edge/shop+shop.commands.test/split", `"host":"shop.commands.test"`, `"tls":true`, `"partly":true`, `"total":1`)
 	get("/route?host=shop.commands.test&listener=$NS/edge/http&path=/split", `"rule":"spec.rules[2]"`, `"backend 1: weight"`)
 	get("/certificates?q=$NS/cert", `"listeners":["$NS/edge/blog","$NS/edge/shop"]`)
+
+	archive := filepath.Join(t.TempDir(), "bundle.tar.gz")
+	said := s.headgate("support-bundle", "--out", archive)
+	listed, err := exec.CommandContext(t.Context(), "tar", "-xzOf", archive, "--wildcards", "*gateways.json").CombinedOutput()
+	if err != nil || !json.Valid(listed) || !bytes.Contains(listed, []byte(fill("$NS/typo"))) {
+		t.Errorf("gateways.json of the bundle: %v\n%s\n%s", err, listed, said)
+	}
+
+	stray := filepath.Join(t.TempDir(), "stray.yaml")
+	must(t, os.WriteFile(stray, []byte(fill("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\nspec: {parentRefs: [{name: absent}]}")), 0o600))
+	if out, err := s.command(t.Context(), "apply", "-f", stray).CombinedOutput(); err == nil || !bytes.Contains(out, []byte(fill("there is no Gateway $NS/absent"))) {
+		t.Errorf("apply of a route without its parent: %v\n%s", err, out)
+	}
 
 	draft := t.TempDir()
 	own, err := filepath.Glob(s.path("manifests/" + s.namespace + "-*"))
