@@ -69,6 +69,8 @@ type Placement struct {
 	AddressError string
 	// Faults has the listeners that are not served as written.
 	Faults map[model.ListenerID]ListenerFaults
+	// Overlapping are the listeners whose certificates have a name in common with those of another one on their port.
+	Overlapping map[model.ListenerID]bool
 }
 
 // ListenerFaults are messages, or "". Each has also been reported as a problem.

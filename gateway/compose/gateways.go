@@ -118,6 +118,7 @@ func (g *gatewayBuild) placeGateway(e *entry, s *site) {
 		p.Faults[c.ID] = faults
 		g.reportFaults(c, faults)
 	}
+	p.Overlapping = g.overlappingCertificates(e.parsed.Gateway.Listeners)
 	key := e.parsed.Meta.Key
 	g.placements[key] = sameOr(g.gateways.placements[key], &p)
 }

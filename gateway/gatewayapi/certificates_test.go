@@ -1,6 +1,12 @@
 package gatewayapi_test
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+)
 
 func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	const (
@@ -24,4 +30,27 @@ func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	s.expect(closed)
 	s.Apply("Secret a/cert", malformed)
 	s.expect(closed)
+}
+
+func TestOverlappingHostNamesAndCertificates(t *testing.T) {
+	s := newScene(t)
+	certify := func(name string, names ...string) {
+		s.Put("Secret a/"+name, composetest.Certificate(composetest.CertificateSpec{DNSNames: names}))
+	}
+	var listeners []string
+	listen := func(name string, port int, host string) {
+		certify(name, host)
+		listeners = append(listeners, fmt.Sprintf("{name: %s, port: %d, hostname: '%s', protocol: HTTPS, tls: {certificateRefs: [{name: %[1]s}]}}", name, port, host))
+	}
+	listen("wild", 443, "*.shop.example")
+	listen("deep", 443, "a.b.shop.example")
+	listen("bare", 443, "shop.example")
+	listen("apart", 8443, "a.shop.example")
+	s.edge(strings.Join(listeners, ", "))
+	const hosts, certificates = " = 0 OverlappingTLSConfig:OverlappingHostnames", " = 0 OverlappingTLSConfig:OverlappingCertificates"
+	s.expect("edge.wild"+hosts, "edge.deep"+hosts, "edge.bare = 0 ok", "edge.apart = 0 ok")
+	certify("bare", "shop.example", "www.shop.example")
+	s.expect("edge.wild"+certificates, "edge.deep"+hosts, "edge.bare"+certificates, "edge.apart = 0 ok")
+	certify("bare", "shop.example", "a.b.shop.example")
+	s.expect("edge.wild"+hosts, "edge.deep"+certificates, "edge.bare"+certificates)
 }

@@ -73,14 +73,6 @@ func TestListenerConflicts(t *testing.T) {
 	s.expect("older =", "younger = ok")
 }
 
-func TestOverlappingHostNames(t *testing.T) {
-	s := newScene(t)
-	s.edge(httpsListener("wild", "port: 443, hostname: '*.shop.example'") + "," + httpsListener("deep", "port: 443, hostname: a.b.shop.example") + "," +
-		httpsListener("bare", "port: 443, hostname: shop.example") + "," + httpsListener("apart", "port: 8443, hostname: a.shop.example"))
-	const overlaps = " = 0 OverlappingTLSConfig:OverlappingHostnames"
-	s.expect("edge.wild"+overlaps, "edge.deep"+overlaps, "edge.bare = 0 ok", "edge.apart = 0 ok")
-}
-
 func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.edge(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), anySet,

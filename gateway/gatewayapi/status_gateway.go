@@ -199,8 +199,13 @@ func (b *board) listenerStatus(meta *snapshot.Meta, l *listener, o *gatewayOutco
 		holdsUnless(meta, gatewayv1.ListenerConditionResolvedRefs, v.unresolved),
 		conflicted,
 	}}
-	if l.overlap != nil {
-		s.Conditions = append(s.Conditions, holdsBecause(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, l.overlap))
+	overlap := l.overlap
+	if o.Overlapping[l.id] {
+		overlap = newFault("", gatewayv1.ListenerReasonOverlappingCertificates,
+			"the certificate overlaps with that of another listener on the port; a client that reuses a connection for the other one gets 421 and connects again")
+	}
+	if overlap != nil {
+		s.Conditions = append(s.Conditions, holdsBecause(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, overlap))
 	}
 	for _, kind := range l.kinds {
 		s.SupportedKinds = append(s.SupportedKinds, gatewayv1.RouteGroupKind{Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: gatewayv1.Kind(kind)})
