@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,11 +70,11 @@ func (c *collector) spans(path string) []collectedSpan {
 }
 
 // await waits for spans with these names and errors, and checks that they follow each other within the first.
-func (c *collector) await(g *gateway, path, want string) []collectedSpan {
+func (c *collector) await(g *gateway, path string, anyOf ...string) []collectedSpan {
 	g.t.Helper()
 	var list []collectedSpan
 	seen := &strings.Builder{}
-	g.await(path+": "+want, func() bool {
+	g.await(path+": "+strings.Join(anyOf, " or "), func() bool {
 		seen.Reset()
 		list = c.spans(path)
 		for _, s := range list {
@@ -82,7 +83,7 @@ func (c *collector) await(g *gateway, path, want string) []collectedSpan {
 				fmt.Fprint(seen, " !", s.Attributes["error.type"])
 			}
 		}
-		return seen.String() == ", "+want
+		return slices.Contains(anyOf, strings.TrimPrefix(seen.String(), ", "))
 	}, seen)
 	after := list[0].Start
 	for _, s := range list[1:] {

@@ -165,7 +165,8 @@ func TestTracing(t *testing.T) {
 			t.Errorf("the backend got %q; spans: %+v", got, s)
 		}
 		g.wants("http://closed.test/closed", "502")
-		c.await(g, "/closed", "GET / !502, pick, GET !connect_failed")
+		const failed = "GET / !502, pick, GET !connect_failed"
+		c.await(g, "/closed", failed, failed+", pick !retry_refused") // OpenResty asks the balancer once more (spare_try.lua)
 		g.wants("http://late.test/hang", "504", sampledParent)
 		c.await(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
 		g.wants("http://unknown.test/nowhere", "404", sampledParent, "User-Agent: "+strings.Repeat("a", 5000))
