@@ -3,6 +3,7 @@
 package testconformance
 
 import (
+	"net/http"
 	"slices"
 	"sync"
 	"testing"
@@ -15,6 +16,7 @@ import (
 // TestConformance is stricter than the suite: a skipped test or an unclaimed feature fails it, except those of meshes.
 func TestConformance(t *testing.T) {
 	options := conformance.DefaultOptions(t)
+	options.RestConfig.Wrap(func(next http.RoundTripper) http.RoundTripper { return endpointsFirst{next, options.Clientset} })
 	var once sync.Once
 	options.Hook = func(result *testing.T, test suite.ConformanceTest, s *suite.ConformanceTestSuite) {
 		if result.Skipped() && !slices.Contains(test.Features, features.SupportMesh) {

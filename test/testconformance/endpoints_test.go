@@ -1,0 +1,72 @@
+package testconformance
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path"
+	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/kubernetes"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// endpointsFirst delays the creation of a weighted TCPRoute or UDPRoute until its Services have endpoints. Their tests wait
+// for pods only, and make all their attempts without a pause. On one machine that can take less than the second for which
+// the EndpointSlice controller backs off.
+type endpointsFirst struct {
+	next   http.RoundTripper
+	client kubernetes.Interface
+}
+
+func (e endpointsFirst) RoundTrip(r *http.Request) (*http.Response, error) {
+	if resource := path.Base(r.URL.Path); r.Method == http.MethodPost && (resource == "tcproutes" || resource == "udproutes") {
+		if err := e.awaitBackends(r); err != nil {
+			return nil, err
+		}
+	}
+	return e.next.RoundTrip(r)
+}
+
+func (e endpointsFirst) awaitBackends(r *http.Request) error {
+	body, err := r.GetBody()
+	if err != nil {
+		return err
+	}
+	var route gatewayv1.TCPRoute // a UDPRoute has the same fields
+	if err := json.NewDecoder(body).Decode(&route); err != nil {
+		return err
+	}
+	for _, rule := range route.Spec.Rules {
+		if len(rule.BackendRefs) < 2 {
+			continue
+		}
+		for _, backend := range rule.BackendRefs {
+			if err := wait.PollUntilContextCancel(r.Context(), 50*time.Millisecond, true, e.ready(route.Namespace, string(backend.Name))); err != nil {
+				return fmt.Errorf("wait for an endpoint of Service %s: %w", backend.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (e endpointsFirst) ready(namespace, service string) wait.ConditionWithContextFunc {
+	return func(ctx context.Context) (bool, error) {
+		list, err := e.client.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
+		if err != nil {
+			return false, err
+		}
+		for _, slice := range list.Items {
+			for _, endpoint := range slice.Endpoints {
+				if ready := endpoint.Conditions.Ready; ready != nil && *ready {
+					return true, nil
+				}
+			}
+		}
+		return false, nil
+	}
+}
