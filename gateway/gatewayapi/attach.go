@@ -151,6 +151,9 @@ func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachme
 		if hosts := intersect(l.host, names); len(hosts) > 0 {
 			offered = append(offered, attachment{listener: l, hosts: hosts})
 		}
+		if countHosts(offered) > maxTLSRouteHosts { // no route has room for them
+			break
+		}
 	}
 	fail := func(reason gatewayv1.RouteConditionReason, format string, more ...any) ([]attachment, *fault) {
 		return nil, newFault(b.field, reason, p.key().String()+fmt.Sprintf(format, more...))
@@ -200,7 +203,8 @@ func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
 		}
 		names = append(names, name)
 	}
-	return names, nil
+	slices.Sort(names) // once, so that it costs little for each listener
+	return slices.Compact(names), nil
 }
 
 // intersect returns the names that a listener and a route both serve.

@@ -22,6 +22,8 @@ type routeContext struct {
 	claim    *claim.Claim
 	faults   ruleFaults
 	services []snapshot.Key
+	// filters are those that are the same for all matches of their rule, and such lists, by field.
+	filters map[string]*claim.Filters
 }
 
 // ruleFaults is what the translation of rules has found.

@@ -44,16 +44,32 @@ func (f *filterParser) atMost(field string, length, most int) {
 
 // httpFilters reads the filters of a rule or of a backend, for one match of the rule.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
+	if known := ctx.filters[field]; known != nil {
+		return known
+	}
 	if why := incompatibleFilters(filters); why != "" {
 		ctx.incompatible(field, why)
-		return &claim.Filters{Invalid: why}
+		ctx.filters[field] = &claim.Filters{Invalid: why}
+		return ctx.filters[field]
 	}
-	all := noFilters
+	all, byMatch := noFilters, false
 	for i := range filters {
-		f := filterParser{ctx: ctx, field: fmt.Sprintf("%s[%d]", field, i), match: match}
-		f.read(&filters[i])
-		out := f.out // the claim must not keep the reader alive
-		all = mergeFilters(all, &out)
+		at := fmt.Sprintf("%s[%d]", field, i)
+		one := ctx.filters[at]
+		if one == nil {
+			f := filterParser{ctx: ctx, field: at, match: match}
+			f.read(&filters[i])
+			one = new(f.out) // the claim must not keep the reader alive
+		}
+		if filters[i].URLRewrite != nil || filters[i].RequestRedirect != nil {
+			byMatch = true
+		} else {
+			ctx.filters[at] = one
+		}
+		all = mergeFilters(all, one)
+	}
+	if !byMatch {
+		ctx.filters[field] = all
 	}
 	return all
 }

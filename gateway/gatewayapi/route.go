@@ -164,22 +164,38 @@ func (t *route) claimWith(rules pathReader) (c *claim.Claim, paths []claim.Path)
 		b := &t.bindings[i]
 		byGateway[b.gateway.Key] = append(byGateway[b.gateway.Key], b)
 	}
+	var last *translation
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		if group := byGateway[b.gateway.Key]; group[0] == b {
-			paths = t.translateFor(group, rules, c)
+			last = t.translateFor(group, rules, c, last)
+			paths = last.paths
 		}
 	}
 	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return cmp.Compare(a.Name, b.Name) })
 	return c, paths
 }
 
-// translateFor adds what the route asks of one Gateway to its claim.
-func (t *route) translateFor(bindings []*binding, rules pathReader, c *claim.Claim) []claim.Path {
-	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: bindings[0].gateway, claim: c}
-	var paths []claim.Path
-	if rules != nil {
-		paths = rules(ctx)
+// translation is what the rules of a route come to on one Gateway. The number of paths is the same on all.
+type translation struct {
+	*routeContext
+	paths []claim.Path
+}
+
+func (t *route) readRules(read pathReader, gateway *snapshot.Gateway, c *claim.Claim) *translation {
+	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
+	if t.paths == nil {
+		return &translation{routeContext: ctx}
+	}
+	return &translation{ctx, read(ctx)}
+}
+
+// translateFor adds what the route asks of one Gateway to its claim. rules are those for another Gateway, or nil; they will do
+// where nothing attaches, so that maxRoutePaths also bounds the work.
+func (t *route) translateFor(bindings []*binding, read pathReader, c *claim.Claim, rules *translation) *translation {
+	gateway := bindings[0].gateway
+	if rules == nil || t.paths == nil {
+		rules = t.readRules(read, gateway, c)
 	}
 	room := maxRoutePaths
 	for i := range c.Hosts {
@@ -191,7 +207,7 @@ func (t *route) translateFor(bindings []*binding, rules pathReader, c *claim.Cla
 		more := slices.DeleteFunc(slices.Clone(b.attached), func(a attachment) bool {
 			return slices.ContainsFunc(on, func(known attachment) bool { return known.listener.id == a.listener.id })
 		})
-		if needed := countHosts(more) * len(paths); needed <= room {
+		if needed := countHosts(more) * len(rules.paths); needed <= room {
 			on, room = append(on, more...), room-needed
 		} else {
 			b.attached, b.refused = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
@@ -199,22 +215,25 @@ func (t *route) translateFor(bindings []*binding, rules pathReader, c *claim.Cla
 		}
 		addProblems(c, b.refused, b.conflict)
 	}
+	if len(on) > 0 && rules.gateway != gateway {
+		rules = t.readRules(read, gateway, c)
+	}
 	if t.paths == nil {
-		c.Streams = append(c.Streams, routeStreams(ctx, t.backends, on)...)
+		c.Streams = append(c.Streams, routeStreams(rules.routeContext, t.backends, on)...)
 	} else {
 		for _, a := range on {
 			for _, name := range a.hosts {
-				c.Hosts = append(c.Hosts, claim.Host{Name: name.On(a.listener.id), Paths: paths})
+				c.Hosts = append(c.Hosts, claim.Host{Name: name.On(a.listener.id), Paths: rules.paths})
 			}
 		}
 	}
 	for _, b := range bindings {
-		b.ruleFaults = ctx.faults
+		b.ruleFaults = rules.faults
 	}
 	if len(on) > 0 {
-		for _, service := range ctx.services {
-			t.uses = append(t.uses, serviceUse{service: service, gateway: ctx.gateway.Key})
+		for _, service := range rules.services {
+			t.uses = append(t.uses, serviceUse{service: service, gateway: gateway.Key})
 		}
 	}
-	return paths
+	return rules
 }

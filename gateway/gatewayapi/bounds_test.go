@@ -1,0 +1,41 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+// listOf repeats an entry of a list, with its index for each #.
+func listOf(n int, entry string) string {
+	entries := make([]string, n)
+	for i := range entries {
+		entries[i] = strings.ReplaceAll(entry, "#", fmt.Sprint(i))
+	}
+	return "[" + strings.Join(entries, ", ") + "]"
+}
+
+// The CRDs accept these routes, and no other change is served while one is read.
+func TestTheWorkForARouteIsNoProductOfItsLists(t *testing.T) {
+	mirrors := listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: gone#, port: 80}}}")
+	for kind, c := range map[string]struct{ listeners, spec string }{
+		"TLSRoute": {listOf(64, "{name: l#, port: 10#, protocol: TLS, hostname: '*.example', tls: {mode: Passthrough}}"), toApp + ", hostnames: " + listOf(4096, "h#.example")},
+		"HTTPRoute": {listOf(64, "{name: l#, port: 10#, protocol: HTTP}"),
+			"rules: [{matches: " + listOf(64, "{path: {value: /#}}") + ", backendRefs: " + listOf(16, "{name: app, port: 80, filters: "+mirrors+"}") + "}]"},
+	} {
+		s := newScene(t)
+		for i := range 32 {
+			s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us, listeners: "+c.listeners)
+		}
+		s.Build()
+		s.Spec(kind+" a/r", "parentRefs: "+listOf(32, "{name: g#}"), c.spec)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		s.Build()
+		runtime.ReadMemStats(&after)
+		if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 150 {
+			t.Errorf("the %s took %d MiB", kind, mib)
+		}
+	}
+}
