@@ -29,7 +29,7 @@ type policyBundle struct {
 }
 
 func (l *lookup) policyBundle(namespace string, ref gatewayv1.LocalObjectReference) policyBundle {
-	b := policyBundle{ref: ref, key: snapshot.Key{Namespace: namespace, Name: string(ref.Name)}}
+	b := policyBundle{ref: ref, key: snapshot.Key{Namespace: namespace, Name: safeName(ref.Name)}}
 	switch {
 	case ref.Group == "" && ref.Kind == kindConfigMap:
 		b.configMap = l.configMap(b.key)

@@ -171,7 +171,7 @@ func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref ga
 	if ref.Group != "" || ref.Kind != kindService {
 		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))
 	}
-	key, section := snapshot.Key{Namespace: p.Namespace, Name: string(ref.Name)}, string(value(ref.SectionName, ""))
+	key, section := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}, string(value(ref.SectionName, ""))
 	service := l.service(key)
 	if service == nil {
 		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, fmt.Sprintf("there is no Service %s; create it, or name another one", key))

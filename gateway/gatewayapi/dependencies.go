@@ -84,11 +84,11 @@ func (d *dependencies) changed(kind string, key snapshot.Key) {
 	}
 }
 
-// keysRead lists the objects of a kind that were asked for, sorted.
+// keysRead lists the objects of a kind that were asked for and can exist, sorted.
 func (d *dependencies) keysRead(kind string) []snapshot.Key {
 	list, known := d.lists[kind]
 	if !known {
-		list = slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare)
+		list = slices.DeleteFunc(slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare), impossible)
 		d.lists[kind] = list
 	}
 	return list

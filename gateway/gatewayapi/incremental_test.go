@@ -47,8 +47,21 @@ func randomEdits() [][2]string {
 	}
 }
 
+var choice = regexp.MustCompile(`<[^<>]*>`)
+
+// choose resolves the choices in a text of randomEdits.
+func choose(chance *rand.Rand, text string) string {
+	for strings.Contains(text, "<") {
+		text = choice.ReplaceAllStringFunc(text, func(group string) string {
+			options := strings.Split(strings.Trim(group, "<>"), "|")
+			return options[chance.IntN(len(options))]
+		})
+	}
+	return text
+}
+
 func TestIncrementalEqualsFromScratch(t *testing.T) {
-	edits, choice, served := randomEdits(), regexp.MustCompile(`<[^<>]*>`), 0
+	edits, served := randomEdits(), 0
 	for seed := range uint64(4) {
 		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
 		s.Origin = []string{"", "site.yaml:1"}[seed%2]
@@ -57,21 +70,12 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			s.Options.Addresses.Pools = nil
 			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
 		}
-		choose := func(text string) string {
-			for strings.Contains(text, "<") {
-				text = choice.ReplaceAllStringFunc(text, func(group string) string {
-					options := strings.Split(strings.Trim(group, "<>"), "|")
-					return options[chance.IntN(len(options))]
-				})
-			}
-			return text
-		}
 		for step := range 120 {
 			for range 1 + chance.IntN(3) {
 				if edit := edits[chance.IntN(len(edits))]; chance.IntN(6) == 0 {
-					s.Put(choose(edit[0]), nil)
+					s.Put(choose(chance, edit[0]), nil)
 				} else {
-					s.Apply(choose(edit[0]), choose(edit[1]))
+					s.Apply(choose(chance, edit[0]), choose(chance, edit[1]))
 				}
 			}
 			got, want := s.Build(), s.FromScratch()

@@ -5,8 +5,12 @@ package gatewayapi
 
 import (
 	"cmp"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -53,7 +57,20 @@ func value[T any](field *T, otherwise T) T {
 
 // named returns the key of the object that a reference in a namespace leads to.
 func named[N, O ~string](from string, namespace *N, name O) snapshot.Key {
-	return snapshot.Key{Namespace: cmp.Or(string(value(namespace, "")), from), Name: string(name)}
+	return snapshot.Key{Namespace: safeName(cmp.Or(string(value(namespace, "")), from)), Name: safeName(name)}
+}
+
+// safeName quotes a name that no object can have. A reference may hold any text, and messages repeat it.
+func safeName[T ~string](name T) string {
+	if len(validation.IsDNS1123Subdomain(string(name))) > 0 {
+		return problem.Quote(string(name))
+	}
+	return string(name)
+}
+
+// impossible reports whether safeName has quoted a part of a key.
+func impossible(key snapshot.Key) bool {
+	return strings.HasPrefix(key.Namespace, `"`) || strings.HasPrefix(key.Name, `"`)
 }
 
 func keyOf(kind string, key snapshot.Key) claim.Key { return claim.Key{Kind: kind, Key: key} }

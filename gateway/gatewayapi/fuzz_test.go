@@ -1,0 +1,102 @@
+package gatewayapi_test
+
+import (
+	"encoding/json"
+	"math"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/luastate"
+)
+
+const (
+	filtersOfBoth = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: b}], remove: [c]}}|` +
+		`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: a, value: b}]}}|` +
+		`{type: RequestMirror, requestMirror: {backendRef: {name: app, port: 80}, <percent: 5|fraction: {numerator: 1, denominator: 3}>}}`
+	anyPath   = `path: {<type: ReplacePrefixMatch, replacePrefixMatch|type: ReplaceFullPath, replaceFullPath>: /b}`
+	anyFilter = `<` + filtersOfBoth + `|{type: URLRewrite, urlRewrite: {` + anyPath + `}}|{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
+		`{type: CORS, cors: {allowOrigins: ['https://*.example'], allowMethods: [GET]}}|` +
+		`{type: ExternalAuth, externalAuth: {<protocol: HTTP, http: {path: /a}|protocol: GRPC, grpc: {}>, backendRef: {name: app, port: 80}}}>`
+	anyValue = `[{name: a, value: b, type: <Exact|RegularExpression>}]`
+)
+
+// damage changes some fields below v to what a manifest can hold.
+func damage(chance *rand.Rand, v reflect.Value) {
+	hit := chance.IntN(25) == 0
+	switch kind := v.Kind(); {
+	case kind == reflect.Struct:
+		for i := range v.NumField() {
+			damage(chance, v.Field(i))
+		}
+	case hit && chance.IntN(3) == 0:
+		v.SetZero()
+	case kind == reflect.Pointer && (hit || !v.IsNil()):
+		if hit {
+			v.Set(reflect.New(v.Type().Elem()))
+		}
+		damage(chance, v.Elem())
+	case kind == reflect.Slice:
+		if hit {
+			v.Set(reflect.Append(reflect.AppendSlice(v, v), reflect.Zero(v.Type().Elem())))
+		}
+		for i := range v.Len() {
+			damage(chance, v.Index(i))
+		}
+	case hit && kind == reflect.String:
+		texts := strings.Split("* *. . / // /% /%00 /%ff /a/../ a/b \x00 \r\n \" $a ( ü A.Example :: 0.0.0.0 192.0.2.10 0s -1s 9999999h Host Secret Header Hostname CORS "+strings.Repeat("a", 5000), " ")
+		v.SetString(texts[chance.IntN(len(texts))])
+	case hit && v.CanInt():
+		v.SetInt([]int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}[chance.IntN(6)])
+	}
+}
+
+// Manifests pass no CRD: any field can be missing or out of range.
+func FuzzDamagedObjects(f *testing.F) {
+	edits := randomEdits()
+	for range 4 {
+		edits = append(edits, [2]string{"HTTPRoute a/<u|v>", "spec: {" + toEdge + ", rules: [{matches: [{path: {type: <Exact|PathPrefix|PathPrefix|RegularExpression>, value: /a}, " +
+			"<headers|queryParams>: " + anyValue + "}], <timeouts: {request: 1s}|retry: {codes: [503], attempts: 2, backoff: 1s}|sessionPersistence: {absoluteTimeout: 1h}>, " +
+			"filters: [" + anyFilter + "], backendRefs: [{name: app, port: 80, weight: 2}, {name: app, port: 80, filters: [" + anyFilter + "]}]}]}"})
+	}
+	edits = append(edits, [2]string{"GRPCRoute a/u", "spec: {" + toEdge + ", hostnames: [g.example], rules: [{matches: [{method: {type: <Exact|RegularExpression>, " +
+		"<service|method>: a}, headers: " + anyValue + "}], filters: [<" + filtersOfBoth + ">], backendRefs: [{name: app, port: 80}]}]}"})
+	f.Add(uint64(0))
+	f.Add(uint64(5))
+	f.Fuzz(func(t *testing.T, seed uint64) {
+		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
+		if s.edge(webListener); seed%2 == 0 {
+			s.Options.Addresses.Pools = nil
+		}
+		for range 100 {
+			edit := edits[chance.IntN(len(edits))]
+			if spec := reflect.ValueOf(s.Apply(choose(chance, edit[0]), choose(chance, edit[1]))).Elem().FieldByName("Spec"); spec.IsValid() {
+				damage(chance, spec)
+			}
+			r := s.Build()
+			for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
+				if !o.Keep && !json.Valid(o.Body) {
+					t.Fatalf("%s is not JSON: %s", o.Pointer, o.Body)
+				}
+			}
+			for _, p := range r.Problems {
+				if len(p.Message) > 2000 || strings.ContainsAny(p.Message, "\x00\n") || strings.Contains(p.Message, "%!") {
+					t.Fatalf("%s %s: %.300q", p.Object, p.Field, p.Message)
+				}
+			}
+		}
+	})
+}
+
+// The CRDs accept any text as the name in a reference.
+func TestImpossibleNamesAreQuotedAndNotWatched(t *testing.T) {
+	s := newScene(t)
+	s.edge(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,
+		`tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: "\e[2J"}]}}}}`)
+	r := s.Build()
+	if text := string(composetest.Problems(r)); len(r.PeerSecrets)+len(r.ConfigMaps) > 0 || !strings.Contains(text, `a/"\x1b[2J"`) {
+		t.Errorf("watched: %q, %q\n%q", r.PeerSecrets, r.ConfigMaps, text)
+	}
+}
