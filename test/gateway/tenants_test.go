@@ -85,3 +85,21 @@ func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
 		t.Error(why)
 	}
 }
+
+func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
+	s, team := newSite(t), newSite(t)
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
+  allowedListeners: {namespaces: {from: All}}, listeners: [{name: http, port: 80, protocol: HTTP}]}}`)
+	ca := s.issue(nil, "ca")
+	team.bundle("ca", ca)
+	team.greeter("db", s.issue(ca, "pod", "db.internal"))
+	const spec = "parentRefs: [{kind: ListenerSet, name: db}], rules: [{backendRefs: [{name: db, port: 80}]}]"
+	team.apply("tls", "{kind: TLSRoute, metadata: {name: db}, spec: {hostnames: [db.example], "+spec+"}}")
+	team.apply("tcp", backendPolicy("db", trustCA+"hostname: db.internal")+"{kind: TCPRoute, metadata: {name: db}, spec: {"+spec+"}}")
+	team.apply("set", `{kind: ListenerSet, metadata: {name: db}, spec: {parentRef: {name: edge, namespace: `+s.namespace+`}, listeners: [
+  {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: loser, port: 80, protocol: TCP}]}}`)
+	s.awaitGreetings(map[string]string{":8154": "db", "db.example:443": "db as pod"})
+	s.await(request{url: "http://a.example/"}, "404")
+	s.gateway()
+	s.awaitGreetings(map[string]string{":8154": "closed"})
+}
