@@ -23,6 +23,7 @@ type explainService struct {
 	control *luapush.Client
 	inForce func() *inForce
 	result  func() *compose.Result
+	opened  func() []model.Listener
 	observe func(context.Context, *model.Model) services.Observer
 	built   atomic.Pointer[snapshot.Snapshot] // what the result was built from; nil before the first
 }
@@ -32,6 +33,7 @@ func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
 		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams,
 		result: func() *compose.Result { return d.loop.Status().Result },
+		opened: func() []model.Listener { return d.loop.Status().Opened },
 	}
 }
 
@@ -43,7 +45,7 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 func (s *explainService) answer(ctx context.Context, q explain.Question) (explain.Explanation, error) {
 	o := s.inForce().options
 	return explain.Explain(ctx, q, s, explain.Knowledge{
-		Listeners: o.Listeners, Settings: o.Settings, Result: s.result(), Snapshot: s.built.Load(), Now: time.Now(), Observe: s.observe,
+		Listeners: o.Listeners, Opened: s.opened(), Settings: o.Settings, Result: s.result(), Snapshot: s.built.Load(), Now: time.Now(), Observe: s.observe,
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/sync/luapush"
@@ -24,6 +25,8 @@ type Status struct {
 	Desired, Applied uint64
 	// Result of the last build; nil before the first. Problems are in it.
 	Result *compose.Result
+	// Opened is what Gateways have added to the configured listeners. It is known before the first build.
+	Opened []model.Listener
 	// Problems are those of Result, and what the loop found beside (none of an object).
 	Problems []problem.Problem
 
@@ -69,7 +72,7 @@ func (l *Loop) publish() {
 	s.LogErr = l.cfg.StateLog.Condition()
 	s.Rival = l.rival.name
 	s.LastKnownGood = !s.Synced && s.ProxyErr == nil && s.Proxy.Revision > 0
-	s.Result = l.result
+	s.Result, s.Opened = l.result, l.memory.Opened
 	if l.result != nil {
 		s.Problems = l.result.Problems
 	}

@@ -172,6 +172,8 @@ func TestPortsOfOneHost(t *testing.T) {
 	must(t, s.start())
 	s.await(request{url: "http://a.example:8111/"}, "named")
 	next.expect(request{url: "http://a.example:8110/"}, "next")
+	s.says("explain http://a.example:8111/", "BACKEND "+s.namespace+"/named/80")
+	s.says("explain http://a.example:8110/ --address "+next.address, "BACKEND "+next.namespace+"/next/80")
 }
 
 const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],

@@ -181,6 +181,8 @@ type Proxy interface {
 // Knowledge is what the daemon knows. The zero value knows nothing; then the proxy's account is all.
 type Knowledge struct {
 	Listeners []model.Listener
+	// Opened are those of Gateways. They count only without a Result.
+	Opened []model.Listener
 	// Settings hold the default profile.
 	Settings model.Settings
 	Result   *compose.Result

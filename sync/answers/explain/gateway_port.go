@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -185,6 +186,10 @@ func (e *explainer) gatewayPort(scheme model.Scheme) *model.Port {
 
 // arrival finds the socket of a request. The port is nil where no Gateway has a listener.
 func (e *explainer) arrival() (l model.Listener, port *model.Port, ok bool) {
+	if e.Result == nil {
+		l, ok = e.rememberedArrival()
+		return l, nil, ok
+	}
 	if port = e.gatewayPort(e.asked.scheme); port == nil {
 		l, ok = e.asked.listener(e.Listeners)
 		return l, nil, ok && !e.ofGatewaysAlone()
@@ -194,6 +199,23 @@ func (e *explainer) arrival() (l model.Listener, port *model.Port, ok bool) {
 		e.Request.Client = e.asked.client.String()
 	}
 	return model.Listener{Scheme: port.Scheme, Address: port.Address}, port, true
+}
+
+// rememberedArrival is for a daemon that knows the sockets of the proxy, but not the Gateways on them.
+func (e *explainer) rememberedArrival() (l model.Listener, ok bool) {
+	all, to := slices.Concat(e.Listeners, e.Opened), e.asked.to
+	if !to.IsValid() {
+		if len(e.Opened) > 0 {
+			e.hint("until then, only --address leads to the VIP of a Gateway for certain")
+		}
+		return e.asked.listener(all)
+	}
+	on := func(l model.Listener) netip.AddrPort { return netip.AddrPortFrom(to, l.Address.Port()) }
+	if l, ok = e.asked.listener(slices.DeleteFunc(all, func(l model.Listener) bool { return !l.Covers(on(l)) })); !ok {
+		return e.asked.listener(e.Listeners) // the address may be that of a router in front
+	}
+	l.Address = on(l)
+	return l, true
 }
 
 // routedByServerName explains a connection to a listener of the protocol TLS, and reports whether it is one.
