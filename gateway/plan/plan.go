@@ -4,6 +4,7 @@
 package plan
 
 import (
+	"maps"
 	"slices"
 
 	"headgate/gateway/luastate"
@@ -136,6 +137,9 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 // newProfiles reports whether a profile is new for itself, and whether one is for its identity. It ignores those that are
 // no longer used: they cost nothing until the next reload.
 func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
+	if maps.Equal(applied.Profiles, desired.Profiles) {
+		return false, false // without hashing the name of each
+	}
 	known, of := map[model.IdentityID]bool{"": true}, map[string]model.IdentityID{}
 	for _, p := range applied.ProfileList {
 		known[p.Identity] = true
