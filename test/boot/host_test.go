@@ -30,9 +30,11 @@ const (
 // bootLimit is how long a host may take to boot on a busy machine.
 const bootLimit = time.Minute
 
-// makeBridge makes the network, once for the process: it lies in the namespace of this process.
+// makeBridge makes the network, once for the process: it lies in the namespace of this process. Without a hardware address
+// of its own, a bridge takes that of a port and changes it when that host goes down, and the other host loses the backend.
 var makeBridge = sync.OnceValue(func() error {
-	return shell(context.Background(), "", `ip link add "$1" type bridge && ip addr add "$2/24" dev "$1" && ip addr add "$3/24" dev "$1" && ip link set "$1" up`,
+	return shell(context.Background(), "", `ip link add "$1" address 02:00:00:00:77:01 type bridge &&
+		ip addr add "$2/24" dev "$1" && ip addr add "$3/24" dev "$1" && ip link set "$1" up`,
 		bridge, serverAddress, backendAddress)
 })
 
