@@ -17,6 +17,14 @@ func (*Proxy) Free(a netip.AddrPort) bool { return tryBind(a) == nil }
 // Unavailable says why nginx cannot listen on a TCP address, or "" if it can or does. supervised reports that another
 // unit of systemd has the address, and will want it again after a restart.
 func (p *Proxy) Unavailable(a netip.AddrPort) (why string, supervised bool) {
+	if why, _ = p.lookAt(a); why == "" {
+		return "", false
+	}
+	// A worker without a master looks like another program if it closes its sockets while it is examined.
+	return p.lookAt(a)
+}
+
+func (p *Proxy) lookAt(a netip.AddrPort) (why string, supervised bool) {
 	switch err := tryBind(a); {
 	case err == nil:
 		return "", false
