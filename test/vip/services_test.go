@@ -106,9 +106,9 @@ func serviceShares(t *testing.T, proxy *lab.Proxy) {
 				} else if errors.Is(err, syscall.ECONNREFUSED) {
 					seen[anyPort] = true
 				}
-				return len(seen) == 3
+				return len(seen) == 3 && figures(t, h, s).Refused > 0
 			})
-			if f := figures(t, h, s); f.Error != "" || f.Refused == 0 {
+			if f := figures(t, h, s); f.Error != "" {
 				t.Errorf("round %d, %s: %+v", round, s.Key, f)
 			}
 		}
