@@ -139,9 +139,7 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		}
 	}
 	for target, want := range map[string]string{"/old/a%2Fb": "/new/a%2Fb", ":8080/host": "http://new.test:8080/host"} {
-		if said := s.headgate("explain", "http://"+s.address+target, "-H", "Host: shop.test"); !strings.Contains(said, want) {
-			t.Errorf("explain lacks %s:\n%s", want, said)
-		}
+		s.says("explain http://"+s.address+target+" -H Host:shop.test", want)
 	}
 }
 

@@ -9,6 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -86,6 +89,10 @@ type daemon struct {
 	dir string
 	cmd *exec.Cmd
 	log product.Log
+
+	edits    atomic.Int32 // files that were applied
+	settling sync.Mutex   // guards settled
+	settled  int32        // edits that are known to be in force
 }
 
 func (d *daemon) path(name string) string { return filepath.Join(d.dir, name) }
@@ -108,7 +115,14 @@ func (d *daemon) start() error {
 	d.cmd = d.command(context.Background(), "run")
 	d.cmd.Stdout, d.cmd.Stderr = &d.log, &d.log
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
-	return d.cmd.Start()
+	started := make(chan error)
+	go func() {
+		// Pdeathsig follows the thread that starts the child, and package socket ends the threads that it dials on.
+		runtime.LockOSThread()
+		started <- d.cmd.Start()
+		select {}
+	}()
+	return <-started
 }
 
 // stop also fails if the proxy has logged what no input may cause.

@@ -36,7 +36,7 @@ type site struct {
 func newSite(t *testing.T) *site {
 	t.Helper()
 	product.LookAt(t)
-	n := sites.Add(1)
+	n := 100 + sites.Add(1) // of one length: names sort by age, and none begins with another
 	return &site{daemon: shared, t: t, namespace: fmt.Sprintf("test-%d", n), address: fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)}
 }
 
@@ -62,6 +62,7 @@ func (s *site) apply(file, manifests string) {
 	name := s.namespace + "-" + file + ".yaml"
 	must(s.t, os.WriteFile(s.path(name), all, 0o600))
 	must(s.t, os.Rename(s.path(name), s.path("manifests/"+name)))
+	s.edits.Add(1)
 	s.t.Cleanup(func() { _ = os.Remove(s.path("manifests/" + name)) })
 }
 
@@ -152,6 +153,7 @@ func (s *site) transport(config *tls.Config) *http.Transport {
 
 // send makes a new connection unless the request says via what it goes. It follows no redirect.
 func (s *site) send(r request) response {
+	s.settle()
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, r.method, r.url, strings.NewReader(r.body))
@@ -179,7 +181,7 @@ func (s *site) send(r request) response {
 	return got
 }
 
-// await repeats a request until response.String is as wanted. All workers then have that state.
+// await repeats a request until response.String is as wanted.
 func (s *site) await(r request, want string) (got response) {
 	s.t.Helper()
 	s.eventually(func() error {

@@ -34,6 +34,7 @@ func (s *site) greeter(name string, certificate *tls.Certificate) {
 
 // greeting returns who answers at "name:port" and with which certificate, "alert" or "closed". Without a name it speaks no TLS.
 func (s *site) greeting(to string) string {
+	s.settle()
 	name, port, _ := strings.Cut(to, ":")
 	c, err := net.Dial("tcp", s.address+":"+port)
 	if err != nil {
