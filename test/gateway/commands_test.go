@@ -79,7 +79,7 @@ func TestCommandsKnowGateways(t *testing.T) {
 	command("explain https://shop.commands.test/", "404 PathNotFound", "/split")
 	command("explain https://blog.commands.test/", "404 HostNotFound", "HTTPRoute $NS/typo")
 	command("explain https://blog.commands.test/ -H Host:shop.commands.test", "421 Misdirected")
-	command("explain https://bare.commands.test/", "ERROR ListenerClosed", "there is no Secret $NS/none")
+	command("explain https://bare.commands.test/", "ERROR ConnectionClosed", "there is no Secret $NS/none")
 	command("explain http://$IP:81/", "NoListener: no Gateway on $IP")
 	command("explain https://a.db.commands.test/", "listener db", "tlsroute $NS/db")
 	command("explain tcp://b.db.commands.test:443", "serves no TLSRoute")
