@@ -32,7 +32,7 @@ type Config struct {
 	Timeout time.Duration
 }
 
-// Client speaks to one control socket. It is safe for concurrent use; Close ends its idle connections.
+// Client speaks to one control socket. It is safe for concurrent use.
 type Client struct {
 	pusher  string
 	timeout time.Duration
@@ -64,10 +64,9 @@ func New(c Config) *Client {
 					defer cancel()
 					return socket.Dial(ctx, c.Socket)
 				},
-				MaxIdleConnsPerHost: 1,
-				// Shorter than nginx's keepalive_timeout (75 s): the client closes first, so no
-				// request is written into a connection that nginx is closing.
-				IdleConnTimeout:    15 * time.Second,
+				// nginx closes after each answer. The pool would hold only the unused connections of cancelled
+				// requests, and a worker cannot end while it has one.
+				DisableKeepAlives:  true,
 				DisableCompression: true,
 			},
 		},
@@ -83,7 +82,7 @@ func randomName() string {
 // Pusher is the name under which this client pushes.
 func (c *Client) Pusher() string { return c.pusher }
 
-// Close ends the idle connections. The client stays usable.
+// Close ends the dials that no request waits for. The client stays usable.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 type answer struct {
