@@ -127,9 +127,13 @@ loadBalancer:
 	l.api.Apply(t, output(t, host, command("rbac", "--gateway-services")))
 	must(t, os.Rename(l.api.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), filepath.Join(dir, "kubeconfig")))
 
-	vip := product.RunWith(t, host.Start, command("vip", "run"), dir)
-	daemon := product.RunWith(t, host.Start, command("run"), dir)
+	// The log of nginx is judged before the stop, which may have to end connections by force.
+	vip := product.RunWith(t, host.Start, command("vip", "run"), t.TempDir())
+	daemon := product.RunWith(t, host.Start, command("run"), t.TempDir())
 	t.Cleanup(func() {
+		if lines := product.Complaints(dir); lines != "" {
+			t.Errorf("nginx on %s has logged:\n%s", ip, lines)
+		}
 		for name, log := range map[string]string{"vip": vip.String(), "daemon": daemon.String(), "nginx": product.ErrorLogs(dir)} {
 			must(t, os.WriteFile(filepath.Join(results, ip+"-"+name+".log"), []byte(log), 0o644))
 		}
