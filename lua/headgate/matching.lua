@@ -83,7 +83,7 @@ local function first(self, host, place)
     if not holds or holds(self) then
         return place
     end
-    local same_path = host.same_path[place]
+    local same_path = host.same_path and host.same_path[place]
     for i = 1, same_path and #same_path or 0 do
         holds = host[same_path[i]].holds
         if not holds or holds(self) then

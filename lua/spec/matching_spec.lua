@@ -62,6 +62,19 @@ describe("the hosts of a Gateway's listener", function()
         assert.equal(3, decoded)
     end)
 
+    it("keep their indexes only while no path changes", function()
+        local function index() return own:host_on(LISTENER, "a.test", stamp).prefix end
+        local first = index()
+        push("2", { "new", "root" })
+        assert.equal(first, index())
+        store("moved", page("prefix", "/b", "moved"))
+        push("3", { "moved", "root" })
+        assert.same({ "root", "moved" }, { ask("/a"), ask("/b/c") })
+        store("exact", page("exact", "/b", "exact"))
+        push("4", { "exact", "root" })
+        assert.same({ "exact", "root" }, { ask("/b"), ask("/b/c") })
+    end)
+
     it("follow a push that drops a page while they are read", function()
         function dict:get(key)
             if key == "body/old" then

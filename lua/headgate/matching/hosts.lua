@@ -6,7 +6,7 @@ local label = require("headgate.metrics").label
 local regexes = require "headgate.regexes"
 local sessions = require "headgate.delivery.sessions"
 
-local match, sort = string.match, table.sort
+local match, move, sort = string.match, table.move, table.sort
 local ipairs, pairs = ipairs, pairs
 
 local _M = {}
@@ -14,6 +14,8 @@ local _M = {}
 local NONE = {}
 -- Tells router:match() that the host is one of these.
 local PATHS = { rules = true }
+-- The fields of a host that build_indexes() sets. They hold places, not rules.
+local INDEXES = { "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "vague" }
 
 local function copy(route)
     local other = {}
@@ -103,13 +105,13 @@ end
 --- Let a key lead to the first rule that has it, and that rule to the others.
 local function link(host, index, key, place)
     if index[key] then
-        append(host.same_path, index[key], place)
+        append(table_in(host, "same_path"), index[key], place)
     else
         index[key] = place
     end
 end
 
-local function add_page(host, page)
+local function index_page(host, page)
     local before = #host
     for i = 1, #page do
         local rule, place = page[i], before + i
@@ -134,21 +136,61 @@ local function add_page(host, page)
     end
 end
 
-local function add_pages(o, host, hashes, known)
-    -- All are fetched before any is decoded, because the next push may drop them.
-    local bodies = {}
-    for i, hash in ipairs(hashes) do
-        bodies[i] = known[hash] or o.dict:get("body/" .. hash) or error("a page is missing", 0)
-    end
-    host.pages = {}
-    for i, hash in ipairs(hashes) do
-        host.pages[hash] = known[hash] or build_page(o, host, assert(o.decode(bodies[i])))
-        add_page(host, host.pages[hash])
-    end
-end
-
 local function longer(a, b)
     return a > b
+end
+
+local function build_indexes(host, pages)
+    for _, page in ipairs(pages) do
+        index_page(host, page)
+    end
+    sort(host.lengths or NONE, longer)
+    host.index = regexes.index(host.regex)
+end
+
+local function same_paths(a, b)
+    for i, rule in ipairs(a) do
+        local other = b[i] or NONE
+        if rule.path ~= other.path or rule.type ~= other.type or rule.vague ~= other.vague
+            or rule.regex then
+            return false
+        end
+    end
+    return #a == #b
+end
+
+--- Most changes move no path. A large host then keeps its indexes, which take milliseconds to make.
+local function keep_indexes(host, previous)
+    local pages, before = host.pages, previous and previous.pages or NONE
+    if #pages ~= #before then
+        return false
+    end
+    for i, page in ipairs(pages) do
+        if page ~= before[i] and not same_paths(page, before[i]) then
+            return false
+        end
+    end
+    for _, page in ipairs(pages) do
+        move(page, 1, #page, #host + 1, host)
+    end
+    for _, field in ipairs(INDEXES) do
+        host[field] = previous[field]
+    end
+    return true
+end
+
+--- @treturn table the pages in their order, and by their hashes
+local function build_pages(o, host, hashes, known)
+    -- All are fetched before any is decoded, because the next push may drop them.
+    local pages = {}
+    for i, hash in ipairs(hashes) do
+        pages[i] = known[hash] or o.dict:get("body/" .. hash) or error("a page is missing", 0)
+    end
+    for i, hash in ipairs(hashes) do
+        pages[i] = known[hash] or build_page(o, host, assert(o.decode(pages[i])))
+        pages[hash] = pages[i]
+    end
+    return pages
 end
 
 --- Make the build function of state:kind("host").
@@ -160,14 +202,13 @@ function _M.builder(o)
             return o.other(decoded, id, previous)
         end
         local name, listener = match(id, "^([^/]*)/(.*)$")
-        local host = { id = id, name = name, listener = listener, paths = PATHS, same_path = {} }
+        local host = { id = id, name = name, listener = listener, paths = PATHS }
         if decoded.pages then
-            add_pages(o, host, decoded.pages, previous and previous.pages or NONE)
-        else
-            add_page(host, build_page(o, host, decoded))
+            host.pages = build_pages(o, host, decoded.pages, previous and previous.pages or NONE)
         end
-        sort(host.lengths or NONE, longer)
-        host.index = regexes.index(host.regex)
+        if not (host.pages and keep_indexes(host, previous)) then
+            build_indexes(host, host.pages or { build_page(o, host, decoded) })
+        end
         -- Most hosts send everything to one place: their requests read two tables less.
         host.only = host.root == 1 and not host[1].holds and host[1].route or nil
         return host
