@@ -2,6 +2,7 @@
 -- redirect), or its upstream, pool and policy are handed over and it goes on into its profile.
 local ADMITTED = require("headgate.peers").ADMITTED
 local admits = require("headgate.clients").admits
+local for_large_body = require("headgate.matching.hosts").for_large_body
 local has_dot_segments = require("headgate.target").has_dot_segments
 local previous_load = require "headgate.previous_load"
 local label = require("headgate.metrics").label
@@ -304,7 +305,7 @@ function _M.new(o)
     local function forward(host, route, captures, path, scheme, stamp, r)
         local length = body_length()
         if length ~= 0 and route.inline and (length < 0 or length > route.inline) then
-            route = route:for_large_body() -- see matching/hosts.lua
+            route = for_large_body(route)
         end
         if route.maxBody and length > route.maxBody then
             -- nginx's own way: it asks for no body, and closes the connection behind its answer.

@@ -25,7 +25,8 @@ local function copy(route)
     return other
 end
 
-local function for_large_body(route)
+--- The twin of a route with "inline" that has its profile.
+function _M.for_large_body(route)
     if not route.large then
         local large = copy(route)
         large.profile, route.large = route.large_profile, large
@@ -38,7 +39,7 @@ end
 local function inlined(route)
     if route.inline then
         route.large_profile, route.profile = route.profile, nil
-        route.for_large_body = for_large_body
+        route = copy(route) -- half the size, and so fewer misses of the processor's cache
     end
     return route
 end
