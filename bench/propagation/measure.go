@@ -251,6 +251,9 @@ func (b *bed) change(ctx context.Context, host string, write func(context.Contex
 	served := make([]time.Time, len(b.probes))
 	errs := make([]error, len(b.probes)+1)
 	start := time.Now()
+	e.write = write(ctx)
+	e.api = time.Since(start)
+	// Asking sooner would take the cores from the API server. Asking late can only make the time longer.
 	var g errgroup.Group
 	for i, p := range b.probes {
 		g.Go(func() error {
@@ -258,8 +261,6 @@ func (b *bed) change(ctx context.Context, host string, write func(context.Contex
 			return nil
 		})
 	}
-	e.write = write(ctx)
-	e.api = time.Since(start)
 	_ = g.Wait() // the errors are in errs
 	e.served = slices.MaxFunc(served, time.Time.Compare).Sub(start)
 	return e, errors.Join(errs...)
