@@ -154,6 +154,7 @@ func stateHolds(tb testing.TB, s string) {
 		var host struct {
 			Name  string
 			Exact map[string]int
+			Rules []struct{ Type string } // instead, where a slash makes it the host of a listener
 		}
 		if err := json.Unmarshal(o.Body, &host); err != nil {
 			tb.Errorf("%q: %v", cut(s, 80), err)
@@ -163,8 +164,14 @@ func stateHolds(tb testing.TB, s string) {
 		if want := strings.ToValidUTF8(s, "\ufffd"); strings.ToValidUTF8(host.Name, "\ufffd") != want && strings.ToValidUTF8(s, "") == s {
 			tb.Errorf("%q became %q", s, host.Name)
 		}
-		if len(host.Exact) != 2 && s != "closed" {
-			tb.Errorf("%q: %d exact paths, want 2", cut(s, 80), len(host.Exact))
+		exact := len(host.Exact)
+		for _, rule := range host.Rules {
+			if rule.Type == string(model.PathExact) {
+				exact++
+			}
+		}
+		if exact != 2 && s != "closed" {
+			tb.Errorf("%q: %d exact paths, want 2", cut(s, 80), exact)
 		}
 	}
 	if !json.Valid(luastate.Redacted(state)) {
