@@ -178,8 +178,12 @@ type Route struct {
 	Match   Match
 	Variant Variant `json:",omitzero"`
 	// Rule counts the rules of an HTTPRoute or GRPCRoute from 1. It is for people, and is not pushed.
-	Rule    uint16 `json:",omitzero"`
-	Filters []Filter
+	Rule uint16 `json:",omitzero"`
+	// Invalid makes an Unavailable route answer 500, as Gateway API demands for a backend or filter that is not resolved.
+	Invalid bool `json:",omitzero"`
+	// NoAccessLog leaves the requests of the route out of the access log.
+	NoAccessLog bool
+	Filters     []Filter
 	// Steps need Profile.Steps.
 	Steps []Step
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
@@ -187,10 +191,8 @@ type Route struct {
 	// Unavailable answers 503 without a look at Backends: the object behind it is broken and has no
 	// last good version. The text is for people (explain, status), never for the client.
 	Unavailable string
-	// Invalid makes an Unavailable route answer 500, as Gateway API demands for a backend or filter that is not resolved.
-	Invalid  bool `json:",omitzero"`
-	Timeouts Timeouts
-	Retry    Retry
+	Timeouts    Timeouts
+	Retry       Retry
 	// MaxBodyBytes caps the request body (413 above); 0 means no limit.
 	MaxBodyBytes int64
 	Profile      Profile
@@ -198,8 +200,6 @@ type Route struct {
 	CookiePath string
 	// PeerHost is the Host that peers are asked for, with Profile.PeerHost; it passed ParsePeerHost. HostOfRequest may stand in it.
 	PeerHost string
-	// NoAccessLog leaves the requests of the route out of the access log.
-	NoAccessLog bool
 	// Trace is nil if the route follows Settings.Tracing.
 	Trace *RouteTrace `json:",omitempty"`
 	// Clients names the only addresses that the route is open to; "" is open to all.

@@ -11,10 +11,10 @@ import (
 // How much the heap may grow between two collections, in percent of what lives. GOGC says otherwise.
 const (
 	// whileLoading is for the first load, which leaves much behind: with 50,000 routes and as many endpoints the daemon
-	// takes 50 MiB less at its peak than with whenLoaded, for a second of CPU.
+	// takes 50 MiB less at its peak than with 50 percent, for a second of CPU.
 	whileLoading = 25
 	// whenLoaded is for a heap that changes little: a collection costs more than many changes.
-	whenLoaded = 50
+	whenLoaded = 30
 )
 
 const (
