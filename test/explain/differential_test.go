@@ -192,7 +192,7 @@ func TestExplainSaysWhatHappens(t *testing.T) {
 			for _, overTLS := range []bool{false, true} {
 				t.Run(fmt.Sprintf("tls=%t", overTLS), func(t *testing.T) {
 					rapid.Check(t, func(rt *rapid.T) {
-						for range 2 { // a hundred times
+						for range 6 { // a hundred times; one request in 220 has the rarest outcome
 							met[g.compare(rt, t.Context(), requests(rt, overTLS))]++
 						}
 					})
