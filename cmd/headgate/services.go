@@ -9,7 +9,6 @@ import (
 	"headgate/cmd/text"
 	"headgate/sync/admin"
 	"headgate/sync/answers/services"
-	"headgate/sync/config"
 )
 
 func newServices() *cobra.Command {
@@ -37,13 +36,9 @@ Exit codes:
   headgate services -o json | jq '.services[] | select(.state != "serving")'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			list, err := callAPI[services.List](cmd, admin.Request{Method: http.MethodGet, Path: "/services"})
 			if err != nil {
 				return err
-			}
-			var list services.List
-			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list); err != nil {
-				return asked(err)
 			}
 			if len(args) == 1 {
 				if list = list.Only(args[0]); len(list.Services) == 0 {
