@@ -5,7 +5,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// addReport tells the source that computes statuses what became of its claims.
+// addReport gives the source that computes statuses the outcome of its claims.
 func (b *Builder) addReport(r *Result) {
 	for _, reader := range b.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {
