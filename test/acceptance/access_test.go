@@ -206,7 +206,11 @@ func TestExplainSourceRanges(t *testing.T) {
 				}
 				out, _ := exec.CommandContext(t.Context(), binary, args...).CombinedOutput()
 				address, refused := strings.CutPrefix(c.want, "!")
-				if refused != strings.Contains(string(out), "403") || refused && !strings.Contains(string(out), fmt.Sprintf("client %s is not", address)) {
+				verdict, why := "BACKEND ", ""
+				if refused {
+					verdict, why = "403 ", fmt.Sprintf("client %s is not", address)
+				}
+				if !strings.HasPrefix(string(out), verdict) || !strings.Contains(string(out), why) {
 					t.Errorf("%q with %q, want %q:\n%s", c.client, c.header, c.want, out)
 				}
 			}
