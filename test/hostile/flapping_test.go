@@ -27,7 +27,9 @@ func TestFlappingPeers(t *testing.T) {
 		f.live()
 		peers, addresses = append(peers, f), append(addresses, f.address)
 	}
-	g.write("site.yaml", class+ingress("flapping", "flapping.test", prefix("/", "flapping"))+
+	// One try for each peer: a request may meet several deaths, above all when a busy machine wakes their timers together.
+	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(peers)))
+	g.write("site.yaml", class+ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)+
 		serviceWith("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
 	g.settle()
 	l := g.load("flapping.test")
@@ -65,7 +67,7 @@ func TestFlappingPeers(t *testing.T) {
 	g.await("peers died, were ejected and returned", func() bool {
 		return died.Load() >= deaths && told("ejections_total") >= 3 && told("returns_total") >= 3
 	})
-	requests, took := l.stop() // first: four peers that end together can use up the three tries of a request
+	requests, took := l.stop()
 	stop()
 	flaps.Wait()
 	steady.die()
