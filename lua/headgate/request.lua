@@ -103,7 +103,8 @@ end
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
 --   steps: see steps.lua; note: see explain.lua, nil for requests of clients
---   trace: begin of tracing.lua, or nil; hang_up: function() closes the connection
+--   re: see regex_time.lua; trace: begin of tracing.lua, or nil; hang_up: function() closes the
+--   connection
 -- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
 function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
@@ -366,7 +367,7 @@ function _M.new(o)
     end
 
     local phase = {
-        divert = divert,
+        divert = divert, re = o.re,
         ngx = ngx, get = get, clients = o.clients, body = body_length, note = o.note,
         answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
     }

@@ -40,6 +40,7 @@ local peers = require "headgate.peers"
 local previous_load = require "headgate.previous_load"
 local quic = require "headgate.quic"
 local random = require "headgate.random"
+local regex_time = require "headgate.regex_time"
 local report = require "headgate.report"
 local request = require "headgate.request"
 local request_id = require "headgate.request_id"
@@ -48,6 +49,7 @@ local rule_hosts = require "headgate.matching.hosts"
 local shared_counters = require "headgate.shared_counters"
 local siblings = require "headgate.siblings"
 local spare_try = require "headgate.spare_try"
+local stall = require "headgate.stall"
 local state = require "headgate.state"
 local steps = require "headgate.steps"
 local traceparent = require "headgate.traceparent"
@@ -153,9 +155,11 @@ local sessions, backend_tls, supervision = delivery.new({
 --- rewrite_by_lua after a failed try in a supervised profile.
 _M.retry = supervision.retry
 
+local re = regex_time.new({ re = ngx.re, place = handed.place, clocks = stall.CLOCKS })
+
 local function new_router(found_in)
     return router.new({
-        hosts = found_in, re_find = ngx.re.find, re_match = ngx.re.match, sessions = sessions,
+        hosts = found_in, re_find = re.find, re_match = re.match, sessions = sessions,
         get = get, args = ngx.req.get_uri_args, random = math.random,
     })
 end
@@ -230,7 +234,7 @@ local own_steps = steps.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = steps.load({
         sessions = sessions, backend_tls = backend_tls, supervision = supervision,
-        router = own_router, place = handed.place, bodies = own_bodies,
+        router = own_router, place = handed.place, bodies = own_bodies, re = re,
         ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
         clients = client_lists, peers = own_peers, counters = own_counters, config = config,
         report = own_report, now = steady, random = math.random, handover = handed,
@@ -274,9 +278,9 @@ local function new_route(o)
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
         own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
-        trace = o.trace, hang_up = o.hang_up,
+        trace = o.trace, hang_up = o.hang_up, re = re,
     })
-    return global_rules.around(route, for_rules, o.refused)
+    return re.timed(global_rules.around(route, for_rules, o.refused))
 end
 
 --- server_rewrite_by_lua: function(scheme).

@@ -243,46 +243,6 @@ func TestOddFiles(t *testing.T) {
 	g.stillWell(t, "good.test", "200 good")
 }
 
-// A regex may take its match limit on each request: then that request gets 503 after as many steps, the
-// worker says which host it was, and no other is served something else.
-func TestCatastrophicRegexes(t *testing.T) {
-	g := start(t, "")
-	goodSite(g)
-	g.write("slow.yaml", ingress("slow", "slow.test", free("/(x+x+)+[yz]", "good"), free("/", "good"), annotated("use-regex", "true"))+
-		ingress("deep", "deep.test", free("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
-		ingress("wide", "wide.test", free("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
-	g.settle()
-	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
-	if err != nil || !strings.Contains(string(conf), "lua_regex_match_limit 100000;") {
-		t.Errorf("%v: nginx.conf bounds no regex at 100,000 steps, which take some milliseconds", err)
-	}
-	for _, c := range []struct{ host, target string }{
-		{"slow.test", "/" + strings.Repeat("x", 5000)},
-		{"deep.test", "/" + strings.Repeat("ab", 3000)},
-		{"wide.test", "/" + strings.Repeat("a", 6000)},
-	} {
-		for range 10 {
-			got := g.get(c.host, c.target)
-			if got != "503" && got != "404" {
-				t.Errorf("%s: got %s, want 503 or 404", c.host, got)
-			}
-		}
-	}
-	g.wants("slow.test", "/xxy", "200 good")
-	g.wants("slow.test", "/other", "200 good")
-	g.wants("good.test", "/", "200 good")
-	g.await("the workers tell of the regex", func() bool {
-		for _, w := range g.status().Proxy.Workers {
-			for _, e := range w.Errors {
-				if strings.Contains(e, "host/slow.test") && strings.Contains(e, "regex") {
-					return true
-				}
-			}
-		}
-		return false
-	})
-}
-
 func TestLargeObjects(t *testing.T) {
 	g := start(t, "")
 	goodSite(g)

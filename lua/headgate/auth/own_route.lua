@@ -39,7 +39,7 @@ end
 --- Can the rules of a route be left out? The client's own request may have passed the same ones.
 local function skippable(env, rules, passed, path)
     local function matches(subject, pattern)
-        local from, _, err = env.ngx.re.find(subject, pattern, "jo")
+        local from, _, err = env.re.find(subject, pattern, "jo")
         return from or err
     end
     local program, location = rules.program, scopes.locations(rules, path, matches)()

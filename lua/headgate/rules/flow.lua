@@ -76,7 +76,7 @@ local function round(conf, r)
     if s.moved and not outcome and r.route.rewrite then
         -- rewrite-target is the last rewrite of the location.
         local pattern = r.captures[router.PATTERN]
-        local captures = r.phase.ngx.re.match(r.path, pattern, router.REGEX_OPTIONS)
+        local captures = r.phase.re.match(r.path, pattern, router.REGEX_OPTIONS)
         if captures then
             r.captures, captures[router.PATTERN], s.moved = captures, pattern, false
         end

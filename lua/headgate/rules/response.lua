@@ -23,9 +23,9 @@ local FIXED = {
 -- nginx compares a text that is to be replaced at each byte of the body.
 local LONGEST_TEXT = 255
 
-local function with_flags(ngx, cookie, rules)
+local function with_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
-        if ngx.re.find(match(cookie, "^%s*([^=%s]*)"), rule.pattern, "jo") then
+        if re.find(match(cookie, "^%s*([^=%s]*)"), rule.pattern, "jo") then
             for _, flag in ipairs(rule.remove) do
                 cookie = gsub(cookie, ";%s*([^;=%s]*)[^;]*", function(name)
                     return lower(name) == flag and ""
@@ -47,7 +47,7 @@ function _M.received(r, scope)
     if cookies then
         cookies = type(cookies) == "table" and cookies or { cookies }
         for i, cookie in ipairs(cookies) do
-            cookies[i] = with_flags(ngx, cookie, scope.cookies)
+            cookies[i] = with_flags(r.phase.re, cookie, scope.cookies)
         end
         ngx.header["Set-Cookie"] = cookies
     end

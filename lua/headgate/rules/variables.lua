@@ -33,7 +33,7 @@ end
 --- Run a regex and keep its named groups.
 -- @treturn table|nil the groups
 function _M.match(r, subject, pattern)
-    local groups, err = r.phase.ngx.re.match(subject, pattern, "jo")
+    local groups, err = r.phase.re.match(subject, pattern, "jo")
     if err then
         give_up(r, "a regular expression of a snippet cannot be run: " .. err)
     end

@@ -33,10 +33,10 @@ local function explain(conf, r, chosen, reason)
     end
 end
 
---- @tparam table env ngx, upstreams, random, config, handover
+--- @tparam table env ngx, re, upstreams, random, config, handover
 function _M.new(env)
     -- Not env.get, which remembers every name for ever.
-    local get, re_find = variable.reader(env.ngx.var), env.ngx.re.find
+    local get, re_find = variable.reader(env.ngx.var), env.re.find
 
     local function has_peers(id, r)
         local upstream = env.upstreams:get(id, r.stamp)

@@ -51,7 +51,7 @@ function _M.new(env)
         end
         for i = 1, #conf.subjects do
             local subject = result ~= "NONE" and get("ssl_client_s_dn")
-            if not subject or not ngx.re.find(subject, conf.subjects[i], "jo") then
+            if not subject or not env.re.find(subject, conf.subjects[i], "jo") then
                 r:note("the path requires a client certificate that matches auth-tls-match-cn")
                 return r:answer(403)
             end

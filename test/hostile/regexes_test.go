@@ -1,0 +1,75 @@
+package hostile
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// A regex may take its match limit on each request: then that request gets 503 after as many steps, the
+// worker says which host it was, and no other is served something else.
+func TestCatastrophicRegexes(t *testing.T) {
+	g := start(t, "")
+	goodSite(g)
+	g.write("slow.yaml", ingress("slow", "slow.test", free("/(x+x+)+[yz]", "good"), free("/", "good"), annotated("use-regex", "true"))+
+		ingress("deep", "deep.test", free("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
+		ingress("wide", "wide.test", free("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
+	g.settle()
+	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+	if err != nil || !strings.Contains(string(conf), "lua_regex_match_limit 100000;") {
+		t.Errorf("%v: nginx.conf bounds no regex at 100,000 steps, which take some milliseconds", err)
+	}
+	for _, c := range []struct{ host, target string }{
+		{"slow.test", "/" + strings.Repeat("x", 5000)},
+		{"deep.test", "/" + strings.Repeat("ab", 3000)},
+		{"wide.test", "/" + strings.Repeat("a", 6000)},
+	} {
+		for range 10 {
+			got := g.get(c.host, c.target)
+			if got != "503" && got != "404" {
+				t.Errorf("%s: got %s, want 503 or 404", c.host, got)
+			}
+		}
+	}
+	g.wants("slow.test", "/xxy", "200 good")
+	g.wants("slow.test", "/other", "200 good")
+	g.wants("good.test", "/", "200 good")
+	g.awaitWorkerError("host/slow.test: regex")
+}
+
+// TestManySlowRegexes: each pattern stays below the match limit, but together they would hold the worker for seconds.
+func TestManySlowRegexes(t *testing.T) {
+	g := start(t, "")
+	goodSite(g)
+	paths := []any{free("/", "good"), annotated("use-regex", "true")}
+	var snippet strings.Builder
+	for i := range 128 {
+		pattern := fmt.Sprintf("/[a-z]*?[a-z]*[0-9]%d", i)
+		paths = append(paths, free(pattern, "good"))
+		fmt.Fprintf(&snippet, "if ($uri ~ \"^%s\") { return 410; }\n", pattern)
+	}
+	g.write("slow.yaml", ingress("paths", "paths.test", paths...)+
+		ingress("snippet", "snippet.test", prefix("/", "good"), annotated("configuration-snippet", snippet.String())))
+	g.settle()
+	long := "/" + strings.Repeat("a", 4000)
+	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
+		g.wants(host, long, want)
+		g.wants(host, "/short", "200 good")
+	}
+	g.wants("good.test", long, "200 good")
+	g.awaitWorkerError("host/paths.test: regex: the regular expressions took more than")
+}
+
+func (g *gateway) awaitWorkerError(text string) {
+	g.t.Helper()
+	g.await("a worker reports "+text, func() bool {
+		for _, w := range g.status().Proxy.Workers {
+			if strings.Contains(strings.Join(w.Errors, "\n"), text) {
+				return true
+			}
+		}
+		return false
+	})
+}
