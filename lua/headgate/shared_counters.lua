@@ -25,7 +25,7 @@ local COUNTERS = 32768
 -- Names this layout: workers with other Lua files may have another one.
 local PAGE = "page/2/256/32768"
 -- Words of the head.
-local EVENTS, USED_SLOTS, STAMP, LOSSES = 0, 1, 2, 3
+local EVENTS, USED_SLOTS, STAMP, LOSSES, LOAD = 0, 1, 2, 3, 4
 local HEAD_WORDS = 16
 local WORD = 2 ^ 32
 local BYTES = 4 * (HEAD_WORDS + COUNTERS + COUNTERS * SLOTS)
@@ -204,6 +204,15 @@ end
 
 function _M:set_events(n)
     self.head[EVENTS] = n
+end
+
+--- The load of the configuration that is in force (see load_number.lua), without a lock.
+function _M:load()
+    return self.head[LOAD]
+end
+
+function _M:set_load(number)
+    self.head[LOAD] = math.max(self.head[LOAD], number)
 end
 
 --- The low 32 bits of the stamp, as far as it knows (see state.lua).

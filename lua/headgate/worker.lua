@@ -29,6 +29,7 @@ local global_rules = require "headgate.global_rules"
 local h2c = require "headgate.h2c"
 local handover = require "headgate.handover"
 local heap = require "headgate.heap"
+local last_request = require "headgate.last_request"
 local listener_handshakes = require "headgate.listeners.handshakes"
 local listener_requests = require "headgate.listeners.requests"
 local listeners = require "headgate.listeners"
@@ -284,12 +285,12 @@ local function new_route(o)
 end
 
 --- server_rewrite_by_lua: function(scheme).
-_M.route = new_route({
+_M.route = last_request.around(new_route({
     router = by_listener(own_router), hang_up = connection.hang_up,
     upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin,
-})
+}), { get = get, counters = own_counters, load = config.load })
 
 --- The same where nginx cannot tell HTTP/2 from HTTP/1.1, and rewrite_by_lua of its preface.
 _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = status_now, route = _M.route })
@@ -468,6 +469,7 @@ function _M.start()
     own_ids.seed(random.bytes(16))
     trace_ids.seed(random.bytes(24))
     load_number.claim(meta, config.load)
+    own_counters:set_load(config.load)
     if not own_counters:claim(own_report.pid, siblings.new(io.open)) then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end

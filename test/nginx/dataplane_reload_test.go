@@ -1,0 +1,89 @@
+package nginx_test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// TestKeptConnectionsEndBeforeAReload: as soon as a new worker runs, an old one answers with "Connection: close". Otherwise nginx
+// would close the connection between two requests, and lose the second if it is on its way.
+func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
+	plain, tuned := dpRoute(model.PathPrefix, "/", "d/a/80"), dpRoute(model.PathPrefix, "/tuned", "d/a/80")
+	tuned.Profile.BufferSize = 8
+	settings := dpSettings()
+	settings.HTTP = model.DefaultHTTP()
+	settings.HTTP.KeepAliveRequests = 1_000_000
+	p := dpLoad(t, settings, model.Model{
+		Upstreams: []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}, Hosts: []*model.Host{dpHost("a.test", tuned, plain)},
+	})
+	for _, path := range []string{"/", "/tuned"} {
+		p.eventually("a request between the start of the new workers and the end of the old", func() error { return p.askDuringReload(path) })
+	}
+}
+
+// askDuringReload stops the master while it gives the new workers time to start, and sends requests over a kept connection until
+// one is its last. The connection breaks if the master was faster than the test.
+func (p *dpProxy) askDuringReload(path string) error {
+	p.t.Helper()
+	signal := func(s syscall.Signal) {
+		if err := p.cmd.Process.Signal(s); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+	old := p.workerPIDs()
+	conn, err := p.dial(p.t.Context(), p.http)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if last, err := dpIsLast(conn, path); err != nil || last {
+		p.t.Fatalf("%s without a reload: the last request %t, %v", path, last, err)
+	}
+	signal(syscall.SIGHUP)
+	defer p.settle(old)
+	p.eventually("a new worker", func() error {
+		if !slices.ContainsFunc(p.workerPIDs(), func(pid int) bool { return !slices.Contains(old, pid) }) {
+			return errors.New("only the old ones run")
+		}
+		return nil
+	})
+	signal(syscall.SIGSTOP)
+	defer signal(syscall.SIGCONT)
+	p.eventually("the last request for "+path, func() error {
+		var last bool
+		if last, err = dpIsLast(conn, path); err == nil && !last {
+			return errors.New("the old worker keeps the connection")
+		}
+		return nil
+	})
+	return err
+}
+
+// dpIsLast sends a request, and reports whether the answer ends the connection.
+func dpIsLast(conn net.Conn, path string) (bool, error) {
+	if err := conn.SetDeadline(time.Now().Add(dpDeadline)); err != nil {
+		return false, err
+	}
+	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a.test\r\n\r\n", path); err != nil {
+		return false, err
+	}
+	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return false, err
+	}
+	defer answer.Body.Close()
+	if _, err := io.Copy(io.Discard, answer.Body); err != nil || answer.StatusCode != http.StatusOK {
+		return false, errors.Join(errors.New(answer.Status), err)
+	}
+	return answer.Close, nil
+}
