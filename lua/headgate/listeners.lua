@@ -88,6 +88,30 @@ function _M:port(address, number)
     return name and (self.ports:get(name, self.stamp) or CLOSED)
 end
 
+local function make_room(self)
+    if self.choices >= REMEMBERED then
+        self.chosen, self.choices = {}, 0
+    end
+    self.choices = self.choices + 1
+end
+
+--- Remember a port by the local socket address, so that requests need not spell that out.
+-- @tparam string|nil destination
+-- @tparam function find_port gives what port() does
+-- @treturn table|nil|false as port()
+function _M:port_at(destination, find_port)
+    if not destination then
+        return find_port()
+    end
+    local port = self.chosen[destination]
+    if port == nil then
+        make_room(self)
+        port = find_port() or false
+        self.chosen[destination] = port
+    end
+    return port
+end
+
 --- Try a name, and then the wildcards that cover it, the longest first.
 local function most_specific(name, try)
     local found, dot = try(name), find(name, ".", 2, true)
@@ -133,14 +157,12 @@ local function search(self, port, name)
 end
 
 local function remember(self, port, name)
-    if self.choices >= REMEMBERED then
-        self.chosen, self.choices = {}, 0
-    end
+    make_room(self)
     local id = search(self, port, (byte(name) == STAR or find(name, "/", 1, true)) and "" or name)
     local listener = id and (self.listeners:get("listener/" .. id, self.stamp)
         or { id = id, closed = true }) or false
     local chosen = self.chosen[port] or {}
-    self.chosen[port], chosen[name], self.choices = chosen, listener, self.choices + 1
+    self.chosen[port], chosen[name] = chosen, listener
     return listener
 end
 

@@ -15,6 +15,7 @@ local bodies = require "headgate.bodies"
 local calls = require "headgate.calls"
 local certificate = require "headgate.certificate"
 local client_certificate = require "headgate.steps.client_certificate"
+local client_socket = require "headgate.client_socket"
 local clients = require "headgate.clients"
 local config = require "headgate.config"
 local connection = require "headgate.listeners.connection"
@@ -253,7 +254,7 @@ local own_listeners = listeners.new({
 local function by_listener(inner, unverified)
     return listener_requests.router({
         listeners = own_listeners, router = inner, get = get, whole = variables.whole,
-        connection = connection, unverified = unverified,
+        connection = connection, destination = client_socket.destination, unverified = unverified,
     })
 end
 

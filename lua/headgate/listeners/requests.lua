@@ -12,14 +12,16 @@ local MISDIRECTED = 421
 local UNIX = byte("u")
 
 --- @tparam table o listeners; router; get, whole: see variable.lua; connection: see connection.lua;
+--   destination: see client_socket.lua;
 --   unverified: true for a router that only describes requests, and assumes a valid certificate
 -- @treturn table a router whose host() gives two more values where a listener decides: the status
 --   that refuses the request, or nil; and the listener or the reason, for explain
 function _M.router(o)
     local all, router, get, whole, connection = o.listeners, o.router, o.get, o.whole, o.connection
+    local destination = o.destination
 
     --- A connection that comes through a unix socket names its destination in a PROXY header.
-    local function local_port()
+    local function find_port()
         local address = get("server_addr") or ""
         if byte(address) == UNIX then
             return all:port(get("proxy_protocol_server_addr") or "",
@@ -55,7 +57,7 @@ function _M.router(o)
     end
 
     local function host(_, name, stamp)
-        local port = all:in_use(stamp) and local_port()
+        local port = all:in_use(stamp) and all:port_at(destination(), find_port)
         local listener = port and all:choose(port, name)
         if not port or port.shared and not listener then
             return router:host(name, stamp)
