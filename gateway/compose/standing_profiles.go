@@ -7,7 +7,7 @@ const wholeCallKiB = 65
 
 // forFilters gives the twin of a profile that can run any filter of a rule.
 func forFilters(p model.Profile) model.Profile {
-	p.Steps, p.Tuning.Headers = true, true
+	p.Steps, p.Filters, p.Tuning.Headers = true, true, true
 	if p.Streams() {
 		p.BodyBuffer = max(p.BodyBuffer, wholeCallKiB)
 	}

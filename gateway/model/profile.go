@@ -51,6 +51,8 @@ type Profile struct {
 	Calls bool `json:",omitzero"`
 	// Supervised leaves retries and TLS to the step Delivery. Without that step, every handshake fails.
 	Supervised bool `json:",omitzero"`
+	// Filters marks a profile whose steps are those of Gateway API. None of them hashes passwords.
+	Filters bool `json:",omitzero"`
 }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.

@@ -40,3 +40,7 @@ func (c conf) stepLocations(w *writer) {
 func (c conf) hasSteps() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }
+
+func (c conf) mayHashPasswords() bool {
+	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps && !p.Filters })
+}

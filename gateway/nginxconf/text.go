@@ -71,7 +71,7 @@ func (c conf) main(w *writer) {
 	}
 	w.lines("pcre_jit on;")
 	// A second thread makes libc and the kernel take locks for every request, so it waits for the first route that may need it.
-	if !c.noThreads && c.hasSteps() {
+	if !c.noThreads && c.mayHashPasswords() {
 		w.lines("thread_pool headgate_passwords threads=1;")
 	}
 }

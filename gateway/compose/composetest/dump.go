@@ -165,7 +165,7 @@ func dumpTuning(w io.Writer, r *model.Route) {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
 	p := r.Profile
-	p.BodyClass, p.Steps = "", false
+	p.BodyClass, p.Steps, p.Filters = "", false, false
 	writeSet(w, " ", p)
 }
 

@@ -1,0 +1,30 @@
+package gateway_test
+
+import (
+	"encoding/base64"
+	"os"
+	"strings"
+	"testing"
+)
+
+// The thread costs each request something. The Ingress asks for the settings that routes have, so only its passwords can tell them apart.
+func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
+	s := newSite(t).at(hostAddress)
+	s.ownDaemon(`listeners: {http: ["0.0.0.0:8190"], https: ["0.0.0.0:8191"]}`)
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8190, protocol: HTTP}]}}`)
+	s.echoes("route")
+	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
+  filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}], backendRefs: [{name: route, port: 80}]}]}}`)
+	s.await(request{url: "http://route.example:8190/"}, "route")
+	conf, err := os.ReadFile(s.path("run/nginx.conf"))
+	if must(t, err); strings.Contains(string(conf), "thread_pool") {
+		t.Error("nginx.conf has a thread pool")
+	}
+
+	s.apply("users", `{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}}`)
+	const prefix = "nginx.ingress.kubernetes.io/"
+	s.ingress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+
+		prefix+`configuration-snippet: "proxy_set_header X-Forwarded-Proto https;"`, "")
+	login := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("ann:secret"))
+	s.await(request{url: "http://closed.example:8190/", header: []string{login}}, "ingress")
+}
