@@ -61,33 +61,21 @@ function _M.clear_lookalikes(req, reserved)
 end
 
 --- @tparam table o names: the listed headers in lower case; get: reads variables of
---   nginx; clear: ngx.req.clear_header; get_request: of resty.core.base; nginx: its functions, as
---   resty.core.request declares them
+--   nginx; clear: ngx.req.clear_header; list: see header_list.lua
 -- @treturn function function(prefixes_only) for the request at hand. prefixes_only: nobody is
 --   trusted, and nginx.conf removes the listed names
 function _M.new(o)
-    local get, clear, get_request, C = o.get, o.clear, o.get_request, o.nginx
+    local get, clear, list = o.get, o.clear, o.list
     local listed = {}
     for _, name in ipairs(o.names) do
         listed[name] = true
     end
-    local room, truncated = 64, ffi.new("int[1]")
-    local headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
 
-    -- No pairs and no table of all headers: LuaJIT compiles this (see variable.lua).
     return function(prefixes_only)
         if not prefixes_only and get("headgate_trusted") == "1" then
             return
         end
-        local request = get_request()
-        local n = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated)
-        if n > room then
-            room = 2 * n
-            headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
-        end
-        if n <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, n, 0) ~= 0 then
-            return
-        end
+        local headers, n = list()
         for i = 0, n - 1 do
             local key = headers[i].key
             local suspect = may_have_prefix(key)

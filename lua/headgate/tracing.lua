@@ -15,7 +15,7 @@ local _M = {}
 local NO_ROUTE = { label = "" }
 local TUNNEL = 101
 -- Clients choose these lengths.
-local PATH_BYTES, VARIABLES_BYTES, CONTEXT_BYTES = 512, 2048, 55
+local PATH_BYTES, VARIABLES_BYTES, CONTEXT_BYTES, METHOD_BYTES = 512, 2048, 55, 32
 
 pcall(ffi.cdef, [[
 typedef struct { long seconds, micros; } headgate_timeval;
@@ -73,14 +73,18 @@ local function recorder(o)
         for i = 1, #r do
             out:putf(" %d", (r[i] - start) * 1e6)
         end
-        out:put("\r", sub(get("hg_traced"), 1, VARIABLES_BYTES), "\0")
+        out:put("\r", get("hg_traced_client"), o.whole("request_length") or 0, "\r",
+            o.whole("bytes_sent") or 0, "\r", get("hg_traced_tries"),
+            get("upstream_response_time") or "", "\r",
+            sub(get("request_method") or "", 1, METHOD_BYTES), "\r",
+            sub(get("hg_traced"), 1, VARIABLES_BYTES), "\0")
         outbox.put(o.dict, out:get())
     end
 end
 
 --- @tparam table o settings: config.tracing; dict: see outbox.lua; get, handover; req: ngx.req;
 --   ids: of traceparent.generator; random; now: a steady clock; clock; started, age:
---   of the request at hand, in seconds
+--   of the request at hand, in seconds; may_have: see header_list.lua; whole: see variable.lua
 -- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
 --   phase; finish(status), for the log phase
 function _M.new(o)
@@ -88,9 +92,10 @@ function _M.new(o)
     local share, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
     local slow = settings.slow_ms > 0 and settings.slow_ms / 1000
     local allowed, record, unsampled = limiter(o), recorder(o), settings.unsampled
-    -- By the place of the request. It has a record only if its traceparent was replaced; the list
+    local may_have = o.may_have
+    -- By the place of the request: its route, or a record if its traceparent was replaced. The list
     -- in a record holds when each pick began and ended.
-    local routes, records = {}, {}
+    local open = {}
     local self = {}
 
     --- @treturn string|nil why the request is sampled
@@ -102,9 +107,9 @@ function _M.new(o)
         return random() < share and "share" or nil
     end
 
-    local function replace(at, parent, reason)
+    local function replace(at, route, parent, reason)
         local header = o.ids.make(parent, reason)
-        records[at] = { context = header, parent = parent, reason = reason }
+        open[at] = { route = route, context = header, parent = parent, reason = reason }
         o.req.set_header("traceparent", header)
         if not parent and get("http_tracestate") then
             o.req.clear_header("tracestate")
@@ -115,11 +120,11 @@ function _M.new(o)
         route = route or NO_ROUTE
         local at = place()
         -- X-Accel-Redirect brings a request here again.
-        if routes[at] or not covers(settings, route) then
+        if open[at] or not covers(settings, route) then
             return
         end
-        routes[at] = route
-        local header, steps = get("http_traceparent"), route.steps
+        open[at] = route
+        local header, steps = may_have("traceparent") and get("http_traceparent"), route.steps
         local trusted = (trust or route.traceTrust) and not (steps and steps.new_trace)
         local parent = header and trusted and valid(header) and header or nil
         local reason = decide(route, parent)
@@ -127,14 +132,14 @@ function _M.new(o)
             return -- passed on unchanged: the backend's parent must be a span that is exported
         end
         if reason or header or unsampled or not trusted and get("http_tracestate") then
-            replace(at, parent, reason)
+            replace(at, route, parent, reason)
         end
     end
 
     function self.timed(balance)
         return function()
-            local r = records[place()]
-            if not r then
+            local r = open[place()]
+            if not r or not r.context then
                 return balance()
             end
             local n = #r
@@ -153,13 +158,13 @@ function _M.new(o)
 
     function self.finish(status)
         local at = place()
-        local route, r = routes[at], records[at]
+        local route, r = open[at], nil
         if not route then
             return
         end
-        routes[at] = nil
-        if r then
-            records[at] = nil
+        open[at] = nil
+        if route.context then
+            route, r = route.route, route
             if r.reason then
                 return record(r, route, status)
             end

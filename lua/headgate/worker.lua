@@ -8,7 +8,7 @@ local process = require "ngx.process"
 local semaphore = require "ngx.semaphore"
 local ssl = require "ngx.ssl"
 local base = require "resty.core.base"
-require "resty.core.request" -- for forwarding.lua
+require "resty.core.request" -- for header_list.lua
 
 local balancer = require "headgate.balancer"
 local bodies = require "headgate.bodies"
@@ -29,6 +29,7 @@ local growing_bodies = require "headgate.growing_bodies"
 local global_rules = require "headgate.global_rules"
 local h2c = require "headgate.h2c"
 local handover = require "headgate.handover"
+local header_list = require "headgate.header_list"
 local heap = require "headgate.heap"
 local last_request = require "headgate.last_request"
 local listener_handshakes = require "headgate.listeners.handshakes"
@@ -213,16 +214,18 @@ local own_metrics = metrics.new({
     yield = pause,
 })
 
+local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C })
+
 local trace_ids = traceparent.generator()
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
     req = ngx.req, ids = trace_ids, random = math.random, now = steady,
+    may_have = headers.may_have, whole = variables.whole,
     clock = tracing.clock, started = request_start, age = request_age,
 })
 
 local distrust = forwarding.new({
-    names = config.forwarding, get = get, clear = ngx.req.clear_header,
-    get_request = base.get_request, nginx = ffi.C,
+    names = config.forwarding, get = get, clear = ngx.req.clear_header, list = headers.list,
 })
 
 local own_bodies = config.body_space and bodies.new({

@@ -55,7 +55,8 @@ describe("tracing", function()
     local tracer, dict, vars, now, lot, age
 
     before_each(function()
-        dict, vars, now, lot, age = fixture.dict(), { hg_traced = "" }, 0, 0.5, 0
+        dict, vars, now, lot, age = fixture.dict(), {}, 0, 0.5, 0
+        vars.hg_traced, vars.hg_traced_client, vars.hg_traced_tries = "", "", ""
         dict:safe_add("dropped", 0)
         local function clock() return now end
         tracer = tracing.new({
@@ -64,6 +65,7 @@ describe("tracing", function()
                 errors = true, slow_ms = 1000, per_second = 1,
             },
             dict = dict, get = function(name) return vars[name] end, handover = fixture.handover(),
+            may_have = function() return true end, whole = function() return 0 end,
             req = { set_header = function() end, clear_header = function() end },
             ids = generator(), random = function() return lot end,
             now = clock, clock = clock, started = clock, age = function() return age end,

@@ -43,7 +43,7 @@ func parseRecord(line []byte) (*record, bool) {
 	rest := strings.ToValidUTF8(string(line), "\uFFFD") // a receiver may refuse the whole batch otherwise
 	for _, field := range []*string{
 		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.Counted, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
-		// $hg_traced of nginx.conf
+		// variables of nginx
 		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.Received, &r.Sent, &r.Mark, &r.Peers, &r.Statuses, &r.Connects, &r.Headers, &r.Times,
 		&r.Method, &r.Host, &r.ID, &r.Agent, &r.State,
 	} {
