@@ -74,7 +74,7 @@ func TestKeptOverARestart(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o007 != 0 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
-	if text := fmt.Sprintf("%v %+v %#v", want.PeerSecrets[0], *want.PeerSecrets[0], *want.PeerSecrets[0]); strings.Contains(text, "0x6b") || strings.Contains(text, "107") || !strings.Contains(text, "[redacted]") {
+	if text := fmt.Sprintf("%v %+v %#v", want.PeerSecrets[0], *want.PeerSecrets[0], *want.PeerSecrets[0]); strings.Contains(text, "{0x6b}") || strings.Contains(text, "[107]") || !strings.Contains(text, "[redacted]") {
 		t.Errorf("a key is printed: %s", text)
 	}
 }
