@@ -144,7 +144,8 @@ func TestQueue(t *testing.T) {
 	p.waitHeld(peer, 1)
 	begun := time.Now()
 	got := p.do(dpGet())
-	if waited := time.Since(begun); got.status != 503 || got.header.Get("Retry-After") != "2" || waited < 1500*time.Millisecond {
+	// The clock of nginx counts whole milliseconds.
+	if waited := time.Since(begun); got.status != 503 || got.header.Get("Retry-After") != "2" || waited < short.Limits.QueueTimeout-time.Millisecond {
 		t.Errorf("%d, Retry-After %q after %s", got.status, got.header.Get("Retry-After"), waited)
 	}
 	peer.release()
