@@ -102,7 +102,7 @@ func stickyCookie(t *testing.T, g *gateway) {
 	}
 	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")), g.pods("svc", "", "pod1", "pod2", "pod3")))
 	seen := map[string]bool{}
-	for range 30 {
+	for range 80 {
 		a := g.ask(request{url: "http://h.test/shop"})
 		seen[a.echoed.Name] = true
 		if again := g.withCookie("http://h.test/shop", cookieOf(t, a)); again.echoed.Name != a.echoed.Name {
@@ -110,7 +110,7 @@ func stickyCookie(t *testing.T, g *gateway) {
 		}
 	}
 	if len(seen) != 3 {
-		t.Errorf("30 new clients met the pods %v, want all three", seen)
+		t.Errorf("80 new clients met the pods %v, want all three", seen)
 	}
 }
 
@@ -180,7 +180,7 @@ func hashBy(t *testing.T, g *gateway) {
 	}
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("upstream-hash-by", "$request_uri")), pods))
 	all := map[string]bool{}
-	for i := range 30 {
+	for i := range 60 {
 		seen := reached(fmt.Sprintf("http://h.test/page-%d?x=%d", i, i), 4)
 		if len(seen) != 1 {
 			t.Errorf("one URI reached %v", seen)
@@ -190,7 +190,7 @@ func hashBy(t *testing.T, g *gateway) {
 		}
 	}
 	if len(all) < 4 {
-		t.Errorf("30 URIs reached only %v", all)
+		t.Errorf("60 URIs reached only %v", all)
 	}
 	if seen := reached("http://h.test/same", 100); len(seen) != 1 {
 		t.Errorf("100 requests for one URI reached %v", seen)
