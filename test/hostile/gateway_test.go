@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/sync/admin"
 	"headgate/test/product"
 )
 
@@ -96,12 +97,20 @@ func (g *gateway) remove(name string) {
 }
 
 // settle returns once everything that was written before is served. Each call brings a marker host of its own in
-// a file of its own; the folder is read as a whole, so what lies beside the marker is served when the marker is.
+// a file with a new name, so a reading of the folder that has the marker began after the other files were written.
 func (g *gateway) settle() {
 	g.t.Helper()
-	host := fmt.Sprintf("marker-%d.invalid", g.marks.Add(1))
-	g.write("zz-marker.yaml", ingress("zz-marker", host, prefix("/", "zz-marker"))+g.service("zz-marker"))
+	const file = "zz-marker-%d.yaml"
+	n := g.marks.Add(1)
+	host := fmt.Sprintf("marker-%d.invalid", n)
+	g.remove(fmt.Sprintf(file, n-1))
+	g.write(fmt.Sprintf(file, n), ingress("zz-marker", host, prefix("/", "zz-marker"))+g.service("zz-marker"))
 	g.await("marker "+host, func() bool { return g.get(host, "/") == "200 zz-marker" })
+	// A push arrives object by object, and the status follows it. The daemon answers this question only between two passes.
+	g.await("the end of the pass", func() bool {
+		_, err := admin.AskApplied(g.t.Context(), filepath.Join(g.dir, "run"), "")
+		return err == nil
+	})
 }
 
 // await polls until ok holds: a folder and a proxy give a test no signal.
