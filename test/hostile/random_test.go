@@ -319,7 +319,11 @@ func TestOddities(t *testing.T) {
 	}
 	g.write("odd.yaml", odd)
 	g.settle()
-	workers := g.children()
+	var workers []int
+	g.await("the workers from before the reload have ended", func() bool {
+		workers = g.children()
+		return len(workers) == 2
+	})
 	l := g.load("sentinel.test")
 	end := time.Now().Add(length)
 	var disturbing sync.WaitGroup
