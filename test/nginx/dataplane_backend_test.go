@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -31,10 +32,14 @@ type dpBackend struct {
 
 func dpNewBackend(t *testing.T, name string) *dpBackend {
 	t.Helper()
-	b := &dpBackend{name: name}
-	b.server = httptest.NewServer(b)
+	b := &dpBackend{name: name, address: dpFreePort(t)} // nobody else gets the port while a test has the server closed
+	l, err := net.Listen("tcp", b.address.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: dpDeadline}}
+	b.server.Start()
 	t.Cleanup(b.server.Close)
-	b.address = netip.MustParseAddrPort(b.server.Listener.Addr().String())
 	return b
 }
 
