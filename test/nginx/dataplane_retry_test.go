@@ -65,8 +65,10 @@ func TestRetries(t *testing.T) {
 				peers[1].Address = dpDead(t)
 			}
 			p := dpServeUpstream(t, dpUnbounded(peers...), func(r *model.Route) {
-				dpQuick(3)(r)
-				r.Timeouts.Read = time.Second // within which the good one answers, on a busy machine too
+				dpPatient(3)(r)
+				if c.way == dpSilent {
+					r.Timeouts.Read = time.Second // within which the good one answers, on a busy machine too
+				}
 				r.Profile = c.profile
 			}, resend)
 			statuses := map[int]int64{}
