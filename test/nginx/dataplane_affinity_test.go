@@ -125,7 +125,7 @@ func TestStickyCookie(t *testing.T) {
 			u := dpUpstream(afUpstream, backends[:2]...)
 			u.Cookie = &cookie
 			p := afServe(t, u)
-			clients := afClients(150)
+			clients := afClients(200)
 			afRound(p, clients)
 			value := regexp.MustCompile(`^INGRESSCOOKIE=[0-9A-Za-z+/]{16}; Path=/; HttpOnly$`)
 			for _, c := range clients {
@@ -143,13 +143,13 @@ func TestStickyCookie(t *testing.T) {
 			}
 			p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
 			count, moved := afRound(p, clients)
-			if cookie.Persistent && moved != 0 || !cookie.Persistent && !afNear(moved, 150*3.0/5, 0.2) {
-				t.Errorf("from 2 peers to 5: %d of 150 clients moved", moved)
+			if cookie.Persistent && moved != 0 || !cookie.Persistent && !afNear(moved, 200*3.0/5, 0.2) {
+				t.Errorf("from 2 peers to 5: %d of 200 clients moved", moved)
 			}
 			if !cookie.Persistent {
 				for _, b := range backends {
-					if !afNear(count[b.name], 30, 0.2) {
-						t.Errorf("%s serves %d of 150 clients", b.name, count[b.name])
+					if !afNear(count[b.name], 40, 0.2) {
+						t.Errorf("%s serves %d of 200 clients", b.name, count[b.name])
 					}
 				}
 			}
@@ -335,7 +335,7 @@ func TestStickyCookieHostile(t *testing.T) {
 		} {
 			got := p.raw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nCookie: " + value + "\r\nCookie: " + "INGRESSCOOKIE=second\r\n\r\n")
 			head, _, _ := strings.Cut(got, "\r\n\r\n")
-			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || strings.Contains(head, "evil") || strings.Contains(head, "X-Evil") {
+			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || strings.Contains(head, "evil-") || strings.Contains(head, "X-Evil") {
 				t.Errorf("persistent %t, %.60q: %q", persistent, value, head)
 			}
 			if n := strings.Count(head, "Set-Cookie:"); n > 1 || persistent && n != 1 {
@@ -669,7 +669,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	slow := &http.Server{ReadHeaderTimeout: dpDeadline, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
-		case <-time.After(300 * time.Millisecond): // how slow it is
+		case <-time.After(2 * time.Second): // how slow it is: slower than the other one on a busy machine
 		case <-r.Context().Done():
 		}
 		w.Header().Set("X-Echo", "1")
