@@ -15,12 +15,17 @@ import (
 
 // watcher has LuaJIT write to a file where a trace began that it gave up, and why and where it did. Timers are left out: they are not
 // part of a request, and a trace begins in one by chance, because functions share LuaJIT's counters.
+//
+// It must call no Lua function that may be compiled, such as ngx.get_phase: if a trace exits while another one starts, LuaJIT takes the
+// new one for a side trace of that exit, and the function runs foreign code from then on.
 const watcher = `do
     local reasons, info = dofile(%q).traceerr, require("jit.util").funcinfo
+    local ffi, request, TIMER = require "ffi", require "thread.exdata", 0x80
     local from
     require("jit").attach(function(what, _, func, pc, code)
         if what == "start" then
-            from = select(2, pcall(ngx.get_phase)) ~= "timer" and info(func, pc)
+            local r = request()
+            from = (r == nil or ffi.C.ngx_http_lua_ffi_get_phase(r, ffi.new("char *[1]")) ~= TIMER) and info(func, pc)
         elseif what == "abort" and from then
             local file = assert(io.open(%q, "a"))
             file:write(("%%s:%%s %%s at %%s\n"):format(from.source, from.currentline, reasons[code],
