@@ -189,18 +189,25 @@ type problem struct {
 
 func (g *gateway) status() daemonStatus {
 	g.t.Helper()
-	cmd := exec.CommandContext(context.Background(), g.binary, "status", "-o", "json", "--config", filepath.Join(g.dir, "headgate.yaml"))
+	out := g.command("status", "-o", "json")
+	var s daemonStatus
+	if err := json.Unmarshal(out, &s); err != nil {
+		g.t.Fatalf("headgate status -o json: %v in %q", err, out)
+	}
+	return s
+}
+
+// command gives what a command of headgate prints, whatever its exit code.
+func (g *gateway) command(args ...string) []byte {
+	g.t.Helper()
+	cmd := exec.CommandContext(context.Background(), g.binary, append(args, "--config", filepath.Join(g.dir, "headgate.yaml"))...)
 	cmd.Env = product.Environment()
 	out, err := cmd.Output()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		g.t.Fatal(err)
 	}
-	var s daemonStatus
-	if err := json.Unmarshal(out, &s); err != nil {
-		g.t.Fatalf("headgate status -o json: %v in %q", err, out)
-	}
-	return s
+	return out
 }
 
 // told waits for a problem whose origin begins with origin and whose message and field hold all words: what is served can be

@@ -19,6 +19,8 @@ type badInput struct {
 	words  []string
 	// serves are "host path → outcome" besides good.test.
 	serves []string
+	// refuses is a host that explain must answer with 503. A real request could leave the machine if the gateway did not refuse it.
+	refuses string
 }
 
 // neighbour is a good Ingress that shares a file with a bad object.
@@ -86,7 +88,7 @@ func badInputs() []badInput {
 		{name: "a service without ports and without clusterIP", file: "x.yaml", text: neighbour() + meta("Service", "v1", "{name: portless}", "spec: {}\n"), origin: "x.yaml:", words: []string{"spec.ports"}, serves: []string{besideServed}},
 		{name: "a class of nobody", file: "x.yaml", text: neighbour() + ing(`{name: x, annotations: {kubernetes.io/ingress.class: "; } server { listen 1; } {"}}`, "spec: {rules: [{host: x.test}]}\n"), serves: []string{besideServed, "x.test / → 404"}},
 		{name: "addresses of the edge itself and of nobody", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "own")) +
-			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:", words: []string{"169.254.169.254"}, serves: []string{besideServed, "x.test / → 503"}},
+			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:", words: []string{"169.254.169.254"}, serves: []string{besideServed}, refuses: "x.test"},
 		{name: "an address that is none", file: "x.yaml", text: neighbour() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:", words: []string{"endpoints[0].addresses[0]"}, serves: []string{besideServed}},
 		{name: "external names that are none", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "ext")) +
 			meta("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"), origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{besideServed, "x.test / → 503"}},
@@ -140,6 +142,11 @@ func TestBadInput(t *testing.T) {
 				request, want, _ := strings.Cut(s, " → ")
 				host, target, _ := strings.Cut(request, " ")
 				g.wants(host, target, want)
+			}
+			if c.refuses != "" {
+				if out := g.command("explain", "http://"+c.refuses+"/"); !strings.HasPrefix(string(out), "503 ") {
+					t.Errorf("%s is not refused:\n%s", c.refuses, out)
+				}
 			}
 			if c.origin != "" {
 				g.told(c.origin, c.words...)
