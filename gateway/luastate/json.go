@@ -81,15 +81,14 @@ const hexDigits = "0123456789abcdef"
 // text writes a string (RFC 8259 section 7).
 func (j *jsonWriter) text(s string) {
 	j.buf = append(j.buf, '"')
+	written := 0
 	for i := range len(s) {
 		switch c := s[i]; {
 		case c == '"' || c == '\\':
-			j.buf = append(j.buf, '\\', c)
+			j.buf, written = append(append(j.buf, s[written:i]...), '\\', c), i+1
 		case c < 0x20 || c == 0x7f:
-			j.buf = append(j.buf, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf])
-		default:
-			j.buf = append(j.buf, c)
+			j.buf, written = append(append(j.buf, s[written:i]...), '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf]), i+1
 		}
 	}
-	j.buf = append(j.buf, '"')
+	j.buf = append(append(j.buf, s[written:]...), '"')
 }
