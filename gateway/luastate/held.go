@@ -26,6 +26,8 @@ func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (He
 		held   Held
 		owners = map[Owner]bool{}
 		failed error
+		// Hosts may share a page.
+		pageRoutes = map[string]int{}
 	)
 	load := func(pointer string) (f fields) {
 		text, err := body(pointers[pointer])
@@ -40,7 +42,14 @@ func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (He
 	for pointer := range pointers {
 		switch kind, _, _ := strings.Cut(pointer, "/"); kind {
 		case "host":
-			routes := read[[]fields](load(pointer), fieldRoutes)
+			host := load(pointer)
+			for _, hash := range read[[]string](host, fieldPages) {
+				if _, counted := pageRoutes[hash]; !counted {
+					pageRoutes[hash] = len(read[[]fields](load(pagePointer+hash), fieldRoutes))
+				}
+				held.Routes += pageRoutes[hash]
+			}
+			routes := read[[]fields](host, fieldRoutes)
 			held.Hosts++
 			held.Routes += len(routes)
 			for _, route := range routes {
@@ -52,10 +61,6 @@ func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (He
 			upstream := load(pointer)
 			held.Upstreams++
 			held.Peers += len(read[[]string](upstream, fieldPeers)) + len(read[[]string](upstream, fieldDraining))
-		case "setting":
-			if IsPage(pointer) {
-				held.Routes += len(read[[]fields](load(pointer), fieldRoutes))
-			}
 		case "cert":
 			held.Certificates++
 		}

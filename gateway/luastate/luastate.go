@@ -87,9 +87,10 @@ func (e *Encoder) Encode(m *model.Model) State {
 		clear(e.profiles.names)
 	}
 	changed := e.certificates.encode(m.Certificates, nameOfCertificate, certificateObject)
+	rules := newRuleEncoding(e.pages, e.profiles)
 	changed = e.hosts.encode(m.Hosts, nameOfHost, func(h *model.Host) *Object {
 		if h.Name.Scoped() {
-			return newObject("host/"+string(h.Name), e.pages.body(h, e.profiles))
+			return rules.host(h)
 		}
 		return newObject("host/"+string(h.Name), hostBody(h, e.profiles))
 	}) || changed

@@ -24,11 +24,12 @@ const (
 
 // rulesBody writes routes of a host of a Gateway's listener, in their order of precedence:
 //
-//	{"name", "routes": [route], "rules": [{"type", "path", "regex": as in hostBody, "method", "headers": [value], "query": [value],
+//	{"routes": [route], "rules": [{"type", "path", "regex": as in hostBody, "method", "headers": [value], "query": [value],
 //	 "vague": true, "to": [n], "weights": [w]}]}
 //
 // A value is [name, model.ValueType, text], and for a regex also what is run. Lua that does not know "rules" finds no path here.
-func rulesBody(name model.HostName, all []*model.Route, names *profileNames) []byte {
+// The name of the host is left out, so that all hosts of a route share one body.
+func rulesBody(all []*model.Route, names *profileNames) []byte {
 	routes := newRouteList(&profileNames{inlined: names.inlined, names: names.names, ofRules: true})
 	var rules [][]*model.Route
 	for len(all) > 0 {
@@ -37,7 +38,6 @@ func rulesBody(name model.HostName, all []*model.Route, names *profileNames) []b
 	}
 	var j jsonWriter
 	j.object(func() {
-		j.field(fieldName).text(string(name))
 		j.field(fieldRuleList).array(len(rules), func(i int) { encodeRule(&j, rules[i], routes) })
 		j.field(fieldRoutes)
 		j.buf = append(append(append(j.buf, '['), routes.buf...), ']')

@@ -33,38 +33,76 @@ type page struct {
 // pagedHosts remembers the pages of each large host by their first routes.
 type pagedHosts map[model.HostName]map[*model.Route]*page
 
-// body encodes a host of a Gateway's listener: as rulesBody does, or as {"name", "routes": [], "pages": [hash]}.
-func (p pagedHosts) body(h *model.Host, names *profileNames) []byte {
+// ruleEncoding is the work on the changed hosts of listeners of one model. The hosts of one HTTPRoute have the same routes in memory,
+// which are encoded once.
+type ruleEncoding struct {
+	paged pagedHosts
+	names *profileNames
+	// What it has encoded so far, by the first route.
+	unpaged, pages map[*model.Route]*page
+}
+
+func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
+	return ruleEncoding{paged, names, map[*model.Route]*page{}, map[*model.Route]*page{}}
+}
+
+// host encodes a host as rulesBody does, or as {"routes": [], "pages": [hash]}.
+func (e ruleEncoding) host(h *model.Host) *Object {
+	pointer := "host/" + string(h.Name)
 	if len(h.Routes) <= mostUnpaged {
-		if body := rulesBody(h.Name, h.Routes, names); len(body) <= MaxValueBytes {
-			delete(p, h.Name)
-			return body
+		if o := e.whole(h.Routes); len(o.Body) <= MaxValueBytes {
+			delete(e.paged, h.Name)
+			return &Object{Pointer: pointer, Hash: o.Hash, Body: o.Body}
 		}
 	}
-	known := p[h.Name]
+	known := e.paged[h.Name]
 	pages := make(map[*model.Route]*page, len(known))
 	var objects []*Object
 	for rest := h.Routes; len(rest) > 0; {
 		next := known[rest[0]]
-		if next == nil || !next.begins(rest) {
-			next = cutPage(rest)
-			next.objects = pageObjects(h.Name, next.routes, names)
+		if !next.begins(rest) {
+			next = e.page(rest)
 		}
 		pages[rest[0]] = next
 		objects, rest = append(objects, next.objects...), rest[len(next.routes):]
 	}
-	p[h.Name] = pages
+	e.paged[h.Name] = pages
 	var j jsonWriter
 	j.object(func() {
-		j.field(fieldName).text(string(h.Name))
 		j.field(fieldPages).array(len(objects), func(i int) { j.text(objects[i].Hash) })
 		j.field(fieldRoutes).array(0, nil)
 	})
-	return j.buf
+	return newObject(pointer, j.buf)
 }
 
-// begins reports whether cutPage would give this page again.
+// whole returns the body of all routes, without a pointer.
+func (e ruleEncoding) whole(routes []*model.Route) *Object {
+	var first *model.Route
+	if len(routes) > 0 {
+		first = routes[0]
+	}
+	if p := e.unpaged[first]; p == nil || !slices.Equal(p.routes, routes) {
+		e.unpaged[first] = &page{routes: routes, objects: []*Object{newObject("", rulesBody(routes, e.names))}}
+	}
+	return e.unpaged[first].objects[0]
+}
+
+// page returns the first page of some routes.
+func (e ruleEncoding) page(routes []*model.Route) *page {
+	p := e.pages[routes[0]]
+	if !p.begins(routes) {
+		p = cutPage(routes)
+		p.objects = pageObjects(p.routes, e.names)
+		e.pages[routes[0]] = p
+	}
+	return p
+}
+
+// begins reports whether cutPage would give this page again. p may be nil.
 func (p *page) begins(routes []*model.Route) bool {
+	if p == nil {
+		return false
+	}
 	n := len(p.routes)
 	return n <= len(routes) && slices.Equal(p.routes, routes[:n]) && (n == len(routes) || p.full && !routes[n].Variant.Follows())
 }
@@ -79,14 +117,14 @@ func cutPage(routes []*model.Route) *page {
 	return &page{routes: slices.Clone(routes[:n]), full: full}
 }
 
-func pageObjects(name model.HostName, routes []*model.Route, names *profileNames) []*Object {
-	body := rulesBody(name, routes, names)
+func pageObjects(routes []*model.Route, names *profileNames) []*Object {
+	body := rulesBody(routes, names)
 	half := max(len(routes)/2, variantCount(routes))
 	if len(body) > MaxValueBytes && half < len(routes) {
 		for routes[half].Variant.Follows() {
 			half--
 		}
-		return append(pageObjects(name, routes[:half], names), pageObjects(name, routes[half:], names)...)
+		return append(pageObjects(routes[:half], names), pageObjects(routes[half:], names)...)
 	}
 	o := newObject(pagePointer, body)
 	o.Pointer += o.Hash
@@ -102,7 +140,7 @@ func (p pagedHosts) forget(hosts []*model.Host) {
 	}
 }
 
-// objects lists all pages by their pointers.
+// objects lists all pages by their pointers, each once.
 func (p pagedHosts) objects() []*Object {
 	var all []*Object
 	for _, pages := range p {
@@ -111,5 +149,5 @@ func (p pagedHosts) objects() []*Object {
 		}
 	}
 	slices.SortFunc(all, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
-	return all
+	return slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
 }

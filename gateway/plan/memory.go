@@ -31,7 +31,7 @@ func entryBytes(key, value int) int64 {
 
 // needBytes estimates the dict that holds the desired state and, at the same time, the bodies that
 // go away with it: the new ones are written before the old ones are dropped. A body that several
-// pointers share is counted for each (they are the small ones). A quarter is added for fragments of
+// pointers share is counted for each. A quarter is added for fragments of
 // the slab.
 func needBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 	var sum int64
