@@ -118,8 +118,11 @@ func (b *Builder) refuseAlias(a aliasClaim) string {
 	return ""
 }
 
-// servedName is the name that clients ask for.
-func (h *hostBuild) servedName() model.HostName { return cmp.Or(h.alias, h.name) }
+// servedName is the name that clients ask for. Routes that depend on it cannot be shared between hosts.
+func (h *hostBuild) servedName() model.HostName {
+	h.named = true
+	return cmp.Or(h.alias, h.name)
+}
 
 // buildAlias builds the host of h under another name.
 func (h *hostBuild) buildAlias(a *aliasClaim) hostOutput {

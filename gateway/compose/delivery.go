@@ -62,31 +62,29 @@ func (h *hostBuild) useTLS(t *model.BackendTLS) {
 	h.backendTLS[t.ID] = t
 }
 
-// deliveryBytes bounds what the steps Delivery of a claim take of the proxy's memory.
-func deliveryBytes(c *claim.Claim) (size int64) {
+// deliveryBytes bounds what the steps Delivery of some paths take of the proxy's memory, and those of their TLS settings that are not
+// in seen yet.
+func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (steps, tls int64) {
 	const perStep, perNames = 1024, 2048
-	seen := map[model.BackendTLSID]bool{}
 	count := func(d *model.Delivery) {
 		if d == nil {
 			return
 		}
-		size += perStep
+		steps += perStep
 		if t := d.TLS; t != nil && !seen[t.ID] {
 			seen[t.ID] = true
-			size += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
+			tls += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
 		}
 	}
-	for _, host := range c.Hosts {
-		for i := range host.Paths {
-			p := &host.Paths[i]
-			count(p.Settings.Delivery)
-			for _, to := range p.Filters.Copies {
-				count(to.Settings.Delivery)
-			}
-			for _, to := range p.Filters.Checks {
-				count(to.Settings.Delivery)
-			}
+	for i := range paths {
+		p := &paths[i]
+		count(p.Settings.Delivery)
+		for _, to := range p.Filters.Copies {
+			count(to.Settings.Delivery)
+		}
+		for _, to := range p.Filters.Checks {
+			count(to.Settings.Delivery)
 		}
 	}
-	return size
+	return steps, tls
 }

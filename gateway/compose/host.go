@@ -1,6 +1,8 @@
 package compose
 
 import (
+	"iter"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -41,6 +43,7 @@ type hostBuild struct {
 	*Builder
 	name      model.HostName
 	alias     model.HostName // the name under which the host is served, if that is another
+	named     bool           // servedName was asked for
 	entries   []*entry       // the oldest first
 	problems  []problem.Problem
 	regex     bool      // some paths are regexes
@@ -80,8 +83,8 @@ func (b *Builder) markHosts() {
 	}
 }
 
-// buildHosts builds the marked hosts.
-func (b *Builder) buildHosts() {
+// buildHosts builds the marked hosts. It returns the hosts of listeners whose objects were built.
+func (b *Builder) buildHosts() iter.Seq[model.HostName] {
 	shares := map[upstreamRef]shared{}
 	newBuild := func(name model.HostName) *hostBuild {
 		return &hostBuild{Builder: b, name: name, entries: b.inputs.byHost[name], shares: shares}
@@ -91,7 +94,7 @@ func (b *Builder) buildHosts() {
 	for name := range b.inputs.dirtyHosts {
 		h := newBuild(name)
 		if name.Scoped() {
-			toJoin[b.buildPart(h)] = struct{}{}
+			b.buildParts(h, toJoin)
 			continue
 		}
 		switch alias := b.chooseAlias(name, h.entries); {
@@ -113,6 +116,7 @@ func (b *Builder) buildHosts() {
 		b.joinParts(name)
 	}
 	clear(b.inputs.dirtyHosts)
+	return maps.Keys(toJoin)
 }
 
 // replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.

@@ -240,13 +240,27 @@ func (in *inputs) link(e *entry) {
 	if e.served == nil || e.share == fairshare.Left {
 		return
 	}
-	for i := range e.served.Hosts {
-		name := partName(e.served.Hosts[i].Name, e)
-		in.linkAliases(e, &e.served.Hosts[i])
+	for name := range e.served.indexNames {
 		list := in.indexOf(e)[name]
 		at, _ := slices.BinarySearchFunc(list, e, compareAge)
 		in.indexOf(e)[name] = slices.Insert(list, at, e)
 		in.dirtyHosts[name] = struct{}{}
+	}
+	for i := range e.served.Hosts {
+		in.linkAliases(e, &e.served.Hosts[i])
+	}
+}
+
+// indexNames yields the names under which an object is built.
+func (v *version) indexNames(yield func(model.HostName) bool) {
+	if v.hasRules() {
+		yield(ruleObjectName(v))
+		return
+	}
+	for i := range v.Hosts {
+		if !yield(v.Hosts[i].Name) {
+			return
+		}
 	}
 }
 
@@ -259,8 +273,9 @@ func (in *inputs) unlink(e *entry) {
 		return
 	}
 	for i := range e.served.Hosts {
-		name := partName(e.served.Hosts[i].Name, e)
 		in.unlinkAliases(e, &e.served.Hosts[i])
+	}
+	for name := range e.served.indexNames {
 		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {
 			delete(in.indexOf(e), name)

@@ -22,6 +22,7 @@ type outputs struct {
 
 	hosts            map[model.HostName]*hostOutput
 	ruleHosts        map[model.HostName]*ruleHost
+	ruleParts        map[model.HostName][]*rulePart // by object
 	hostList         []*model.Host
 	changedHosts     map[model.HostName]*model.Host // nil: gone
 	hostsOfService   index[snapshot.Key, model.HostName]
@@ -69,6 +70,7 @@ func newOutputs() outputs {
 		notes:               newNotes(),
 		hosts:               map[model.HostName]*hostOutput{},
 		ruleHosts:           map[model.HostName]*ruleHost{},
+		ruleParts:           map[model.HostName][]*rulePart{},
 		changedHosts:        map[model.HostName]*model.Host{},
 		hostsOfService:      index[snapshot.Key, model.HostName]{},
 		hostsOfConfigMap:    index[snapshot.Key, model.HostName]{},

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"slices"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -13,7 +14,10 @@ func (h *hostBuild) namePeerHost(c *candidate, r *model.Route) string {
 	if len(c.path.Settings.PeerHost) == 0 {
 		return ""
 	}
-	name := h.servedName()
+	var name model.HostName
+	if slices.ContainsFunc(c.path.Settings.PeerHost, func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }) {
+		name = h.servedName()
+	}
 	fields := map[claim.PeerHostField]string{
 		claim.RequestHost: string(name), claim.RouteNamespace: r.Source.Namespace, claim.RouteName: r.Source.Name,
 		claim.RouteService: r.Source.Service, claim.RoutePort: r.Source.Port,

@@ -3,101 +3,165 @@ package compose
 import (
 	"reflect"
 	"slices"
-	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 )
 
 // rulePart is what one object has for one host of a Gateway's listener. Unlike Ingresses, such objects never change each other's
-// routes, and thousands may share a host. So each part is built alone, and stands in all indexes like a host, under partName.
+// routes, and thousands may share a host. So each object is built alone, and stands in all indexes like a host, under ruleObjectName.
 type rulePart struct {
-	name    model.HostName
-	version *version
-	routes  []*rankedRoute // in the order of the object
-	cost    int64
-	gone    bool
+	object, host model.HostName
+	version      *version
+	routes       []rankedRoute // in the order of the object
+	cost         int64
+	gone         bool
 }
 
-// partName is the name under which an object is indexed for a host.
-func partName(host model.HostName, e *entry) model.HostName {
-	if !host.Scoped() {
-		return host
+// ruleObjectName is scoped, and is the name of no host.
+func ruleObjectName(v *version) model.HostName {
+	return model.HostName("/\x00" + v.Meta.String() + "\x00" + v.Kind)
+}
+
+// hasRules reports whether the hosts are those of listeners. No claim has both kinds.
+func (v *version) hasRules() bool { return len(v.Hosts) > 0 && v.Hosts[0].Name.Scoped() }
+
+// ruleList is a list of paths and the hosts that have it. A route may have 1,024 hosts, and mostly has one list for all.
+type ruleList struct {
+	paths []claim.Path
+	hosts []model.HostName
+}
+
+// ruleLists groups hosts whose paths are the same in memory.
+func ruleLists(hosts []claim.Host) []ruleList {
+	var lists []ruleList
+	for i := range hosts {
+		paths := hosts[i].Paths
+		at := slices.IndexFunc(lists, func(l ruleList) bool {
+			return len(l.paths) == len(paths) && (len(paths) == 0 || &l.paths[0] == &paths[0])
+		})
+		if at < 0 {
+			at, lists = len(lists), append(lists, ruleList{paths: paths})
+		}
+		lists[at].hosts = append(lists[at].hosts, hosts[i].Name)
 	}
-	return host + model.HostName("\x00"+e.served.Meta.String()+"\x00"+e.served.Kind)
+	return lists
 }
 
 // ruleHost joins the parts of one host.
 type ruleHost struct {
-	parts map[model.HostName]*rulePart
+	parts map[model.HostName]*rulePart // by object
 	cost  int64
 	// order has the routes of the last join by precedence, and added those that have come since.
 	order, added []*rankedRoute
 	host         *model.Host
 }
 
-// buildPart builds or removes a part. It returns the name of its host, which must be joined again.
-func (b *Builder) buildPart(h *hostBuild) model.HostName {
+// buildParts builds or removes the parts of an object. It notes their hosts, which must be joined again.
+func (b *Builder) buildParts(h *hostBuild, toJoin map[model.HostName]struct{}) {
 	name := h.name
-	scoped, _, _ := strings.Cut(string(name), "\x00")
-	h.name = model.HostName(scoped)
-	host := b.ruleHosts[h.name]
-	if host == nil {
-		host = &ruleHost{parts: map[model.HostName]*rulePart{}}
-		b.ruleHosts[h.name] = host
-	}
-	var part *rulePart
+	var parts []*rulePart
 	var next *hostOutput
 	if len(h.entries) > 0 {
-		part, next = h.part(name, h.entries[0])
+		parts, next = h.parts(h.entries[0])
 		b.use(name, next)
 	}
 	if last := b.hosts[name]; last != nil {
 		b.unuse(name, last, next)
 	}
 	put(b.hosts, name, next)
-	host.replace(name, part)
+	for _, part := range b.ruleParts[name] {
+		b.ruleHosts[part.host].remove(part)
+		toJoin[part.host] = struct{}{}
+	}
+	for _, part := range parts {
+		if b.ruleHosts[part.host] == nil {
+			b.ruleHosts[part.host] = &ruleHost{parts: map[model.HostName]*rulePart{}}
+		}
+		b.ruleHosts[part.host].add(part)
+		toJoin[part.host] = struct{}{}
+	}
+	if b.ruleParts[name] = parts; parts == nil {
+		delete(b.ruleParts, name)
+	}
 	b.notes.set("host", string(name), h.problems)
-	return h.name
 }
 
-func (h *hostBuild) part(name model.HostName, e *entry) (*rulePart, *hostOutput) {
-	part, own := &rulePart{name: name, version: e.served}, &model.Host{}
-	for paths := e.served.Host(h.name).Paths; len(paths) > 0; {
+// parts builds each list of paths once, and its hosts share the routes, unless those depend on the name of the host.
+func (h *hostBuild) parts(e *entry) ([]*rulePart, *hostOutput) {
+	object, all := h.name, &model.Host{}
+	parts := make([]*rulePart, 0, len(e.served.Hosts))
+	for _, list := range ruleLists(e.served.Hosts) {
+		for i, host := range list.hosts {
+			if i > 0 && !h.named {
+				parts = append(parts, parts[len(parts)-1].on(host))
+				continue
+			}
+			h.name, h.named = host, false
+			part := h.part(object, e, list.paths)
+			for k := range part.routes {
+				all.Routes = append(all.Routes, part.routes[k].route)
+			}
+			parts = append(parts, part)
+		}
+	}
+	out := h.output(all)
+	all.Routes = nil
+	return parts, &out
+}
+
+func (h *hostBuild) part(object model.HostName, e *entry, paths []claim.Path) *rulePart {
+	part := &rulePart{object: object, host: h.name, version: e.served, routes: make([]rankedRoute, 0, len(paths))}
+	for len(paths) > 0 {
 		n := 1
 		for n < len(paths) && paths[n].Variant.Follows() {
 			n++
 		}
-		routes := h.ruleRoutes(e, paths[:n])
+		routes, stepBytes := h.ruleRoutes(e, paths[:n])
 		for _, r := range routes {
 			r.Rule = uint16(paths[0].Rule + 1)
-			part.routes = append(part.routes, &rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
+			part.routes = append(part.routes, rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
 		}
-		part.cost += ruleCost(routes)
-		own.Routes, paths = append(own.Routes, routes...), paths[n:]
+		part.cost += ruleCost(routes, stepBytes)
+		paths = paths[n:]
 	}
-	out := h.output(own)
-	own.Routes = nil // the host may keep their equal predecessors
-	return part, &out
+	if host := h.ruleHosts[h.name]; host != nil && host.parts[object] != nil {
+		part.keepUnchanged(host.parts[object])
+	}
+	return part
 }
 
-// replace puts a part, or nil, in the place of its predecessor. Unchanged routes keep their pointers.
-func (r *ruleHost) replace(name model.HostName, next *rulePart) {
-	var before []*rankedRoute
-	if last := r.parts[name]; last != nil {
-		before, last.gone = last.routes, true
-		r.cost -= last.cost
-	}
-	put(r.parts, name, next)
-	if next == nil {
-		return
-	}
-	for i := range min(len(before), len(next.routes)) {
-		if reflect.DeepEqual(before[i].route, next.routes[i].route) {
-			next.routes[i].route = before[i].route
+// keepUnchanged takes over the pointers of equal routes, so that they are not encoded again.
+func (p *rulePart) keepUnchanged(last *rulePart) {
+	for i := range min(len(last.routes), len(p.routes)) {
+		if before := last.routes[i].route; reflect.DeepEqual(before, p.routes[i].route) {
+			p.routes[i].route = before
 		}
 	}
-	r.cost += next.cost
-	r.added = append(r.added, next.routes...)
+}
+
+// on returns a part with the same routes for another host.
+func (p *rulePart) on(host model.HostName) *rulePart {
+	other := *p
+	other.host, other.routes = host, slices.Clone(p.routes)
+	for i := range other.routes {
+		other.routes[i].part = &other
+	}
+	return &other
+}
+
+func (r *ruleHost) remove(part *rulePart) {
+	delete(r.parts, part.object)
+	r.cost -= part.cost
+	part.gone = true
+}
+
+func (r *ruleHost) add(part *rulePart) {
+	r.parts[part.object] = part
+	r.cost += part.cost
+	for i := range part.routes {
+		r.added = append(r.added, &part.routes[i])
+	}
 }
 
 // joinParts brings the changed parts of a host into the model.

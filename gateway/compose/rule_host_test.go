@@ -17,7 +17,6 @@ import (
 	"headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -116,19 +115,19 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
 		}
 		if step == 0 {
-			readsBack(t, state, got.Model.Hosts[0])
+			readsBack(t, state, 0, got.Model.Hosts[0])
 		}
 		last = state
 	}
 }
 
-func readsBack(t *testing.T, state luastate.State, want *model.Host) {
+func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
 	for _, o := range state.Objects {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
-	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[0]
+	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[place]
 	if !slices.EqualFunc(got.Routes, want.Routes, func(x, y *model.Route) bool {
 		return x.Match.Equal(y.Match) && x.Variant == y.Variant && x.Source == y.Source && x.Invalid == y.Invalid
 	}) {
@@ -192,13 +191,7 @@ func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
 			for i := range 5000 {
 				bed.put(route(i, "a"))
 			}
-			builder, encoder := compose.New(bed.options), luastate.NewEncoder()
-			applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
-			pass := func() {
-				state := encoder.Encode(bed.build(builder).Model)
-				plan.Diff(applied, plan.Desired{State: state}).Delta.Apply(applied.Pointers, applied.Bodies)
-				applied.State = state
-			}
+			pass := bed.passes()
 			pass()
 			versions := []*snapshot.HTTPRoute{route(2500, "b"), route(2500, "a")}
 			b.ReportAllocs()

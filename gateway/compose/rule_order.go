@@ -60,5 +60,5 @@ func comparePrecedence(a, b *rankedRoute) int {
 
 // compareParts puts the oldest object first, then orders by "namespace/name".
 func compareParts(a, b *rulePart) int {
-	return cmp.Or(a.version.Meta.Created.Compare(b.version.Meta.Created), cmp.Compare(a.name, b.name))
+	return cmp.Or(a.version.Meta.Created.Compare(b.version.Meta.Created), cmp.Compare(a.object, b.object))
 }

@@ -15,24 +15,25 @@ import (
 // maxRuleBytes bounds the filters of all backends of a rule, which must fit into one record of the proxy beside the match.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
-// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it.
-func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) []*model.Route {
+// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size of their steps.
+func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model.Route, stepBytes int) {
 	p := &variants[0]
 	match, why := h.ruleMatch(e.served, p)
 	if why != "" {
-		return []*model.Route{h.closedRule(e.served, p, match, why)}
+		return []*model.Route{h.closedRule(e.served, p, match, why)}, 0
 	}
-	routes := make([]*model.Route, len(variants))
+	routes = make([]*model.Route, len(variants))
 	for i := range variants {
 		routes[i] = h.ruleRoute(e, variants[i], match)
 		routes[i].Variant = variants[i].Variant
 	}
-	if size := luastate.StepsSize(routes); size > maxRuleBytes {
+	size := luastate.StepsSize(routes)
+	if size > maxRuleBytes {
 		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size>>10, maxRuleBytes>>10)
 		h.problems = append(h.problems, e.served.Problem(e.served.Object.PathFields(p.Position).Whole, problem.TooManySettings, why))
-		return []*model.Route{h.closedRule(e.served, p, match, why)}
+		return []*model.Route{h.closedRule(e.served, p, match, why)}, 0
 	}
-	return routes
+	return routes, size
 }
 
 // closedRule answers 500, or for gRPC 503, which clients take for UNAVAILABLE.
@@ -146,11 +147,11 @@ func (b *Builder) regexVerdict(pattern string) (why string, known bool) {
 // regexForms must both compile: "a)(b" does only within a group, and "\Qa" only without.
 func regexForms(pattern string) []string { return []string{pattern, model.WholeRegex(pattern)} }
 
-// rulePatterns lists what the proxy must check of the matches of a host.
-func rulePatterns(host *claim.Host) []string {
+// rulePatterns lists what the proxy must check of the matches of some paths.
+func rulePatterns(paths []claim.Path) []string {
 	var patterns []string
-	for i := range host.Paths {
-		for _, pattern := range host.Paths[i].Regexes() {
+	for i := range paths {
+		for _, pattern := range paths[i].Regexes() {
 			patterns = append(patterns, regexForms(pattern)...)
 		}
 	}

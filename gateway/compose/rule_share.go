@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"headgate/gateway/fairshare"
-	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
@@ -22,9 +21,9 @@ const (
 )
 
 // ruleCost is what the variants of one match take of that room.
-func ruleCost(variants []*model.Route) int64 {
+func ruleCost(variants []*model.Route, stepBytes int) int64 {
 	m := variants[0].Match
-	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+luastate.StepsSize(variants))/bytesPerCost
+	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+stepBytes)/bytesPerCost
 	if m.Path.Type == model.PathRegex && (m.When != nil || !model.Joins(m.Path.Value)) {
 		cost += slowRegexCost
 	}

@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/fairshare"
 	"headgate/gateway/luastate"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
 
@@ -42,9 +43,14 @@ func sizeOf(v *version) stateSize {
 	if v == nil {
 		return size
 	}
-	size.served = deliveryBytes(v.Claim)
+	if v.hasRules() {
+		return sizeOfRules(v)
+	}
+	seen := map[model.BackendTLSID]bool{}
 	for i := range v.Hosts {
 		host := hostSize(v, &v.Hosts[i])
+		steps, tls := deliveryBytes(v.Hosts[i].Paths, seen)
+		size.served += steps + tls
 		size.served += host.served
 		size.closed += host.closed
 		for _, alias := range v.Hosts[i].Aliases {
@@ -54,6 +60,18 @@ func sizeOf(v *version) stateSize {
 				size.served += host.served + aliasAllowance
 			}
 		}
+	}
+	return size
+}
+
+// sizeOfRules counts the rules for each of their hosts, because each worker builds them for each.
+func sizeOfRules(v *version) (size stateSize) {
+	seen := map[model.BackendTLSID]bool{}
+	for _, list := range ruleLists(v.Hosts) {
+		host, hosts := hostSize(v, &claim.Host{Paths: list.paths}), int64(len(list.hosts))
+		steps, tls := deliveryBytes(list.paths, seen)
+		size.served += hosts*(host.served+steps) + tls
+		size.closed += hosts * host.closed
 	}
 	return size
 }

@@ -31,11 +31,14 @@ func newVersion(c *claim.Claim) *version {
 	for _, pattern := range c.Unchecked {
 		v.patterns = append(v.patterns, regexForms(pattern)...)
 	}
-	for i := range c.Hosts {
-		if c.Hosts[i].Name.Scoped() {
-			v.patterns = sortedUnique(append(v.patterns, rulePatterns(&c.Hosts[i])...), strings.Compare)
-			continue
+	if v.hasRules() {
+		for _, list := range ruleLists(c.Hosts) {
+			v.patterns = append(v.patterns, rulePatterns(list.paths)...)
 		}
+		v.patterns = sortedUnique(v.patterns, strings.Compare)
+		return v
+	}
+	for i := range c.Hosts {
 		for j := range c.Hosts[i].Paths {
 			switch p := &c.Hosts[i].Paths[j]; {
 			case p.Unreadable != "" || p.Plain():

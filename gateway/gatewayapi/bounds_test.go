@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"headgate/gateway/model"
 )
 
 // listOf repeats an entry of a list, with its index for each #.
@@ -14,6 +16,24 @@ func listOf(n int, entry string) string {
 		entries[i] = strings.ReplaceAll(entry, "#", fmt.Sprint(i))
 	}
 	return "[" + strings.Join(entries, ", ") + "]"
+}
+
+func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
+	s := newScene(t)
+	for i, tls := range []string{"", "", "backend: {clientCertificateRef: {name: cert}}", ""} {
+		s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us", fmt.Sprintf("listeners: [{name: l, port: 100%d, protocol: HTTP}], tls: {%s}", i, tls))
+	}
+	s.policyOfApp("policy", "", bySystem)
+	s.Spec("HTTPRoute a/r", "parentRefs: "+listOf(4, "{name: g#}"), "rules: [{backendRefs: [{name: app, port: 80}]}]")
+	hosts := s.Build().Model.Hosts
+	if len(hosts) != 4 || hosts[0].Routes[0] != hosts[1].Routes[0] {
+		t.Fatalf("the first two of %d hosts do not share their route", len(hosts))
+	}
+	for i, host := range hosts {
+		if d, _ := model.StepOf[model.Delivery](host.Routes[0].Steps); (len(d.TLS.Key) > 0) != (i == 2) {
+			t.Errorf("%s has a client key of %d bytes", host.Name, len(d.TLS.Key))
+		}
+	}
 }
 
 // The CRDs accept these routes, and no other change is served while one is read.

@@ -116,12 +116,21 @@ func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, in
 	return secret, ""
 }
 
+// clientCertificateRef may return nil.
+func clientCertificateRef(g *snapshot.Gateway) *gatewayv1.SecretObjectReference {
+	if g.Spec.TLS == nil || g.Spec.TLS.Backend == nil {
+		return nil
+	}
+	return g.Spec.TLS.Backend.ClientCertificateRef
+}
+
 func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fault) {
-	if g.Spec.TLS == nil || g.Spec.TLS.Backend == nil || g.Spec.TLS.Backend.ClientCertificateRef == nil {
+	ref := clientCertificateRef(g)
+	if ref == nil {
 		return snapshot.Key{}, nil
 	}
 	const field, invalid = "spec.tls.backend.clientCertificateRef", string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
-	key, f := l.tlsSecret(keyOf(KindGateway, g.Key), field, *g.Spec.TLS.Backend.ClientCertificateRef, invalid)
+	key, f := l.tlsSecret(keyOf(KindGateway, g.Key), field, *ref, invalid)
 	if f != nil {
 		return key, f
 	}

@@ -152,7 +152,8 @@ func (r *reader) translate(t *route) {
 	r.publish(t.key(), c)
 }
 
-// claimWith translates rules once for each Gateway, because TLS to backends depends on it. The paths are those for one of them.
+// claimWith translates rules again for each Gateway with a client certificate, because TLS to backends depends on it.
+// The paths are those for one of the Gateways.
 func (t *route) claimWith(rules pathReader) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
 	c = newClaim(t.kind, t.meta)
@@ -180,6 +181,11 @@ func (t *route) claimWith(rules pathReader) (c *claim.Claim, paths []claim.Path)
 type translation struct {
 	*routeContext
 	paths []claim.Path
+}
+
+// holdsFor reports whether the rules come to the same on a Gateway: only its client certificate can make a difference.
+func (t *translation) holdsFor(gateway *snapshot.Gateway) bool {
+	return t.gateway == gateway || clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
 }
 
 func (t *route) readRules(read pathReader, gateway *snapshot.Gateway, c *claim.Claim) *translation {
@@ -215,7 +221,7 @@ func (t *route) translateFor(bindings []*binding, read pathReader, c *claim.Clai
 		}
 		addProblems(c, b.refused, b.conflict)
 	}
-	if len(on) > 0 && rules.gateway != gateway {
+	if len(on) > 0 && !rules.holdsFor(gateway) {
 		rules = t.readRules(read, gateway, c)
 	}
 	if t.paths == nil {

@@ -1,0 +1,166 @@
+package compose_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/plan"
+	"headgate/gateway/snapshot"
+)
+
+// listOf repeats an entry of a list, with its index for each #.
+func listOf(n int, entry string) string {
+	entries := make([]string, n)
+	for i := range entries {
+		entries[i] = strings.ReplaceAll(entry, "#", fmt.Sprint(i))
+	}
+	return "[" + strings.Join(entries, ", ") + "]"
+}
+
+// largestRoute has 16 rules, and 16,384 combinations of listeners, host names, matches and backends.
+type largestRoute struct {
+	gateways, listeners, hostnames int
+	matches, backends              int // of each rule
+	match, filters                 string
+}
+
+func largestRoutes() map[string]largestRoute {
+	values := listOf(16, "{name: v#, value: some-value-#}")
+	contents := map[string]largestRoute{
+		"plain":      {filters: "[]"},
+		"conditions": {filters: "[]", match: "method: GET, headers: " + values + ", queryParams: " + values},
+		"regexes":    {filters: "[]", match: "headers: " + listOf(4, "{name: v#, type: RegularExpression, value: 'a+#'}")},
+		"mirrors":    {filters: listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: b, port: 80}}}")},
+		"headers": {filters: fmt.Sprintf("[{type: RequestHeaderModifier, requestHeaderModifier: {set: %s}}, {type: ResponseHeaderModifier, responseHeaderModifier: {set: %[1]s}}]",
+			listOf(16, "{name: v#, value: "+strings.Repeat("x", 100)+"}"))},
+	}
+	all := map[string]largestRoute{}
+	for name, r := range contents {
+		r.gateways, r.listeners, r.hostnames, r.matches, r.backends = 32, 2, 16, 1, 1
+		all["1024 pairs with "+name] = r
+		r.gateways, r.listeners, r.hostnames, r.matches, r.backends = 1, 1, 8, 8, 16
+		all["8 pairs with "+name] = r
+	}
+	return all
+}
+
+// bed has the Gateways for the route.
+func (l largestRoute) bed(tb testing.TB) *routeBed {
+	b := newRouteBed(tb)
+	b.s.Gateways = nil
+	for i := range l.gateways {
+		g := &snapshot.Gateway{Meta: routeMeta("shop", fmt.Sprintf("g%d", i))}
+		b.decode("gatewayClassName: headgate, listeners: "+listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i)), &g.Spec)
+		b.s.Gateways = append(b.s.Gateways, g)
+	}
+	b.s.Gateways = snapshot.SortedBy(b.s.Gateways, func(g *snapshot.Gateway) snapshot.Key { return g.Key })
+	return b
+}
+
+func (l largestRoute) version(b *routeBed, service string) *snapshot.HTTPRoute {
+	rules := make([]string, 16)
+	for i := range rules {
+		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match)),
+			l.filters, listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters)))
+	}
+	r := &snapshot.HTTPRoute{Meta: routeMeta("shop", "largest")}
+	b.decode(fmt.Sprintf("parentRefs: %s, hostnames: %s, rules: [%s]",
+		listOf(l.gateways, "{name: g#}"), listOf(l.hostnames, "h#.test"), strings.Join(rules, ", ")), &r.Spec)
+	return r
+}
+
+// passes returns a function that goes the way from the snapshot to the plan of the push, and takes that as applied.
+func (b *routeBed) passes() func() (*compose.Result, plan.Delta) {
+	builder, encoder := compose.New(b.options), luastate.NewEncoder()
+	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
+	return func() (*compose.Result, plan.Delta) {
+		r := b.build(builder)
+		state := encoder.Encode(r.Model)
+		delta := plan.Diff(applied, plan.Desired{State: state}).Delta
+		delta.Apply(applied.Pointers, applied.Bodies)
+		applied.State = state
+		return r, delta
+	}
+}
+
+func pushedBytes(d plan.Delta) (n int) {
+	for _, r := range d.Records(1) {
+		n += r.Len()
+	}
+	return n
+}
+
+func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
+	for _, name := range []string{"1024 pairs with mirrors", "8 pairs with plain"} {
+		largest := largestRoutes()[name]
+		bed := largest.bed(t)
+		pass := bed.passes()
+		bed.put(largest.version(bed, "a"))
+		pass()
+		bed.put(largest.version(bed, "b"))
+		r, delta := pass()
+		hosts := r.Model.Hosts
+		if want := largest.gateways * largest.listeners * largest.hostnames; len(hosts) != want || len(r.Problems) > 0 {
+			t.Fatalf("%s: %d of %d hosts, and %v", name, len(hosts), want, r.Problems)
+		}
+		if slices.ContainsFunc(hosts, func(h *model.Host) bool { return !slices.Equal(h.Routes, hosts[0].Routes) }) {
+			t.Errorf("%s: the routes were built more than once", name)
+		}
+		alone := luastate.NewEncoder().Encode(&model.Model{Settings: r.Model.Settings, Hosts: hosts[:1], Upstreams: r.Model.Upstreams})
+		if len(delta.Add) > len(alone.Objects) {
+			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.Add), len(alone.Objects))
+		}
+	}
+}
+
+func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
+	for _, matches := range []int{1, 64} { // in the body of the host, and in pages
+		b := newRouteBed(t)
+		rules := "rules: [{matches: " + listOf(matches, "{path: {value: /m#}}") + ", backendRefs: [{name: a, port: 80}, {name: b, port: 80}]}]"
+		builder, encoder := compose.New(b.options), luastate.NewEncoder()
+		for step, r := range []*snapshot.HTTPRoute{
+			b.route("shop", "wide", "hostnames: [a.test, b.test, c.test], "+rules),
+			b.route("blog", "narrow", "hostnames: [b.test], rules: [{backendRefs: [{name: a, port: 80}]}]"),
+			b.route("shop", "wide", "hostnames: [b.test, d.test], "+rules),
+			b.route("blog", "narrow", "hostnames: [d.test], rules: [{backendRefs: [{name: b, port: 80}]}]"),
+		} {
+			b.put(r)
+			got, want := b.build(builder), b.build(compose.New(b.options))
+			state := encoder.Encode(got.Model)
+			if diff := cmp.Diff(luastate.NewEncoder().Encode(want.Model).Objects, state.Objects); diff != "" {
+				t.Fatalf("%d matches, step %d differs from a build from scratch:\n%s", matches, step, diff)
+			}
+			for i, host := range got.Model.Hosts {
+				readsBack(t, state, i, host)
+			}
+		}
+	}
+}
+
+// BenchmarkLargestHTTPRoute changes all backends of such a route. No other change is served meanwhile.
+func BenchmarkLargestHTTPRoute(b *testing.B) {
+	for name, largest := range largestRoutes() {
+		b.Run(name, func(b *testing.B) {
+			bed := largest.bed(b)
+			versions, pass := []*snapshot.HTTPRoute{largest.version(bed, "b"), largest.version(bed, "a")}, bed.passes()
+			bed.put(versions[1])
+			if r, _ := pass(); len(r.Problems) > 0 {
+				b.Fatal(r.Problems[0])
+			}
+			b.ReportAllocs()
+			var delta plan.Delta
+			for i := 0; b.Loop(); i++ {
+				bed.put(versions[i%2])
+				_, delta = pass()
+			}
+			b.ReportMetric(float64(pushedBytes(delta)), "pushed-B/op")
+		})
+	}
+}
