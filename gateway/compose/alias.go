@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -121,7 +122,19 @@ func (b *Builder) refuseAlias(a aliasClaim) string {
 // servedName is the name that clients ask for. Routes that depend on it cannot be shared between hosts.
 func (h *hostBuild) servedName() model.HostName {
 	h.named = true
-	return cmp.Or(h.alias, h.name)
+	name, _ := cmp.Or(h.alias, h.name).Split()
+	return name
+}
+
+// hasName compares with servedName. The answer is the same for all hosts of a route that has no such host.
+func (h *hostBuild) hasName(name model.HostName) bool {
+	if h.name.Scoped() {
+		hosts, scope := h.entries[0].served.Hosts, name.On("")
+		if at, _ := claim.FindHost(hosts, scope); at == len(hosts) || !strings.HasPrefix(string(hosts[at].Name), string(scope)) {
+			return false
+		}
+	}
+	return name == h.servedName()
 }
 
 // buildAlias builds the host of h under another name.

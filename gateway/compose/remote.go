@@ -29,13 +29,18 @@ func (h *hostBuild) remote(c *candidate, url *claim.URL, field string) (to model
 	if url.Host == model.HostOfRequest && b.atGatewayPort() {
 		return to, ""
 	}
-	if strings.Contains(url.Host, model.HostOfRequest) && (h.servedName() == model.AnyHost || h.servedName().Wildcard()) {
-		return to, b.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
+	host := url.Host
+	if strings.Contains(host, model.HostOfRequest) {
+		name := h.servedName()
+		if name == model.AnyHost || name.Wildcard() {
+			return to, b.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
+		}
+		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
-	to.Host = strings.ReplaceAll(url.Host, model.HostOfRequest, string(h.servedName()))
+	to.Host = host
 	if service, inCluster := serviceOfName(to.Host); inCluster {
 		to.Upstream, why = b.inCluster(service)
-	} else if to.Host != string(h.servedName()) || !b.atGatewayPort() {
+	} else if !b.atGatewayPort() || !h.hasName(model.HostName(to.Host)) {
 		to.Upstream, why = b.outside(to.Host)
 	}
 	if strings.Contains(to.Host, ":") {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
@@ -140,6 +141,52 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 			for i, host := range got.Model.Hosts {
 				readsBack(t, state, i, host)
 			}
+			if all, apart := heldRoutes(t, got.Model.Hosts), got.Model.Hosts; all != heldRoutes(t, apart[:1])+heldRoutes(t, apart[1:]) {
+				t.Errorf("%d matches, step %d: the %d routes of the state are not the sum of its hosts", matches, step, all)
+			}
+		}
+	}
+}
+
+func heldRoutes(t *testing.T, hosts []*model.Host) int {
+	t.Helper()
+	pointers, bodies := map[string]string{}, map[string][]byte{}
+	for _, o := range luastate.NewEncoder().Encode(&model.Model{Hosts: hosts}).Objects {
+		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+	}
+	held, err := luastate.Sum(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	return held.Routes
+}
+
+func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
+	for url, want := range map[string][]string{ // the servers that a.test and b.test ask; "": the gateway itself
+		"http://auth.$host/check": {"auth.a.test", "auth.b.test"},
+		"http://b.test/check":     {"b.test", ""},
+		"http://auth.test/check":  {"auth.test", "auth.test"},
+	} {
+		b := newRouteBed(t)
+		source := b.options.Sources[0].(ingress.Source)
+		source.GlobalAuth = map[string]string{"auth-url": url}
+		b.options.Sources[0] = source
+		b.put(b.route("shop", "web", `hostnames: [a.test, b.test], rules: [{backendRefs: [{name: a, port: 80}]}]`))
+		hosts := b.build(compose.New(b.options)).Model.Hosts
+		var got []string
+		for _, host := range hosts {
+			auth, found := model.StepOf[model.Auth](host.Routes[0].Steps)
+			if !found {
+				t.Fatalf("%s: the route of %s is %+v", url, host.Name, host.Routes[0])
+			}
+			if server := auth.External.Server; server.Upstream == "" {
+				got = append(got, "")
+			} else {
+				got = append(got, server.Host)
+			}
+		}
+		if shared := hosts[0].Routes[0] == hosts[1].Routes[0]; !slices.Equal(got, want) || shared != (want[0] == want[1]) {
+			t.Errorf("%s: the hosts ask %q, want %q; shared: %t", url, got, want, shared)
 		}
 	}
 }
