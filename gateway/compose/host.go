@@ -115,7 +115,7 @@ func (b *Builder) buildHosts() iter.Seq[model.HostName] {
 	for name := range toJoin {
 		b.joinParts(name)
 	}
-	clear(b.inputs.dirtyHosts)
+	empty(&b.inputs.dirtyHosts)
 	return maps.Keys(toJoin)
 }
 

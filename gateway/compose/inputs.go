@@ -229,7 +229,7 @@ func (b *Builder) settle() {
 		in.link(e)
 		in.sort(e)
 	}
-	clear(in.unsettled)
+	empty(&in.unsettled)
 }
 
 // link puts a served object into its hosts, in the order of age.
@@ -288,6 +288,13 @@ func (in *inputs) unlink(e *entry) {
 
 // compareAge puts the oldest object first.
 func compareAge(a, b *entry) int { return claim.CompareAge(a.parsed.Claim, b.parsed.Claim) }
+
+// empty replaces a map that has entries. A cleared one would keep the size of the first build, and each later build would walk it.
+func empty[K comparable, V any](m *map[K]V) {
+	if len(*m) > 0 {
+		*m = map[K]V{}
+	}
+}
 
 func put[K comparable, T any](m map[K]*T, key K, value *T) {
 	if value == nil {

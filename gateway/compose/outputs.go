@@ -107,9 +107,9 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	b.hostList = merge(b.hostList, b.changedHosts, func(h *model.Host) model.HostName { return h.Name })
 	b.upstreamList = merge(b.upstreamList, b.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
 	b.backendList = merge(b.backendList, b.changedBackends, func(b *reach.Backend) model.UpstreamID { return b.Upstream })
-	clear(b.changedBackends)
-	clear(b.changedHosts)
-	clear(b.changedUpstreams)
+	empty(&b.changedBackends)
+	empty(&b.changedHosts)
+	empty(&b.changedUpstreams)
 	streams, closed := b.openStreams()
 	return &Result{
 		Model: &model.Model{

@@ -192,7 +192,7 @@ func (b *Builder) checkCertificates(now time.Time) {
 	for key := range b.inputs.dirtySecrets {
 		b.certificatesChanged = b.certificatesChanged || b.certificateUsers[key] > 0
 	}
-	clear(b.inputs.dirtySecrets)
+	empty(&b.inputs.dirtySecrets)
 	stale := b.certificatesChanged || now.Before(b.checkedFrom) || !now.Before(b.checkedUntil)
 	if !stale {
 		return

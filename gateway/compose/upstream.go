@@ -71,10 +71,10 @@ func (b *Builder) buildUpstreams() {
 		}
 		b.buildUpstream(id, out)
 	}
-	clear(b.dirtyUpstreams)
-	clear(b.inputs.dirtyServices)
-	clear(b.inputs.dirtyEndpoints)
-	clear(b.inputs.dirtyNames)
+	empty(&b.dirtyUpstreams)
+	empty(&b.inputs.dirtyServices)
+	empty(&b.inputs.dirtyEndpoints)
+	empty(&b.inputs.dirtyNames)
 }
 
 func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
