@@ -52,8 +52,9 @@ func ruleLists(hosts []claim.Host) []ruleList {
 type ruleHost struct {
 	parts map[model.HostName]*rulePart // by object
 	cost  int64
-	// order has the routes of the last join by precedence, and added those that have come since.
-	order, added []*rankedRoute
+	// order has the routes of the last join by precedence, and moved those that have come or gone since.
+	order, moved []*rankedRoute
+	routes       []*model.Route // those of order; never changed in place
 	host         *model.Host
 }
 
@@ -154,23 +155,50 @@ func (r *ruleHost) remove(part *rulePart) {
 	delete(r.parts, part.object)
 	r.cost -= part.cost
 	part.gone = true
+	r.move(part)
 }
 
 func (r *ruleHost) add(part *rulePart) {
 	r.parts[part.object] = part
 	r.cost += part.cost
+	r.move(part)
+}
+
+func (r *ruleHost) move(part *rulePart) {
 	for i := range part.routes {
-		r.added = append(r.added, &part.routes[i])
+		r.moved = append(r.moved, &part.routes[i])
 	}
+}
+
+// reorder searches the places of the moved routes. It only copies the pointers to the others, which are in no cache.
+func (r *ruleHost) reorder() {
+	slices.SortFunc(r.moved, comparePrecedence)
+	size := len(r.order)
+	for _, ranked := range r.moved {
+		if ranked.part.gone {
+			size--
+		} else {
+			size++
+		}
+	}
+	order, routes := make([]*rankedRoute, 0, size), make([]*model.Route, 0, size)
+	for _, ranked := range r.moved {
+		at, _ := slices.BinarySearchFunc(r.order, ranked, comparePrecedence)
+		order, routes = append(order, r.order[:at]...), append(routes, r.routes[:at]...)
+		if ranked.part.gone {
+			at++
+		} else {
+			order, routes = append(order, ranked), append(routes, ranked.route)
+		}
+		r.order, r.routes = r.order[at:], r.routes[at:]
+	}
+	r.order, r.routes, r.moved = append(order, r.order...), append(routes, r.routes...), nil
 }
 
 // joinParts brings the changed parts of a host into the model.
 func (b *Builder) joinParts(name model.HostName) {
 	r := b.ruleHosts[name]
-	slices.SortFunc(r.added, comparePrecedence)
-	staying := slices.DeleteFunc(r.order, func(route *rankedRoute) bool { return route.part.gone })
-	r.order = mergeSorted(staying, r.added, comparePrecedence, func(route *rankedRoute) (*rankedRoute, bool) { return route, true })
-	r.added = nil
+	r.reorder()
 	switch routes := b.shareRules(name, r); {
 	case len(r.parts) == 0:
 		delete(b.ruleHosts, name)

@@ -40,17 +40,21 @@ func ruleCost(variants []*model.Route, stepBytes int) int64 {
 func (b *Builder) shareRules(name model.HostName, r *ruleHost) []*model.Route {
 	short, problems := b.shortParts(name, r)
 	b.notes.set("rules", string(name), problems)
+	if short == nil {
+		return r.routes
+	}
 	routes := make([]*model.Route, 0, len(r.order))
 	for _, ranked := range r.order {
-		switch part := ranked.part; {
-		case short == nil || short[part] == fairshare.Served:
+		switch part := ranked.part; short[part] {
+		case fairshare.Served:
 			routes = append(routes, ranked.route)
-		case short[part] == fairshare.Closed:
+		case fairshare.Closed:
 			short[part] = fairshare.Left // it stands in the place of the strongest
 			routes = append(routes, &model.Route{
 				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.beginning()}, Vague: true},
 				Unavailable: noRoomInHost, Profile: b.profile, Source: part.version.source(),
 			})
+		case fairshare.Left:
 		}
 	}
 	return routes
