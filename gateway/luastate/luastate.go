@@ -120,34 +120,31 @@ func (e *Encoder) settings() string {
 // together makes one list of the sections, in the order of their pointers: as the lists of a model are mostly sorted,
 // there is nothing to sort then.
 func (e *Encoder) together(settings *Object) State {
-	pages := e.pages.objects()
-	all := make([]*Object, 0, len(e.certificates.objects)+2*len(e.hosts.objects)+len(e.upstreams.objects)+len(e.clients.objects)+len(e.users.objects)+
-		len(e.gateways.objects)+len(pages)+1)
-	all = append(all, e.certificates.objects...)
-	all = append(all, e.hosts.objects...)
-	all = append(all, e.backendTLS.objects...)
-	all = append(all, e.clients.objects...) // their pointers begin as that of the settings, and come before it
-	all = append(all, settings)
-	all = append(all, e.gateways.objects...)
-	all = append(all, pages...)
-	all = append(all, e.users.objects...)
+	var snis []*Object
 	for _, o := range e.snis.objects {
 		if o != nil {
-			all = append(all, o)
+			snis = append(snis, o)
 		}
 	}
-	all = append(all, e.upstreams.objects...)
-	if !rising(all) {
+	// The pointers of backendTLS and clients begin as that of the settings, and come before it.
+	all := slices.Concat(e.certificates.objects, e.hosts.objects, e.backendTLS.objects, e.clients.objects, []*Object{settings},
+		e.gateways.objects, e.pages.objects(), e.users.objects, snis, e.upstreams.objects)
+	if !rising(all, e.last.Objects) {
 		slices.SortStableFunc(all, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
 		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
 	}
 	return State{Objects: all}
 }
 
-// rising reports whether the pointers are sorted, each once.
-func rising(all []*Object) bool {
+// rising reports whether the pointers are sorted, each once. It does not read objects that are neighbours in a sorted list, too.
+func rising(all, sorted []*Object) bool {
 	for i := 1; i < len(all); i++ {
-		if all[i-1].Pointer >= all[i].Pointer {
+		for len(sorted) > 0 && sorted[0] != all[i-1] && sorted[0].Pointer <= all[i-1].Pointer {
+			sorted = sorted[1:]
+		}
+		if len(sorted) > 1 && sorted[0] == all[i-1] && sorted[1] == all[i] {
+			sorted = sorted[1:]
+		} else if all[i-1].Pointer >= all[i].Pointer {
 			return false
 		}
 	}

@@ -72,17 +72,34 @@ func (s *since) remove(o *luastate.Object) {
 
 // drop finds the bodies that no pointer names any more.
 func (s *since) drop(next []*luastate.Object) {
-	for i := 0; i < len(next) && len(s.loose) > 0; i++ {
-		o := next[i]
+	if len(s.loose) == 0 {
+		return
+	}
+	// To look up each hash of the state would take most of the time of a plan.
+	var maybe [1 << 10]bool
+	for hash := range s.loose {
+		maybe[bucket(hash)%len(maybe)] = true
+	}
+	for _, o := range next {
 		hash := o.Hash
 		if o.Keep || tooLarge(o) {
 			hash = s.applied.Pointers[o.Pointer]
 		}
-		delete(s.loose, hash)
+		if maybe[bucket(hash)%len(maybe)] {
+			delete(s.loose, hash)
+		}
 	}
 	for hash := range s.loose {
 		if _, there := s.applied.Bodies[hash]; there {
 			s.delta.Drop = append(s.delta.Drop, hash)
 		}
 	}
+}
+
+// bucket makes a number of the last digits of a hash.
+func bucket(hash string) int {
+	if n := len(hash); n >= 2 {
+		return int(hash[n-2])<<5 + int(hash[n-1])
+	}
+	return 0
 }
