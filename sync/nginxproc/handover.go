@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -19,19 +18,19 @@ import (
 // has a worker, the workers of the old master are retired and the successor is the master from then on:
 // true means that this has just happened. In external mode the old master stays, without workers (WINCH),
 // for whoever upgrades to end it (QUIT), or to come back to it; a managed one runs in the foreground,
-// where nginx ignores WINCH, and ends (QUIT). Where there is nothing to do, this costs the reading of one
-// file.
+// where nginx ignores WINCH, and ends (QUIT). Where there is nothing to do, this reads the titles of the
+// master's children and parent; each push waits for it.
 func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	if !p.mu.TryLock() {
 		return false, nil // a start or a reload is under way; there is a next time
 	}
 	defer p.mu.Unlock()
 	p.reap()
-	if p.master.pid == 0 || !p.master.alive() {
+	if p.master.pid == 0 {
 		return false, nil
 	}
 	before, after, ok := p.succession()
-	if !ok {
+	if !ok || !p.master.alive() {
 		return false, nil
 	}
 	err := p.retire(ctx, before)
@@ -58,12 +57,12 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 // succession reports whether two masters share the work: ours with its successor, or with its predecessor.
 // A worker that was forked a moment ago still has its master's title, but no workers.
 func (p *Proxy) succession() (before, after process, ok bool) {
-	for _, c := range children(p.master.pid) {
-		if p.ours(c) && accepts(c) {
+	for _, pid := range childIDs(p.master.pid) {
+		if c, ok := inspectMaster(pid); ok && p.ours(c) && accepts(c) {
 			return p.master, c, true
 		}
 	}
-	parent, ok := inspect(p.master.parent)
+	parent, ok := inspectMaster(p.master.parent)
 	if !ok || !p.ours(parent) || !accepts(parent) {
 		return process{}, process{}, false
 	}
@@ -110,22 +109,28 @@ func accepts(master process) bool {
 	return false
 }
 
-// children lists the processes that pid has started and that live (proc(5), children: the main thread's
-// are all there are, nginx has one thread that forks).
+// children lists the processes that pid has started and that live.
 func children(pid int) []process {
+	var list []process
+	for _, child := range childIDs(pid) {
+		if c, ok := inspect(child); ok {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+// childIDs reads the children of the main thread (proc(5)): nginx has one thread that forks.
+func childIDs(pid int) []int {
 	id := strconv.Itoa(pid)
-	text, err := os.ReadFile(filepath.Join("/proc", id, "task", id, "children"))
+	text, err := readProc(id + "/task/" + id + "/children")
 	if err != nil {
 		return nil
 	}
-	var list []process
-	for _, field := range strings.Fields(string(text)) {
-		child, err := strconv.Atoi(field)
-		if err != nil {
-			continue
-		}
-		if c, ok := inspect(child); ok {
-			list = append(list, c)
+	var list []int
+	for field := range strings.FieldsSeq(text) {
+		if child, err := strconv.Atoi(field); err == nil {
+			list = append(list, child)
 		}
 	}
 	return list

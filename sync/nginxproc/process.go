@@ -57,6 +57,35 @@ func inspect(pid int) (process, bool) {
 	return p, true
 }
 
+// inspectMaster is inspect for a process with the title of a master. Of any other it reads only the title.
+func inspectMaster(pid int) (process, bool) {
+	if title, _ := readProc(strconv.Itoa(pid) + "/cmdline"); !strings.HasPrefix(title, masterTitle) {
+		return process{}, false
+	}
+	return inspect(pid)
+}
+
+// readProc reads a file below /proc, with less than half the system calls of os.ReadFile.
+func readProc(name string) (string, error) {
+	fd, err := unix.Open("/proc/"+name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = unix.Close(fd) }() // only read from
+	var text strings.Builder
+	var piece [1024]byte
+	for {
+		n, err := unix.Read(fd, piece[:])
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil || n == 0:
+			return text.String(), err
+		default:
+			text.Write(piece[:n])
+		}
+	}
+}
+
 // alive reports whether p still runs (and is not another process by now).
 func (p process) alive() bool {
 	now, ok := inspect(p.pid)
