@@ -62,6 +62,15 @@ describe("the hosts of a Gateway's listener", function()
         assert.equal(3, decoded)
     end)
 
+    it("put a changed page in its place", function()
+        assert.equal("root", ask("/b"))
+        store("other", page("prefix", "", "other"))
+        push("2", { "old", "other" })
+        assert.same({ "old", "other" }, { ask("/a"), ask("/b") })
+        push("3", { "new", "other" })
+        assert.same({ "new", "other" }, { ask("/a"), ask("/b") })
+    end)
+
     it("keep their indexes only while no path changes", function()
         local function index() return own:host_on(LISTENER, "a.test", stamp).prefix end
         local first = index()

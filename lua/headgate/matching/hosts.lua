@@ -3,6 +3,7 @@
 -- large one is pushed in pages, of which only the new ones are decoded.
 local conditions = require "headgate.matching.conditions"
 local label = require("headgate.metrics").label
+local new_table = require "table.new"
 local regexes = require "headgate.regexes"
 local sessions = require "headgate.delivery.sessions"
 
@@ -15,7 +16,10 @@ local NONE = {}
 -- Tells router:match() that the host is one of these.
 local PATHS = { rules = true }
 -- The fields of a host that build_indexes() sets. They hold places, not rules.
-local INDEXES = { "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "vague" }
+local INDEXES = {
+    "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "vague", "page_starts",
+}
+local HOST_FIELDS = 16
 
 local function copy(route)
     local other = {}
@@ -143,6 +147,9 @@ end
 
 local function build_indexes(host, pages)
     for _, page in ipairs(pages) do
+        if host.pages then
+            append(host, "page_starts", #host + 1)
+        end
         index_page(host, page)
     end
     sort(host.lengths or NONE, longer)
@@ -163,7 +170,7 @@ end
 --- Most changes move no path. A large host then keeps its indexes, which take milliseconds to make.
 local function keep_indexes(host, previous)
     local pages, before = host.pages, previous and previous.pages or NONE
-    if #pages ~= #before then
+    if #pages ~= #before or before == NONE then
         return false
     end
     for i, page in ipairs(pages) do
@@ -171,8 +178,11 @@ local function keep_indexes(host, previous)
             return false
         end
     end
-    for _, page in ipairs(pages) do
-        move(page, 1, #page, #host + 1, host)
+    move(previous, 1, #previous, 1, host) -- at once: the unchanged pages are in no cache
+    for i, page in ipairs(pages) do
+        if page ~= before[i] then
+            move(page, 1, #page, previous.page_starts[i], host)
+        end
     end
     for _, field in ipairs(INDEXES) do
         host[field] = previous[field]
@@ -183,7 +193,7 @@ end
 --- @treturn table the pages in their order, and by their hashes
 local function build_pages(o, host, hashes, known)
     -- All are fetched before any is decoded, because the next push may drop them.
-    local pages = {}
+    local pages = new_table(#hashes, #hashes)
     for i, hash in ipairs(hashes) do
         pages[i] = known[hash] or o.dict:get("body/" .. hash) or error("a page is missing", 0)
     end
@@ -203,7 +213,9 @@ function _M.builder(o)
             return o.other(decoded, id, previous)
         end
         local name, listener = match(id, "^([^/]*)/(.*)$")
-        local host = { id = id, name = name, listener = listener, paths = PATHS }
+        -- A large host mostly keeps its length, and would grow to it in a dozen steps.
+        local host = decoded.pages and previous and new_table(#previous, HOST_FIELDS) or {}
+        host.id, host.name, host.listener, host.paths = id, name, listener, PATHS
         if decoded.pages then
             host.pages = build_pages(o, host, decoded.pages, previous and previous.pages or NONE)
         end
