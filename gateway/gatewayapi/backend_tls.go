@@ -46,6 +46,9 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	policy := cmp.Or(ctx.oldestPolicy(service, port.Name), ctx.oldestPolicy(service, ""))
 	if policy == nil {
+		if foreign := ctx.foreignPolicy(service, port.Name); foreign != nil {
+			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", foreign.Key)
+		}
 		return nil, ""
 	}
 	read := ctx.readPolicy(policy)
@@ -71,13 +74,17 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 // oldestPolicy returns the one that wins a port of a Service, or with "" the whole Service.
 func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.BackendTLSPolicy {
 	for _, p := range l.policies(service) {
-		for _, ref := range p.Spec.TargetRefs {
-			if ref.Group == "" && ref.Kind == kindService && string(ref.Name) == service.Name && string(value(ref.SectionName, "")) == section {
-				return p
-			}
+		if !isForeign(p) && targets(p, service, section) {
+			return p
 		}
 	}
 	return nil
+}
+
+func targets(p *snapshot.BackendTLSPolicy, service snapshot.Key, section string) bool {
+	return slices.ContainsFunc(p.Spec.TargetRefs, func(ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) bool {
+		return ref.Group == "" && ref.Kind == kindService && string(ref.Name) == service.Name && string(value(ref.SectionName, "")) == section
+	})
 }
 
 func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
@@ -97,6 +104,7 @@ func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
 		read.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
 			"none of them can be used; until one can, the backends get no requests")
 	}
+	read.refused, read.unresolved = asWritten(p, read.refused), asWritten(p, read.unresolved)
 	read.tls = model.NewBackendTLS(tls)
 	l.index.readPolicies[p] = read
 	return read
@@ -148,7 +156,7 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 	var missed []*fault
 	for i, ref := range p.Spec.TargetRefs {
 		if f := l.missedTarget(p, fmt.Sprintf("spec.targetRefs[%d]", i), ref); f != nil {
-			missed = append(missed, f)
+			missed = append(missed, asWritten(p, f))
 		}
 	}
 	refused := read.refused
@@ -170,6 +178,10 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) *fault {
 	if ref.Group != "" || ref.Kind != kindService {
 		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))
+	}
+	if isForeign(p) {
+		return newFault(field+".namespace", gatewayv1.PolicyReasonInvalid, "a Service of another namespace is not supported; create the policy "+
+			"in the namespace of the Service; until it has one, the routes and Gateways of this namespace send nothing to it")
 	}
 	key, section := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}, string(value(ref.SectionName, ""))
 	service := l.service(key)

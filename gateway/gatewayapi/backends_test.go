@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"sigs.k8s.io/yaml"
+
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -111,4 +113,55 @@ func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
 			t.Errorf("%v: %s", c, shown)
 		}
 	}
+}
+
+func (s scene) policyOfV1alpha2(name, spec string) {
+	s.t.Helper()
+	kind, _ := snapshot.KindNamed("BackendTLSPolicy")
+	list := kind.ListAt("v1alpha2")
+	api := list.New()
+	if err := yaml.UnmarshalStrict([]byte("spec: {"+spec+"}"), api); err != nil {
+		s.t.Fatal(err)
+	}
+	policy, err := list.Trim(api)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.Put("BackendTLSPolicy "+name, policy)
+}
+
+func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.ruleToApp("HTTPRoute", "")
+	for _, c := range [][4]string{
+		{"", "hostname: app.example", "spec.tls.caCertRefs"},
+		{"", "hostname: app.example, wellKnownCACerts: Ours", "spec.tls.wellKnownCACerts"},
+		{"", "hostname: app.example, caCertRefs: [{kind: ConfigMap, name: gone}]", "spec.tls.caCertRefs, spec.tls.caCertRefs[0]"},
+		{"sectionName: typo", "hostname: app.example, wellKnownCACerts: System", "spec.targetRef", "a/app/80"},
+		{"namespace: a", "hostname: app.example, wellKnownCACerts: System", "", "a/app/80"},
+	} {
+		s.policyOfV1alpha2("a/policy", "targetRef: {kind: Service, name: app, "+c[0]+"}, tls: {"+c[1]+"}")
+		s.expect("policy problems = "+c[2], "upstreams = "+c[3])
+	}
+}
+
+func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
+	const toB = "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: foreign.example, wellKnownCACerts: System}"
+	s := newScene(t)
+	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}")
+	s.grant("b/all", "HTTPRoute", "c", "kind: Service")
+	s.Spec("HTTPRoute b/own", toEdge, "hostnames: [b]", toApp)
+	s.Spec("HTTPRoute c/guest", toEdge, "hostnames: [c], rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
+	s.policyOfV1alpha2("c/policy", toB)
+	s.expect("policy = edge !Accepted:Invalid", "policy problems = spec.targetRef.namespace")
+	s.serves("b/ c/!")
+	if tls := s.Build().Model.BackendTLS; len(tls) > 0 {
+		t.Errorf("another namespace has chosen the TLS of the Service: %+v", tls)
+	}
+	s.policyOfV1alpha2("a/gateway", toB)
+	s.serves("b/! c/!")
+	s.Spec("BackendTLSPolicy b/local", "targetRefs: [{kind: Service, name: app}]", "validation: {"+bySystem+"}")
+	s.expect("local = edge ok")
+	s.serves("b/ c/")
 }

@@ -129,7 +129,7 @@ func targetedServices(p *snapshot.BackendTLSPolicy) []snapshot.Key {
 	var services []snapshot.Key
 	for _, ref := range p.Spec.TargetRefs {
 		if ref.Group == "" && ref.Kind == kindService {
-			services = append(services, snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)})
+			services = append(services, named(p.Namespace, &p.TargetNamespace, ref.Name))
 		}
 	}
 	return services

@@ -73,6 +73,9 @@ type ReferenceGrant struct {
 type BackendTLSPolicy struct {
 	Meta
 	Spec gatewayv1.BackendTLSPolicySpec
+	// V1alpha2 is set if Spec was converted from that version. TargetNamespace is then spec.targetRef.namespace.
+	V1alpha2        bool   `json:",omitempty"`
+	TargetNamespace string `json:",omitempty"`
 }
 
 // Observed is the status of an object of Gateway API as the cluster has it. It is not part of a Snapshot.
@@ -89,6 +92,7 @@ func (k Kind) ForGateways() bool { return k.Group == GatewayGroup || k.Feature =
 func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name != "ReferenceGrant" }
 
 func gatewayKinds() []Kind {
+	policies := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{
 		Name: "GatewayClass", Resource: "gatewayclasses", Older: []string{"v1beta1"},
 		Why:  "Which Gateways are ours: the controller of their GatewayClass.",
@@ -126,9 +130,10 @@ func gatewayKinds() []Kind {
 		Why:  "Which references may lead into another namespace.",
 		List: listOf(always(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
 	}, {
-		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, Older: []string{"v1alpha3"},
-		Why:  "TLS to backends.",
-		List: listOf(always(fromBackendTLSPolicy), func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }),
+		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
+		Why:       "TLS to backends.",
+		List:      listOf(always(fromBackendTLSPolicy), policies),
+		converted: map[string]List{"v1alpha2": listOf(always(fromBackendTLSPolicyV1alpha2), policies)},
 	}}
 	for i := range kinds {
 		k := &kinds[i]

@@ -66,8 +66,10 @@ func Kinds() []Kind {
 type Kind struct {
 	Name, Group, Version, Resource string // Group is "" for the core group
 	Namespaced                     bool
-	// Older are versions with the same fields, newest first. One of them is read from a cluster that lacks Version.
+	// Older are earlier versions, newest first. One of them is read from a cluster that lacks Version.
 	Older []string
+	// converted reads those of them that have other fields.
+	converted map[string]List
 	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
 	Custom bool
 	// Selector is a field selector that limits what is watched; "" means everything.
@@ -109,6 +111,14 @@ func KindNamed(name string) (Kind, bool) {
 		}
 	}
 	return Kind{}, false
+}
+
+// ListAt returns the List whose New and Trim fit the objects of a version.
+func (k Kind) ListAt(version string) List {
+	if list := k.converted[version]; list != nil {
+		return list
+	}
+	return k.List
 }
 
 // Optional reports whether headgate serves without the kind.

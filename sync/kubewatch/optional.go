@@ -102,6 +102,7 @@ func (o *optional) attempt(ctx context.Context) (cause snapshot.Cause, message s
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
 	for kind.Version = o.servedVersion(ctx); kind.Version != ""; {
+		kind.List = o.kind.ListAt(kind.Version)
 		err := o.follow(ctx, kind)
 		switch version := o.servedVersion(ctx); {
 		case version != kind.Version: // the CRD was upgraded or removed

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
 )
 
 // checkGatewayAPI requires the fields without which an object would be ignored in silence. gateway/gatewayapi checks the rest.
@@ -32,8 +34,19 @@ func checkGatewayAPI(in any) []finding {
 			r.need(len(target.Kind), fmt.Sprintf("spec.targetRefs[%d].kind", i), "kind: Service")
 			r.need(len(target.Name), fmt.Sprintf("spec.targetRefs[%d].name", i), "the name of a Service")
 		}
+	case *snapshot.BackendTLSPolicyV1alpha2:
+		r.need(len(in.Spec.TargetRef.Kind), "spec.targetRef.kind", "kind: Service")
+		r.need(len(in.Spec.TargetRef.Name), "spec.targetRef.name", "the name of a Service")
 	}
 	return r
+}
+
+// renamedFields completes the advice to write the newest apiVersion, where that alone would make the object invalid.
+func renamedFields(o snapshot.Object) string {
+	if p, ok := o.(*snapshot.BackendTLSPolicy); ok && p.V1alpha2 {
+		return ", with spec.targetRefs and spec.validation"
+	}
+	return ""
 }
 
 type required []finding

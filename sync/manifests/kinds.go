@@ -26,6 +26,7 @@ type kind struct {
 func kindOf(apiVersion, name string) (*kind, string) {
 	known, ok := snapshot.KindNamed(name)
 	if group, version, _ := strings.Cut(apiVersion, "/"); ok && (apiVersion == known.APIVersion() || group == known.Group && slices.Contains(known.Older, version)) {
+		known.List = known.ListAt(version)
 		return &kind{known, func(raw []byte) (snapshot.Object, []finding) { return readObject(known, raw) }}, ""
 	}
 	switch apiVersion + " " + name {

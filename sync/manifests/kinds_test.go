@@ -1,6 +1,7 @@
 package manifests
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -38,7 +39,9 @@ func TestGatewayAPI(t *testing.T) {
 	for text, want := range map[string]string{
 		`v1beta1, kind: HTTPRoute, spec: {parentRefs: [{name: web}]}`: "",
 		`v1alpha2, kind: TCPRoute, spec: {parentRefs: [{name: web}]}`: "",
-		`v1alpha2, kind: BackendTLSPolicy`:                            "write apiVersion: gateway.networking.k8s.io/v1",
+		`v1alpha1, kind: BackendTLSPolicy`:                            "write apiVersion: gateway.networking.k8s.io/v1",
+		`v1alpha2, kind: BackendTLSPolicy`:                            "spec.targetRef.name: is missing",
+		`v1alpha2, kind: BackendTLSPolicy, spec: {validation: {}}`:    "spec.validation: there is no such field",
 		`v1, kind: HttpRoute`:                                         "kind: HTTPRoute",
 		`v1, kind: HTTPRoute, spec: {rules: [{filter: []}]}`:          "spec.rules[0].filter",
 		`v1, kind: Gateway, spec: {listeners: [{port: http}]}`:        "port: is of type string",
@@ -53,5 +56,20 @@ func TestGatewayAPI(t *testing.T) {
 		if (len(r.objects) == 1) != (want == "") || !strings.Contains(got, want) {
 			t.Errorf("%s: %d objects and %q, want %q", text, len(r.objects), got, want)
 		}
+	}
+}
+
+func TestBackendTLSPolicyOfV1alpha2(t *testing.T) {
+	read := func(version, spec string) *snapshot.Snapshot {
+		return Decode("a.yaml", []byte("---\n{apiVersion: gateway.networking.k8s.io/"+version+", kind: BackendTLSPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
+	}
+	const target, ca = `group: "", kind: Service, name: app, sectionName: https`, `[{group: "", kind: ConfigMap, name: ca}]`
+	old := read("v1alpha2", "targetRef: {"+target+", namespace: default}, tls: {hostname: app.test, wellKnownCACerts: System, caCertRefs: "+ca+"}")
+	want := read("v1", "targetRefs: [{"+target+"}], validation: {hostname: app.test, wellKnownCACertificates: System, caCertificateRefs: "+ca+"}")
+	if len(old.BackendTLSPolicies) != 1 || !reflect.DeepEqual(old.BackendTLSPolicies[0].Spec, want.BackendTLSPolicies[0].Spec) {
+		t.Fatalf("policies %+v, faults %v", old.BackendTLSPolicies, old.Faults)
+	}
+	if len(old.Faults) != 1 || !old.Faults[0].Warning || !strings.Contains(old.Faults[0].Message, "spec.targetRefs and spec.validation") {
+		t.Errorf("faults %v, want a warning that names the new fields", old.Faults)
 	}
 }

@@ -5,8 +5,11 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
+	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
 	"headgate/sync/programmed"
 	"headgate/sync/rbac"
 	"headgate/test/cluster/harness"
@@ -180,4 +183,25 @@ func (g *gatewayScene) departure(t *testing.T) {
 	g.await(t, "Gateway/second", "{.status.addresses[*].value} {.status."+isProgrammed+".status}{.status.listeners}", "192.0.2.10 Unknown")
 	g.Delete(t, harness.GatewayCRDs(t, harness.Standard, "httproutes"))
 	mentions(t, "HTTPRoute NotInstalled", func() any { return complete(t, h.Source).Unread })
+}
+
+func TestBackendTLSPolicyOfGatewayAPI10(t *testing.T) {
+	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1"}
+	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
+	g.holder.Store(&programmed.Answer{})
+	policies, _ := snapshot.KindNamed("BackendTLSPolicy")
+	policies.Version = "v1alpha2"
+	g.Install(t, policies)
+	g.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	g.allow(t, "")
+	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.object("GatewayClass/ours", ourClass)+
+		g.object("Gateway/web", plainGateway)+g.object("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
+	g.version = policies.Version
+	g.Apply(t, g.object("BackendTLSPolicy/shop", `targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
+	h := g.startHost(t)
+	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+isAccepted+".status}", "web True")
+	r := compose.New(assemble.Build(g.settings)).Build(complete(t, h.Source), time.Now())
+	if tls := r.Model.BackendTLS; len(tls) != 1 || tls[0].ServerName != "shop.test" || !tls[0].SystemCA {
+		t.Errorf("TLS to backends: %+v, problems %v", tls, r.Problems)
+	}
 }
