@@ -79,6 +79,8 @@ type ListenerFaults struct {
 	Closed bool
 	// Port says why the port is unavailable. Protocol and Host name the listener of another Gateway that it conflicts with.
 	Port, Protocol, Host string
+	// PortInPart says why the port is unavailable on some addresses, while the listener serves on others.
+	PortInPart string
 	// Certificate and Authority name a reference that cannot be used. NoAuthority is set if none of the bundles can.
 	Certificate, Authority string
 	NoAuthority            bool

@@ -86,6 +86,9 @@ type Result struct {
 	RefusedPorts map[netip.AddrPort]string
 	// ForwardedPorts are those of TCP listeners on the hosts' own addresses. RefusePorts may name them, too.
 	ForwardedPorts []netip.AddrPort
+	// UDPPorts are those of UDP listeners on the hosts' own addresses, and TakenUDP is what ReportTakenUDP said of them.
+	UDPPorts []netip.AddrPort
+	TakenUDP map[netip.AddrPort]TakenPort
 	// ClosedStreams are not in the model until they have peers.
 	ClosedStreams []*model.Stream
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
@@ -139,8 +142,9 @@ type memory struct {
 	// leasedHere are the addresses of this host that come from leases, present or past. Neither list is changed in place.
 	leases     []ipam.Lease
 	leasedHere []netip.Addr
-	// refusedPorts is what RefusePorts said; it is not changed in place.
+	// refusedPorts is what RefusePorts said, and takenUDP what ReportTakenUDP said. Neither is changed in place.
 	refusedPorts map[netip.AddrPort]string
+	takenUDP     map[netip.AddrPort]TakenPort
 }
 
 func newMemory() memory {
@@ -159,7 +163,7 @@ func (m memory) clone() memory {
 	return memory{
 		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
 		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
-		leases: m.leases, leasedHere: m.leasedHere, refusedPorts: m.refusedPorts,
+		leases: m.leases, leasedHere: m.leasedHere, refusedPorts: m.refusedPorts, takenUDP: m.takenUDP,
 	}
 }
 

@@ -35,7 +35,7 @@ type gatewayParts struct {
 	kept                map[snapshot.Key]*KeptSecret // see Kept.Certificates
 	bundles             map[string]*authority        // by their text
 	refused             map[netip.AddrPort]string
-	forwarded           []netip.AddrPort
+	forwarded, udp      []netip.AddrPort
 }
 
 // placedListener is a listener that has its ports.
@@ -160,6 +160,7 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 			f.Port, f.Closed, l.served.Closed = why, true, true
 		}
 	}
+	g.checkUDP(l, &f)
 	for _, c := range l.served.Certificates {
 		g.pushed[keyOfCertificate(c.ID)] = struct{}{}
 	}
@@ -175,7 +176,7 @@ func (g *gatewayBuild) reportFaults(c *claim.PortListener, f claim.ListenerFault
 			g.problems = append(g.problems, problem.Problem{Object: c.Owner, Field: c.Field + field, Reason: reason, Message: message, Warning: !f.Closed})
 		}
 	}
-	report(".port", problem.PortConflict, cmp.Or(f.Port, f.Protocol))
+	report(".port", problem.PortConflict, cmp.Or(f.Port, f.Protocol, f.PortInPart))
 	report(".hostname", problem.HostConflict, f.Host)
 	report(".tls.certificateRefs", problem.InvalidCertificate, f.Certificate)
 	report("", problem.InvalidCertificate, f.Authority)

@@ -135,6 +135,8 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Pools:          b.streams.pools,
 		RefusedPorts:   b.gateways.refused,
 		ForwardedPorts: b.gateways.forwarded,
+		UDPPorts:       b.gateways.udp,
+		TakenUDP:       b.memory.takenUDP,
 		ClosedStreams:  closed,
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
 		Backends:       b.backendList,

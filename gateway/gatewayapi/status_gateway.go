@@ -126,7 +126,7 @@ func (r *reader) reportParents(placements map[snapshot.Key]*claim.Placement) {
 	clear(b.staleParents)
 }
 
-// acceptance is true with the reason ListenersNotValid where only some listeners are.
+// acceptance is true with the reason of invalid where only a part is served. Listeners and their owners have the same condition.
 func acceptance(meta *snapshot.Meta, refused, invalid *fault) metav1.Condition {
 	if refused == nil && invalid != nil {
 		return holdsBecause(meta, gatewayv1.GatewayConditionAccepted, invalid)
@@ -194,7 +194,7 @@ func (b *board) listenerStatus(meta *snapshot.Meta, l *listener, o *gatewayOutco
 		conflicted = holdsBecause(meta, gatewayv1.ListenerConditionConflicted, v.conflict)
 	}
 	s := gatewayv1.ListenerStatus{Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
-		holdsUnless(meta, gatewayv1.ListenerConditionAccepted, v.refused),
+		acceptance(meta, v.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, o.Faults[l.id].PortInPart)),
 		holdsUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(v.invalid, o.waiting())),
 		holdsUnless(meta, gatewayv1.ListenerConditionResolvedRefs, v.unresolved),
 		conflicted,

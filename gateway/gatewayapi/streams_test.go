@@ -2,9 +2,11 @@ package gatewayapi_test
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
+	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 )
 
@@ -83,4 +85,45 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+strings.ReplaceAll(strings.Join(names, ","), "ZONE", route[2:])+"]")
 	}
 	s.expect("last problems =", "over problems = spec.rules", "other problems =")
+}
+
+func TestAUDPPortOfAnotherProgram(t *testing.T) {
+	const unavailable, inPart = "!Accepted:PortUnavailable !Programmed:Invalid", "Accepted:PortUnavailable"
+	for name, c := range map[string]struct {
+		vip, wanted string
+		inPart      bool
+		want        string
+	}{
+		"no VIP":                 {want: unavailable},
+		"one address of several": {inPart: true, want: inPart},
+		"beside a VIP":           {vip: "198.51.100.1", want: inPart},
+		"VIP of another family":  {vip: "2001:db8::1", want: unavailable},
+		"only on a VIP":          {vip: "198.51.100.1", wanted: "{value: 198.51.100.1}", want: "ok"},
+		"address of a pool":      {wanted: "{value: 192.0.2.10}", want: "ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t)
+			if c.vip != "" {
+				s.Options.VIPs = []netip.Addr{netip.MustParseAddr(c.vip)}
+			}
+			if c.wanted == "" {
+				s.Options.Addresses.Pools = nil
+			}
+			s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}", "addresses: ["+c.wanted+"]")
+			s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
+			taken := map[netip.AddrPort]compose.TakenPort{}
+			for _, a := range s.Build().UDPPorts {
+				taken[a] = compose.TakenPort{Why: "taken", InPart: c.inPart}
+			}
+			s.ReportTakenUDP(taken)
+			s.expect("edge.udp = 1 "+c.want, "edge.tcp = 0 ok")
+			s.expectStreams("53 dns a/app/53#udp4=1")
+			if p := s.FromScratch().Problems; c.want == "ok" && len(p) > 0 ||
+				c.want != "ok" && (len(p) != 1 || p[0].Field != "spec.listeners[1].port" || p[0].Warning != (c.want == inPart)) {
+				t.Errorf("problems: %+v", p)
+			}
+			s.ReportTakenUDP(nil)
+			s.expect("edge.udp = 1 ok", "edge problems =")
+		})
+	}
 }

@@ -36,7 +36,7 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 	}
 	if r := d.loop.Status().Result; r != nil {
 		answer.Ways, answer.Streams, answer.Leases = r.Ways, r.Model.Streams, r.Leases
-		answer.RefusedPorts = r.RefusedPorts
+		answer.RefusedPorts, answer.TakenUDP = r.RefusedPorts, r.TakenUDP
 	}
 	for _, p := range m.Problems {
 		answer.Problems = append(answer.Problems, assemble.Problem(p))

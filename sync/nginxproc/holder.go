@@ -226,8 +226,12 @@ func (diagRequest) Len() int { return diagRequestSize }
 
 // listening lists the sockets of this network namespace that listen (sock_diag(7)).
 func listening() ([]listener, error) {
+	return socketsOf([]diagRequest{{unix.AF_INET, false}, {unix.AF_INET6, false}, {unix.AF_INET, true}, {unix.AF_INET6, true}}...)
+}
+
+func socketsOf(requests ...diagRequest) ([]listener, error) {
 	var all []listener
-	for _, of := range []diagRequest{{unix.AF_INET, false}, {unix.AF_INET6, false}, {unix.AF_INET, true}, {unix.AF_INET6, true}} {
+	for _, of := range requests {
 		request := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
 		request.AddData(of)
 		answers, err := request.Execute(unix.NETLINK_INET_DIAG, 0)

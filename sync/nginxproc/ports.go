@@ -64,8 +64,8 @@ func (p *Proxy) InUse(a netip.AddrPort) (why string, supervised bool) {
 		if s.address.Addr().Unmap().IsLoopback() || !s.excludes(place{AddrPort: a}) {
 			continue
 		}
-		if h := s.holder(); !p.holds(h) && !h.isHeadgate() {
-			return takenBy(a, h)
+		if h := p.otherProgram(s); h != nil {
+			return takenBy(a, *h)
 		}
 	}
 	return "", false

@@ -109,6 +109,9 @@ type Proxy struct {
 
 	condition atomic.Pointer[Condition] // so that nobody who only asks waits for a reload
 
+	// udpHolders belongs to the caller of UDPInUse, and is by inode: finding a holder reads the descriptors of all processes.
+	udpHolders map[uint32]*Holder
+
 	mu         sync.Mutex // guards the master and the files
 	master     process    // zero when none is known
 	child      *os.Process

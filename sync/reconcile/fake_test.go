@@ -344,6 +344,8 @@ type fakeBuilder struct {
 func (b *fakeBuilder) LearnRegexes(v map[string]string)    { maps.Copy(b.verdicts, v) }
 func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string) {}
 
+func (*fakeBuilder) ReportTakenUDP(map[netip.AddrPort]compose.TakenPort) {}
+
 func (b *fakeBuilder) RejectProfile(name, why string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

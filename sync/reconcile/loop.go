@@ -58,6 +58,7 @@ type Builder interface {
 	LearnRegexes(map[string]string)
 	RejectProfile(name, why string)
 	RefusePorts(why map[netip.AddrPort]string)
+	ReportTakenUDP(map[netip.AddrPort]compose.TakenPort)
 }
 
 // Proxy runs nginx; *nginxproc.Proxy does.

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
+	"headgate/sync/nginxproc"
 )
 
 // Ports knows where the proxy can listen; *nginxproc.Proxy does.
@@ -21,6 +22,8 @@ type Ports interface {
 	Free(netip.AddrPort) bool
 	// InUse is like Unavailable for a port that is forwarded, and needs no socket of the proxy.
 	InUse(netip.AddrPort) (why string, supervised bool)
+	// UDPInUse finds the sockets of other programs on the ports of UDP listeners.
+	UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket
 }
 
 // ports keeps out of nginx.conf the ports of Gateways that cannot be opened: one of them would fail the whole reload.
@@ -30,6 +33,9 @@ type ports struct {
 	lastHeld map[netip.AddrPort]time.Time
 	// forwarded are the ports of TCP listeners that were found unused.
 	forwarded map[netip.AddrPort]bool
+	// udp are the ports of UDP listeners in the last build, and takenUDP those that other programs have.
+	udp      []netip.AddrPort
+	takenUDP map[netip.AddrPort]compose.TakenPort
 	// asking are the namespaces for which ports are about to be opened or closed, and paced those for which that has to wait.
 	asking, paced []string
 }
@@ -41,7 +47,7 @@ func portWaits() string {
 	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.Turn)
 }
 
-// compose builds until the proxy can open all ports of the result. Each further build has at least one port less.
+// compose builds until the proxy can open all ports of the result. Each further build has at least one port less, or knows of taken UDP ports.
 func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
 	for {
 		if r := l.withPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
@@ -53,6 +59,11 @@ func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
 // withPorts returns r with the listeners that nginx is to have, or nil if ports were refused and it must be built again.
 func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	l.ports.asking = nil
+	if l.cfg.Ports != nil && !slices.Equal(l.ports.udp, r.UDPPorts) {
+		if l.ports.udp = r.UDPPorts; l.checkUDP() {
+			return nil
+		}
+	}
 	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.memory.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
 		return r
 	}
@@ -192,8 +203,11 @@ func (l *Loop) mustWait(asking []string) bool {
 	return l.pace.Wait(asking, draining, most, time.Now()) > 0
 }
 
-// retryWaiting asks for a pass when a port has become free, or a reload need not wait any more because connections have ended.
+// retryWaiting asks for a pass when a port has become free or a UDP port taken, or a reload need not wait any more because connections have ended.
 func (l *Loop) retryWaiting() {
+	if l.checkUDP() {
+		l.debounce.change(time.Now())
+	}
 	turn := len(l.ports.paced) > 0 && !l.mustWait(l.ports.paced)
 	before := len(l.ports.refused)
 	maps.DeleteFunc(l.ports.refused, func(a netip.AddrPort, why string) bool {

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/sync/nginxproc"
 )
 
 // onePort plays a Gateway that wants a port, and a host on which a service has another.
@@ -32,6 +33,8 @@ func (p *onePort) Unavailable(a netip.AddrPort) (string, bool) {
 }
 
 func (p *onePort) InUse(a netip.AddrPort) (string, bool) { return p.Unavailable(a) }
+
+func (*onePort) UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket { return nil }
 
 func (p *onePort) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r, a := p.fakeBuilder.Build(s, now), netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))

@@ -3,7 +3,9 @@ package gateway_test
 import (
 	"crypto/tls"
 	"fmt"
+	"net"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"headgate/sync/nginxproc"
@@ -84,6 +86,37 @@ func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
 	if why, _ := new(nginxproc.Proxy).InUse(netip.MustParseAddrPort("0.0.0.0:8152")); why != "" {
 		t.Error(why)
 	}
+}
+
+func TestAUDPListenerOnAPortOfTheHost(t *testing.T) {
+	s := newSite(t).at(hostAddress)
+	occupy := func(network, address string) net.PacketConn {
+		c, err := (&net.ListenConfig{}).ListenPacket(t.Context(), network, address)
+		must(t, err)
+		t.Cleanup(func() { _ = c.Close() })
+		return c
+	}
+	other, list := occupy("udp4", "0.0.0.0:8155"), "gateways "+s.namespace+"/edge"
+	occupy("udp4", "127.0.0.1:8156")
+	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
+  listeners: [{name: taken, port: 8155, protocol: UDP}, {name: local, port: 8156, protocol: UDP}, {name: tcp, port: 8155, protocol: TCP}]}}`)
+	s.says(list, "8155/UDP - 0 not serving", "8156/UDP - 0 serving", "8155/TCP - 0 serving")
+	s.says(list+" -o json", "PortUnavailable")
+	s.says("status", "UDP port 0.0.0.0:8155 is taken by")
+	if out := s.headgate("diff"); strings.Contains(out, "UDP port 0.0.0.0:8155") {
+		t.Error(out)
+	}
+	must(t, other.Close())
+	s.says(list, "8155/UDP - 0 serving")
+
+	t.Log("a program that comes later, and has only one address")
+	other = occupy("udp4", "10.244.143.254:8155")
+	s.says(list, "8155/UDP - 0 degraded", "UDP port 10.244.143.254:8155 is taken by")
+	must(t, other.Close())
+
+	t.Log("a socket of IPv6 that takes IPv4, too")
+	occupy("udp", ":8155")
+	s.says(list, "8155/UDP - 0 not serving")
 }
 
 func TestATeamOpensPortsWithAListenerSet(t *testing.T) {

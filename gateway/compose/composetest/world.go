@@ -88,6 +88,11 @@ func (w *World) Build() *compose.Result {
 	return w.buildWith(w.builder)
 }
 
+// ReportTakenUDP plays other programs of the host, after a Build.
+func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
+	w.builder.ReportTakenUDP(taken)
+}
+
 // FromScratch builds again with nothing but the memory of the last Build.
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
 

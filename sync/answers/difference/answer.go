@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/netip"
 
+	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
@@ -44,6 +45,8 @@ type Answer struct {
 	Leases  []ipam.Lease    `json:"leases,omitempty"`
 	// RefusedPorts are those of Gateways that this host cannot open.
 	RefusedPorts map[netip.AddrPort]string `json:"refusedPorts,omitempty"`
+	// TakenUDP are the ports of UDP listeners that other programs of this host have.
+	TakenUDP map[netip.AddrPort]compose.TakenPort `json:"takenUDP,omitempty"`
 
 	// With these the daemon builds and renders.
 	Options     Options                `json:"options"`

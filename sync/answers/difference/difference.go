@@ -160,6 +160,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	}
 	builder.Remember(kept)
 	builder.RefusePorts(c.answer.RefusedPorts)
+	builder.ReportTakenUDP(c.answer.TakenUDP)
 	result := builder.Build(s, now)
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
 		verdicts, err := c.daemon.CheckRegexes(ctx, unknown)
