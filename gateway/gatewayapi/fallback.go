@@ -15,8 +15,7 @@ import (
 
 // history is all that a reader takes from earlier snapshots.
 type history struct {
-	// valid has the newest version of each HTTPRoute and GRPCRoute whose rules were all valid, and outdated those of them that have
-	// a successor.
+	// valid has the newest version of each route whose rules were all valid, and outdated those of them that have a successor.
 	valid, outdated map[claim.Key]snapshot.Object
 }
 
@@ -53,7 +52,7 @@ func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) 
 		return newest
 	}
 	valid := r.history.valid[key]
-	if valid == nil || valid == t.object || valid.Metadata().UID != t.meta.UID {
+	if valid == nil || valid == t.object || valid.Metadata().UID != t.meta.UID || t.paths == nil && lacksBackends(t.backends) {
 		r.history.drop(key)
 		return newest
 	}
@@ -62,7 +61,7 @@ func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) 
 	if !earlier.standsInFor(t, faults) {
 		return newest
 	}
-	c, _ := t.claimWith(earlier.paths)
+	c, _ := t.claimWith(earlier)
 	t.fallback, c.Unchecked = &fallback{to: valid, faults: faults}, newest.Unchecked
 	for i := range t.bindings {
 		t.bindings[i].unresolved = cmp.Or(t.bindings[i].unresolved, unresolved)
@@ -130,18 +129,29 @@ func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 			into.HTTPRoutes = append(into.HTTPRoutes, o)
 		case *snapshot.GRPCRoute:
 			into.GRPCRoutes = append(into.GRPCRoutes, o)
+		case *snapshot.TLSRoute:
+			into.TLSRoutes = append(into.TLSRoutes, o)
+		case *snapshot.TCPRoute:
+			into.TCPRoutes = append(into.TCPRoutes, o)
+		case *snapshot.UDPRoute:
+			into.UDPRoutes = append(into.UDPRoutes, o)
 		}
 	}
 }
 
 func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
-	for _, o := range kept.HTTPRoutes {
-		r.remember(o)
-	}
-	for _, o := range kept.GRPCRoutes {
-		r.remember(o)
-	}
+	rememberAll(r, kept.HTTPRoutes)
+	rememberAll(r, kept.GRPCRoutes)
+	rememberAll(r, kept.TLSRoutes)
+	rememberAll(r, kept.TCPRoutes)
+	rememberAll(r, kept.UDPRoutes)
 	return nil
+}
+
+func rememberAll[T snapshot.Object](r *reader, routes []T) {
+	for _, o := range routes {
+		r.remember(o)
+	}
 }
 
 func (r *reader) Inherit(from claim.Reader) {

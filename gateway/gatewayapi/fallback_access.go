@@ -64,6 +64,12 @@ func accessOf(o snapshot.Object) []ruleAccess {
 			}
 			rules = append(rules, ruleAccess{atLeastOne(rule.Matches), guardsOf(lists)})
 		}
+	default: // without matches, a route shows its backends whole
+		for _, ref := range slices.Concat(routeOf(o).backends...) {
+			if value(ref.Weight, 1) != 0 {
+				rules = append(rules, ruleAccess{matches: ref.BackendObjectReference})
+			}
+		}
 	}
 	return rules
 }

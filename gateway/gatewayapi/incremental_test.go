@@ -37,7 +37,7 @@ func randomEdits() [][2]string {
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
 		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
 		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
-		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}]}"},
+		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}<||, {}>]}"},
 		{"ReferenceGrant b/<p|q>", "spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: Service}, {kind: Secret}]}"},
 		{"BackendTLSPolicy <a|b>/<p|q>", "spec: {targetRefs: [{kind: Service, name: <app|other>}], validation: {hostname: x.example, " + ca + "}}"},
 		{"Namespace <a|b>", "metadata: {labels: {team: <red|blue>}}"},

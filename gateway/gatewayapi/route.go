@@ -143,18 +143,16 @@ func (r *reader) reattach(key claim.Key) *route {
 func (r *reader) translate(t *route) {
 	r.countUses(t.uses, -1)
 	t.fallback = nil
-	c, paths := t.claimWith(t.paths)
-	if t.paths != nil {
-		c = r.chooseRules(t, c, paths)
-	}
+	c, paths := t.claimWith(t)
+	c = r.chooseRules(t, c, paths)
 	r.countUses(t.uses, 1)
 	r.board.staleRoutes[t.key()] = struct{}{}
 	r.publish(t.key(), c)
 }
 
-// claimWith translates rules again for each Gateway with a client certificate, because TLS to backends depends on it.
+// claimWith translates the rules of a version, and again for each Gateway with a client certificate, because TLS to backends depends on it.
 // The paths are those for one of the Gateways.
-func (t *route) claimWith(rules pathReader) (c *claim.Claim, paths []claim.Path) {
+func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
 	c = newClaim(t.kind, t.meta)
 	if warning := orphan(t.kind, t.meta, t.missing); warning != nil {
@@ -169,7 +167,7 @@ func (t *route) claimWith(rules pathReader) (c *claim.Claim, paths []claim.Path)
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		if group := byGateway[b.gateway.Key]; group[0] == b {
-			last = t.translateFor(group, rules, c, last)
+			last = t.translateFor(group, version, c, last)
 			paths = last.paths
 		}
 	}
@@ -198,10 +196,10 @@ func (t *route) readRules(read pathReader, gateway *snapshot.Gateway, c *claim.C
 
 // translateFor adds what the route asks of one Gateway to its claim. rules are those for another Gateway, or nil; they will do
 // where nothing attaches, so that maxRoutePaths also bounds the work.
-func (t *route) translateFor(bindings []*binding, read pathReader, c *claim.Claim, rules *translation) *translation {
+func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
 	if rules == nil || t.paths == nil {
-		rules = t.readRules(read, gateway, c)
+		rules = t.readRules(version.paths, gateway, c)
 	}
 	room := maxRoutePaths
 	for i := range c.Hosts {
@@ -222,10 +220,10 @@ func (t *route) translateFor(bindings []*binding, read pathReader, c *claim.Clai
 		addProblems(c, b.refused, b.conflict)
 	}
 	if len(on) > 0 && !rules.holdsFor(gateway) {
-		rules = t.readRules(read, gateway, c)
+		rules = t.readRules(version.paths, gateway, c)
 	}
 	if t.paths == nil {
-		c.Streams = append(c.Streams, routeStreams(rules.routeContext, t.backends, on)...)
+		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, on)...)
 	} else {
 		for _, a := range on {
 			for _, name := range a.hosts {

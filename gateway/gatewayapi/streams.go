@@ -43,19 +43,26 @@ func (a attachment) mayEncrypt() bool {
 		l.Protocol == gatewayv1.TLSProtocolType && (l.TLS == nil || value(l.TLS.Mode, "") != gatewayv1.TLSModePassthrough)
 }
 
+// lacksBackends reports whether the specification demands that connections are refused. Such a route does not fall back.
+func lacksBackends(rules [][]gatewayv1.BackendRef) bool { return len(rules) == 0 || len(rules[0]) == 0 }
+
 // streamBackends returns the backends that have a weight, without and with their BackendTLSPolicies.
 func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) (plain, secured []claim.StreamBackend) {
 	for i := 1; i < len(rules); i++ {
 		ctx.unsupported(fmt.Sprintf("spec.rules[%d]", i), "the first rule gets all connections; move these backends there, or write another route")
 	}
-	if len(rules) == 0 || len(rules[0]) == 0 || len(rules[0]) > maxStreamBackends {
+	if lacksBackends(rules) {
 		ctx.unsupported("spec.rules[0].backendRefs", fmt.Sprintf("write 1 to %d backends; until then connections are refused", maxStreamBackends))
+		return nil, nil
+	}
+	if len(rules[0]) > maxStreamBackends {
+		ctx.unsupported("spec.rules[0].backendRefs", fmt.Sprintf("there are too many; write at most %d", maxStreamBackends))
 		return nil, nil
 	}
 	for i, ref := range rules[0] {
 		field, weight := fmt.Sprintf("spec.rules[0].backendRefs[%d]", i), value(ref.Weight, 1)
 		if weight < 0 || weight > maxStreamWeight {
-			ctx.unsupported(field+".weight", fmt.Sprintf("write 0 to %d; until then connections are refused", maxStreamWeight))
+			ctx.unsupported(field+".weight", fmt.Sprintf("%d is out of range; write 0 to %d", weight, maxStreamWeight))
 			return nil, nil
 		}
 		backend, port := ctx.backend(field, ref.BackendObjectReference)

@@ -3,11 +3,13 @@ package gatewayapi_test
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
 )
 
 func (s scene) expectStreams(want ...string) {
@@ -126,4 +128,78 @@ func TestAUDPPortOfAnotherProgram(t *testing.T) {
 			s.expect("edge.udp = 1 ok", "edge problems =")
 		})
 	}
+}
+
+func TestWhenAStreamRouteFallsBack(t *testing.T) {
+	const (
+		app, other, negative = "{name: app, port: PORT}", "{name: other, port: PORT}", "{name: other, port: PORT, weight: -1}"
+		moved                = "parentRefs: [{name: edge, sectionName: KIND}], "
+		partly, refused      = "PartiallyInvalid:UnsupportedValue", "!Accepted:UnsupportedValue"
+	)
+	rule := func(backends ...string) string { return "{backendRefs: [" + strings.Join(backends, ", ") + "]}" }
+	for name, c := range map[string]struct {
+		edits           []string
+		served, verdict string
+	}{
+		"second rule":           {[]string{rules(rule(other), rule(app))}, "app", partly},
+		"weight":                {[]string{rules(rule(negative))}, "app", refused},
+		"17 backends":           {[]string{rules(rule(slices.Repeat([]string{other}, 17)...))}, "app", refused},
+		"two bad edits":         {[]string{rules(rule(other), rule(app)), rules(rule(negative))}, "app", refused},
+		"fixed":                 {[]string{rules(rule(negative)), rules(rule(other))}, "other", "ok"},
+		"missing Service":       {[]string{rules(rule("{name: gone, port: PORT}"))}, "", "!ResolvedRefs:BackendNotFound"},
+		"no backend":            {[]string{rules(rule())}, "", refused},
+		"no rule":               {[]string{rules()}, "", refused},
+		"closed, then invalid":  {[]string{rules(rule()), rules(rule(negative))}, "", refused},
+		"moved":                 {[]string{moved + rules(rule(app, negative))}, "app", refused},
+		"moved, other backends": {[]string{moved + rules(rule(negative))}, "", refused},
+	} {
+		for kind, port := range map[string]string{"tcp": "80", "udp": "53", "tls": "80"} {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				s, route := newScene(t), strings.ToUpper(kind)+"Route"
+				s.Spec("Service a/other", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
+				s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+				for _, spec := range append([]string{rules(rule(app))}, c.edits...) {
+					if !strings.HasPrefix(spec, moved) {
+						spec = toEdge + ", " + spec
+					}
+					s.Spec(route+" a/db", strings.NewReplacer("PORT", port, "KIND", kind).Replace(spec))
+					s.Build()
+				}
+				check := func(when string, r *compose.Result) {
+					t.Helper()
+					served := ""
+					for _, b := range r.Model.Streams[0].Backends {
+						service, _, _ := strings.Cut(strings.TrimPrefix(string(b.Upstream), "a/"), "/")
+						served += service
+					}
+					problems, fallsBack := string(composetest.Problems(r)), c.served == "app"
+					if served != c.served || strings.Contains(problems, "meanwhile the last valid rules") != fallsBack || fallsBack && strings.Contains(problems, "refused") {
+						t.Errorf("%s %q is served, want %q\n%s", when, served, c.served, problems)
+					}
+					s.expect("db = " + c.verdict)
+				}
+				check("at first", s.Build())
+				check("with new options", s.FromScratch())
+				s.Restart()
+				check("after a restart", s.Build())
+				s.Put(route+" a/db", nil)
+				s.Build()
+				if kept := s.Restart(); !kept.Kept.Equal(snapshot.Kept{Classless: kept.Classless}) {
+					t.Errorf("%+v outlives its route", kept)
+				}
+			})
+		}
+	}
+}
+
+func TestTheLastValidBackendsNeedTheirGrant(t *testing.T) {
+	s := newScene(t)
+	s.edge("{name: tcp, port: 53, protocol: TCP}")
+	s.grant("b/all", "TCPRoute", "a", "kind: Service")
+	s.Spec("TCPRoute a/db", toEdge, "rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
+	s.Build()
+	s.Spec("TCPRoute a/db", toEdge, "rules: [{backendRefs: [{name: app, port: 80, weight: -1}]}]")
+	s.expectStreams("53 db b/app/80#tcp4=1")
+	s.Put("ReferenceGrant b/all", nil)
+	s.expectStreams("53 db =1")
 }

@@ -11,13 +11,17 @@ type Kept struct {
 	Classless []Key
 	// PortMaps are the last good entries of tcp-services and udp-services.
 	PortMaps []*ConfigMap `json:",omitempty"`
-	// HTTPRoutes and GRPCRoutes are the last valid versions of those that are invalid now.
+	// These routes are the last valid versions of those that are invalid now.
 	HTTPRoutes []*HTTPRoute `json:",omitempty"`
 	GRPCRoutes []*GRPCRoute `json:",omitempty"`
+	TLSRoutes  []*TLSRoute  `json:",omitempty"`
+	TCPRoutes  []*TCPRoute  `json:",omitempty"`
+	UDPRoutes  []*UDPRoute  `json:",omitempty"`
 }
 
 // Equal reports whether both hold the same keys and pointers.
 func (k Kept) Equal(o Kept) bool {
 	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) && slices.Equal(k.Ingresses, o.Ingresses) &&
-		slices.Equal(k.PortMaps, o.PortMaps) && slices.Equal(k.HTTPRoutes, o.HTTPRoutes) && slices.Equal(k.GRPCRoutes, o.GRPCRoutes)
+		slices.Equal(k.PortMaps, o.PortMaps) && slices.Equal(k.HTTPRoutes, o.HTTPRoutes) && slices.Equal(k.GRPCRoutes, o.GRPCRoutes) &&
+		slices.Equal(k.TLSRoutes, o.TLSRoutes) && slices.Equal(k.TCPRoutes, o.TCPRoutes) && slices.Equal(k.UDPRoutes, o.UDPRoutes)
 }

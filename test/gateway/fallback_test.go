@@ -57,3 +57,42 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	route("third", "/cart/([0-9]+)", "new")
 	s.await(cart, "new")
 }
+
+func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
+	s := newSite(t)
+	s.ownDaemon(`listeners: {http: ["0.0.0.0:8372"], https: []}`)
+	route := func(service, weight string) {
+		s.apply("route", "{kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [db.test], "+
+			"rules: [{backendRefs: [{name: "+service+", port: 80, weight: "+weight+"}]}]}}")
+	}
+	s.greeter("old", s.issue(nil, "pod", "pod"))
+	s.greeter("new", s.issue(nil, "pod", "pod"))
+	s.gateway("{name: tls, port: 8373, protocol: TLS, tls: {mode: Passthrough}}")
+	route("old", "7")
+	s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
+
+	t.Log("diff foresees the fall back")
+	draft, file := t.TempDir(), s.namespace+"-route.yaml"
+	must(t, os.CopyFS(draft, os.DirFS(s.path("manifests"))))
+	text, err := os.ReadFile(filepath.Join(draft, file))
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("weight: 7"), []byte("weight: -7")), 0o600))
+	if out := s.headgate("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") {
+		t.Error(out)
+	}
+
+	route("new", "-7")
+	unchanged := func() {
+		t.Helper()
+		s.says("gateways "+s.namespace+"/edge", "Fall Back")
+		s.says("explain tcp://db.test:8373", "last valid rules")
+		s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
+	}
+	unchanged()
+	must(t, s.stop())
+	must(t, s.start())
+	unchanged()
+
+	route("new", "7")
+	s.awaitGreetings(map[string]string{"db.test:8373": "new as pod"})
+}

@@ -155,7 +155,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 		c.note("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
 	kept.Leases = c.answer.Leases
-	if len(s.HTTPRoutes)+len(s.GRPCRoutes) > 0 {
+	if len(s.HTTPRoutes)+len(s.GRPCRoutes)+len(s.TLSRoutes)+len(s.TCPRoutes)+len(s.UDPRoutes) > 0 {
 		c.addValidRoutes(&kept.Kept, now)
 	}
 	builder.Remember(kept)

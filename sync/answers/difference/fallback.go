@@ -26,6 +26,9 @@ func (c *comparison) addValidRoutes(kept *snapshot.Kept, now time.Time) {
 	}
 	kept.HTTPRoutes = append(validRoutes(served.HTTPRoutes, gatewayapi.KindHTTPRoute, invalid), kept.HTTPRoutes...)
 	kept.GRPCRoutes = append(validRoutes(served.GRPCRoutes, gatewayapi.KindGRPCRoute, invalid), kept.GRPCRoutes...)
+	kept.TLSRoutes = append(validRoutes(served.TLSRoutes, gatewayapi.KindTLSRoute, invalid), kept.TLSRoutes...)
+	kept.TCPRoutes = append(validRoutes(served.TCPRoutes, gatewayapi.KindTCPRoute, invalid), kept.TCPRoutes...)
+	kept.UDPRoutes = append(validRoutes(served.UDPRoutes, gatewayapi.KindUDPRoute, invalid), kept.UDPRoutes...)
 }
 
 func validRoutes[T snapshot.Object](routes []T, kind string, invalid map[claim.Key]bool) []T {
