@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/google/nftables"
 )
 
 // Role says which end of the move this host is.
@@ -53,6 +55,22 @@ func (f *Flows) Status() []Flow {
 		}
 		return int(a.Role) - int(b.Role)
 	})
+	return all
+}
+
+// Addresses lists the VIPs whose packets the kernel's tables act on, whichever process wrote them.
+func Addresses() (all []netip.Addr) {
+	for _, fam := range families() {
+		table := &nftables.Table{Family: fam.table, Name: tableName}
+		for _, name := range []string{mapName, keptName} {
+			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name}) // usually there is no table
+			for _, e := range list {
+				if vip, ok := netip.AddrFromSlice(e.Key); ok {
+					all = append(all, vip)
+				}
+			}
+		}
+	}
 	return all
 }
 

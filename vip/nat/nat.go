@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
+	"headgate/vip/flows"
 	"headgate/vip/nfnetlink"
 )
 
@@ -56,8 +57,11 @@ func Open(file string, rest func()) (*Rules, error) {
 	if r.reader, err = nfnetlink.Open(); err != nil {
 		return nil, err
 	}
+	inherited := flows.Addresses()
 	for _, f := range families() {
-		r.tables = append(r.tables, &table{family: f, rest: rest, reader: r.reader})
+		t := &table{family: f, rest: rest, reader: r.reader, kept: map[string]bool{}}
+		t.keep(inherited...)
+		r.tables = append(r.tables, t)
 	}
 	return r, nil
 }
@@ -107,6 +111,9 @@ func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Netwo
 		if t.has(key.Address.Addr()) {
 			needed, forwards = true, forwards || !s.Local
 		}
+		if s.Local {
+			t.keep(key.Address.Addr())
+		}
 	}
 	// Connections of a service that has changed to a process are still forwarded.
 	forwards = forwards || needed && (r.forwards[i] || !r.changes.Guards[i].equal(guard{}))
@@ -122,7 +129,16 @@ func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Netwo
 			return err
 		}
 	}
+	t.fill(keptSet, t.kept)
 	return t.update(services)
+}
+
+func (t *table) keep(addresses ...netip.Addr) {
+	for _, a := range addresses {
+		if t.has(a) && !a.IsUnspecified() {
+			t.kept[string(a.AsSlice())] = true
+		}
+	}
 }
 
 // configure writes all but the services. Forwarding is turned on only once the rules restrict it.
@@ -178,6 +194,8 @@ func (t *table) fillAddresses(n *Network) {
 	}
 	t.fill(pooledSet, pooled)
 	t.fill(sharedSet, shared)
+	t.keep(n.VIPs...)
+	t.fill(keptSet, t.kept)
 }
 
 // withdraw turns forwarding off before it removes the rules that restrict it.

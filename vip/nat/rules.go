@@ -15,6 +15,7 @@ import (
 const (
 	pooledSet  = "service_addresses"
 	sharedSet  = "shared_addresses" // service addresses and VIPs
+	keptSet    = "kept_addresses"   // those of them whose packets vip/flows may send to another host
 	kernelSet  = "in_kernel"
 	screenMap  = "screens"
 	pickMap    = "picks"
@@ -59,6 +60,7 @@ func (t *table) writeFrame() {
 	t.conn.AddTable(t.table)
 	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.address})
 	t.addSet(&nftables.Set{Name: sharedSet, KeyType: t.address})
+	t.addSet(&nftables.Set{Name: keptSet, KeyType: t.address})
 	fields := []nftables.SetDatatype{t.address, nftables.TypeInetProto, nftables.TypeInetService}
 	for i, suffix := range []string{"", anyAddress} {
 		key := nftables.MustConcatSetType(fields[i:]...)
@@ -92,21 +94,21 @@ func (t *table) yield(rule func(...part)) {
 	}
 }
 
-// mayBeReply matches TCP packets that could be a peer's.
-func (t *table) mayBeReply() part {
-	return slices.Concat(protocol(unix.IPPROTO_TCP), compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...), in(t.ip(destination, first), sharedSet))
+// mayBeReply matches TCP packets that could be a peer's, if they go to a shared address.
+func mayBeReply() part {
+	return append(protocol(unix.IPPROTO_TCP), compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...)...)
 }
 
 // writeExemption hides forwarded packets from vip/flows, which would send them to the previous owner because they have no socket.
 func (t *table) writeExemption() {
 	rule := t.hook("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.Priority-1)
-	rule(notIn(t.ip(destination, first), sharedSet), accept())
+	rule(notIn(t.ip(destination, first), keptSet), accept())
 	rule(in(t.key(destination), kernelSet), mark(flows.Exempt), accept())
 	rule(in(portKey(destination, first), kernelSet+anyAddress), notIn(t.key(destination), screenMap), mark(flows.Exempt), accept())
-	rule(t.mayBeReply(), hasSocket(), accept())
-	rule(t.mayBeReply(), mark(flows.Exempt))
+	rule(mayBeReply(), hasSocket(), accept())
+	rule(mayBeReply(), mark(flows.Exempt))
 	rule = t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.LatePriority+1)
-	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), sharedSet), mark(0))
+	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), keptSet), mark(0))
 }
 
 const markBits = flows.Exempt | flows.Foreign
@@ -132,10 +134,11 @@ func (t *table) writeScreen() {
 	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
 	unknown := state(expr.CtStateBitNEW | expr.CtStateBitINVALID)
-	rule(unknown, syn(expr.CmpOpNeq), in(t.ip(destination, first), pooledSet), notIn(t.key(destination), kernelSet), mark(flows.Foreign))
+	rule(unknown, syn(expr.CmpOpNeq), in(t.ip(destination, first), pooledSet), notIn(t.key(destination), kernelSet),
+		in(t.ip(destination, first), keptSet), mark(flows.Foreign))
 	t.toService(rule, destination, screenMap, nil)
 	rule(in(t.ip(destination, first), pooledSet), goTo("closed"))
-	rule(unknown, t.mayBeReply(), syn(expr.CmpOpNeq), goTo("stray"))
+	rule(unknown, mayBeReply(), in(t.ip(destination, first), sharedSet), syn(expr.CmpOpNeq), goTo("stray"))
 
 	rule = t.hook("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
 	t.toService(rule, destination, screenMap, state(expr.CtStateBitNEW))

@@ -39,8 +39,10 @@ type table struct {
 	handle   uint64
 	services map[forward.Key]installed
 	members  map[string]map[string]bool // of the sets of addresses
-	guard    guard
-	returns  []Return
+	// kept fills keptSet. It never shrinks: connections are kept for a while after their service has gone.
+	kept    map[string]bool
+	guard   guard
+	returns []Return
 }
 
 // open takes over what the kernel has, and begins the transaction that writes the frame.
@@ -161,7 +163,7 @@ func (t *table) fill(set string, keys map[string]bool) {
 	}
 	t.conn.FlushSet(t.set(set))
 	t.add(set, elements...)
-	t.members[set] = keys
+	t.members[set] = maps.Clone(keys)
 }
 
 func (t *table) commit() error {

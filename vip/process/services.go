@@ -209,10 +209,13 @@ func (s *services) install(ctx context.Context, v *served) error {
 		}
 		s.spoken = v.placement
 	}
-	if s.p.flows != nil {
+	if err := s.rules.Apply(v.services, v.network); err != nil {
+		return err
+	}
+	if s.p.flows != nil { // only now do the rules exempt what is forwarded on its new addresses
 		s.p.flows.setGroups(v.groups, v.services)
 	}
-	return s.rules.Apply(v.services, v.network)
+	return nil
 }
 
 func (s *services) speak(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
