@@ -103,11 +103,15 @@ func protocol(number byte) part {
 	return compare(meta(expr.MetaKeyL4PROTO, first), expr.CmpOpEq, number)
 }
 
+const finFlag, synFlag, resetFlag, ackFlag = 0x01, 0x02, 0x04, 0x10
+
 // syn matches TCP packets that open a connection, or with CmpOpNeq those that do not.
-func syn(op expr.CmpOp) part {
-	const flagsAt, synFlag, ackFlag = 13, 0x02, 0x10
+func syn(op expr.CmpOp) part { return tcpFlags(synFlag|ackFlag, op, synFlag) }
+
+func tcpFlags(mask byte, op expr.CmpOp, with byte) part {
+	const flagsAt = 13
 	flags := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
-	return append(protocol(unix.IPPROTO_TCP), compare(masked(flags, []byte{synFlag | ackFlag}, []byte{0}), op, synFlag)...)
+	return append(protocol(unix.IPPROTO_TCP), compare(masked(flags, []byte{mask}, []byte{0}), op, with)...)
 }
 
 func state(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }

@@ -32,7 +32,9 @@ func (t *table) writeInput() {
 	for _, set := range []string{offeredPorts, passedPorts} {
 		t.addSet(&nftables.Set{Name: set, KeyType: nftables.TypeInetService, Dynamic: true, HasTimeout: true, Size: 1<<16 - 1})
 	}
-	t.hook("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)(t.notePort(passedPorts))
+	rule := t.hook("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
+	rule(t.notePort(passedPorts))
+	t.report(rule, loggedEvents, in(t.ip(destination, first), sharedSet))
 }
 
 // PortObstacles names the ports of processes on service addresses that clients have tried lately, and none has reached.

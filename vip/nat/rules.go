@@ -168,6 +168,7 @@ func (t *table) writeTranslation() {
 
 	rule = t.hook("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, 1000)
 	rule(state(expr.CtStateBitNEW), ours(), count(passedCounter))
+	t.reportClosing(rule)
 }
 
 // writeSource chooses the source address that peers see. It goes before a masquerade rule of the host, which would bind all connections
@@ -175,6 +176,7 @@ func (t *table) writeTranslation() {
 func (t *table) writeSource(returns []Return) {
 	rule := t.hook("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	service, masquerade := ct(expr.CtKeyDST), part{&expr.Masq{}}
+	t.report(rule, openEvents, ours(), syn(expr.CmpOpEq))
 	rule(ours(), local(source, expr.CmpOpEq), masquerade)
 	rule(ours(), compare(masked(ct(expr.CtKeyMARK), native(toShared), native(0)), expr.CmpOpEq, native(0)...), masquerade)
 	rule(ours(), syn(expr.CmpOpNeq), count(uncopiedCounter))

@@ -27,8 +27,9 @@ const (
 // table is the nftables table of one address family.
 type table struct {
 	family
-	rest   func()
-	reader *nfnetlink.Socket
+	rest         func()
+	reader       *nfnetlink.Socket
+	limitsEvents bool
 
 	conn     *nftables.Conn // nil: what the kernel has is unknown
 	socket   *netlink.Conn

@@ -127,6 +127,9 @@ func (s *services) prepare() (err error) {
 		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.rest.take); err != nil {
 			return err
 		}
+		if s.copier != nil {
+			s.rules.LimitEvents()
+		}
 	}
 	if s.host == nil && !s.desired.Empty() {
 		if s.host, err = hostnet.NewWatcher(s.spoken.network.VIPs, func() {}, s.log); err != nil {
