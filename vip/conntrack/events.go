@@ -1,6 +1,7 @@
 package conntrack
 
 import (
+	"context"
 	"fmt"
 
 	"golang.org/x/sys/unix"
@@ -37,6 +38,9 @@ func Watch() (*Events, error) {
 
 // Close ends the subscription.
 func (e *Events) Close() { e.socket.Close() }
+
+// Wait returns once Drain has something to report, or with an error when ctx ends. It may run beside Drain, but not beside Close.
+func (e *Events) Wait(ctx context.Context) error { return e.socket.Wait(ctx) }
 
 // Drain hands out waiting events, up to a limit. An error means that some were lost.
 func (e *Events) Drain(limit int, each func(Change, Flow)) error {

@@ -45,10 +45,10 @@ type Config struct {
 // Copier sends and receives copies. Its methods are safe for concurrent use.
 type Copier struct {
 	Config
-	flush, taken    chan struct{} // capacity 1: one token is enough
-	sent            atomic.Int64
-	refused, missed atomic.Uint64
-	resend          atomic.Bool // all bindings
+	flush, taken, linked chan struct{} // capacity 1: one token is enough
+	sent                 atomic.Int64
+	refused, missed      atomic.Uint64
+	resend               atomic.Bool // all bindings
 
 	mu      sync.Mutex // guards the rest
 	links   map[string]*link
@@ -57,7 +57,7 @@ type Copier struct {
 
 // New starts nothing.
 func New(c Config) *Copier {
-	return &Copier{Config: c, flush: make(chan struct{}, 1), taken: make(chan struct{}, 1), links: map[string]*link{}}
+	return &Copier{Config: c, flush: make(chan struct{}, 1), taken: make(chan struct{}, 1), linked: make(chan struct{}, 1), links: map[string]*link{}}
 }
 
 // Flush sends even the youngest flows, because an address may be about to move. It does not block.
@@ -152,7 +152,10 @@ func (c *Copier) connect(ctx context.Context) {
 		for host, a := range members {
 			if c.links[host] == nil {
 				ctx, stop := context.WithCancel(ctx)
-				l := &link{Config: c.Config, host: host, address: netip.AddrPortFrom(a, c.Listen.Port()), stop: stop, wake: make(chan struct{}, 1), heard: time.Now()}
+				l := &link{
+					Config: c.Config, host: host, address: netip.AddrPortFrom(a, c.Listen.Port()), stop: stop,
+					wake: make(chan struct{}, 1), linked: c.linked, heard: time.Now(),
+				}
 				c.links[host] = l
 				running.Go(func() { l.run(ctx) })
 			}

@@ -30,7 +30,8 @@ type link struct {
 	host    string
 	address netip.AddrPort
 	stop    func()
-	wake    chan struct{} // capacity 1: one token is enough
+	wake    chan struct{}   // capacity 1: one token is enough
+	linked  chan<- struct{} // tells the sender that fresh was set
 
 	mu     sync.Mutex  // guards the rest
 	abort  func(error) // ends the connection; nil without one
@@ -131,5 +132,8 @@ func (l *link) read(conn net.Conn) error {
 			return err
 		}
 		l.locked(func() { l.heard, l.fresh, l.inSync = time.Now(), l.fresh || first, l.inSync || answer[0] == opEnd })
+		if first {
+			signal(l.linked)
+		}
 	}
 }

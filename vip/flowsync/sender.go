@@ -3,6 +3,7 @@ package flowsync
 import (
 	"context"
 	"net/netip"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -11,7 +12,7 @@ import (
 )
 
 const (
-	// drainInterval is how often events are read, and maxEvents how many.
+	// drainInterval is how often events are read while there are any, and maxEvents how many.
 	drainInterval, maxEvents = 10 * time.Millisecond, 4096
 	// minAge spares the hosts connections that end at once. Younger ones survive by the hash.
 	minAge = 50 * time.Millisecond
@@ -46,9 +47,14 @@ func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sen
 	return &sender{Copier: c, table: table, events: events, young: map[conntrack.Key]youngFlow{}, copies: map[conntrack.Key]time.Time{}}
 }
 
+// run sleeps while no connections come or go: waking up costs more than reading events does.
 func (s *sender) run(ctx context.Context) {
-	ticker := time.NewTicker(drainInterval)
-	defer ticker.Stop()
+	var waiter sync.WaitGroup
+	defer waiter.Wait()
+	idle, arrived := make(chan struct{}, 1), make(chan struct{}, 1) // one token is enough
+	waiter.Go(func() { s.awaitEvents(ctx, idle, arrived) })
+	timer := time.NewTimer(0)
+	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -58,10 +64,34 @@ func (s *sender) run(ctx context.Context) {
 			s.drain(minAge)
 		case <-s.taken:
 			s.snapshotAt = time.Now().Add(calm)
-		case <-ticker.C:
-			s.drain(0)
-			s.sweepIfDue(time.Now())
+		case <-s.linked:
+		case <-arrived:
+		case <-timer.C:
 		}
+		next, busy := time.Now().Add(drainInterval), s.drain(0)
+		s.sweepIfDue(time.Now())
+		if !busy {
+			signal(idle)
+			if next = s.sweepAt; s.snapshotAt.Before(next) {
+				next = s.snapshotAt
+			}
+		}
+		timer.Reset(time.Until(next))
+	}
+}
+
+// awaitEvents answers each token from idle with one to arrived.
+func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived chan<- struct{}) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-idle:
+		}
+		if s.events.Wait(ctx) != nil { // as without a free descriptor: look again soon
+			pause(ctx, drainInterval)
+		}
+		signal(arrived)
 	}
 }
 
@@ -70,10 +100,10 @@ func (s *sender) carries(f conntrack.Flow) bool {
 	return carried && f.Movable()
 }
 
-// drain reads the events, and sends the flows that are due within ahead.
-func (s *sender) drain(ahead time.Duration) {
+// drain reads the events, and sends the flows that are due within ahead. It reports whether there were events, or flows are left.
+func (s *sender) drain(ahead time.Duration) (busy bool) {
 	now := time.Now()
-	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { s.note(c, f, now) }); err != nil {
+	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { busy = true; s.note(c, f, now) }); err != nil {
 		s.missed.Add(1)
 		if soon := now.Add(calm); soon.Before(s.sweepAt) {
 			s.sweepAt = soon
@@ -86,6 +116,7 @@ func (s *sender) drain(ahead time.Duration) {
 		}
 	}
 	s.broadcast()
+	return busy || len(s.young) > 0
 }
 
 func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) {

@@ -4,11 +4,14 @@ package nfnetlink
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"iter"
+	"os"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -69,6 +72,26 @@ func (s *Socket) Drain(limit int, each func(Message)) error {
 		}
 	}
 	return nil
+}
+
+// Wait returns once Drain has something to report, or with an error when ctx ends. It may run beside Drain, but not beside Close.
+func (s *Socket) Wait(ctx context.Context) error {
+	// Go's poller wakes up for each event on a descriptor that it knows, so it gets a copy for this call only.
+	fd, err := unix.FcntlInt(uintptr(s.fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	file := os.NewFile(uintptr(fd), "netfilter")
+	defer func() { _ = file.Close() }() // nothing was written
+	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Now()) })()
+	raw, err := file.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return raw.Read(func(uintptr) bool {
+		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // -1 after an error
+		return n != 0
+	})
 }
 
 // Do sends a request and hands out its answers; each may be nil. The error is the kernel's unix.Errno.
