@@ -2,6 +2,7 @@ package conntrack
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 
 	"golang.org/x/sys/unix"
@@ -12,7 +13,7 @@ import (
 // Change is what has happened to a flow.
 type Change int
 
-// The changes. A connection that is Closed is also Forgotten, minutes later.
+// The changes. A connection that is Closed may also be reported as Forgotten, minutes later.
 const (
 	Opened Change = iota
 	Closed
@@ -57,7 +58,8 @@ func (e *Events) Drain(limit int, each func(Change, Flow)) error {
 	})
 }
 
-// filter is classic BPF. It drops the events of other connections, such as the proxy's, and the steps of TCP's handshakes.
+// filter is classic BPF. It drops the events of other connections, such as the proxy's, the steps of TCP's handshakes, and the expiry of
+// closed connections.
 func filter() []unix.SockFilter {
 	const (
 		load, word, octet = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND, unix.BPF_LD | unix.BPF_B | unix.BPF_IND
@@ -65,8 +67,11 @@ func filter() []unix.SockFilter {
 		equal, index      = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
 		// SKF_AD_NLATTR and SKF_AD_NLATTR_NEST: the offset of the attribute of kind X, from offset A on or within the attribute at A.
 		find, findWithin = 0xfffff000 + 12, 0xfffff000 + 16
-		pass, drop       = 19, 20 // a jump counts from the next instruction
+		pass, drop       = 21, 22 // a jump counts from the next instruction
+		typeAt           = 4      // nlmsg_type
 	)
+	// BPF loads in network byte order.
+	deletion := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
 	return []unix.SockFilter{
 		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaMark}, {Code: extension, K: find},
 		3: {Code: equal, Jt: drop - 4},
@@ -76,8 +81,10 @@ func filter() []unix.SockFilter {
 		10: {Code: equal, Jt: pass - 11},
 		{Code: kind, K: infoTCP}, {Code: extension, K: findWithin}, {Code: kind, K: tcpState}, {Code: extension, K: findWithin},
 		{Code: index}, {Code: octet, K: unix.NLA_HDRLEN},
-		17:   {Code: equal, K: Established, Jt: pass - 18},
-		18:   {Code: unix.BPF_JMP | unix.BPF_JGE, K: timeWait, Jf: drop - 19},
+		17: {Code: equal, K: Established, Jt: pass - 18},
+		18: {Code: unix.BPF_JMP | unix.BPF_JGE, K: timeWait, Jf: drop - 19},
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeAt},
+		20:   {Code: equal, K: uint32(deletion), Jt: drop - 21},
 		pass: {Code: unix.BPF_RET, K: 1 << 16},
 		drop: {Code: unix.BPF_RET},
 	}
