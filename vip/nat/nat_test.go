@@ -67,9 +67,11 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 				return nil
 			}
 			defer r.Close()
+			r.LimitEvents()
 			for _, v := range variants {
 				check(t, r.Apply(variant(v), n))
 			}
+			shell("nft flush set ip " + TableName + " " + keptSet + "; nft flush set ip6 " + TableName + " " + keptSet) // it remembers earlier services
 			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
 		}
 		for _, variants := range [][]int{{0, 7, 6}, {4}, {6, 14}, {14, 2}, {22}, {22, 0}} {
@@ -79,6 +81,27 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 				t.Errorf("%v differs from a fresh start", variants)
 			}
 			shell(fmt.Sprintf("nft list ruleset >%s.nft; nft flush ruleset; nft -f %[1]s.nft", file))
+		}
+	})
+}
+
+// vip/flows goes on with an address after its process has lost the port, and after a restart.
+func TestKeptAddressesOutliveTheirServices(t *testing.T) {
+	inNamespace(t, func(shell func(string) string) {
+		shell("nft 'add table ip headgate_flows; add set ip headgate_flows kept { type ipv4_addr; elements = { 192.0.2.2 }; }; " +
+			"add map ip headgate_flows old_owner { type ipv4_addr : ipv4_addr; elements = { 192.0.2.3 : 10.0.0.1 }; }'")
+		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
+		if check(t, err); err != nil {
+			return
+		}
+		defer r.Close()
+		n := &Network{Pooled: []netip.Addr{lan(1), lan(2), lan(3)}, VIPs: []netip.Addr{lan(4)}}
+		const local = 8
+		for _, step := range [][2]int{{0, 3}, {local, 4}, {0, 4}} {
+			check(t, r.Apply(variant(step[0]), n))
+			if got := shell("nft list set ip " + TableName + " " + keptSet); strings.Count(got, "192.0.2.") != step[1] {
+				t.Errorf("variant %d: want %d addresses in %s", step[0], step[1], got)
+			}
 		}
 	})
 }

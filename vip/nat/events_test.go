@@ -1,0 +1,144 @@
+package nat
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/test/netns"
+	"headgate/vip/conntrack"
+	"headgate/vip/nfnetlink"
+)
+
+// eventLab is a client, and an edge host that forwards port 80 of a VIP to a pod and serves port 81 itself.
+type eventLab struct {
+	*testing.T
+	client    *netns.Namespace
+	listeners map[uint16]net.Listener // by the port of the VIP
+	events    *conntrack.Events
+	updates   *nfnetlink.Socket // without a filter
+}
+
+func lan(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
+
+func newEventLab(t *testing.T) *eventLab {
+	netns.Require(t)
+	l := &eventLab{T: t, client: netns.New(t), listeners: map[uint16]net.Listener{}}
+	edge, pod, wire := netns.New(t), netns.New(t), netns.NewLAN(t)
+	for i, n := range []*netns.Namespace{edge, pod, l.client} {
+		wire.Join(t, n, "eth0", netip.PrefixFrom(lan(byte(i+1)), 24))
+	}
+	for port, n := range map[uint16]*netns.Namespace{80: pod, 81: edge} {
+		l.must(n.Do(func() (err error) {
+			l.listeners[port], err = net.ListenTCP("tcp", &net.TCPAddr{Port: int(port)})
+			return err
+		}))
+		t.Cleanup(func() { _ = l.listeners[port].Close() })
+	}
+	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lan(1), 80), Transport: model.TCP}}
+	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lan(2), 80), Weight: 1}}
+	l.must(edge.Do(func() error {
+		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		r.LimitEvents()
+		links, err := net.Interfaces()
+		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, &Network{Links: links, VIPs: []netip.Addr{lan(1)}, Returns: []Return{{}}}))
+	}))
+	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
+	t.Cleanup(l.events.Close)
+	l.must(edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
+	t.Cleanup(l.updates.Close)
+	l.must(l.updates.Subscribe(1<<(unix.NFNLGRP_CONNTRACK_UPDATE-1), []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}}, 1<<20))
+	return l
+}
+
+func (l *eventLab) must(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
+	l.must(l.client.Do(func() (err error) {
+		client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lan(1), port)))
+		return err
+	}))
+	conn, err := l.listeners[port].Accept()
+	l.must(err)
+	l.Cleanup(func() { _, _ = client.Close(), conn.Close() })
+	return client, conn.(*net.TCPConn)
+}
+
+// await waits for a change of the client's connection.
+func (l *eventLab) await(client net.Conn, want conntrack.Change) {
+	l.Helper()
+	ctx, cancel := context.WithTimeout(l.Context(), time.Minute)
+	defer cancel()
+	for seen := false; !seen; {
+		l.must(l.events.Wait(ctx))
+		l.must(l.events.Drain(1, func(c conntrack.Change, f conntrack.Flow) {
+			seen = c == want && f.Client.String() == client.LocalAddr().String()
+		}))
+	}
+}
+
+// states are those of TCP that the kernel has reported since the last call.
+func (l *eventLab) states() (all []uint64) {
+	const protoInfo, tcp, state = 4, 1, 1
+	l.must(l.updates.Drain(100, func(m nfnetlink.Message) { all = append(all, m.Attributes.At(protoInfo).At(tcp).At(state).Number()) }))
+	return all
+}
+
+func closeInTurn(first, second *net.TCPConn) error {
+	err := first.Close()
+	_, readErr := io.ReadAll(second)
+	return errors.Join(err, readErr, second.Close())
+}
+
+func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), conn.Close()) }
+
+func TestEachEndOfAConnectionIsReported(t *testing.T) {
+	const synReceived, finWait = 2, 4
+	l := newEventLab(t)
+	l.must(closeInTurn(l.connect(81)))
+	if got := l.states(); len(got) > 0 {
+		t.Errorf("a connection to the host itself has reported the states %v", got)
+	}
+	for _, end := range []func(first, second *net.TCPConn) error{closeInTurn, abort} {
+		for _, podFirst := range []bool{false, true} {
+			client, pod := l.connect(80)
+			l.await(client, conntrack.Opened)
+			if podFirst {
+				l.must(end(pod, client))
+			} else {
+				l.must(end(client, pod))
+			}
+			l.await(client, conntrack.Closed)
+			if got := l.states(); slices.Contains(got, synReceived) || !podFirst && slices.Contains(got, finWait) {
+				t.Errorf("pod first %t: needless states among %v", podFirst, got)
+			}
+		}
+	}
+}
+
+func TestWaitingForEventsEndsWithItsContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	l := newEventLab(t)
+	if cancel(); l.events.Wait(ctx) == nil {
+		t.Error("there are events without a connection")
+	}
+}
