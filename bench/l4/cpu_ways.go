@@ -46,7 +46,10 @@ func (l *cpuLab) startWays() []way {
 	const firstNumber = 60
 	for i := range ways {
 		ways[i].address = netip.AddrPortFrom(lab.Address4(firstNumber+i), servicePort)
-		l.start(&ways[i], l.host(firstNumber+i))
+		host := l.host(firstNumber + i)
+		// The kernel writes conntrack events in all namespaces while the pair listens in its own. On a machine of its own, this host would write none.
+		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
+		l.start(&ways[i], host)
 	}
 	return append([]way{l.startPair()}, ways...)
 }
