@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -48,18 +49,52 @@ func measureCPU(ctx context.Context, b *bench) error {
 		l := newCPULab(t, b)
 		ways := l.startWays()
 		added := map[[2]string][]float64{} // by way and workload
+		var idle usage                     // of the pair's VIP process
+		pair := map[string][]usage{}       // by workload
 		for round := range rounds {
 			for _, work := range workloads() {
-				direct := l.spent(way{address: l.pod}, work, scale)
+				direct := l.spent(way{address: l.pod, pids: ways[0].pids}, work, scale)
+				idle.own, idle.wall = idle.own+direct.own, idle.wall+direct.wall
 				for i := range ways {
 					w := ways[(i+round)%len(ways)]
 					key := [2]string{w.key, work.key}
-					added[key] = append(added[key], l.spent(w, work, scale)-direct)
+					u := l.spent(w, work, scale)
+					u.common -= direct.common
+					added[key] = append(added[key], u.common+u.own)
+					if w.key == ways[0].key {
+						pair[work.key] = append(pair[work.key], u)
+					}
 				}
 			}
 		}
+		idleShare := idle.own / idle.wall
+		for work, turns := range pair {
+			added[[2]string{netKey, work}] = withoutIdle(turns, idleShare)
+		}
+		ways = slices.Insert(ways, 1, way{key: netKey, name: "the same, less idle CPU"})
 		l.report(ways, rounds, func(way, work string) figure.Spread { return figure.SpreadOf(added[[2]string{way, work}]).Rounded(3) })
+		l.result["idle_cores"] = math.Round(1000*idleShare) / 1000
+		_, err := fmt.Fprintf(l.out, "Without traffic, the VIP process of the first row takes %.1f %% of a core\n", 100*idleShare)
+		l.check(err)
 	})
+}
+
+// netKey is the kernel path without what heartbeats and checks cost, which depends on the time and not on the traffic.
+const netKey = "kernel_less_idle"
+
+// usage is in seconds: CPU time of the common processes and of a way's own, and elapsed time.
+type usage struct{ common, own, wall float64 }
+
+// withoutIdle spreads the work of the process evenly over the turns. It comes in bursts, which a median would leave out.
+func withoutIdle(turns []usage, idleShare float64) (added []float64) {
+	var work float64
+	for _, u := range turns {
+		work += u.own - idleShare*u.wall
+	}
+	for _, u := range turns {
+		added = append(added, u.common+max(work, 0)/float64(len(turns)))
+	}
+	return added
 }
 
 func newCPULab(t testing.TB, b *bench) *cpuLab {
@@ -108,10 +143,10 @@ func (l *cpuLab) useOneCore() {
 	}
 }
 
-// spent runs a part of a workload, and returns the CPU seconds for the whole.
-func (l *cpuLab) spent(w way, work workload, scale float64) float64 {
-	clock := func() (sum time.Duration) {
-		for _, pid := range slices.Concat(l.common, w.pids) {
+// spent runs a part of a workload, and returns the usage of the whole.
+func (l *cpuLab) spent(w way, work workload, scale float64) usage {
+	clock := func(pids []int) (sum time.Duration) {
+		for _, pid := range pids {
 			spent, err := stage.ProcessCPU(pid)
 			l.check(err)
 			sum += spent
@@ -119,11 +154,11 @@ func (l *cpuLab) spent(w way, work workload, scale float64) float64 {
 		return sum
 	}
 	l.check(l.Context().Err())
-	before := clock()
+	common, own, began := clock(l.common), clock(w.pids), time.Now()
 	if err := l.client.Do(func() error { return work.run(w.address, int(scale*float64(work.amount))) }); err != nil {
 		l.Fatalf("%s through %s: %v", work.name, w.address, err)
 	}
-	return (clock() - before).Seconds() / scale
+	return usage{(clock(l.common) - common).Seconds() / scale, (clock(w.pids) - own).Seconds() / scale, time.Since(began).Seconds() / scale}
 }
 
 func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) figure.Spread) {
@@ -145,10 +180,12 @@ func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) fig
 			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 		})
 	}
-	row("kernel / best other proxy", func(work workload) string {
-		best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
-		return fmt.Sprintf("%.2f", added("kernel", work.key).Median/best)
-	})
+	for _, r := range [][2]string{{"kernel", "kernel / best other proxy"}, {netKey, "the same, less idle CPU"}} {
+		row(r[1], func(work workload) string {
+			best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
+			return fmt.Sprintf("%.2f", added(r[0], work.key).Median/best)
+		})
+	}
 	row("process / nginx stream", func(work workload) string {
 		return fmt.Sprintf("%.2f", added("process", work.key).Median/added("nginx_stream", work.key).Median)
 	})
