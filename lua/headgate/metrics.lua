@@ -12,6 +12,8 @@
 local ffi = require "ffi"
 local new_table = require "table.new"
 
+local dict_bytes = require "headgate.dict_bytes"
+
 local find, format, match, tonumber = string.find, string.format, string.match, tonumber
 local ipairs, pairs = ipairs, pairs
 
@@ -253,9 +255,7 @@ end
 -- @tparam cdata series headgate_series
 -- @treturn boolean false when there are none: then they are 0
 function _M.read(dict, id, series)
-    local bytes = dict:get("v/" .. id)
-    if bytes and #bytes == BYTES then
-        ffi.copy(series, bytes, BYTES)
+    if dict_bytes.get(dict, "v/" .. id, series, BYTES) then
         return true
     end
     ffi.fill(series, BYTES)
@@ -291,7 +291,7 @@ local function add_entry(self, e)
             add_code(scratch, code, n)
         end
     end
-    return (dict:safe_set("v/" .. id, ffi.string(scratch, BYTES)))
+    return dict_bytes.safe_set(dict, "v/" .. id, scratch, BYTES)
 end
 
 --- @tparam table|nil traffic gets what the entry has counted

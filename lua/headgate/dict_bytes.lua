@@ -1,0 +1,50 @@
+--- Copies a C structure from and to a shared dict without making a Lua string of it. With 5,000
+-- busy routes, the strings of the metrics kept the garbage collector running all the time.
+-- resty.core.shdict declares the functions.
+local ffi = require "ffi"
+
+local C = ffi.C
+
+local _M = {}
+
+local STRING, SAFE_SET = 4, 4
+local kind, unused = ffi.new("int[1]"), ffi.new("int[1]")
+local buffer, length = ffi.new("unsigned char *[1]"), ffi.new("size_t[1]")
+local number, message = ffi.new("double[1]"), ffi.new("char *[1]")
+local BYTES = ffi.typeof("unsigned char *")
+
+--- @return nil for a dict that is not one of nginx
+local function zone_of(dict)
+    return type(dict[1]) == "userdata" and C.ngx_http_lua_ffi_shdict_udata_to_zone(dict[1]) or nil
+end
+
+--- @treturn boolean false if the key has no value of that size; into may then hold anything
+function _M.get(dict, key, into, size)
+    local zone = zone_of(dict)
+    if not zone then
+        local text = dict:get(key) or ""
+        ffi.copy(into, text, math.min(#text, size))
+        return #text == size
+    end
+    buffer[0], length[0] = ffi.cast(BYTES, into), size
+    if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, kind, buffer, length, number, unused, 0,
+        unused, message) ~= 0 or kind[0] ~= STRING then
+        return false
+    end
+    if length[0] > size then
+        C.free(buffer[0]) -- nginx has put it elsewhere
+    end
+    return length[0] == size
+end
+
+--- @treturn boolean false if the dict is full; it evicts nothing
+function _M.safe_set(dict, key, from, size)
+    local zone = zone_of(dict)
+    if not zone then
+        return (dict:safe_set(key, ffi.string(from, size)))
+    end
+    return C.ngx_http_lua_ffi_shdict_store(zone, SAFE_SET, key, #key, STRING, ffi.cast(BYTES, from),
+        size, 0, 0, 0, message, unused) == 0
+end
+
+return _M
