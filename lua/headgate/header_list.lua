@@ -2,6 +2,8 @@
 -- that LuaJIT compiles (see variable.lua).
 local ffi = require "ffi"
 
+local cast, WORDS = ffi.cast, ffi.typeof("const int *")
+
 local _M = {}
 
 pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count);")
@@ -33,7 +35,12 @@ function _M.new(o)
     -- and needs no loop of Lua, which would cut the trace of the phase in two.
     local function may_have(name)
         local all, n = list()
-        return C.wmemchr(all, #name, n * words) ~= nil
+        local first = cast(WORDS, all)
+        local found = C.wmemchr(first, #name, n * words)
+        if found ~= nil and (found - first) % words ~= 0 then -- the length of a value
+            found = C.wmemchr(found + 1, #name, n * words - (found + 1 - first))
+        end
+        return found ~= nil
     end
 
     return { list = list, may_have = may_have }
