@@ -16,6 +16,13 @@ type Paging struct {
 	Offset int    `query:"offset" doc:"Items to skip: the value of next in the previous page."`
 }
 
+// Narrowing is Paging for the answer of a command that is whole unless the caller asks for less.
+type Narrowing struct {
+	Q      string `query:"q" doc:"Words that an item must all contain, in any case."`
+	Limit  int    `query:"limit" doc:"Most items to return: all by default."`
+	Offset int    `query:"offset" doc:"Items to skip: the value of next in the previous page."`
+}
+
 // Page is a part of a list.
 type Page[T any] struct {
 	Items []T `json:"items" nullable:"false"`
@@ -39,7 +46,12 @@ func Described[T, U any](p Page[T], describe func(T) U) Page[U] {
 
 // Paginate filters items and cuts one page out of them. text gives what Q is searched in; nil ignores Q.
 func Paginate[T any](p Paging, items []T, text func(T) string) Page[T] {
-	limit := min(cmp.Or(p.Limit, defaultLimit), maxLimit)
+	return Narrow(Narrowing{Q: p.Q, Limit: min(cmp.Or(p.Limit, defaultLimit), maxLimit), Offset: p.Offset}, items, text)
+}
+
+// Narrow is Paginate without a default or a bound for the size of the page.
+func Narrow[T any](p Narrowing, items []T, text func(T) string) Page[T] {
+	limit := cmp.Or(p.Limit, len(items))
 	words := strings.Fields(strings.ToLower(p.Q))
 	slices.Sort(words)
 	words = slices.Compact(words)

@@ -8,10 +8,25 @@ import (
 	"headgate/sync/api"
 )
 
-func (d *daemon) listGateways(_ context.Context, q gateways.Query) (gateways.List, error) {
+type gatewaysQuery struct {
+	gateways.Query
+	api.Narrowing
+}
+
+// gatewaysPage is the answer of the command, cut to a page.
+type gatewaysPage struct {
+	gateways.List
+	Total int `json:"total"`
+	Next  int `json:"next,omitempty"`
+}
+
+func (d *daemon) listGateways(_ context.Context, in gatewaysQuery) (gatewaysPage, error) {
 	result := d.loop.Status().Result
 	if result == nil {
-		return gateways.List{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; Gateways are served as they were: see headgate status")
+		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; Gateways are served as they were: see headgate status")
 	}
-	return gateways.Of(result, q), nil
+	page := api.Narrow(in.Narrowing, gateways.Of(result, in.Query).Gateways, func(g gateways.Gateway) string {
+		return g.Name + " " + g.Class + " " + string(g.State)
+	})
+	return gatewaysPage{gateways.List{Gateways: page.Items}, page.Total, page.Next}, nil
 }

@@ -22,9 +22,24 @@ const figuresPatience = 3 * time.Second
 
 func (d *daemon) serviceOperations() []api.Operation {
 	return []api.Operation{
-		api.Read("listServices", "GET /services", "The TCP and UDP services, and the address pools.",
-			func(ctx context.Context, _ api.None) (services.List, error) { return d.services(ctx) }),
+		api.Read("listServices", "GET /services", "The TCP and UDP services, and the address pools.", d.listServices),
 	}
+}
+
+// servicesPage is the answer of the command, with its services cut to a page.
+type servicesPage struct {
+	services.List
+	Total int `json:"total"`
+	Next  int `json:"next,omitempty"`
+}
+
+func (d *daemon) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
+	list, err := d.services(ctx)
+	page := api.Narrow(in, list.Services, func(s services.Service) string {
+		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s", s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
+	})
+	list.Services = page.Items
+	return servicesPage{list, page.Total, page.Next}, err
 }
 
 // services answers `headgate services`.

@@ -314,9 +314,13 @@ export interface Operations {
   listServices: {
     method: "GET";
     path: "/services";
-    query: {};
+    query: {
+      q?: string;
+      limit?: number;
+      offset?: number;
+    };
     body: undefined;
-    response: ServicesList;
+    response: DaemonServicesPage;
   };
   /** The OpenAPI document. */
   getOpenAPI: {
@@ -392,9 +396,12 @@ export interface Operations {
     query: {
       name?: string;
       routes?: number;
+      q?: string;
+      limit?: number;
+      offset?: number;
     };
     body: undefined;
-    response: GatewaysList;
+    response: DaemonGatewaysPage;
   };
   /** The ports of Services that are served; those with pods that are out come first. */
   listUpstreams: {
@@ -753,6 +760,12 @@ export interface ChangesEntryPage {
   next?: number;
 }
 
+export interface DaemonGatewaysPage {
+  total: number;
+  next?: number;
+  gateways: GatewaysGateway[];
+}
+
 export interface DaemonPeersPage {
   total: number;
   next?: number;
@@ -763,6 +776,14 @@ export interface DaemonPeersPage {
 export interface DaemonPods {
   service: PeersService;
   pods: PeersPodPage;
+}
+
+export interface DaemonServicesPage {
+  total: number;
+  next?: number;
+  services: ServicesService[] | null;
+  pools: ServicesPool[] | null;
+  notes: string[] | null;
 }
 
 export interface DashboardLink {
@@ -963,10 +984,6 @@ export interface GatewaysGateway {
   state: string;
   conditions?: GatewaysCondition[];
   problem?: string;
-}
-
-export interface GatewaysList {
-  gateways: GatewaysGateway[];
 }
 
 export interface GatewaysListener {
@@ -1385,12 +1402,6 @@ export interface ServicesBackend {
   upstream: string;
   weight: number;
   peers: number;
-}
-
-export interface ServicesList {
-  services: ServicesService[] | null;
-  pools: ServicesPool[] | null;
-  notes: string[] | null;
 }
 
 export interface ServicesPool {
