@@ -138,7 +138,8 @@ func (a *agenda) certificates(s admin.Status) {
 		}
 		a.add(severity, "certificate", func() (string, string, string) {
 			namespace, name, _ := strings.Cut(c.ID, "/")
-			remedy := "Secret " + c.ID + ": data[tls.crt], data[tls.key]"
+			// For manifests: the two lines of the Secret's data.
+			remedy := `printf '  tls.crt: %s\n  tls.key: %s\n' "$(base64 -w0 tls.crt)" "$(base64 -w0 tls.key)"  # put these under data of the Secret`
 			if s.Source.Kind == "cluster" {
 				remedy = fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
 					shell.Word(namespace), shell.Word(name))
