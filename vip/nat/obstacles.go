@@ -25,8 +25,11 @@ const enoughEntries = 1 << 18
 
 // SettingObstacles looks at the settings of connection tracking. It needs no capability.
 func SettingObstacles() []Obstacle {
+	return settingObstacles(func(key string) string { return sysctl("netfilter/nf_conntrack_" + key) })
+}
+
+func settingObstacles(value func(key string) string) []Obstacle {
 	var list []Obstacle
-	value := func(key string) string { return sysctl("netfilter/nf_conntrack_" + key) }
 	add := func(key string, want int, effect string) {
 		list = append(list, Obstacle{
 			fmt.Sprintf("net.netfilter.nf_conntrack_%s is %s: %s", key, value(key), effect),

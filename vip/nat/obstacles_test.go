@@ -1,0 +1,22 @@
+package nat
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// The size of the table holds for the whole machine, so no test may change the real one.
+func TestASmallOrFullTableIsAnObstacle(t *testing.T) {
+	for _, c := range []struct{ most, used, want string }{
+		{"65536", "10", "sysctl -w net.netfilter.nf_conntrack_max=1048576"},
+		{"1000000", "800000", "sysctl -w net.netfilter.nf_conntrack_max=2000000"},
+		{"262144", "100000", ""},
+		{"", "", ""},
+	} {
+		found := settingObstacles(func(key string) string { return map[string]string{"max": c.most, "count": c.used}[key] })
+		if (len(found) == 0) != (c.want == "") || !strings.Contains(fmt.Sprint(found), c.want) {
+			t.Errorf("%q of %q entries: got %v, want %q", c.used, c.most, found, c.want)
+		}
+	}
+}
