@@ -17,4 +17,3 @@ upstreams:
   allowLoopback: true    # the example backends live on 127.0.0.1; never set this on an edge host
 
 status: {enabled: false} # there is no cluster to write to
-metrics: {listen: ""}

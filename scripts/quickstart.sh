@@ -84,18 +84,18 @@ start_backend() {
   backends+=($!)
 }
 
-# A private authority and a certificate for shop.localhost, good for a week; the key never leaves $dir.
+# A private authority and a certificate for shop.localhost, good for 90 days; the key never leaves $dir.
 make_certificate() {
   local tls=$dir/tls
   mkdir -m 0700 "$tls" "$dir/secrets"
   {
-    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 7 \
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 90 \
       -subj '/CN=headgate quick start CA' -keyout "$tls/ca.key" -out "$dir/ca.crt"
     openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes \
       -subj '/CN=shop.localhost' -keyout "$tls/shop.key" -out "$tls/shop.csr"
     printf 'subjectAltName=DNS:shop.localhost\nbasicConstraints=CA:FALSE\n' >"$tls/extensions"
     openssl x509 -req -in "$tls/shop.csr" -CA "$dir/ca.crt" -CAkey "$tls/ca.key" -CAcreateserial \
-      -days 7 -extfile "$tls/extensions" -out "$tls/shop.crt"
+      -days 90 -extfile "$tls/extensions" -out "$tls/shop.crt"
   } >"$dir/openssl.log" 2>&1 || { cat "$dir/openssl.log" >&2; die "openssl could not make the certificate"; }
   cat >"$dir/secrets/shop-tls.yaml" <<EOF
 apiVersion: v1
@@ -113,6 +113,7 @@ start_daemon() {
   {
     cat examples/quickstart.yaml
     printf 'stateDir: %s/state\nruntimeDir: %s/run\n' "$dir" "$dir"
+    [ -z "$(ss -Hltn 'sport = :9790')" ] || echo 'metrics: {listen: ""}'
     [ -z "$(ss -Hltn 'sport = :9792')" ] || echo 'dashboard: {listen: "127.0.0.1:0"}'
   } >"$dir/headgate.yaml"
   background "$headgate" run --config "$dir/headgate.yaml" --manifests "$manifests" --manifests "$dir/secrets" \
@@ -184,7 +185,7 @@ say_what_next() {
   cat <<EOF
 
 headgate serves $manifests on http://127.0.0.1:8080 and https://127.0.0.1:8443.
-Change a manifest in a second terminal and ask again; it is served at once, without a reload of nginx:
+Change a manifest in a second terminal and ask again; it is served within a tenth of a second, without a reload of nginx:
 
     sed -i 's#/feed#/news#' $manifests/blog.yaml
     curl -i http://blog.localhost:8080/news
