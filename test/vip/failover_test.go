@@ -155,3 +155,20 @@ func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
 		more()
 	}
 }
+
+// The hash still leads such a connection to its pod, and it is counted because that may fail.
+func serviceWithoutCopy(t *testing.T, proxy *lab.Proxy) {
+	e, h := single(t, proxy)
+	s := lab.Service(model.TCP, pool4, 5000, 50, 51, 52)
+	e.Serve(t, s)
+	e.Settled(t)
+	f := connect(t, e.Client, anyPort, s)
+	if n := h.Status(t).Services.Uncopied; n != 0 {
+		t.Errorf("%d connections arrived without a copy, want none so far", n)
+	}
+	h.ForgetFlows(t)
+	if err := f.Ask(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	netns.Eventually(t, lab.Patience, "the connection is counted", func() bool { return h.Status(t).Services.Uncopied > 0 })
+}

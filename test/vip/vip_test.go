@@ -63,6 +63,7 @@ func TestVIP(t *testing.T) {
 		{"priority lowered", priorityLowered},
 		{"a thousand routes", manyRoutes},
 		{"services: pods change", servicePodsChange},
+		{"services: a connection without a copy", serviceWithoutCopy},
 		{"services: weighted backends", serviceShares},
 		{"services: affinity", serviceAffinity},
 		{"services: access", serviceAccess},
