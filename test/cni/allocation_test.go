@@ -6,28 +6,36 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"headgate/test/cluster/harness"
 	"headgate/test/cni/lab"
 )
 
-// Addresses stay with their Services, and new ones are given, when another host gets the Lease and after an outage of the API server.
-func TestAllocationOutlivesItsWriter(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW})
-	key, services := filepath.Join(t.TempDir(), "key"), l.API.Client.CoreV1().Services("default")
+// poolOfTwo gives the settings of each of two edge hosts that share a pool.
+func poolOfTwo(t *testing.T) func(host string) string {
+	t.Helper()
+	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte(base64.StdEncoding.EncodeToString([]byte("thirty-two bytes of a gossip key"))), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	pool := func(host string) string {
+	return func(host string) string {
 		return fmt.Sprintf(`
 gossip: {host: %s, keyFile: %s, peers: [10.50.0.101, 10.50.0.102]}
 vip: {misses: 20, proxyTimeout: 2s}
 loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.150-10.50.0.159]}]}`, host, key)
 	}
+}
+
+// Addresses stay with their Services, and new ones are given, when another host gets the Lease and after an outage of the API server.
+func TestAllocationOutlivesItsWriter(t *testing.T) {
+	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW})
+	pool, services := poolOfTwo(t), l.API.Client.CoreV1().Services("default")
 	var names []string // in the order of their addresses
 	add := func(name string) {
 		l.Expose(name, "", "type: LoadBalancer, "+port)
@@ -85,5 +93,47 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.150-1
 	serves(second)
 	if now, err := services.Get(t.Context(), "adopted", metav1.GetOptions{}); err != nil || now.ResourceVersion != adopted.ResourceVersion {
 		t.Errorf("the status of another controller was written: %v, %v", now, err)
+	}
+}
+
+// Each host serves a Gateway alone on the same VIP while the API server is away, also after a restart of its daemon.
+func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
+	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW})
+	l.API.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	pool := poolOfTwo(t)
+	first, second := l.Local.AddEdge(brisk+pool("first")), l.Local.AddEdge(brisk+pool("second"))
+	roles, err := first.Headgate("rbac", "--gateway-api")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.API.Apply(t, roles)
+	l.API.Apply(t, `
+{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+	first.Start()
+	second.Start()
+	vip := l.Local.IPv4(150).String()
+	for _, e := range []*lab.Edge{first, second} {
+		l.Await(func() error {
+			text, err := e.Headgate("explain", "http://any.test/", "--address", vip)
+			if !strings.HasPrefix(text, "BACKEND") || !strings.Contains(text, "httproute") {
+				return fmt.Errorf("%s does not serve the route on %s: %s (%w)", e.Name, vip, text, err)
+			}
+			return nil
+		})
+		e.AwaitPeers("web", allRouted)
+	}
+
+	l.API.Kill(t)
+	for _, turn := range [][2]*lab.Edge{{first, second}, {second, first}} {
+		alone, other := turn[0], turn[1]
+		alone.Daemon.Stop(syscall.SIGTERM)
+		alone.StartDaemon()
+		other.VIP.Stop(syscall.SIGTERM)
+		l.Client.AwaitAnswers("tcp", vip+":80", l.Pods()...)
+		other.StartVIP()
 	}
 }
