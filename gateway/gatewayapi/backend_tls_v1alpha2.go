@@ -25,7 +25,10 @@ func isForeign(p *snapshot.BackendTLSPolicy) bool {
 // is not supported, but its author expects TLS. It must have no effect on the traffic of other namespaces.
 func (c *routeContext) foreignPolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
 	for _, p := range c.policies(service) {
-		if isForeign(p) && (p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace) && (targets(p, service, port) || targets(p, service, "")) {
+		if !isForeign(p) || !targets(p, service, port) && !targets(p, service, "") {
+			continue
+		}
+		if c.byNamespace = true; p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
 			return p
 		}
 	}

@@ -3,6 +3,7 @@ package gatewayapi_test
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 
 	"sigs.k8s.io/yaml"
@@ -164,4 +165,17 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	s.Spec("BackendTLSPolicy b/local", "targetRefs: [{kind: Service, name: app}]", "validation: {"+bySystem+"}")
 	s.expect("local = edge ok")
 	s.serves("b/ c/")
+}
+
+func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
+	const forAll = "{name: web, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}, "
+	for _, namespace := range []string{"a", "c"} {
+		s := newScene(t)
+		s.edge(forAll + "port: 80, hostname: a}")
+		s.Spec("Gateway c/edge", "gatewayClassName: us", "listeners: ["+forAll+"port: 80, hostname: c}]")
+		s.Spec("HTTPRoute b/own", "parentRefs: [{name: edge, namespace: a}, {name: edge, namespace: c}]", toApp)
+		s.serves("a/ c/")
+		s.policyOfV1alpha2(namespace+"/policy", "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
+		s.serves(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
+	}
 }

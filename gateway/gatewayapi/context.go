@@ -24,6 +24,8 @@ type routeContext struct {
 	services []snapshot.Key
 	// filters are those that are the same for all matches of their rule, and such lists, by field.
 	filters map[string]*claim.Filters
+	// byNamespace is set once the outcome depends on the namespace of the Gateway.
+	byNamespace bool
 }
 
 // ruleFaults is what the translation of rules has found.

@@ -150,7 +150,7 @@ func (r *reader) translate(t *route) {
 	r.publish(t.key(), c)
 }
 
-// claimWith translates the rules of a version, and again for each Gateway with a client certificate, because TLS to backends depends on it.
+// claimWith translates the rules of a version, and again for each Gateway on which TLS to backends may differ.
 // The paths are those for one of the Gateways.
 func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
@@ -181,8 +181,11 @@ type translation struct {
 	paths []claim.Path
 }
 
-// holdsFor reports whether the rules come to the same on a Gateway: only its client certificate can make a difference.
+// holdsFor reports whether the rules come to the same on a Gateway: only its client certificate and its namespace can make a difference.
 func (t *translation) holdsFor(gateway *snapshot.Gateway) bool {
+	if t.byNamespace && t.gateway.Namespace != gateway.Namespace {
+		return false
+	}
 	return t.gateway == gateway || clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
 }
 
