@@ -99,6 +99,9 @@ func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
 	read := &readPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
 	var tls model.BackendTLS
 	tls, read.refused = readValidation(v)
+	if p.Unreadable {
+		read.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, "the manifest cannot be read; correct it; until then the backends get no requests")
+	}
 	tls.CA, read.unresolved = joinBundles(bundles)
 	if read.refused == nil && !tls.SystemCA && len(tls.CA) == 0 {
 		read.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,

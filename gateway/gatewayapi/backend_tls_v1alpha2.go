@@ -16,7 +16,7 @@ func asWritten(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	return newFault(names.Replace(f.field), f.reason, names.Replace(f.message))
 }
 
-// isForeign reports whether a policy names a Service of another namespace, which only v1alpha2 can.
+// isForeign reports whether a policy names a Service of another namespace, which only v1alpha2 and unreadable manifests can.
 func isForeign(p *snapshot.BackendTLSPolicy) bool {
 	return p.TargetNamespace != "" && p.TargetNamespace != p.Namespace
 }

@@ -76,6 +76,8 @@ type BackendTLSPolicy struct {
 	// V1alpha2 is set if Spec was converted from that version. TargetNamespace is then spec.targetRef.namespace.
 	V1alpha2        bool   `json:",omitempty"`
 	TargetNamespace string `json:",omitempty"`
+	// Unreadable is set for a manifest with a mistake. Only its targets are known, and they must get no requests.
+	Unreadable bool `json:",omitempty"`
 }
 
 // Observed is the status of an object of Gateway API as the cluster has it. It is not part of a Snapshot.

@@ -82,7 +82,8 @@ func (l *lastGood) restore(path, origin string) parsed {
 	if err != nil {
 		return parsed{} // there is none, or none that helps
 	}
-	return parsed{objects: parse(origin, content).objects}
+	r := parse(origin, content)
+	return parsed{objects: r.objects, standIns: r.standIns}
 }
 
 // take notes a reading that was laid over what the file stood for.
@@ -122,7 +123,11 @@ func (l *lastGood) write(name string, r *reading) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	now := join(append(stillServed(r, before), r.texts...))
+	texts := append(stillServed(r, before), r.texts...)
+	for _, s := range r.standIns {
+		texts = append(texts, s.text)
+	}
+	now := join(texts)
 	if l.copies[name] && bytes.Equal(now, before) {
 		return nil
 	}

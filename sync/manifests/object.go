@@ -70,7 +70,7 @@ func (r *reading) over(before parsed) parsed {
 				r.faults[i].Message += "; the objects the file last held are still served"
 			}
 		}
-		return parsed{objects: before.objects, faults: r.faults, ignored: before.ignored}
+		return parsed{objects: before.objects, standIns: before.standIns, faults: r.faults, ignored: before.ignored}
 	}
 	old := map[identity]*object{}
 	for _, o := range before.objects {
@@ -98,6 +98,7 @@ func (r *reading) over(before parsed) parsed {
 			}
 		}
 	}
+	r.keepStandIns(before.standIns)
 	return r.parsed
 }
 
@@ -117,6 +118,7 @@ func (r *reading) document(name string, d document, outer header) {
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h); err != nil {
 		r.nameless = true
 		r.fault(name, d, identity{kind: h.Kind}, wrongHeader(d.json, err))
+		r.standInFor(name, d, h)
 		return
 	}
 	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
@@ -126,6 +128,7 @@ func (r *reading) document(name string, d document, outer header) {
 	if h.Kind == "" || h.APIVersion == "" {
 		r.nameless = true
 		r.fault(name, d, identity{}, finding{"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"})
+		r.standInFor(name, d, h)
 		return
 	}
 	if element, ok := strings.CutSuffix(h.Kind, "List"); ok && isList(d) {
@@ -137,6 +140,7 @@ func (r *reading) document(name string, d document, outer header) {
 	case why != "":
 		r.nameless = true
 		r.fault(name, d, identity{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}}, finding{"", why})
+		r.standInFor(name, d, h)
 	case k == nil:
 		r.ignored.add(kindCount{h.Kind: 1})
 	default:
@@ -207,6 +211,7 @@ func (r *reading) object(name string, d document, h header, k *kind) {
 		for _, f := range findings {
 			r.fault(name, d, id, f)
 		}
+		r.standInFor(name, d, h)
 		return
 	}
 	if value == nil {

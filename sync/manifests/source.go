@@ -254,7 +254,18 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	next := &snapshot.Snapshot{}
 	owners := map[identity]string{}
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
+	add := func(o *object) {
+		owners[o.id] = o.meta().Origin
+		if o.meta().Created.IsZero() {
+			o.meta().Created = s.seen.time(o.id, now)
+		}
+		if byKind[o.id.kind] == nil {
+			byKind[o.id.kind] = map[snapshot.Key]snapshot.Object{}
+		}
+		byKind[o.id.kind][o.id.key] = o.value
+	}
 	var ignored kindCount
+	var standIns []standIn
 	for _, f := range s.folders {
 		if f.fault != nil {
 			next.Faults = append(next.Faults, *f.fault)
@@ -267,15 +278,14 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 					next.Faults = append(next.Faults, o.duplicateOf(owner))
 					continue
 				}
-				owners[o.id] = o.meta().Origin
-				if o.meta().Created.IsZero() {
-					o.meta().Created = s.seen.time(o.id, now)
-				}
-				if byKind[o.id.kind] == nil {
-					byKind[o.id.kind] = map[snapshot.Key]snapshot.Object{}
-				}
-				byKind[o.id.kind][o.id.key] = o.value
+				add(o)
 			}
+			standIns = append(standIns, one.standIns...)
+		}
+	}
+	for _, o := range standIns {
+		if _, taken := owners[o.id]; !taken {
+			add(o.object)
 		}
 	}
 	s.seen.forget(now, func(id identity) bool { _, ok := owners[id]; return ok })

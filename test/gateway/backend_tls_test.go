@@ -137,3 +137,18 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 		}
 	}
 }
+
+func TestAPolicyThatCannotBeReadClosesItsBackend(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	var reached sync.Map
+	ca := s.issue(nil, "ca")
+	s.gateway()
+	s.bundle("ca", ca)
+	s.service("pod", s.securePod(ca, &reached))
+	s.apply("routes", routeOfService("pod")+backendPolicy("pod", trustCA+"hostName: pod.shop.test"))
+	r := request{url: "http://a.test/pod"}
+	s.expect(r, "500")
+	s.apply("routes", routeOfService("pod")+backendPolicy("pod", trustCA+"hostname: pod.shop.test"))
+	s.await(r, "200")
+}

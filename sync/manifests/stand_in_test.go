@@ -1,0 +1,85 @@
+package manifests
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+)
+
+const goodPolicy = `---
+{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {name: tls},
+ spec: {targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: app.test, wellKnownCACertificates: System}}}`
+
+func editedPolicy(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(goodPolicy) }
+
+// targetsOf lists the targets of all policies, with "!" behind those that are closed.
+func targetsOf(s *snapshot.Snapshot) string {
+	var all []string
+	for _, p := range s.BackendTLSPolicies {
+		for _, ref := range p.Spec.TargetRefs {
+			name := strings.TrimPrefix(p.TargetNamespace+"/"+string(ref.Name), "/")
+			if ref.SectionName != nil {
+				name += ":" + string(*ref.SectionName)
+			}
+			if p.Unreadable {
+				name += "!"
+			}
+			all = append(all, name)
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+func TestAPolicyWithAMistakeClosesWhatItNames(t *testing.T) {
+	for text, want := range map[string]string{
+		editedPolicy("hostname", "hostName"):                            "app!",
+		editedPolicy("app.test", "[app.test]"):                          "app!",
+		editedPolicy("targetRefs", "tragetRefs"):                        "app!",
+		editedPolicy("[", "", "]", ""):                                  "app!",
+		editedPolicy("kind: Service, ", ""):                             "app!",
+		editedPolicy("/v1,", "/v1alpha2,"):                              "app!",
+		editedPolicy("/v1,", "/v1beta1,"):                               "app!",
+		editedPolicy("apiVersion", "version"):                           "app!",
+		editedPolicy("TLSPolicy", "TlsPolicy"):                          "app!",
+		editedPolicy("name: tls", "name: TLS"):                          "app!",
+		editedPolicy("name: tls", "name: 123"):                          "app!",
+		editedPolicy("name: app}", "name: app, port: 1}, {name: db}"):   "app! db!",
+		editedPolicy("name: app}", "name: app, sectionname: https}"):    "app:https!",
+		editedPolicy("name: app}", "name: app, namespace: other}"):      "other/app!",
+		editedPolicy("name: app}", "nam: app}"):                         "",
+		editedPolicy("Service", "ConfigMap", "hostname", "hostName"):    "",
+		editedPolicy("BackendTLSPolicy", "HTTPRoute"):                   "",
+		editedPolicy("hostname", "hostName") + "\n" + goodPolicy + "\n": "app",
+	} {
+		if s := assembled(t, text); targetsOf(s) != want || len(s.Faults) == 0 {
+			t.Errorf("%s\ngot %q with faults %v, want %q", text, targetsOf(s), s.Faults, want)
+		}
+	}
+}
+
+func TestWhatAPolicyHasClosedStaysClosed(t *testing.T) {
+	config, misspelt := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}, editedPolicy("hostname", "hostName")
+	for i, step := range [][2]string{
+		{misspelt, "app!"},
+		{editedPolicy("name: app}", "nam: app}"), "app!"},
+		{"a: [", "app!"},
+		{goodPolicy, "app"},
+		{misspelt, "app"},
+		{service, ""},
+		{misspelt, "app!"},
+		{service, ""},
+	} {
+		for range 2 { // the second start finds the copy of this content
+			d := newDesk(t, config)
+			d.folder = config.Folders[0]
+			d.source.good.resume(slog.New(slog.DiscardHandler))
+			d.write("f.yaml", step[0])
+			if got := targetsOf(d.scan()); got != step[1] {
+				t.Errorf("step %d: got %q, want %q", i, got, step[1])
+			}
+			d.source.good.save(d.source.folders)
+		}
+	}
+}
