@@ -320,6 +320,7 @@ func impliedBy() map[string]string {
 		`.*\.Profile\.Calls`:       "the backend of a filter",
 		`.*\.Profile\.Supervised`:  "the step Delivery",
 		`.*\.Profile\.Steps`:       "the steps",
+		`.*\.Profile\.Filters`:     "the steps of a rule",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
 		`.*\.Trace\.On`:            "enable-opentelemetry",
 		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
