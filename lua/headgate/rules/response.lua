@@ -23,9 +23,13 @@ local FIXED = {
 -- nginx compares a text that is to be replaced at each byte of the body.
 local LONGEST_TEXT = 255
 
+--- @treturn string|nil nil if a regex fails: the cookie might have needed Secure or HttpOnly
 local function with_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
-        if re.find(match(cookie, "^%s*([^=%s]*)"), rule.pattern, "jo") then
+        local found, _, err = re.find(match(cookie, "^%s*([^=%s]*)"), rule.pattern, "jo")
+        if err then
+            return nil
+        elseif found then
             for _, flag in ipairs(rule.remove) do
                 cookie = gsub(cookie, ";%s*([^;=%s]*)[^;]*", function(name)
                     return lower(name) == flag and ""
@@ -45,11 +49,11 @@ function _M.received(r, scope)
     end
     local cookies = scope.cookies and ngx.header["Set-Cookie"]
     if cookies then
-        cookies = type(cookies) == "table" and cookies or { cookies }
-        for i, cookie in ipairs(cookies) do
-            cookies[i] = with_flags(r.phase.re, cookie, scope.cookies)
+        local flagged = {}
+        for _, cookie in ipairs(type(cookies) == "table" and cookies or { cookies }) do
+            flagged[#flagged + 1] = with_flags(r.phase.re, cookie, scope.cookies)
         end
-        ngx.header["Set-Cookie"] = cookies
+        ngx.header["Set-Cookie"] = flagged
     end
 end
 
