@@ -1,3 +1,4 @@
+package.loaded["ngx.resp"] = {} -- needs nginx, and is not used here
 local response = require "headgate.rules.response"
 
 describe("the flags of cookies", function()
