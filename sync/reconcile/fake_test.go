@@ -332,7 +332,7 @@ type fakeBuilder struct {
 	settings  model.Settings
 	listeners []model.Listener
 	verdicts  map[string]string
-	mu        *sync.Mutex // guards rejected, also of the builders that a change of the configuration makes of this one
+	mu        *sync.Mutex // guards rejected, and upstreams and profiles beside a real proxy; also of the builders that a change of the configuration makes of this one
 	rejected  map[string]string
 	builds    int
 	names     []string                 // ExternalNames
@@ -399,10 +399,13 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 			r.Model.Certificates = append(r.Model.Certificates, &model.Certificate{
 				ID: model.CertificateID("ns/" + name), Chain: [][]byte{[]byte("chain")}, Key: model.Secret("key")})
 		}
-		if p, other := b.profiles[i.Name]; other {
+		b.mu.Lock()
+		profiles, upstreams := b.profiles, b.upstreams
+		b.mu.Unlock()
+		if p, other := profiles[i.Name]; other {
 			route.Profile = p
 		}
-		if service := b.upstreams[i.Name]; service != "" {
+		if service := upstreams[i.Name]; service != "" {
 			u := fakeUpstream(service, i.Generation)
 			route.Backends = []model.Backend{{Upstream: u.ID, Weight: 1}}
 			r.Model.Upstreams = append(r.Model.Upstreams, u)

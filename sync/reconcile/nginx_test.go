@@ -509,13 +509,18 @@ func TestRealProxyNewProfile(t *testing.T) {
 	peer.StartTLS()
 	defer peer.Close()
 	s.daemon(nginxproc.StopWithDaemon)
-	s.builder.upstreams = map[string]string{"a.test": peer.Listener.Addr().String()}
-	s.builder.profiles = map[string]model.Profile{"a.test": {Protocol: model.ProtocolHTTPS}}
+	useBuffers := func(size int) {
+		s.builder.mu.Lock() // the loop may be building
+		defer s.builder.mu.Unlock()
+		s.builder.upstreams = map[string]string{"a.test": peer.Listener.Addr().String()}
+		s.builder.profiles = map[string]model.Profile{"a.test": {Protocol: model.ProtocolHTTPS, BufferSize: uint16(size)}}
+	}
+	useBuffers(0)
 	s.applied("a.test")
 	s.serves(map[string]int{"a.test": http.StatusNoContent})
 	for i := range 4 {
-		s.builder.profiles = map[string]model.Profile{"a.test": {Protocol: model.ProtocolHTTPS, BufferSize: uint16(8 + i)}}
 		reloads := s.loop.Status().ReloadCount
+		useBuffers(8 + i)
 		s.source.set("a.test")
 		s.eventually("the reload", func() bool {
 			if got := s.status("a.test"); got != http.StatusNoContent {
