@@ -160,6 +160,9 @@ func stateHolds(tb testing.TB, s string) {
 			tb.Errorf("%q: %v", cut(s, 80), err)
 			continue
 		}
+		if len(host.Rules) > 0 { // hosts of listeners share their bodies, so only the pointer has the name
+			host.Name = strings.TrimPrefix(o.Pointer, "host/")
+		}
 		// encoding/json replaces what is not UTF-8; Lua's decoder compares bytes.
 		if want := strings.ToValidUTF8(s, "\ufffd"); strings.ToValidUTF8(host.Name, "\ufffd") != want && strings.ToValidUTF8(s, "") == s {
 			tb.Errorf("%q became %q", s, host.Name)
