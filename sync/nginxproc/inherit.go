@@ -163,17 +163,6 @@ func (l *listeners) close() {
 	}
 }
 
-// finishHandover ends orphans beside an adopted master: the daemon that started it died before it could. They would get no more pushes.
-func (p *Proxy) finishHandover(ctx context.Context) {
-	lost, err := p.lost()
-	if err == nil && len(lost) > 0 {
-		err = p.relieve(ctx, &tails{}, p.master, lost)
-	}
-	if err != nil {
-		p.cfg.Log.Warn("workers whose master is gone were not ended", "err", err)
-	}
-}
-
 // relieve ends the orphans once the new master has a worker that accepts in their place. Where it gets
 // none, they serve on; so do its own workers, should it die now.
 func (p *Proxy) relieve(ctx context.Context, logs *tails, m process, orphans []process) error {

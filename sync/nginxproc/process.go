@@ -26,7 +26,11 @@ type process struct {
 	started uint64 // clock ticks since boot (proc(5), field 22)
 	parent  int
 	title   string // the command line, NULs as spaces
+	forked  bool   // it runs the program of its parent, and has not executed one itself
 }
+
+// forkedFlag is PF_FORKNOEXEC among the flags of a process (include/linux/sched.h), which ps(1) shows as F 1.
+const forkedFlag = 0x40
 
 // inspect reads a process from /proc. ok is false when there is none, or only its zombie.
 func inspect(pid int) (process, bool) {
@@ -38,12 +42,15 @@ func inspect(pid int) (process, bool) {
 	// The name in parentheses may hold spaces and parentheses; what follows the last one does not.
 	i := strings.LastIndexByte(string(stat), ')')
 	fields := strings.Fields(string(stat[i+1:]))
-	const state, parent, started = 0, 1, 19 // counted from field 3
+	const state, parent, flags, started = 0, 1, 6, 19 // counted from field 3
 	if i < 0 || len(fields) <= started || fields[state] == "Z" || fields[state] == "X" {
 		return process{}, false
 	}
 	p := process{pid: pid}
-	var errs [2]error
+	var errs [3]error
+	var set uint64
+	set, errs[2] = strconv.ParseUint(fields[flags], 10, 64)
+	p.forked = set&forkedFlag != 0
 	p.parent, errs[0] = strconv.Atoi(fields[parent])
 	p.started, errs[1] = strconv.ParseUint(fields[started], 10, 64)
 	if errors.Join(errs[:]...) != nil {
@@ -115,6 +122,20 @@ func (p process) signal(sig unix.Signal) error {
 	}
 	if err := unix.Kill(p.pid, sig); err != nil {
 		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), p.pid, err)
+	}
+	return nil
+}
+
+// kill ends a master, and leaves its workers serving. Not gently: at its end it would remove the sockets of the master that takes its
+// place, which have the same names.
+func (p process) kill(ctx context.Context) error {
+	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := p.wait(ctx); err != nil {
+		return fmt.Errorf("end master %d: %w", p.pid, err)
 	}
 	return nil
 }
@@ -225,19 +246,4 @@ func holdsAny(pid int, links map[string]bool) bool {
 		}
 	}
 	return false
-}
-
-// orphans are those processes whose master is gone: they go on serving, hold the ports, and no
-// configuration reaches them any more.
-func orphans(ps []process) []process {
-	var lost []process
-	for _, p := range ps {
-		if p.isMaster() {
-			continue
-		}
-		if parent, ok := inspect(p.parent); !ok || !parent.isMaster() {
-			lost = append(lost, p)
-		}
-	}
-	return lost
 }

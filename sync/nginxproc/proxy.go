@@ -178,9 +178,6 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	running, err = p.usable(ctx)
-	if running && p.cfg.Mode == Managed {
-		p.finishHandover(ctx)
-	}
 	if running || errors.Is(err, ErrSocketGone) {
 		return running, nil
 	}
@@ -307,14 +304,8 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("the control socket %s is gone: %w", p.cfg.Sockets[0], ErrSocketGone)
 	}
 	p.cfg.Log.Warn("the control socket of the proxy is gone: another master takes over", "socket", p.cfg.Sockets[0], "formerPid", p.master.pid)
-	// Not gently: at its end a master would remove the sockets of its successor, which have its names.
-	if err := p.master.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.master.kill(ctx); err != nil {
 		return false, err
-	}
-	ending, cancel := context.WithTimeout(ctx, lastRestart)
-	defer cancel()
-	if err := p.master.wait(ending); err != nil {
-		return false, fmt.Errorf("end master %d: %w", p.master.pid, err)
 	}
 	p.forget()
 	p.known.Restarts++
@@ -366,11 +357,12 @@ func (p *Proxy) bySocket() (process, bool) {
 }
 
 func (p *Proxy) ours(m process) bool {
-	if p.cfg.Mode == Managed {
-		return m.runs(p.cfg.Conf)
-	}
-	return m.isMaster() // its unit may give the file by other means
+	return p.isMaster(m) && (p.cfg.Mode != Managed || m.runs(p.cfg.Conf)) // a unit may give the file by other means
 }
+
+// isMaster does not trust the title alone, which a worker has from its master until it has started. Only an external master
+// is forked, too: it detaches itself.
+func (p *Proxy) isMaster(m process) bool { return m.isMaster() && (p.cfg.Mode != Managed || !m.forked) }
 
 func (p *Proxy) watch(m process, child *os.Process) {
 	p.master, p.child, p.known.Err = m, child, nil
@@ -395,7 +387,7 @@ func poke(c chan struct{}) {
 	}
 }
 
-// Run watches the master until ctx ends, and in managed mode starts it again when it dies. At the
+// Run watches the master until ctx ends. In managed mode it starts it again when it dies, and ends what serves beside it. At the
 // end it stops the master or leaves it running, as Config.Stop says.
 func (p *Proxy) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
@@ -408,7 +400,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 			cancel()
 			continue
 		}
-		err := m.wait(watching)
+		err := p.outlive(watching, m)
 		cancel()
 		if err != nil {
 			continue // the end, or another master to watch

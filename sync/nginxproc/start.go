@@ -260,54 +260,6 @@ func removeDeadSocket(ctx context.Context, path string) error {
 	return removeIfThere(path)
 }
 
-// endOrphans ends workers whose master died: first as nginx does it itself (they close their
-// listeners at once and finish open requests), then less kindly.
-func (p *Proxy) endOrphans(ctx context.Context) error {
-	return p.endThese(ctx, func(process) bool { return true })
-}
-
-// endThese ends those orphans.
-func (p *Proxy) endThese(ctx context.Context, these func(process) bool) error {
-	left := func() ([]process, error) {
-		lost, err := p.lost()
-		return slices.DeleteFunc(lost, func(o process) bool { return !these(o) }), err
-	}
-	for _, step := range []struct {
-		signal unix.Signal
-		wait   time.Duration
-	}{{unix.SIGQUIT, 3 * time.Second}, {unix.SIGTERM, time.Second}, {unix.SIGKILL, 5 * time.Second}} {
-		lost, err := left()
-		if err != nil || len(lost) == 0 {
-			return err
-		}
-		p.cfg.Log.Warn("ending workers whose master is gone", "workers", len(lost), "signal", unix.SignalName(step.signal))
-		for _, o := range lost {
-			if err := o.signal(step.signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
-				return err
-			}
-		}
-		waiting, cancel := context.WithTimeout(ctx, step.wait)
-		_ = poll(waiting, 5*time.Millisecond, func() bool { // too long: the next step follows
-			lost, err = left()
-			return err != nil || len(lost) == 0
-		})
-		cancel()
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	lost, err := left()
-	if err == nil && len(lost) > 0 {
-		err = fmt.Errorf("process %d, a worker whose master is gone, does not end", lost[0].pid)
-	}
-	return err
-}
-
-func (p *Proxy) lost() ([]process, error) {
-	hs, err := holders(p.cfg.Sockets[0])
-	return orphans(hs), err
-}
-
 // stop ends the master gracefully, then less so, and removes what is left of it.
 func (p *Proxy) stop(ctx context.Context) error {
 	var errs []error

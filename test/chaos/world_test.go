@@ -230,7 +230,7 @@ func (w *world) everyWorker(s admin.Status) {
 		}
 		living := w.workers()
 		if len(living) != 2 {
-			return fmt.Errorf("workers %v, want two", living)
+			return fmt.Errorf("want two workers: %v", w.nginx())
 		}
 		for _, pid := range living {
 			if err := caughtUp(now.Workers, pid, now.Revision); err != nil {

@@ -1,0 +1,119 @@
+package nginxproc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Strays are left when a master or a daemon dies, so they are looked for often after each change of the master, and then rarely.
+const (
+	firstSweep = 100 * time.Millisecond
+	lastSweep  = time.Minute
+)
+
+// outlive returns nil when the master has ended, or ctx's error. Meanwhile it ends the strays of a managed one.
+func (p *Proxy) outlive(ctx context.Context, m process) error {
+	if p.cfg.Mode != Managed {
+		return m.wait(ctx) // systemd ends all processes of a unit with its master
+	}
+	for period := firstSweep; ; period = min(2*period, lastSweep) {
+		waiting, cancel := context.WithTimeout(ctx, period)
+		err := m.wait(waiting)
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		if err := p.endStrays(ctx); err != nil && ctx.Err() == nil {
+			p.cfg.Log.Warn("nginx processes beside the master were not ended: they may serve old routes", "err", err)
+		}
+	}
+}
+
+// endStrays ends what takes requests beside our master, and gets only some of the pushes: the workers of a dead master, and a
+// second master. A daemon leaves both when it dies while it replaces a master.
+func (p *Proxy) endStrays(ctx context.Context) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.master.pid == 0 || !accepts(p.master) {
+		return nil // better they serve than nobody
+	}
+	all, err := holders(p.cfg.Sockets[0])
+	if err != nil {
+		return err
+	}
+	for _, m := range all {
+		// Parent and child are the two masters of an upgrade: HandOver.
+		if !p.ours(m) || m.same(p.master) || m.pid == p.master.parent || m.parent == p.master.pid {
+			continue
+		}
+		p.cfg.Log.Warn("ending a second master of the proxy", "pid", m.pid, "keptPid", p.master.pid)
+		if err := m.kill(ctx); err != nil {
+			return err
+		}
+	}
+	lost, err := p.lost()
+	if err != nil || len(lost) == 0 || !p.master.alive() {
+		return err
+	}
+	defer poke(p.changed) // they may have taken a push
+	return p.endThese(ctx, func(o process) bool { return slices.ContainsFunc(lost, o.same) })
+}
+
+// lost lists the orphans, the workers whose master is gone: they go on serving, hold the ports, and no
+// configuration reaches them any more.
+func (p *Proxy) lost() ([]process, error) {
+	all, err := holders(p.cfg.Sockets[0])
+	return slices.DeleteFunc(all, func(h process) bool {
+		parent, ok := inspect(h.parent)
+		return p.isMaster(h) || ok && parent.isMaster()
+	}), err
+}
+
+// endOrphans ends workers whose master died: first as nginx does it itself (they close their
+// listeners at once and finish open requests), then less kindly.
+func (p *Proxy) endOrphans(ctx context.Context) error {
+	return p.endThese(ctx, func(process) bool { return true })
+}
+
+// endThese ends those orphans.
+func (p *Proxy) endThese(ctx context.Context, these func(process) bool) error {
+	left := func() ([]process, error) {
+		lost, err := p.lost()
+		return slices.DeleteFunc(lost, func(o process) bool { return !these(o) }), err
+	}
+	for _, step := range []struct {
+		signal unix.Signal
+		wait   time.Duration
+	}{{unix.SIGQUIT, 3 * time.Second}, {unix.SIGTERM, time.Second}, {unix.SIGKILL, 5 * time.Second}} {
+		lost, err := left()
+		if err != nil || len(lost) == 0 {
+			return err
+		}
+		p.cfg.Log.Warn("ending workers whose master is gone", "workers", len(lost), "signal", unix.SignalName(step.signal))
+		for _, o := range lost {
+			if err := o.signal(step.signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
+				return err
+			}
+		}
+		waiting, cancel := context.WithTimeout(ctx, step.wait)
+		_ = poll(waiting, 5*time.Millisecond, func() bool { // too long: the next step follows
+			lost, err = left()
+			return err != nil || len(lost) == 0
+		})
+		cancel()
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+	lost, err := left()
+	if err == nil && len(lost) > 0 {
+		err = fmt.Errorf("process %d, a worker whose master is gone, does not end", lost[0].pid)
+	}
+	return err
+}

@@ -1,0 +1,150 @@
+package nginxproc
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// diesAt is a log that ends the goroutine which writes a certain message.
+type diesAt string
+
+func (d diesAt) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(d)) {
+		runtime.Goexit()
+	}
+	return len(line), nil
+}
+
+// leftRunning starts nginx with a daemon that stops afterwards, and gives the master.
+func (b *bench) leftRunning(c Conf) int {
+	b.t.Helper()
+	p := New(b.config())
+	stop := b.run(p)
+	b.apply(p, c)
+	if err := stop(); err != nil {
+		b.t.Fatal(err)
+	}
+	return p.Condition().MasterPID
+}
+
+func (b *bench) kill(pid int) {
+	b.t.Helper()
+	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
+		b.t.Fatal(err)
+	}
+	b.eventually("the end of a killed process", func() bool { _, ok := inspect(pid); return !ok })
+}
+
+// servesAlone waits until nobody takes connections but the master of p and its one worker.
+func (b *bench) servesAlone(p *Proxy) {
+	b.t.Helper()
+	b.eventually("one master with its worker", func() bool {
+		master := p.Condition().MasterPID
+		all, err := holders(b.path("control.sock"))
+		return err == nil && len(all) == 2 && !slices.ContainsFunc(all, func(h process) bool { return h.pid != master && h.parent != master })
+	})
+	b.eventually("service", b.serves("one"))
+}
+
+// A daemon dies after it has started a new master, and before it has ended the workers of the dead one. The next daemon ends them.
+func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
+	b := newBench(t)
+	b.kill(b.leftRunning(b.conf("one", "", "")))
+
+	dying := b.config()
+	dying.Log = slog.New(slog.NewTextHandler(diesAt("ending workers"), nil))
+	var second sync.WaitGroup
+	second.Go(func() {
+		_, err := New(dying).Resume(t.Context())
+		t.Errorf("the second daemon did not die: %v", err)
+	})
+	second.Wait()
+
+	third := New(b.config())
+	b.run(third)
+	if !third.Adopt(t.Context()) {
+		t.Fatal("no master was adopted")
+	}
+	b.servesAlone(third)
+}
+
+// A daemon dies while the master that it has started reads its configuration. The next daemon does not know that process for a
+// master yet, and starts another on the same listeners.
+func TestTwoMasters(t *testing.T) {
+	b := newBench(t)
+	b.kill(b.leftRunning(b.conf("one", b.holding(), "")))
+	if err := os.WriteFile(b.path("hold"), nil, confMode); err != nil {
+		t.Fatal(err)
+	}
+
+	p := New(b.config())
+	inherited := p.inherit()
+	slow := exec.CommandContext(t.Context(), b.inst.Binary, p.arguments(b.path("nginx.conf"))...)
+	slow.Env, slow.ExtraFiles, slow.SysProcAttr = append(environment(), inherited.environment()...), inherited.files, runAs(nil)
+	if err := slow.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = slow.Wait() }) // it is killed
+	inherited.close()
+	b.eventually("the slow master", func() bool { return !removed(b.path("held")) })
+
+	b.run(p)
+	if running, err := p.Resume(t.Context()); !running || err != nil {
+		t.Fatalf("resume: %v, %v", running, err)
+	}
+	if err := os.Remove(b.path("held")); err != nil {
+		t.Fatal(err)
+	}
+	b.eventually("the end of the slow master", func() bool { _, ok := inspect(slow.Process.Pid); return !ok })
+	b.servesAlone(p)
+}
+
+// A worker has its master's title until it has started. One whose master dies meanwhile is no master.
+func TestStartingWorkerIsNoMaster(t *testing.T) {
+	b := newBench(t)
+	c := b.conf("one", "", "")
+	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+b.holding(), 1))
+	master := b.leftRunning(c)
+	if err := os.Chmod(b.dir, 0o777); err != nil { //nolint:gosec // the workers of root's nginx are nobody
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(b.path("hold"), nil, confMode); err != nil {
+		t.Fatal(err)
+	}
+	b.kill(childIDs(master)[0])
+	b.eventually("the next worker", func() bool { return !removed(b.path("held")) })
+	starting := childIDs(master)[0]
+	b.kill(master)
+
+	p := New(b.config())
+	b.run(p)
+	if p.Adopt(t.Context()) {
+		t.Fatalf("adopted %d; the worker is %d", p.Condition().MasterPID, starting)
+	}
+	if err := os.Remove(b.path("held")); err != nil {
+		t.Fatal(err)
+	}
+	if running, err := p.Resume(t.Context()); !running || err != nil {
+		t.Fatalf("resume: %v, %v", running, err)
+	}
+	b.servesAlone(p)
+}
+
+// holding is Lua: the first process to find the file "hold" renames it to "held", and waits until that is gone.
+func (b *bench) holding() string {
+	return fmt.Sprintf(`if os.rename(%q, %[2]q) then
+		local ffi = require("ffi")
+		ffi.cdef("int usleep(unsigned); int access(const char *, int);")
+		while ffi.C.access(%[2]q, 0) == 0 do ffi.C.usleep(1000) end
+	end `, b.path("hold"), b.path("held"))
+}
