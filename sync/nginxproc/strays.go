@@ -58,7 +58,9 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 		}
 	}
 	lost, err := p.lost()
-	if err != nil || len(lost) == 0 || !p.master.alive() {
+	// Our master may be dying just now, and its workers must serve on: first it loses its title, then its children.
+	lost = slices.DeleteFunc(lost, func(o process) bool { return o.parent == p.master.pid })
+	if err != nil || len(lost) == 0 || !accepts(p.master) {
 		return err
 	}
 	defer poke(p.changed) // they may have taken a push

@@ -2,6 +2,7 @@ package nginxproc
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"log/slog"
 	"os"
@@ -147,4 +148,34 @@ func (b *bench) holding() string {
 		ffi.cdef("int usleep(unsigned); int access(const char *, int);")
 		while ffi.C.access(%[2]q, 0) == 0 do ffi.C.usleep(1000) end
 	end `, b.path("hold"), b.path("held"))
+}
+
+// The workers of a master that dies during the search are no strays: nobody else listens.
+func TestMasterDiesDuringTheSearch(t *testing.T) {
+	b := newBench(t)
+	p := New(b.config())
+	// A large process takes longer to die.
+	b.apply(p, b.conf("one", `package.ballast = string.rep("x", 64 * 2^20)`, ""))
+	for range 10 {
+		master := p.Condition().MasterPID
+		searching, stop := context.WithCancel(t.Context())
+		var search sync.WaitGroup
+		search.Go(func() {
+			for searching.Err() == nil {
+				if err := p.endStrays(t.Context()); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		b.eventually("service", b.serves("one"))
+		b.kill(master)
+		stop()
+		search.Wait()
+		if _, err := b.get("/"); err != nil {
+			t.Fatalf("without a master: %v", err)
+		}
+		if running, err := p.Resume(t.Context()); !running || err != nil {
+			t.Fatalf("resume: %v, %v", running, err)
+		}
+	}
 }
