@@ -133,7 +133,8 @@ func notes(p plan) []string {
 	}
 	return []string{
 		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, backend and daemons on cores %v", measured, others),
-		fmt.Sprintf("%d pairs of %s, all scenarios in turn; %d connections a side, 1 KiB answers, the same request headers at the backend, access log off", p.pairs, p.pair, p.connections),
+		fmt.Sprintf("%d × %d pairs of %s, all scenarios in turn; %d connections a side, 1 KiB answers, the same request headers at the backend, access log off",
+			p.starts, p.pairs, p.pair, p.connections),
 		"latency is that of a closed loop at full load, both sides on one core; TLS: full handshakes, ECDSA P-256, TLS 1.3, nothing else",
 	}
 }
