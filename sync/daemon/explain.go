@@ -5,16 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"sync/atomic"
 	"time"
 
-	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/gateway/snapshot"
 	"headgate/sync/answers/explain"
 	"headgate/sync/answers/services"
 	"headgate/sync/luapush"
+	"headgate/sync/reconcile"
 )
 
 // explainService answers questions from what this daemon knows and its proxy decides.
@@ -22,18 +20,15 @@ type explainService struct {
 	luapush.Explainer
 	control *luapush.Client
 	inForce func() *inForce
-	result  func() *compose.Result
-	opened  func() []model.Listener
+	status  func() reconcile.Status
 	observe func(context.Context, *model.Model) services.Observer
-	built   atomic.Pointer[snapshot.Snapshot] // what the result was built from; nil before the first
 }
 
 func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
 		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams,
-		result: func() *compose.Result { return d.loop.Status().Result },
-		opened: func() []model.Listener { return d.loop.Status().Opened },
+		status: func() reconcile.Status { return d.loop.Status() },
 	}
 }
 
@@ -43,9 +38,9 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 }
 
 func (s *explainService) answer(ctx context.Context, q explain.Question) (explain.Explanation, error) {
-	o := s.inForce().options
+	o, now := s.inForce().options, s.status()
 	return explain.Explain(ctx, q, s, explain.Knowledge{
-		Listeners: o.Listeners, Opened: s.opened(), Settings: o.Settings, Result: s.result(), Snapshot: s.built.Load(), Now: time.Now(), Observe: s.observe,
+		Listeners: o.Listeners, Opened: now.Opened, Settings: o.Settings, Result: now.Result, Snapshot: now.Objects, Now: time.Now(), Observe: s.observe,
 	})
 }
 

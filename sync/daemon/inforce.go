@@ -62,7 +62,6 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.problems.Observe(p.Result.Problems)
 		kept := builder.LastGood()
 		d.lastGood.Keep(kept)
-		d.explain.built.Store(builder.built)
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
 		d.overlay.Applied(p.Result.Problems)

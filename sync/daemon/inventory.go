@@ -123,7 +123,7 @@ type Pods struct {
 
 func (d *daemon) listPods(ctx context.Context, in podsQuery) (Pods, error) {
 	r, _ := d.listed()
-	service, pods, err := peers.Pods(ctx, d.control, r, d.explain.built.Load(), in.Upstream)
+	service, pods, err := peers.Pods(ctx, d.control, r, d.loop.Status().Objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
 	}

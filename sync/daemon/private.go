@@ -79,7 +79,7 @@ func (d *daemon) awaitReady(ctx context.Context) error {
 	for {
 		s := d.loop.Status()
 		switch {
-		case s.Ready && d.explain.built.Load() != nil: // the objects are stored just after the status
+		case s.Ready:
 			return nil
 		case s.Err != nil:
 			return fmt.Errorf("serve the manifests: %w", s.Err)

@@ -49,7 +49,7 @@ func (d *daemon) services(ctx context.Context) (services.List, error) {
 		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; services stay as they were: see headgate status")
 	}
 	list := services.Of(result, d.observeStreams(ctx, result.Model))
-	if s := d.explain.built.Load(); s != nil {
+	if s := d.loop.Status().Objects; s != nil {
 		for _, u := range s.Unread {
 			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
 				list.Notes = append(list.Notes, u.Message)

@@ -188,6 +188,7 @@ type Loop struct {
 	revision uint64          // the last one that was used
 	logged   bool            // the log holds what the proxy holds
 	result   *compose.Result
+	composed *snapshot.Snapshot // what was built from last
 	memory   memory
 	rejected map[string]bool
 	failed   failedLoad

@@ -82,6 +82,19 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 	})
 }
 
+// Whoever sees a result in the status can ask for the file and line of its objects at once.
+func TestObjectsArePublishedWithTheResult(t *testing.T) {
+	scenario(t, func(t *testing.T, w *world) {
+		var seen []*snapshot.Snapshot
+		w.cfg.Applied = func(Pass) { seen = append(seen, w.loop.Status().Objects) }
+		w.serve("a")
+		w.follow("a b", "push")
+		if len(seen) != 2 || seen[0] == nil || seen[0] == seen[1] || seen[1] != w.loop.Status().Objects {
+			t.Errorf("objects after each pass: %v", seen)
+		}
+	})
+}
+
 func TestReloadsHaveTheirReason(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.serve("a")

@@ -85,7 +85,7 @@ func (l *Loop) pass(ctx context.Context) error {
 			continue
 		}
 		result = l.withLateChecks(l.pace.told(result, snap), snap)
-		l.result = result
+		l.result, l.now.Objects = result, l.composed
 		if err != nil {
 			l.now.Ready = false
 			return err

@@ -49,6 +49,7 @@ func portWaits() string {
 
 // compose builds until the proxy can open all ports of the result. Each further build has at least one port less, or knows of taken UDP ports.
 func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
+	l.composed = s
 	for {
 		if r := l.withPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
 			return r

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
 	"headgate/sync/luapush"
 )
 
@@ -25,6 +26,8 @@ type Status struct {
 	Desired, Applied uint64
 	// Result of the last build; nil before the first. Problems are in it.
 	Result *compose.Result
+	// Objects are what Result was built from.
+	Objects *snapshot.Snapshot
 	// Opened is what Gateways have added to the configured listeners. It is known before the first build.
 	Opened []model.Listener
 	// Problems are those of Result, and what the loop found beside (none of an object).
