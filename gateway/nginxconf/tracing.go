@@ -31,16 +31,3 @@ func (c conf) tracing(w *writer) {
 	w.depth--
 	w.lines("},")
 }
-
-// traceMaps declares nginx's parts of a record (sync/tracing/record.go). What clients choose comes last there, because Lua cuts the
-// value. Lua adds the variables that the metrics read: naming them here would make each of those reads slower.
-func (c conf) traceMaps(w *writer) {
-	if !c.settings.Tracing.Enabled {
-		return
-	}
-	w.lines(
-		`map "" $hg_traced_client { default "$scheme\r$server_port\r$server_protocol\r$remote_addr\r"; }`,
-		`map "" $hg_traced_tries { default "$headgate_peer\r$upstream_addr\r$upstream_status\r$upstream_connect_time\r$upstream_header_time\r"; }`,
-		`map "" $hg_traced { default "$host\r$headgate_request_id\r$http_user_agent\r$http_tracestate\r"; }`,
-	)
-}

@@ -43,7 +43,6 @@ func (c conf) maps(w *writer) {
 		`map "" $headgate_target { default ""; }`,
 	)
 	c.hstsMap(w)
-	c.traceMaps(w)
 	c.formatVariables(w)
 	c.realIP(w)
 	if !c.trusts() {

@@ -1,10 +1,13 @@
 --- A queue from the workers to the daemon, in a shared dict of its own, whose size bounds it. It
 -- outlives reloads and restarts of the daemon. The keys change with the format of the items.
+local buffer = require "string.buffer"
+
 local _M = {}
 
 local ITEMS, DROPPED = "items/1", "dropped"
 -- One answer holds a worker for about a millisecond.
 local ANSWER_BYTES = 512 * 1024
+local BATCH_BYTES, BATCH_SECONDS = 16 * 1024, 0.25
 
 --- Count an item that is lost.
 function _M.drop(dict)
@@ -19,6 +22,27 @@ end
 function _M.put(dict, item)
     if not dict:rpush(ITEMS, item) then
         _M.drop(dict)
+    end
+end
+
+--- Join small items, which mark their own ends, in the worker: queueing one takes a third of the
+-- time of a traced request. A worker that is killed loses those of its last moment uncounted.
+-- @tparam function later ngx.timer.at, which fails once the worker is told to leave
+-- @treturn string.buffer where the next item is written
+-- @treturn function function() to be called after each
+function _M.batch(dict, later)
+    local out, n = buffer.new(), 0
+    local function flush()
+        if n > 0 and not dict:rpush(ITEMS, out:get()) then
+            dict:incr(DROPPED, n)
+        end
+        n = 0
+    end
+    return out, function()
+        n = n + 1
+        if #out >= BATCH_BYTES or n == 1 and not later(BATCH_SECONDS, flush) then
+            flush()
+        end
     end
 end
 

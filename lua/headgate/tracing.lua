@@ -1,6 +1,5 @@
 --- Decides which requests are exported, gives them a trace context, and queues a record of
 -- each for the daemon, which makes the spans (sync/tracing, docs/design/0018).
-local buffer = require "string.buffer"
 local ffi = require "ffi"
 
 local outbox = require "headgate.outbox"
@@ -15,7 +14,7 @@ local _M = {}
 local NO_ROUTE = { label = "" }
 local TUNNEL = 101
 -- Clients choose these lengths.
-local PATH_BYTES, VARIABLES_BYTES, CONTEXT_BYTES, METHOD_BYTES = 512, 2048, 55, 32
+local PATH_BYTES, VARIABLE_BYTES, CONTEXT_BYTES = 512, 1024, 55
 
 pcall(ffi.cdef, [[
 typedef struct { long seconds, micros; } headgate_timeval;
@@ -60,7 +59,34 @@ end
 -- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
 -- header with credentials leaves the worker.
 local function recorder(o)
-    local get, handover, out = o.get, o.handover, buffer.new()
+    local get, append, handover = o.get, o.append, o.handover
+    local out, written = outbox.batch(o.dict, o.later)
+
+    local function add(name)
+        append(out:put("\r"), name, VARIABLE_BYTES)
+    end
+
+    -- Not a loop: on a rare path, LuaJIT gives one up in most workers, and the path with it.
+    local function add_variables()
+        add("scheme")
+        add("server_port")
+        add("server_protocol")
+        add("remote_addr")
+        add("request_length")
+        add("bytes_sent")
+        add("headgate_peer")
+        add("upstream_addr")
+        add("upstream_status")
+        add("upstream_connect_time")
+        add("upstream_header_time")
+        add("upstream_response_time")
+        add("request_method")
+        add("host")
+        add("headgate_request_id")
+        add("http_user_agent")
+        add("http_tracestate")
+    end
+
     return function(r, route, status)
         local start, target = o.started(), get("request_uri") or ""
         local query = find(target, "?", 1, true) or #target + 1
@@ -70,21 +96,18 @@ local function recorder(o)
             sub(target, 1, min(query - 1, PATH_BYTES)), "\r")
         out:putf("%d %d %d %d", status, start * 1000 + 0.5, o.age() * 1e9,
             (o.clock() - start) * 1e6)
-        for i = 1, #r do
+        for i = 1, r.n do
             out:putf(" %d", (r[i] - start) * 1e6)
         end
-        out:put("\r", get("hg_traced_client"), o.whole("request_length") or 0, "\r",
-            o.whole("bytes_sent") or 0, "\r", get("hg_traced_tries"),
-            get("upstream_response_time") or "", "\r",
-            sub(get("request_method") or "", 1, METHOD_BYTES), "\r",
-            sub(get("hg_traced"), 1, VARIABLES_BYTES), "\0")
-        outbox.put(o.dict, out:get())
+        add_variables()
+        out:put("\r\0")
+        written()
     end
 end
 
---- @tparam table o settings: config.tracing; dict: see outbox.lua; get, handover; req: ngx.req;
---   ids: of traceparent.generator; random; now: a steady clock; clock; started, age:
---   of the request at hand, in seconds; may_have: see header_list.lua; whole: see variable.lua
+--- @tparam table o settings: config.tracing; dict, later: see outbox.lua; get, handover; req:
+--   ngx.req; ids: of traceparent.generator; random; now: a steady clock; clock; started,
+--   age: of the request at hand, in seconds; may_have: of header_list.lua; append: of variable.lua
 -- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
 --   phase; finish(status), for the log phase
 function _M.new(o)
@@ -94,7 +117,7 @@ function _M.new(o)
     local allowed, record, unsampled = limiter(o), recorder(o), settings.unsampled
     local may_have = o.may_have
     -- By the place of the request: its route, or a record if its traceparent was replaced. The list
-    -- in a record holds when each pick began and ended.
+    -- in a record holds when each pick began and ended, in n numbers; it has room for the first.
     local open = {}
     local self = {}
 
@@ -109,9 +132,12 @@ function _M.new(o)
 
     local function replace(at, route, parent, reason)
         local header = o.ids.make(parent, reason)
-        open[at] = { route = route, context = header, parent = parent, reason = reason }
+        open[at] = {
+            0, 0, n = 0, route = route, context = header, parent = parent or false,
+            reason = reason or false,
+        }
         o.req.set_header("traceparent", header)
-        if not parent and get("http_tracestate") then
+        if not parent and may_have("tracestate") and get("http_tracestate") then
             o.req.clear_header("tracestate")
         end
     end
@@ -142,10 +168,10 @@ function _M.new(o)
             if not r or not r.context then
                 return balance()
             end
-            local n = #r
-            r[n + 1] = o.clock()
+            local n = r.n
+            r.n, r[n + 1] = n + 1, o.clock()
             balance()
-            r[n + 2] = o.clock()
+            r.n, r[n + 2] = n + 2, o.clock()
         end
     end
 
@@ -153,7 +179,7 @@ function _M.new(o)
     local function late_record()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil
-        return { context = o.ids.make(parent, true), parent = parent }
+        return { n = 0, context = o.ids.make(parent, true), parent = parent }
     end
 
     function self.finish(status)

@@ -55,7 +55,8 @@ end
 --   whole a whole number, seconds those of a time like "0.012", both nil when it holds none; filled
 --   reports whether it holds anything; and body, which takes no name. A number is read without
 --   making a string of Lua: to intern and collect those that differ from request to request costs
---   more than all else that counts one.
+--   more than all else that counts one. Nor does append(buffer, name, most) make one: it adds
+--   the value to a string.buffer, unless it has more bytes than that.
 function _M.open(o)
     local var, get_request, C = o.var, o.get_request, o.nginx
     -- Lua keeps a text as long as its name is here.
@@ -135,6 +136,20 @@ function _M.open(o)
         return value ~= nil and band(value.bits, LENGTH) > 0
     end
 
+    local function append(out, text, most)
+        local name = names[text] or meet(text)
+        if not alike then
+            local value = var[text] or ""
+            out:put(#value <= most and value or "")
+            return
+        end
+        local value = value_of(name)
+        local length = value and band(value.bits, LENGTH) or 0
+        if length > 0 and length <= most then
+            out:putcdata(value.data, length)
+        end
+    end
+
     --- The length of the body of the request: 0 where there is none, -1 where only its end will
     -- tell. nginx marks that in $content_length, if nginx.conf uses it: the value may change.
     local function body()
@@ -155,7 +170,9 @@ function _M.open(o)
         return band(bits, CHANGES) == 0 and 0 or -1
     end
 
-    return { get = get, whole = whole, seconds = seconds, filled = filled, body = body }
+    return {
+        get = get, whole = whole, seconds = seconds, filled = filled, append = append, body = body,
+    }
 end
 
 return _M

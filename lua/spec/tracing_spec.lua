@@ -52,11 +52,11 @@ describe("traceparent", function()
 end)
 
 describe("tracing", function()
-    local tracer, dict, vars, now, lot, age
+    local tracer, dict, vars, now, lot, age, timers
 
     before_each(function()
         dict, vars, now, lot, age = fixture.dict(), {}, 0, 0.5, 0
-        vars.hg_traced, vars.hg_traced_client, vars.hg_traced_tries = "", "", ""
+        timers = nil -- as in a worker that is leaving
         dict:safe_add("dropped", 0)
         local function clock() return now end
         tracer = tracing.new({
@@ -65,7 +65,13 @@ describe("tracing", function()
                 errors = true, slow_ms = 1000, per_second = 1,
             },
             dict = dict, get = function(name) return vars[name] end, handover = fixture.handover(),
-            may_have = function() return true end, whole = function() return 0 end,
+            may_have = function() return true end, append = function() end,
+            later = function(_, f)
+                if timers then
+                    timers[#timers + 1] = f
+                end
+                return timers
+            end,
             req = { set_header = function() end, clear_header = function() end },
             ids = generator(), random = function() return lot end,
             now = clock, clock = clock, started = clock, age = function() return age end,
@@ -98,6 +104,39 @@ describe("tracing", function()
     it("does not take a tunnel for slow", function()
         age = 5
         assert.same({ "none", "slow" }, { reason(101), reason(200) })
+    end)
+
+    --- The number of records in the oldest item.
+    local function queued()
+        return select(2, (dict:rpop("items/1") or ""):gsub("%z", ""))
+    end
+
+    local function sample(n)
+        lot, timers = 0, timers or {}
+        for _ = 1, n do
+            tracer.begin({ label = ("a"):rep(1000) })
+            tracer.finish(200)
+        end
+    end
+
+    it("queues records together, when their time is up or there are many", function()
+        sample(3)
+        assert.same({ 0, 1 }, { queued(), #timers })
+        timers[1]()
+        assert.equal(3, queued())
+        sample(17)
+        assert.same({ 15, 0 }, { queued(), queued() })
+        timers[2]()
+        timers[3]()
+        assert.equal(2, queued())
+        assert.is_nil(dict:rpop("items/1"))
+    end)
+
+    it("counts each record of a batch that is lost", function()
+        dict.rpush = function() return nil, "no memory" end
+        sample(3)
+        timers[1]()
+        assert.equal(3, dict:get("dropped"))
     end)
 
     it("counts what does not fit into the queue", function()

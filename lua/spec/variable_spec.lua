@@ -42,6 +42,17 @@ describe("variable", function()
         return opened, asked
     end
 
+    it("appends values to a buffer, but not those that are absent or too long", function()
+        local values = { host = "a.test", http_agent = "too long", http_empty = "", port = "80" }
+        for _, direct in ipairs({ values, { host = "of another layout" } }) do
+            local opened, out = open(direct, values), require("string.buffer").new()
+            for _, name in ipairs({ "host", "http_none", "http_agent", "http_empty", "port" }) do
+                opened.append(out:put("|"), name, 6)
+            end
+            assert.equal("|a.test||||80", out:get())
+        end
+    end)
+
     it("tells the length of a body, and whether only its end will tell", function()
         local function length(text, bits)
             local value = ffi.new("headgate_value", { bits, ffi.cast("unsigned char *", text) })

@@ -36,7 +36,7 @@ type record struct {
 	trace, lastTry, parent []byte
 }
 
-// parseRecord leaves a field empty if the proxy has cut it.
+// parseRecord leaves a field empty if the proxy has left it out, or cut it as earlier versions did.
 func parseRecord(line []byte) (*record, bool) {
 	r := &record{}
 	var numbers string
