@@ -55,7 +55,6 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 }
 
 // succession reports whether two masters share the work: ours with its successor, or with its predecessor.
-// A worker that was forked a moment ago still has its master's title, but no workers.
 func (p *Proxy) succession() (before, after process, ok bool) {
 	for _, pid := range childIDs(p.master.pid) {
 		if c, ok := inspectMaster(pid); ok && p.ours(c) && accepts(c) {

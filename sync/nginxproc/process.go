@@ -26,7 +26,7 @@ type process struct {
 	started uint64 // clock ticks since boot (proc(5), field 22)
 	parent  int
 	title   string // the command line, NULs as spaces
-	forked  bool   // it runs the program of its parent, and has not executed one itself
+	copied  bool   // it was forked, and has neither executed a program nor detached itself
 }
 
 // forkedFlag is PF_FORKNOEXEC among the flags of a process (include/linux/sched.h), which ps(1) shows as F 1.
@@ -42,7 +42,7 @@ func inspect(pid int) (process, bool) {
 	// The name in parentheses may hold spaces and parentheses; what follows the last one does not.
 	i := strings.LastIndexByte(string(stat), ')')
 	fields := strings.Fields(string(stat[i+1:]))
-	const state, parent, flags, started = 0, 1, 6, 19 // counted from field 3
+	const state, parent, session, flags, started = 0, 1, 3, 6, 19 // counted from field 3
 	if i < 0 || len(fields) <= started || fields[state] == "Z" || fields[state] == "X" {
 		return process{}, false
 	}
@@ -50,7 +50,7 @@ func inspect(pid int) (process, bool) {
 	var errs [3]error
 	var set uint64
 	set, errs[2] = strconv.ParseUint(fields[flags], 10, 64)
-	p.forked = set&forkedFlag != 0
+	p.copied = set&forkedFlag != 0 && fields[session] != strconv.Itoa(pid)
 	p.parent, errs[0] = strconv.Atoi(fields[parent])
 	p.started, errs[1] = strconv.ParseUint(fields[started], 10, 64)
 	if errors.Join(errs[:]...) != nil {
@@ -102,7 +102,8 @@ func (p process) alive() bool {
 // same reports whether p and q are one process, whatever its title is by now.
 func (p process) same(q process) bool { return p.pid == q.pid && p.started == q.started }
 
-func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) }
+// isMaster does not trust the title alone, which a worker has from its master until it has started.
+func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) && !p.copied }
 
 // runs reports whether p is a master that was started with our configuration file.
 func (p process) runs(conf string) bool {

@@ -348,7 +348,7 @@ func (p *Proxy) bySocket() (process, bool) {
 		return process{}, false
 	}
 	for _, h := range hs {
-		// A worker that was forked a moment ago still has its master's title.
+		// Of the two masters of an upgrade, the old one.
 		if parent, ok := inspect(h.parent); p.ours(h) && (!ok || !p.ours(parent)) {
 			return h, true
 		}
@@ -357,12 +357,11 @@ func (p *Proxy) bySocket() (process, bool) {
 }
 
 func (p *Proxy) ours(m process) bool {
-	return p.isMaster(m) && (p.cfg.Mode != Managed || m.runs(p.cfg.Conf)) // a unit may give the file by other means
+	if p.cfg.Mode == Managed {
+		return m.runs(p.cfg.Conf)
+	}
+	return m.isMaster() // its unit may give the file by other means
 }
-
-// isMaster does not trust the title alone, which a worker has from its master until it has started. Only an external master
-// is forked, too: it detaches itself.
-func (p *Proxy) isMaster(m process) bool { return m.isMaster() && (p.cfg.Mode != Managed || !m.forked) }
 
 func (p *Proxy) watch(m process, child *os.Process) {
 	p.master, p.child, p.known.Err = m, child, nil

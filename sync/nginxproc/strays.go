@@ -73,7 +73,7 @@ func (p *Proxy) lost() ([]process, error) {
 	all, err := holders(p.cfg.Sockets[0])
 	return slices.DeleteFunc(all, func(h process) bool {
 		parent, ok := inspect(h.parent)
-		return p.isMaster(h) || ok && parent.isMaster()
+		return h.isMaster() || ok && parent.isMaster()
 	}), err
 }
 

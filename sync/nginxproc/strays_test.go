@@ -179,3 +179,17 @@ func TestMasterDiesDuringTheSearch(t *testing.T) {
 		}
 	}
 }
+
+// proxy.mode is changed to managed while nginx runs. That master has forked, too, to detach itself.
+func TestDetachedMasterIsAdopted(t *testing.T) {
+	b := newBench(t)
+	c := b.conf("one", "", "")
+	c.Text = bytes.Replace(c.Text, []byte("daemon off;"), []byte("daemon on;"), 1)
+	b.startElsewhere(c)
+	p := New(b.config())
+	b.run(p)
+	if !p.Adopt(t.Context()) {
+		t.Fatal("no master was adopted")
+	}
+	b.servesAlone(p)
+}
