@@ -30,6 +30,8 @@ end
 -- @tparam function later ngx.timer.at, which fails once the worker is told to leave
 -- @treturn string.buffer where the next item is written
 -- @treturn function function() to be called after each
+-- @treturn function function() queues them now. For each second, too: nginx skips a timer when a
+--   worker has no connection to spare.
 function _M.batch(dict, later)
     local out, n = buffer.new(), 0
     local function flush()
@@ -43,7 +45,7 @@ function _M.batch(dict, later)
         if #out >= BATCH_BYTES or n == 1 and not later(BATCH_SECONDS, flush) then
             flush()
         end
-    end
+    end, flush
 end
 
 --- Make a handler of the control socket. Its answer is a line with the numbers of items that are

@@ -58,12 +58,11 @@ end
 --- Make function(record, route, status), which queues a record for sync/tracing/record.go. CR
 -- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
 -- header with credentials leaves the worker.
-local function recorder(o)
+local function recorder(o, out, written)
     local get, append, handover = o.get, o.append, o.handover
-    local out, written = outbox.batch(o.dict, o.later)
 
-    local function add(name)
-        append(out:put("\r"), name, VARIABLE_BYTES)
+    local function add(name, most)
+        append(out:put("\r"), name, most or VARIABLE_BYTES)
     end
 
     -- Not a loop: on a rare path, LuaJIT gives one up in most workers, and the path with it.
@@ -75,7 +74,7 @@ local function recorder(o)
         add("request_length")
         add("bytes_sent")
         add("headgate_peer")
-        add("upstream_addr")
+        add("upstream_addr", math.huge)
         add("upstream_status")
         add("upstream_connect_time")
         add("upstream_header_time")
@@ -109,17 +108,18 @@ end
 --   ngx.req; ids: of traceparent.generator; random; now: a steady clock; clock; started,
 --   age: of the request at hand, in seconds; may_have: of header_list.lua; append: of variable.lua
 -- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
---   phase; finish(status), for the log phase
+--   phase; finish(status), for the log phase; flush(), see outbox.batch
 function _M.new(o)
     local settings, get, place, random, age = o.settings, o.get, o.handover.place, o.random, o.age
     local share, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
     local slow = settings.slow_ms > 0 and settings.slow_ms / 1000
-    local allowed, record, unsampled = limiter(o), recorder(o), settings.unsampled
+    local out, written, flush = outbox.batch(o.dict, o.later)
+    local allowed, record, unsampled = limiter(o), recorder(o, out, written), settings.unsampled
     local may_have = o.may_have
     -- By the place of the request: its route, or a record if its traceparent was replaced. The list
     -- in a record holds when each pick began and ended, in n numbers; it has room for the first.
     local open = {}
-    local self = {}
+    local self = { flush = flush }
 
     --- @treturn string|nil why the request is sampled
     local function decide(route, parent)

@@ -489,6 +489,9 @@ function _M.start()
         end
         own_report:write()
         own_metrics:tick(premature)
+        if tracer then
+            tracer.flush()
+        end
         if not premature then
             spare.tick()
         end

@@ -132,6 +132,14 @@ describe("tracing", function()
         assert.is_nil(dict:rpop("items/1"))
     end)
 
+    it("queues a batch whose timer nginx could not run", function()
+        sample(3)
+        tracer.flush()
+        assert.equal(3, queued())
+        sample(1)
+        assert.equal(2, #timers)
+    end)
+
     it("counts each record of a batch that is lost", function()
         dict.rpush = function() return nil, "no memory" end
         sample(3)
