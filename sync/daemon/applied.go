@@ -25,6 +25,7 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		return difference.Moment{}, err
 	}
 	options.APIServers = d.source.apiServers()
+	now := d.loop.Status()
 	answer := difference.Answer{
 		Version: d.base.Version, Revision: m.Applied.Revision, Known: m.Applied.Known,
 		Config: m.Applied.Config, LuaBuild: m.Applied.LuaBuild, Schema: m.Applied.Schema,
@@ -32,9 +33,9 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		Pointers: m.Applied.Pointers, Bodies: m.Applied.Bodies, Identities: difference.Identities(m.Identities),
 		Options: difference.Options{Options: options}, Layout: f.layout, IngressNginx: d.config.Compat.IngressNginx, Foresee: d.effective,
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
-		Manifests: d.config.Manifests, Objects: d.loop.Status().Objects,
+		Manifests: d.config.Manifests, Objects: now.Objects,
 	}
-	if r := d.loop.Status().Result; r != nil {
+	if r := now.Result; r != nil {
 		answer.Ways, answer.Streams, answer.Leases = r.Ways, r.Model.Streams, r.Leases
 		answer.RefusedPorts, answer.TakenUDP = r.RefusedPorts, r.TakenUDP
 	}

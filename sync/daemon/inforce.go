@@ -68,7 +68,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		gateways := gatewayapi.StatusesOf(p.Result.Report)
 		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
 		d.source.tell(kubestatus.Desired{
-			Snapshot: builder.built, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
+			Snapshot: p.Objects, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
 			Leases: p.Result.Leases, Gateways: gateways, HostAddresses: func() []netip.Addr { return d.hostAddresses(f) },
 		})
 	}

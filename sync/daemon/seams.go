@@ -15,8 +15,7 @@ import (
 )
 
 // loopBuilder is the loop's Builder. Before each build it looks up which addresses are the host's own and the
-// API server's, tells the metrics how long the build took, and remembers what was built from for the status
-// writer. It belongs to the loop's goroutine.
+// API server's, and tells the metrics how long the build took. It belongs to the loop's goroutine.
 type loopBuilder struct {
 	*compose.Builder
 	apiServers func() []netip.Addr
@@ -26,7 +25,6 @@ type loopBuilder struct {
 	compat     fromConfigMap
 	observe    func(time.Duration)
 	log        *slog.Logger
-	built      *snapshot.Snapshot
 }
 
 // renew makes one that builds by other options and remembers the same.
@@ -43,7 +41,6 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	} else {
 		b.RefuseAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
 	}
-	b.built = s
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()
 	return b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now))

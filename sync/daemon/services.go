@@ -44,12 +44,13 @@ func (d *daemon) listServices(ctx context.Context, in api.Narrowing) (servicesPa
 
 // services answers `headgate services`.
 func (d *daemon) services(ctx context.Context) (services.List, error) {
-	result := d.loop.Status().Result
+	now := d.loop.Status()
+	result := now.Result
 	if result == nil {
 		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; services stay as they were: see headgate status")
 	}
 	list := services.Of(result, d.observeStreams(ctx, result.Model))
-	if s := d.loop.Status().Objects; s != nil {
+	if s := now.Objects; s != nil {
 		for _, u := range s.Unread {
 			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
 				list.Notes = append(list.Notes, u.Message)

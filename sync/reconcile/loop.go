@@ -141,6 +141,8 @@ type Adapt func(context.Context, *Config, *snapshot.Snapshot) (*snapshot.Snapsho
 // Pass is a pass that went all the way.
 type Pass struct {
 	Result *compose.Result
+	// Objects are what Result was built from.
+	Objects *snapshot.Snapshot
 	// Revision is the one that the proxy committed.
 	Revision uint64
 	// Changed signals that this pass pushed or reloaded.

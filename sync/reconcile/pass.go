@@ -90,7 +90,7 @@ func (l *Loop) pass(ctx context.Context) error {
 			l.now.Ready = false
 			return err
 		}
-		l.finish(Pass{Result: result, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started)})
+		l.finish(Pass{Result: result, Objects: l.composed, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started)})
 		return nil
 	}
 	return fmt.Errorf("no configuration that nginx accepts after %d builds", maxBuilds)
