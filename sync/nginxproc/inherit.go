@@ -183,5 +183,5 @@ func (p *Proxy) relieve(ctx context.Context, logs *tails, m process, orphans []p
 	if err := errors.Join(failed, err); err != nil {
 		return err
 	}
-	return p.endThese(ctx, func(o process) bool { return slices.ContainsFunc(orphans, o.same) })
+	return p.endThese(ctx, func(o process) bool { return among(orphans, o) })
 }

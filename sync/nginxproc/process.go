@@ -127,13 +127,13 @@ func (p process) signal(sig unix.Signal) error {
 	return nil
 }
 
-// kill ends a master, and leaves its workers serving. Not gently: at its end it would remove the sockets of the master that takes its
+// kill ends a master, and leaves its workers serving. Not gently: it would end them, and remove the sockets of the master that takes its
 // place, which have the same names.
-func (p process) kill(ctx context.Context) error {
+func (p process) kill(ctx context.Context, patience time.Duration) error {
 	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if err := p.wait(ctx); err != nil {
 		return fmt.Errorf("end master %d: %w", p.pid, err)

@@ -304,7 +304,7 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("the control socket %s is gone: %w", p.cfg.Sockets[0], ErrSocketGone)
 	}
 	p.cfg.Log.Warn("the control socket of the proxy is gone: another master takes over", "socket", p.cfg.Sockets[0], "formerPid", p.master.pid)
-	if err := p.master.kill(ctx); err != nil {
+	if err := p.master.kill(ctx, lastRestart); err != nil {
 		return false, err
 	}
 	p.forget()

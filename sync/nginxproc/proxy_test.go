@@ -483,17 +483,8 @@ func TestAdopt(t *testing.T) {
 // Daemon and master die; the workers live on. The next daemon ends them and starts a master.
 func TestOrphansAtStart(t *testing.T) {
 	b := newBench(t)
-	first := New(b.config())
-	stop := b.run(first)
-	b.apply(first, b.conf("one", "", ""))
-	pid := first.Condition().MasterPID
-	if err := stop(); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
-	b.eventually("the end of the master", func() bool { _, ok := inspect(pid); return !ok })
+	pid := b.leftRunning(b.conf("one", "", ""))
+	b.kill(pid)
 	if got, err := b.get("/"); got != "one" {
 		t.Fatalf("the orphan does not serve: %q, %v", got, err)
 	}

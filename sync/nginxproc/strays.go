@@ -20,7 +20,7 @@ const (
 // outlive returns nil when the master has ended, or ctx's error. Meanwhile it ends the strays of a managed one.
 func (p *Proxy) outlive(ctx context.Context, m process) error {
 	if p.cfg.Mode != Managed {
-		return m.wait(ctx) // systemd ends all processes of a unit with its master
+		return m.wait(ctx) // orphans are ended by the next start of the unit: Launch
 	}
 	for period := firstSweep; ; period = min(2*period, lastSweep) {
 		waiting, cancel := context.WithTimeout(ctx, period)
@@ -53,7 +53,7 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 			continue
 		}
 		p.cfg.Log.Warn("ending a second master of the proxy", "pid", m.pid, "keptPid", p.master.pid)
-		if err := m.kill(ctx); err != nil {
+		if err := m.kill(ctx, lastRestart); err != nil {
 			return err
 		}
 	}
@@ -64,7 +64,7 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 		return err
 	}
 	defer poke(p.changed) // they may have taken a push
-	return p.endThese(ctx, func(o process) bool { return slices.ContainsFunc(lost, o.same) })
+	return p.endThese(ctx, func(o process) bool { return among(lost, o) })
 }
 
 // lost lists the orphans, the workers whose master is gone: they go on serving, hold the ports, and no

@@ -212,14 +212,8 @@ func (p *Proxy) Abandon(ctx context.Context) error {
 	if !p.find(ctx) {
 		return nil
 	}
-	// Not gently: it would end its workers.
-	if err := p.master.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.master.kill(ctx, 2*time.Second); err != nil {
 		return err
-	}
-	ending, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	if err := p.master.wait(ending); err != nil {
-		return fmt.Errorf("end master %d: %w", p.master.pid, err)
 	}
 	p.forget()
 	return nil
