@@ -25,8 +25,8 @@ function _M.put(dict, item)
     end
 end
 
---- Join small items, which mark their own ends, in the worker: queueing one takes a third of the
--- time of a traced request. A worker that is killed loses those of its last moment uncounted.
+--- Join small items, which mark their own ends, in the worker, to call the shared dict less
+-- often. A worker that is killed loses those of its last moment uncounted.
 -- @tparam function later ngx.timer.at, which fails once the worker is told to leave
 -- @treturn string.buffer where the next item is written
 -- @treturn function function() to be called after each
