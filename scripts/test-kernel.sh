@@ -16,8 +16,8 @@ suite=(
   vip/addr .
   vip/arp .
   vip/ndp .
-  sync/hostnet .
-  sync/noderoutes .
+  sync/backend/hostnet .
+  sync/backend/noderoutes .
   test/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment'

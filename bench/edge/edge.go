@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"headgate/bench/stage"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/forwarding"
-	"headgate/sync/relay"
+	"headgate/sync/stream/forwarding"
+	"headgate/sync/stream/relay"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/vip/lab"

@@ -18,7 +18,7 @@ import (
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
 	"headgate/bench/stage"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 const (

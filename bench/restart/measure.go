@@ -16,7 +16,7 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/load"
 	"headgate/bench/stage"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 const (

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/daemon"
+	"headgate/sync/run/daemon"
 )
 
 // unitConfig is the configuration for the commands of the proxy's unit. One with a mistake must not keep nginx from serving what

@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
 	"headgate/sync/answers/apply"
 	"headgate/sync/api"
-	"headgate/sync/manifeststore"
+	"headgate/sync/api/admin"
+	"headgate/sync/source/manifeststore"
 )
 
 const exitCodesOfChanges = `

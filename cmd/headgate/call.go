@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/admin"
 	"headgate/sync/api"
+	"headgate/sync/api/admin"
 )
 
 const exitCodesOfCalls = `

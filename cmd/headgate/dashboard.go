@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/access"
-	"headgate/sync/admin"
 	"headgate/sync/api"
-	"headgate/sync/dashboard"
+	"headgate/sync/api/access"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/dashboard"
 )
 
 // grantFlags say what a new credential allows.

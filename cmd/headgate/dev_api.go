@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/sync/api/spec"
-	"headgate/sync/daemon"
+	"headgate/sync/run/daemon"
 )
 
 func newDevAPI() *cobra.Command {

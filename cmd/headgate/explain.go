@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
 	"headgate/sync/answers/explain"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
-	"headgate/sync/daemon"
+	"headgate/sync/run/daemon"
 )
 
 type explainFlags struct {

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
 	"headgate/sync/answers/gateways"
+	"headgate/sync/api/admin"
 )
 
 func newGateways() *cobra.Command {

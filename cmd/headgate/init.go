@@ -14,7 +14,7 @@ import (
 	"headgate/cmd/setup"
 	"headgate/gateway/shell"
 	"headgate/sync/config"
-	"headgate/sync/rbac"
+	"headgate/sync/source/rbac"
 )
 
 // setupFlags are the questions of init and join that are answered by flags.

@@ -12,9 +12,9 @@ import (
 
 	"headgate/cmd/setup"
 	"headgate/gateway/shell"
-	"headgate/sync/account"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/sync/host/account"
 	"headgate/vip/process"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	slogjournal "github.com/systemd/slog-journal"
 
+	"headgate/sync/api/loglevel"
 	"headgate/sync/config"
-	"headgate/sync/kubewatch"
-	"headgate/sync/loglevel"
+	"headgate/sync/source/kubewatch"
 )
 
 // newLogger writes to w, or to systemd's journal when that is wanted and standard error leads there

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/loglevel"
 	"headgate/sync/config"
-	"headgate/sync/loglevel"
 	"headgate/vip/process"
 )
 

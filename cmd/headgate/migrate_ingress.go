@@ -19,8 +19,8 @@ import (
 	"headgate/gateway/ingress"
 	"headgate/gateway/snapshot"
 	"headgate/sync/config"
-	"headgate/sync/kubewatch"
-	"headgate/sync/manifests"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/manifests"
 )
 
 type migrateIngressFlags struct {

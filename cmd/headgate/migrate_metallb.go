@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/metallb"
-	"headgate/sync/manifests"
+	"headgate/sync/source/manifests"
 )
 
 func newMigrateMetalLB() *cobra.Command {

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
 	"headgate/sync/answers/peers"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/assemble"
-	"headgate/sync/compat"
 	"headgate/sync/config"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/config/compat"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 )
 

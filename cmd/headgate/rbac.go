@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/sync/config"
-	"headgate/sync/rbac"
+	"headgate/sync/source/rbac"
 )
 
 type rbacFlags struct {

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

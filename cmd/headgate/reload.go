@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/account"
 	"headgate/sync/config"
+	"headgate/sync/host/account"
 )
 
 // part is one of the packaged units: whose work a command does.

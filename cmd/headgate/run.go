@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/sync/config"
-	"headgate/sync/daemon"
+	"headgate/sync/run/daemon"
 )
 
 func newRun() *cobra.Command {

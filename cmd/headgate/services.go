@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
 	"headgate/sync/answers/services"
+	"headgate/sync/api/admin"
 )
 
 func newServices() *cobra.Command {

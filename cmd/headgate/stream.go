@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/sync/assemble"
-	"headgate/sync/relay"
-	"headgate/sync/relaytls"
+	"headgate/sync/stream/relay"
+	"headgate/sync/stream/relaytls"
 )
 
 const waitForDaemon = "wait-for-daemon"

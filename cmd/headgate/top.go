@@ -15,9 +15,9 @@ import (
 	"golang.org/x/term"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
 	"headgate/sync/answers/overview"
 	"headgate/sync/answers/services"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/text"
+	"headgate/sync/api/loglevel"
 	"headgate/sync/config"
-	"headgate/sync/loglevel"
 	"headgate/vip/process"
 )
 

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/model"
 	"headgate/gateway/snippet"
-	"headgate/sync/compat"
+	"headgate/sync/config/compat"
 )
 
 func compatibility() string {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/compat"
+	"headgate/sync/config/compat"
 )
 
 // testBodies returns the text of every test function in the repository, by name.

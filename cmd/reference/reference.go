@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/snippet"
 	"headgate/lua"
-	"headgate/sync/admin"
 	"headgate/sync/answers/services"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 	"headgate/vip/process"
 )

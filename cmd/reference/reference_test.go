@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/gateway/annotations"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 
 	"headgate/gateway/textfile"
-	"headgate/sync/kubewatch"
+	"headgate/sync/source/kubewatch"
 )
 
 // Access is how to reach a cluster without a kubeconfig.

@@ -7,9 +7,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/access"
-	"headgate/sync/admin"
-	"headgate/sync/dashboard"
+	"headgate/sync/api/access"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/dashboard"
 )
 
 // LinkAdvice says how to open a link to the dashboard of a host from elsewhere.

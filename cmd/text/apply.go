@@ -6,9 +6,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/admin"
 	"headgate/sync/answers/apply"
-	"headgate/sync/manifeststore"
+	"headgate/sync/api/admin"
+	"headgate/sync/source/manifeststore"
 )
 
 // Applied prints what a change to a manifest did.

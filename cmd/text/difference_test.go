@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"headgate/gateway/plan"
-	"headgate/sync/admin"
 	"headgate/sync/answers/difference"
+	"headgate/sync/api/admin"
 )
 
 func TestDifference(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"headgate/sync/admin"
 	"headgate/sync/answers/gateways"
+	"headgate/sync/api/admin"
 )
 
 // Gateways prints each Gateway with a table of its listeners and one of its routes.

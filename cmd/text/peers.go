@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/sync/answers/peers"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 const columnGap = 2

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/sync/answers/peers"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 func TestPeers(t *testing.T) {

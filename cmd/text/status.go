@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 // Status prints the status of the host, starting with what is wrong.

@@ -11,12 +11,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-func TestStatus(t *testing.T)      { printAll(t, "sync/admin", "status", Status) }
+func TestStatus(t *testing.T)      { printAll(t, "sync/api/admin", "status", Status) }
 func TestVIPStatus(t *testing.T)   { printAll(t, "vip/process", "vip", VIPStatus) }
 func TestExplanation(t *testing.T) { printAll(t, "sync/answers/explain", "explain", Explanation) }
 

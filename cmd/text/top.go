@@ -9,10 +9,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/admin"
 	"headgate/sync/answers/overview"
 	"headgate/sync/answers/services"
-	"headgate/sync/traffic"
+	"headgate/sync/api/admin"
+	"headgate/sync/telemetry/traffic"
 )
 
 // TopView says how Top shows an overview. The zero value shows everything, with the busiest routes.

@@ -1,6 +1,6 @@
 // Package luastate turns the model into the objects that are pushed to the proxy's Lua: named
 // pointers to immutable JSON bodies, each body known by its hash. It writes no text of nginx, does
-// no I/O and knows no revision; gateway/plan compares two States, sync/luapush and sync/statelog
+// no I/O and knows no revision; gateway/plan compares two States, sync/nginx/luapush and sync/nginx/statelog
 // carry Records.
 package luastate
 

@@ -2,7 +2,7 @@
 // one named location per profile. Only hosts with TLS settings of their own are named in it, and nothing
 // from a Kubernetes object stands in it unparsed: every value is a number, a size, an address, a checked name, a
 // constant of this package, or a path of the Layout, which the administrator chose and Render checks.
-// The package does no I/O; sync/nginxproc writes, tests and loads the text.
+// The package does no I/O; sync/nginx/nginxproc writes, tests and loads the text.
 package nginxconf
 
 import (

@@ -12,7 +12,7 @@ func passesThrough(m *model.Model) bool {
 	return slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.ServerName != "" })
 }
 
-// passthroughSocket belongs to the stream process (sync/relay).
+// passthroughSocket belongs to the stream process (sync/stream/relay).
 func (c conf) passthroughSocket() path {
 	return path{filepath.Join(filepath.Dir(c.control.text), "passthrough.sock")}
 }

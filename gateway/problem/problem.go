@@ -1,5 +1,5 @@
 // Package problem describes what is wrong with an object and what its author should write instead. Sources and gateway/compose
-// find problems; sync/kubestatus publishes them. The package holds data only.
+// find problems; sync/status/kubestatus publishes them. The package holds data only.
 package problem
 
 import (

@@ -1,5 +1,5 @@
 // Package snapshot holds trimmed, immutable copies of the Kubernetes objects that headgate reads.
-// A source (sync/kubewatch, sync/manifests) makes a Snapshot; gateway/compose turns it into the model.
+// A source (sync/source/kubewatch, sync/source/manifests) makes a Snapshot; gateway/compose turns it into the model.
 // The package does no I/O and reads no clock. Nothing in a Snapshot is changed once it is made.
 package snapshot
 

@@ -1,5 +1,5 @@
 --- Decides which requests are exported, gives them a trace context, and queues a record of
--- each for the daemon, which makes the spans (sync/tracing, docs/design/0018).
+-- each for the daemon, which makes the spans (sync/telemetry/tracing, docs/design/0018).
 local ffi = require "ffi"
 
 local outbox = require "headgate.outbox"
@@ -55,7 +55,7 @@ local function limiter(o)
     end
 end
 
---- Make function(record, route, status), which queues a record for sync/tracing/record.go. CR
+--- Make function(record, route, status), which queues a record for sync/telemetry/tracing/record.go. CR
 -- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
 -- header with credentials leaves the worker.
 local function recorder(o, out, written)

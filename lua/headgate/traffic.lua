@@ -1,5 +1,5 @@
 --- Reports to the daemon what metrics.lua has counted since its last flush, for the figures of the
--- dashboard and of `headgate top` (sync/traffic). Requests never come here.
+-- dashboard and of `headgate top` (sync/telemetry/traffic). Requests never come here.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 

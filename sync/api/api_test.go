@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/audit"
+	"headgate/sync/api/audit"
 )
 
 func TestEndLeavesRoomForOneMore(t *testing.T) {

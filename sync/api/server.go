@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/audit"
+	"headgate/sync/api/audit"
 )
 
 // steerTime bounds an operation that changes something.

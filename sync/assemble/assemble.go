@@ -1,6 +1,6 @@
 // Package assemble translates the administrator's configuration into what each room needs: paths,
 // settings of the model, options of the build, the layout of nginx.conf; and what the rooms report about themselves
-// into one status. It decides where things lie and nothing else; sync/daemon hands its results around.
+// into one status. It decides where things lie and nothing else; sync/run/daemon hands its results around.
 package assemble
 
 import (
@@ -20,10 +20,10 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/gateway/snippet"
 	"headgate/sync/config"
-	"headgate/sync/kubewatch"
-	"headgate/sync/lossguard"
-	"headgate/sync/manifests"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/lossguard"
+	"headgate/sync/source/manifests"
 )
 
 // Paths are the files of one daemon and its proxy (docs/design/0001-seams.md, Directories).

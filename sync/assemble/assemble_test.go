@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/sync/config"
-	"headgate/sync/defaultcert"
+	"headgate/sync/nginx/defaultcert"
 )
 
 func configured(t *testing.T) config.Config {

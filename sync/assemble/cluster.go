@@ -3,8 +3,8 @@ package assemble
 import (
 	"strings"
 
-	"headgate/sync/admin"
-	"headgate/sync/kubewatch"
+	"headgate/sync/api/admin"
+	"headgate/sync/source/kubewatch"
 )
 
 // ClusterHealth reports on a cluster in the words of the status. A kubeconfig that cannot be used, or a read

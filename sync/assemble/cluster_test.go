@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/admin"
-	"headgate/sync/kubewatch"
+	"headgate/sync/api/admin"
+	"headgate/sync/source/kubewatch"
 )
 
 func TestClusterHealth(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/compat"
 	"headgate/sync/config"
-	"headgate/sync/nginxproc"
+	"headgate/sync/config/compat"
+	"headgate/sync/nginx/nginxproc"
 )
 
 func httpSettings(c config.Config) *model.HTTPSettings {

@@ -4,8 +4,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/config"
-	"headgate/sync/defaultcert"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/defaultcert"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // Machine is what was found on this host.

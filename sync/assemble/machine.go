@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/lua"
-	"headgate/sync/account"
 	"headgate/sync/config"
-	"headgate/sync/defaultcert"
-	"headgate/sync/nginxproc"
+	"headgate/sync/host/account"
+	"headgate/sync/nginx/defaultcert"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // Account is whom the proxy's workers run as. The zero value leaves it to nginx: it does not run as root.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"headgate/gateway/problem"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 // ProblemsOf picks the first 20 problems of one object from a sorted list.

@@ -7,13 +7,13 @@ import (
 	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/admin"
-	"headgate/sync/health"
-	"headgate/sync/lastgood"
-	"headgate/sync/lossguard"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/api/admin"
+	"headgate/sync/backend/health"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
+	"headgate/sync/source/lastgood"
+	"headgate/sync/source/lossguard"
 )
 
 // Reports is what the rooms report about themselves at one moment.

@@ -13,11 +13,11 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
-	"headgate/sync/admin"
-	"headgate/sync/lastgood"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
+	"headgate/sync/source/lastgood"
 )
 
 func TestStatus(t *testing.T) {

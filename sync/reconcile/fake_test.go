@@ -22,9 +22,9 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
-	"headgate/sync/statelog"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/nginx/statelog"
 )
 
 // fakeNginx is a proxy that keeps state: a process with a configuration, and a shared dict behind a

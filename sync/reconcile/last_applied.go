@@ -3,7 +3,7 @@ package reconcile
 import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // LastApplied renders the configuration that was applied last, again for this binary and host: with it a proxy

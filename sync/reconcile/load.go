@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // failedLoad keeps a configuration that did not come up from being tried over and over: each try

@@ -19,8 +19,8 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // Source gives the newest snapshot. complete is false until everything was read once: nothing is

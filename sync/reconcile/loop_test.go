@@ -20,8 +20,8 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 )
 
 func scenario(t *testing.T, f func(*testing.T, *world)) {

@@ -25,9 +25,9 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
 	"headgate/lua"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
-	"headgate/sync/statelog"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/nginx/statelog"
 )
 
 // site is a loop with a real nginx, its real Lua and a real state log. Routes have no backends: a

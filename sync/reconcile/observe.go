@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // observe looks at the proxy. Where it is not as it was left, a pass is due.

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // errRebuild asks for another build within the pass: the builder has learned something.

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // Ports knows where the proxy can listen; *nginxproc.Proxy does.

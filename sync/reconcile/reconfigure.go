@@ -8,7 +8,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // request is a Reconfigure that waits for its answer.

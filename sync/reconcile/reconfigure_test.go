@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // other makes a builder with other connections, which stand in nginx.conf.

@@ -24,7 +24,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // The size that the budgets of docs/performance.md are for.

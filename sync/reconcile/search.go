@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // search looks for the profiles that nginx does not accept, beside the loop: it takes some runs of nginx -t for each of

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // Status is a moment of the loop. It is never changed once it is published.

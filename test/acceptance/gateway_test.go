@@ -22,7 +22,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/test/product"
 )
 

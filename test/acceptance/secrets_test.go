@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 // withSecrets has SECRET and a name for its place wherever authors put credentials, in valid and in invalid objects.

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"headgate/sync/answers/overview"
-	"headgate/sync/traffic"
+	"headgate/sync/telemetry/traffic"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/test/netns"
 	"headgate/test/product"
 )

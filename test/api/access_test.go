@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"headgate/sync/api"
-	"headgate/sync/daemon"
-	"headgate/sync/dashboard"
+	"headgate/sync/api/dashboard"
+	"headgate/sync/run/daemon"
 )
 
 func cookieOf(t *testing.T, a answer) string {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/test/cluster/harness"
 )
 

@@ -21,8 +21,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/admin"
-	"headgate/sync/socket"
+	"headgate/sync/api/admin"
+	"headgate/sync/host/socket"
 	"headgate/test/product"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"headgate/sync/api"
 	"headgate/sync/api/spec"
-	"headgate/sync/daemon"
+	"headgate/sync/run/daemon"
 )
 
 // document is the OpenAPI document as an independent library reads it.

@@ -13,7 +13,7 @@ import (
 func TestOnlyCommandsPrint(t *testing.T) {
 	allowed := map[string]string{
 		"sync/answers/bundle/bundle.go": "Write", // an archive
-		"sync/account/again.go":         "Again", // passes on the output of a child process
+		"sync/host/account/again.go":    "Again", // passes on the output of a child process
 	}
 	inRoom := func(path string) bool {
 		return isGo(path) && !strings.HasSuffix(path, "_test.go") && (within(path, "gateway") || within(path, "sync") || within(path, "vip"))

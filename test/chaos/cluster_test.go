@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 func unwell(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }

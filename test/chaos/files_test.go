@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 // files breaks what lies on disk and in memory, with a folder of manifests in the cluster's place.

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"headgate/cmd/text"
-	"headgate/sync/admin"
-	"headgate/sync/luapush"
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/luapush"
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"headgate/gateway/luastate"
-	"headgate/sync/admin"
-	"headgate/sync/luapush"
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/luapush"
 )
 
 // daemonKilled: the proxy goes on, and the next daemon takes it over as it is.

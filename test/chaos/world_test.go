@@ -24,8 +24,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/sync/admin"
-	"headgate/sync/statelog"
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/statelog"
 	"headgate/test/cluster/harness"
 )
 

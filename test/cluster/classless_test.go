@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubewatch"
+	"headgate/sync/source/kubewatch"
 	"headgate/test/cluster/harness"
 )
 

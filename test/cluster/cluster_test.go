@@ -16,9 +16,9 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubestatus"
-	"headgate/sync/kubewatch"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+	"headgate/sync/status/kubestatus"
 	"headgate/test/cluster/harness"
 )
 

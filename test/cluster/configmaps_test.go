@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubewatch"
+	"headgate/sync/source/kubewatch"
 	"headgate/test/cluster/harness"
 )
 

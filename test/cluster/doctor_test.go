@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
-	"headgate/sync/rbac"
+	"headgate/sync/source/rbac"
 	"headgate/test/cluster/harness"
 )
 

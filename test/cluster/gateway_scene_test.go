@@ -20,10 +20,10 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/kubestatus"
-	"headgate/sync/kubewatch"
-	"headgate/sync/programmed"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+	"headgate/sync/status/kubestatus"
+	"headgate/sync/status/programmed"
 	"headgate/test/cluster/harness"
 )
 

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
-	"headgate/sync/programmed"
-	"headgate/sync/rbac"
+	"headgate/sync/source/rbac"
+	"headgate/sync/status/programmed"
 	"headgate/test/cluster/harness"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/check"
-	"headgate/sync/kubewatch"
-	"headgate/sync/manifests"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/manifests"
+	"headgate/sync/source/rbac"
 	"headgate/test/cluster/harness"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
-	"headgate/sync/kubewatch"
-	"headgate/sync/lossguard"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/lossguard"
 	"headgate/test/cluster/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubewatch"
+	"headgate/sync/source/kubewatch"
 	"headgate/test/cluster/harness"
 )
 

@@ -22,9 +22,9 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
-	"headgate/sync/kubestatus"
-	"headgate/sync/kubewatch"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+	"headgate/sync/status/kubestatus"
 	"headgate/test/cluster/harness"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubestatus"
-	"headgate/sync/rbac"
+	"headgate/sync/source/rbac"
+	"headgate/sync/status/kubestatus"
 	"headgate/test/cluster/harness"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubewatch"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
 	"headgate/test/cluster/harness"
 )
 

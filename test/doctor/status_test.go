@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/vip/nat"

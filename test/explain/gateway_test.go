@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/admin"
 	"headgate/sync/answers/explain"
+	"headgate/sync/api/admin"
 	"headgate/test/product"
 )
 

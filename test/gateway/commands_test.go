@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [

@@ -12,7 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
 
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/test/product"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"headgate/sync/answers/explain"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/test/product"
 )
 

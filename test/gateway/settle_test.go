@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // settle waits until all files that were applied are in force, and no worker of an earlier nginx.conf takes connections. One right

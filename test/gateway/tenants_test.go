@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {

@@ -24,8 +24,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
-	"headgate/sync/manifests"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/source/manifests"
 	"headgate/test/product"
 )
 

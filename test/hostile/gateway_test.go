@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/test/product"
 )
 

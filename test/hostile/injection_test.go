@@ -21,8 +21,8 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/lua"
-	"headgate/sync/luapush"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/test/product"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/gateway/model"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // dpOverQUIC serves the model with HTTP/3 on the https listener, whose port clients use. A proxy without HTTP/3 skips the test.

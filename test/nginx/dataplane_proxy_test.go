@@ -31,7 +31,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/test/netns"
 	"headgate/test/product"
 )

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 	"headgate/test/product"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose/composetest"
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 	"headgate/test/product"
 )
 

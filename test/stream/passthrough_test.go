@@ -17,7 +17,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 	"headgate/test/product"
 )
 

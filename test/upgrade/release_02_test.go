@@ -20,7 +20,7 @@ import (
 // release02 was written by the daemon and the VIP process of release 0.2. They served site.yaml as the first release did, and at first good
 // versions of torn.yaml, of the HTTPRoute and of the ConfigMap (3m). A Service that is gone had 192.0.2.23, which the Service kernel
 // would get otherwise. The manifest extra was applied, a token was created, and the gossip key was rotated once.
-// The folder gateway-api is of a daemon with a cluster; sync/kubewatch tests it. The default certificate is left out: it is
+// The folder gateway-api is of a daemon with a cluster; sync/source/kubewatch tests it. The default certificate is left out: it is
 // plain PEM, and its key does not belong into the repository.
 const release02 = "testdata/0.2"
 

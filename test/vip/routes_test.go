@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
-	"headgate/sync/noderoutes"
+	"headgate/sync/backend/noderoutes"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
 )

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 
-	"headgate/sync/socket"
+	"headgate/sync/host/socket"
 )
 
 // ErrStartOver ends a Run without VIPs when the configuration has got some. Such a process has nothing to hand over, and its routes

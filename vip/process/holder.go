@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/gossip"
-	"headgate/sync/socket"
+	"headgate/sync/host/socket"
 	"headgate/vip/speaker"
 )
 
@@ -35,7 +35,7 @@ type holderAnswer struct {
 	Error  string `json:"error,omitempty"`
 }
 
-// AskHolder has the VIP process pass a question of sync/programmed to the daemon of the host that holds a VIP. The answer is nil if
+// AskHolder has the VIP process pass a question of sync/status/programmed to the daemon of the host that holds a VIP. The answer is nil if
 // that is this host. The host is "" if no holder is known.
 func AskHolder(ctx context.Context, p Paths, vip netip.Addr, question []byte) (host string, answer []byte, err error) {
 	body, err := json.Marshal(holderQuestion{vip, question})

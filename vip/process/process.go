@@ -2,7 +2,7 @@
 // detectors, to gossip and to the proxy on this host, and serves the admin socket of `headgate vip`. It decides
 // nothing about VIPs; vip/speaker does. It needs neither the daemon nor the cluster. cmd/headgate runs it.
 //
-// It also hosts sync/noderoutes and the kernel's part of TCP and UDP services, because it has the capability. On a host without VIPs that is all it does.
+// It also hosts sync/backend/noderoutes and the kernel's part of TCP and UDP services, because it has the capability. On a host without VIPs that is all it does.
 package process
 
 import (
@@ -22,11 +22,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
-	"headgate/sync/noderoutes"
-	"headgate/sync/socket"
-	"headgate/sync/stages"
+	"headgate/sync/host/socket"
+	"headgate/sync/host/stages"
 	"headgate/vip/addr"
 	"headgate/vip/detect"
 	"headgate/vip/election"

@@ -15,7 +15,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 	"headgate/vip/speaker"
 )
 

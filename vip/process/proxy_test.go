@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 	"headgate/vip/speaker"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"headgate/sync/assemble"
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 )
 
 // relayFailures are so many in a row that systemd's restart of the stream process has not helped.

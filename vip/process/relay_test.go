@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/sync/assemble"
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 )
 
 func TestRelayCheck(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"os"
 
-	users "headgate/sync/account"
+	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
-	"headgate/sync/noderoutes"
+	users "headgate/sync/host/account"
 )
 
 // Routes counts the routes to pods that the process keeps.

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/forward"
-	"headgate/sync/forwarding"
-	"headgate/sync/hostnet"
+	"headgate/sync/backend/hostnet"
+	"headgate/sync/stream/forwarding"
 	"headgate/vip/flowsync"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/audit"
-	"headgate/sync/forwarding"
-	"headgate/sync/noderoutes"
-	"headgate/sync/socket"
+	"headgate/sync/api/audit"
+	"headgate/sync/backend/noderoutes"
+	"headgate/sync/host/socket"
+	"headgate/sync/stream/forwarding"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
 )

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/sync/gossip"
-	"headgate/sync/socket"
+	"headgate/sync/host/socket"
 	"headgate/vip/nat"
 )
 

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/assemble"
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 )
 
 // Use says what a port is for.

@@ -22,9 +22,9 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"go.uber.org/goleak"
 
+	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
-	"headgate/sync/noderoutes"
 	"headgate/vip/detect"
 	"headgate/vip/speaker"
 )

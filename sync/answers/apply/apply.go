@@ -1,6 +1,6 @@
 // Package apply is configuration by API: it builds a change to the stored manifests as the daemon would, refuses it as a whole if
 // something in it would not be served, and otherwise commits it and waits for the proxy. It also answers "what if".
-// sync/daemon serves its operations.
+// sync/run/daemon serves its operations.
 package apply
 
 import (
@@ -15,10 +15,10 @@ import (
 	"headgate/gateway/ingress"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
 	"headgate/sync/answers/difference"
 	"headgate/sync/api"
-	"headgate/sync/manifeststore"
+	"headgate/sync/api/admin"
+	"headgate/sync/source/manifeststore"
 )
 
 // servedPatience is how long an answer waits for the proxy.

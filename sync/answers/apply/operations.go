@@ -7,7 +7,7 @@ import (
 
 	"headgate/sync/answers/difference"
 	"headgate/sync/api"
-	"headgate/sync/manifeststore"
+	"headgate/sync/source/manifeststore"
 )
 
 type nameInput struct {

@@ -9,7 +9,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 )
 

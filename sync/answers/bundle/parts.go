@@ -16,12 +16,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/account"
-	"headgate/sync/admin"
 	"headgate/sync/answers/gateways"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/sync/host/account"
 	"headgate/vip/process"
 )
 

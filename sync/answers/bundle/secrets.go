@@ -15,11 +15,11 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/sync/account"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
-	"headgate/sync/kubewatch"
+	"headgate/sync/host/account"
+	"headgate/sync/source/kubewatch"
 	"headgate/vip/process"
 )
 

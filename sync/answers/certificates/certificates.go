@@ -11,7 +11,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 )
 

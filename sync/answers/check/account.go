@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/shell"
-	"headgate/sync/account"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
+	"headgate/sync/host/account"
 )
 
 // daemon is the account of the packaged units, where root asks: root may read and write everything, and would find nothing

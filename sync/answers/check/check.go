@@ -19,7 +19,7 @@ import (
 	"unicode"
 
 	"headgate/sync/config"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/vip/firewall"
 	"headgate/vip/process"
 )

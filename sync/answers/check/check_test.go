@@ -24,7 +24,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 var morning = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)

@@ -22,8 +22,8 @@ import (
 
 	"headgate/gateway/shell"
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubewatch"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
 )
 
 const apiTimeout = 10 * time.Second

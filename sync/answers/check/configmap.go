@@ -10,8 +10,8 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
-	"headgate/sync/compat"
 	"headgate/sync/config"
+	"headgate/sync/config/compat"
 )
 
 // configMap reports on the ConfigMap of ingress-nginx, and has nginx try the settings that result from it.

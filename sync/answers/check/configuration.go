@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/shell"
-	"headgate/sync/account"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
+	"headgate/sync/host/account"
 )
 
 // The commands that bring a changed configuration into force. None of them costs a request.

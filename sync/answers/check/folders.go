@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/shell"
-	"headgate/sync/account"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
+	"headgate/sync/host/account"
 )
 
 // folders looks whether the daemon can make and write its folders, whether nobody else can look into those that

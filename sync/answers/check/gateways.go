@@ -10,8 +10,8 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/kubewatch"
-	"headgate/sync/rbac"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
 )
 
 // neededRoles adds the roles of Gateway API if a GatewayClass is ours. Roles from before Gateway API are no reason for a warning:

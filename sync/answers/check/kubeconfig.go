@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 
 	"headgate/gateway/shell"
-	"headgate/sync/account"
 	"headgate/sync/assemble"
-	"headgate/sync/kubewatch"
+	"headgate/sync/host/account"
+	"headgate/sync/source/kubewatch"
 )
 
 // soon is when the end of credentials that nobody renews by itself is worth a warning.

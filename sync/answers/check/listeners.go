@@ -14,7 +14,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/nginxproc"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // listeners looks at each address: can it be had, may we take its port, is it free.

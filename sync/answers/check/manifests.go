@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/shell"
-	"headgate/sync/manifests"
+	"headgate/sync/source/manifests"
 )
 
 // manifests reads each folder once. What is wrong with an object in itself is reported by `headgate render`.

@@ -12,14 +12,14 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/account"
 	"headgate/sync/assemble"
-	"headgate/sync/compat"
 	"headgate/sync/config"
-	"headgate/sync/kubewatch"
-	"headgate/sync/lastgood"
-	"headgate/sync/manifests"
-	"headgate/sync/manifeststore"
+	"headgate/sync/config/compat"
+	"headgate/sync/host/account"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/lastgood"
+	"headgate/sync/source/manifests"
+	"headgate/sync/source/manifeststore"
 )
 
 // listTimeout bounds the reading of all objects of a cluster.

@@ -12,10 +12,10 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/account"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/nginxproc"
+	"headgate/sync/host/account"
+	"headgate/sync/nginx/nginxproc"
 )
 
 // packages are Debian's, all that a proxy needs.

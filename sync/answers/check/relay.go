@@ -8,7 +8,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 )
 
 // streamProcess looks at the stream process, if the daemon has stored streams for it.

@@ -10,7 +10,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/relay"
+	"headgate/sync/stream/relay"
 )
 
 func TestStreamProcess(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/hostnet"
+	"headgate/sync/backend/hostnet"
 )
 
 // ways reports what the running daemon has found out about the nodes. It returns false if there is no such answer.

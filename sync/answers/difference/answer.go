@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
 

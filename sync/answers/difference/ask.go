@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // Ask gets what the daemon that owns runtimeDir has applied.

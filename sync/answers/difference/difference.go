@@ -15,11 +15,11 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/lastgood"
-	"headgate/sync/manifests"
-	"headgate/sync/manifeststore"
+	"headgate/sync/source/lastgood"
+	"headgate/sync/source/manifests"
+	"headgate/sync/source/manifeststore"
 )
 
 // Daemon is what can be asked while comparing.

@@ -21,11 +21,11 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/sync/defaultcert"
-	"headgate/sync/manifests"
+	"headgate/sync/nginx/defaultcert"
+	"headgate/sync/source/manifests"
 )
 
 var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)

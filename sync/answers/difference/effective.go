@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
-	"headgate/sync/compat"
+	"headgate/sync/api/admin"
+	"headgate/sync/config/compat"
 )
 
 // Effective is how the daemon would build and render with another version of the ConfigMap of ingress-nginx.

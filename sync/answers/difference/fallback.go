@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
-	"headgate/sync/manifeststore"
+	"headgate/sync/source/manifeststore"
 )
 
 // addValidRoutes adds the routes that the daemon would fall back to. Its file has only those that are invalid already.

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // Compare is the function Compare for the daemon itself, which has the objects at hand. It also returns what it built.

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 // Ask puts a question to the daemon that owns runtimeDir. The error may wrap admin.ErrUnreachable or admin.ErrRefused.

@@ -16,10 +16,10 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
 	"headgate/sync/answers/services"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // Outcome is what happens to a request.

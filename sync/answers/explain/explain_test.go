@@ -23,7 +23,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected texts")

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // passedThrough explains a request whose connection the proxy hands to the stream process, and reports whether it is one.

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/sync/answers/services"
 	"headgate/sync/assemble"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // NotForwarded is the Reason for a TCP or UDP port that this host should serve and cannot.

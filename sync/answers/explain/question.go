@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // Question is a request that somebody would like explained.

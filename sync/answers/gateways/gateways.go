@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 )
 

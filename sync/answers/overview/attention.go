@@ -9,8 +9,8 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/shell"
-	"headgate/sync/admin"
-	"headgate/sync/traffic"
+	"headgate/sync/api/admin"
+	"headgate/sync/telemetry/traffic"
 )
 
 const (

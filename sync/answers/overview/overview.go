@@ -3,8 +3,8 @@ package overview
 import (
 	"cmp"
 
-	"headgate/sync/admin"
-	"headgate/sync/traffic"
+	"headgate/sync/api/admin"
+	"headgate/sync/telemetry/traffic"
 	"headgate/vip/process"
 	"headgate/vip/speaker"
 )

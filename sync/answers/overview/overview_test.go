@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/admin"
-	"headgate/sync/traffic"
+	"headgate/sync/api/admin"
+	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )
 

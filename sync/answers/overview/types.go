@@ -5,8 +5,8 @@ package overview
 import (
 	"time"
 
-	"headgate/sync/admin"
-	"headgate/sync/traffic"
+	"headgate/sync/api/admin"
+	"headgate/sync/telemetry/traffic"
 )
 
 // Overview is what `headgate top -o json` prints. Its size does not depend on the number of routes.

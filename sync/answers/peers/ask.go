@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"headgate/sync/admin"
-	"headgate/sync/luapush"
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/luapush"
 )
 
 // AskList gets all upstreams from the daemon that owns runtimeDir. The errors are those of admin.AskPeers.

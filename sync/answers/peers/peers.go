@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // Proxy is who knows; *luapush.Client does.

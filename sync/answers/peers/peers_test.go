@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/model"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // fakeProxy has what it is told.

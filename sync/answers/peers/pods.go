@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // State says whether a pod gets requests.

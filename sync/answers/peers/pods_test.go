@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/peers"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
 )
 
 // ejecting has ejected 10.0.0.2, and has no overview.

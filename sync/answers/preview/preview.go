@@ -16,14 +16,14 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/redact"
 	"headgate/lua"
-	"headgate/sync/account"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/compat"
 	"headgate/sync/config"
-	"headgate/sync/defaultcert"
-	"headgate/sync/manifests"
-	"headgate/sync/nginxproc"
+	"headgate/sync/config/compat"
+	"headgate/sync/host/account"
+	"headgate/sync/nginx/defaultcert"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/source/manifests"
 )
 
 // Page is what was rendered.

@@ -14,9 +14,9 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/traffic"
+	"headgate/sync/telemetry/traffic"
 )
 
 // Route is one path of a host.

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/traffic"
+	"headgate/sync/telemetry/traffic"
 )
 
 func route(kind model.PathType, path, name string, steps ...model.Step) *model.Route {

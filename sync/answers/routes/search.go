@@ -9,7 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
-	"headgate/sync/traffic"
+	"headgate/sync/telemetry/traffic"
 )
 
 // Query selects and orders routes.

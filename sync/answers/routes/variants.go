@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"headgate/gateway/model"
-	"headgate/sync/traffic"
+	"headgate/sync/telemetry/traffic"
 )
 
 // addVariants fills in what may differ between the backends of a rule.

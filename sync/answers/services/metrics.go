@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 )
 
 // family is a metric that is read from a List.

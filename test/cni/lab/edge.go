@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/gateway/reach"
-	"headgate/sync/admin"
+	"headgate/sync/api/admin"
 	"headgate/test/product"
 )
 

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"headgate/sync/config"
-	"headgate/sync/forwarding"
-	"headgate/sync/luapush"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/stream/forwarding"
 	"headgate/test/netns"
 	"headgate/vip/process"
 )

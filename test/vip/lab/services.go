@@ -18,7 +18,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/forwarding"
+	"headgate/sync/stream/forwarding"
 	"headgate/test/netns"
 	"headgate/vip/conntrack"
 )

@@ -1,0 +1,359 @@
+// Package admin lets people and monitoring look into the running daemon: a unix socket that `headgate
+// status` and pprof use, and a read-only Prometheus listener on loopback. It turns one Status, which cmd
+// puts together from what the rooms report, into JSON, text and metrics. It changes nothing and decides
+// nothing; sync/run/daemon runs it beside the loop.
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"headgate/gateway/reach"
+)
+
+// Status is the daemon's account of the host at one moment. Its JSON is what `headgate status -o json`
+// prints; fields are only ever added.
+type Status struct {
+	Version string    `json:"version"`
+	PID     int       `json:"pid"`
+	Started time.Time `json:"started"`
+	Time    time.Time `json:"time"` // when this was put together
+	// BinaryVersion is that of the command that asked, which adds it.
+	BinaryVersion string `json:"binaryVersion,omitempty"`
+
+	Source   Source   `json:"source"`
+	Revision Revision `json:"revision"`
+	Proxy    Proxy    `json:"proxy"`
+	StateLog StateLog `json:"stateLog"`
+	// Each of the two is left out while it neither runs nor has anything to do.
+	VIPProcess    *Process `json:"vipProcess,omitempty"`
+	StreamProcess *Process `json:"streamProcess,omitempty"`
+	// Pending says what keeps the newest state from being in force. Only the answers of Await have it.
+	Pending []string `json:"pending,omitempty"`
+
+	Health    Health        `json:"health"`
+	LossGuard LossGuard     `json:"lossGuard"`
+	Reach     reach.Summary `json:"reach,omitzero"`
+	ConfigMap *ConfigMap    `json:"configMap,omitempty"`
+	Tracing   Tracing       `json:"tracing,omitzero"`
+
+	// LastKnownGood reports that what is served comes from the state log alone: no source has been
+	// complete since the start.
+	LastKnownGood bool `json:"lastKnownGood"`
+	// LastKnownGoodState says which state that is.
+	LastKnownGoodState *LastKnownGoodState `json:"lastKnownGoodState,omitempty"`
+	// Ready reports that the proxy was seen to serve a complete desired state.
+	Ready bool `json:"ready"`
+	// Error is what the last pass could not do; "" when it did everything. It is retried.
+	Error string `json:"error,omitempty"`
+	// Forwarding says why TCP and UDP services do not reach the kernel.
+	Forwarding string `json:"forwarding,omitempty"`
+	// Rival names another daemon that pushes to the same proxy; "" when there is none.
+	Rival string `json:"rival,omitempty"`
+	// TooLarge are objects too large for the proxy, by pointer: what it had before stays.
+	TooLarge []string `json:"tooLarge,omitempty"`
+
+	Counts     Counts            `json:"counts"`
+	LastReload *Reload           `json:"lastReload,omitempty"`
+	Reloads    map[string]uint64 `json:"reloads"` // by reason; a reload with two reasons counts under both
+	Passes     uint64            `json:"passes"`
+	Pushes     uint64            `json:"pushes"`
+	Failures   uint64            `json:"failures"` // passes that ended in an error
+
+	Problems     []Problem     `json:"problems"`
+	Certificates []Certificate `json:"certificates"`
+}
+
+// ConfigMap is what the ConfigMap of ingress-nginx contributes to the configuration.
+type ConfigMap struct {
+	Name string `json:"name"`
+	// Keys are those of its keys that are in force; Settings are the keys of headgate.yaml that they change.
+	Keys     []string `json:"keys,omitempty"`
+	Settings []string `json:"settings,omitempty"`
+}
+
+// LastKnownGoodState is the state that the proxy loaded from the state log.
+type LastKnownGoodState struct {
+	Revision uint64    `json:"revision"`
+	Pushed   time.Time `json:"pushed,omitzero"` // when it was pushed; left out where that is not known
+}
+
+// String says it to people.
+func (l *LastKnownGoodState) String() string {
+	if l == nil {
+		return ""
+	}
+	if l.Pushed.IsZero() {
+		return fmt.Sprintf(", revision %d", l.Revision)
+	}
+	return fmt.Sprintf(", revision %d of %s", l.Revision, stamp(l.Pushed))
+}
+
+// Source is where the objects come from.
+type Source struct {
+	Kind   string `json:"kind"`   // "cluster", "manifests" or "standalone"
+	Detail string `json:"detail"` // API server or folders
+	Synced bool   `json:"synced"` // everything was read at least once
+	// Healthy is false while the source cannot be read; what is served stays.
+	Healthy bool      `json:"healthy"`
+	Since   time.Time `json:"since"` // of the present Healthy
+	Error   string    `json:"error,omitempty"`
+}
+
+// Revision compares what is wanted with what the proxy acknowledged.
+type Revision struct {
+	Desired uint64 `json:"desired"`
+	Applied uint64 `json:"applied"`
+}
+
+// Proxy is what the proxy reported when it was last asked.
+type Proxy struct {
+	Mode         string   `json:"mode"` // "managed" or "external"
+	Reachable    bool     `json:"reachable"`
+	Error        string   `json:"error,omitempty"` // why it does not answer, or why it was not started
+	Restarts     int      `json:"restarts"`        // of a managed proxy that had died
+	MasterPID    int      `json:"masterPid"`
+	NginxVersion string   `json:"nginxVersion"`
+	LuaBuild     string   `json:"luaBuild"`
+	Generation   string   `json:"generation"`
+	Workers      []Worker `json:"workers"`
+	// The shared dict for pushed state, in bytes; 0 when unknown.
+	DictCapacityBytes int64 `json:"dictCapacityBytes"`
+	DictFreeBytes     int64 `json:"dictFreeBytes"`
+}
+
+// Worker is one nginx worker. An idle one catches up with its next request.
+type Worker struct {
+	PID        int      `json:"pid"`
+	Generation string   `json:"generation"`
+	Revision   uint64   `json:"revision"`
+	SeenMs     int64    `json:"seenMs"` // milliseconds since its last report
+	Errors     []string `json:"errors,omitempty"`
+}
+
+// StateLog is the pushed state on disk, from which the proxy starts without the daemon.
+type StateLog struct {
+	Revision  uint64 `json:"revision"`
+	SizeBytes int64  `json:"sizeBytes"`
+	Error     string `json:"error,omitempty"` // why it is not written
+}
+
+// Health is what the active health checks found. A peer that two upstreams check in the same way counts once.
+type Health struct {
+	Up      int `json:"up"`
+	Down    int `json:"down"`
+	Unknown int `json:"unknown"` // not yet known: taken for well
+	// AllDown are upstreams whose peers are all down: they are used anyway.
+	AllDown   []string `json:"allDown,omitempty"`
+	Running   int      `json:"running"` // checks at this moment
+	LateMs    int64    `json:"lateMs"`  // how far the checks are behind
+	Succeeded uint64   `json:"succeeded"`
+	Failed    uint64   `json:"failed"`
+	Void      uint64   `json:"void"` // said nothing of the peer
+	WentDown  uint64   `json:"wentDown"`
+	CameUp    uint64   `json:"cameUp"`
+}
+
+// LossGuard is what is held against a loss that may not be true, and how old what is served is.
+type LossGuard struct {
+	// Held is null while nothing is.
+	Held       *Held   `json:"held,omitempty"`
+	AgeSeconds float64 `json:"ageSeconds"` // of the last good reading of the source; 0 while it is current
+	// MaxAgeSeconds is lossGuard.maxAge, and TooOld reports that the age is above it.
+	MaxAgeSeconds float64 `json:"maxAgeSeconds"`
+	TooOld        bool    `json:"tooOld"`
+	Holds         uint64  `json:"holds"` // since the start
+}
+
+// Held is a loss that is not passed on.
+type Held struct {
+	Since time.Time `json:"since"`
+	Until time.Time `json:"until"` // at the latest
+	Why   string    `json:"why"`
+	// Withheld reports that nothing of this source has been served since the start, but the state log alone.
+	Withheld bool   `json:"withheld"`
+	Before   Amount `json:"before"`
+	Now      Amount `json:"now"`
+}
+
+// Amount is how much there is.
+type Amount struct {
+	Routes    int `json:"routes"`
+	Endpoints int `json:"endpoints"`
+	Services  int `json:"services"`
+	Secrets   int `json:"secrets"`
+	// LoadBalancers are those of Services that have this type.
+	LoadBalancers int `json:"loadBalancers,omitempty"`
+	// GatewayRoutes are the routes of Gateway API, while a Gateway is ours.
+	GatewayRoutes int `json:"gatewayRoutes,omitempty"`
+}
+
+// String says it to people.
+func (a Amount) String() string {
+	return fmt.Sprintf("%d routes, %d endpoints, %d services, %d secrets", a.Routes+a.GatewayRoutes, a.Endpoints, a.Services, a.Secrets)
+}
+
+// Counts are the sizes of what is served.
+type Counts struct {
+	Hosts        int `json:"hosts"`
+	Routes       int `json:"routes"`
+	Upstreams    int `json:"upstreams"`
+	Peers        int `json:"peers"`
+	Certificates int `json:"certificates"`
+	// Of the Gateways, UnprogrammedGateways lack their address or any valid listener.
+	Gateways             int `json:"gateways,omitempty"`
+	UnprogrammedGateways int `json:"unprogrammedGateways,omitempty"`
+}
+
+// Reload is one reload of nginx.
+type Reload struct {
+	Time    time.Time `json:"time"`
+	Reasons []string  `json:"reasons"`
+	Error   string    `json:"error,omitempty"`
+}
+
+// Problem is something wrong with one object; it costs that object only.
+type Problem struct {
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"name"`
+	Origin    string `json:"origin,omitempty"` // "shop.yaml:12" for manifests
+	Field     string `json:"field,omitempty"`
+	Reason    string `json:"reason"`
+	Message   string `json:"message"`
+	Warning   bool   `json:"warning"` // served anyway
+}
+
+// Object names what the problem is about, for people.
+func (p Problem) Object() string {
+	name := p.Name
+	if p.Namespace != "" {
+		name = p.Namespace + "/" + name
+	}
+	if name == "" {
+		return p.Origin
+	}
+	name = p.Kind + " " + name
+	if p.Origin != "" {
+		name += " (" + p.Origin + ")"
+	}
+	return name
+}
+
+// Certificate is one that is served.
+type Certificate struct {
+	ID       string    `json:"id"` // namespace/name of the Secret
+	NotAfter time.Time `json:"notAfter"`
+}
+
+// Degraded lists what is wrong, in words; none means that all is well.
+// A Problem is not in it: it is its author's, everything else is served.
+func (s Status) Degraded() []string {
+	var why []string
+	add := func(bad bool, format string, args ...any) {
+		if bad {
+			why = append(why, OneLine(fmt.Sprintf(format, args...)))
+		}
+	}
+	unread := "the source has not been read completely yet"
+	if !s.Source.Healthy && s.Source.Error != "" {
+		unread += ": " + s.Source.Error
+	}
+	add(!s.Source.Synced, "%s", unread)
+	add(s.Source.Synced && !s.Source.Healthy, "the source cannot be read since %s: %s", stamp(s.Source.Since), orUnknown(s.Source.Error))
+	if h := s.LossGuard.Held; h != nil {
+		add(true, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
+			h.Now, stamp(h.Since), h.Before, h.Why, stamp(h.Until))
+	}
+	add(s.LossGuard.TooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
+		seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
+	add(s.Reach.Frozen != "", "%s: their peers are kept, and the VIP priority is lowered; check its link, and see `headgate reach`", s.Reach.Frozen)
+	add(s.LastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
+	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
+	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)
+	add(s.Error == "" && s.Source.Synced && !s.Ready, "the proxy has not acknowledged a complete state yet")
+	add(s.Forwarding != "", "TCP and UDP services are not updated in the kernel: %s", s.Forwarding)
+	add(s.Rival != "", "another daemon (%s) pushes to the same proxy: run only one, or give each its own runtimeDir", s.Rival)
+	add(len(s.TooLarge) > 0, "%d objects are too large for the proxy, such as %s", len(s.TooLarge), first(s.TooLarge))
+	for _, w := range s.Proxy.Workers {
+		add(len(w.Errors) > 0, "worker %d reports %d errors", w.PID, len(w.Errors))
+	}
+	add(s.StateLog.Error != "", "the state log cannot be written: %s", s.StateLog.Error)
+	for _, fault := range s.processFaults() {
+		add(true, "%s", fault)
+	}
+	for _, pending := range s.Pending {
+		add(true, "the newest state is not in force yet: %s", pending)
+	}
+	return why
+}
+
+// OneLine makes a text fit a line of a terminal's page, and a line of sd_notify, where a line feed would begin
+// another assignment. The whole text is in the JSON.
+func OneLine(text string) string {
+	const most = 400
+	text = strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, strings.ReplaceAll(text, "\n", "; "))
+	if runes := []rune(text); len(runes) > most {
+		return string(runes[:most]) + "… (all of it: -o json)"
+	}
+	return text
+}
+
+func orUnknown(s string) string {
+	if s == "" {
+		return "unknown"
+	}
+	return s
+}
+
+func first(list []string) string {
+	if len(list) == 0 {
+		return ""
+	}
+	return list[0]
+}
+
+func seconds(s float64) time.Duration {
+	return time.Duration(s * float64(time.Second)).Round(time.Second)
+}
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// Normal gives the lists and maps that must not be null in JSON, and their order.
+func (s Status) Normal() Status {
+	if s.Reloads == nil {
+		s.Reloads = map[string]uint64{}
+	}
+	if s.Problems == nil {
+		s.Problems = []Problem{}
+	}
+	if s.Certificates == nil {
+		s.Certificates = []Certificate{}
+	}
+	if s.Proxy.Workers == nil {
+		s.Proxy.Workers = []Worker{}
+	}
+	s.Certificates = slices.SortedStableFunc(slices.Values(s.Certificates), func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+	return s
+}
+
+// Line gives the problem on one line: severity, object, field, reason, message.
+func (p Problem) Line() string {
+	where := p.Object()
+	if p.Field != "" {
+		where += " " + p.Field
+	}
+	severity := "problem"
+	if p.Warning {
+		severity = "warning"
+	}
+	return OneLine(fmt.Sprintf("%s %s: %s: %s", severity, where, p.Reason, p.Message))
+}

@@ -1,0 +1,117 @@
+// Package audit records who changed what in a running process. Each record is a line of the log, whatever the log level, so
+// it reaches the journal. The daemon and the VIP process each have a Trail.
+package audit
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"headgate/sync/host/socket"
+)
+
+const (
+	mostEntries = 1000
+	mostBytes   = 1024 // of one field
+)
+
+// Entry is one attempt to change something.
+type Entry struct {
+	Time   time.Time `json:"time"`
+	Who    string    `json:"who"`
+	Action string    `json:"action"`
+	Detail string    `json:"detail,omitempty"`
+	Error  string    `json:"error,omitempty"` // why it failed or was refused
+}
+
+// Trail writes entries to a log and remembers the latest. It is safe for concurrent use.
+type Trail struct {
+	log    *slog.Logger
+	notify func(Entry)
+
+	mu     sync.Mutex
+	latest []Entry
+}
+
+// New makes a Trail. notify gets each entry and must not block; it may be nil.
+func New(log *slog.Logger, notify func(Entry)) *Trail { return &Trail{log: log, notify: notify} }
+
+// Record adds an entry and sets its time.
+func (t *Trail) Record(ctx context.Context, e Entry) {
+	e.Time, e.Detail, e.Error = time.Now(), shorten(e.Detail), shorten(e.Error)
+	line := slog.NewRecord(e.Time, slog.LevelInfo, "audit", 0)
+	line.Add("who", e.Who, "action", e.Action)
+	if e.Detail != "" {
+		line.Add("detail", e.Detail)
+	}
+	if e.Error != "" {
+		line.Add("err", e.Error)
+	}
+	// The handler is called directly: whoever raises the log level must not hide what they do next.
+	_ = t.log.Handler().Handle(ctx, line) // a log that fails cannot be reported anywhere
+
+	t.mu.Lock()
+	t.latest = append(t.latest[max(0, len(t.latest)+1-mostEntries):], e)
+	t.mu.Unlock()
+	if t.notify != nil {
+		t.notify(e)
+	}
+}
+
+// Latest returns the remembered entries, newest first.
+func (t *Trail) Latest() []Entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	list := slices.Clone(t.latest)
+	slices.Reverse(list)
+	return list
+}
+
+func shorten(text string) string {
+	if len(text) > mostBytes {
+		text = strings.ToValidUTF8(text[:mostBytes], "") + "…"
+	}
+	return strings.Join(strings.Fields(text), " ")
+}
+
+// Handler records each request to h on a unix socket, except GET. Their bodies are recorded too and must hold no secret.
+func (t *Trail) Handler(action string, h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet || r.Method == http.MethodHead {
+			h.ServeHTTP(w, r)
+			return
+		}
+		e := Entry{Who: socket.Caller(r), Action: action}
+		var body bytes.Buffer
+		r.Body = io.NopCloser(io.TeeReader(r.Body, &body))
+		answer := &failure{ResponseWriter: w}
+		h.ServeHTTP(answer, r)
+		e.Detail, e.Error = strings.TrimPrefix(body.String(), "{}"), answer.text.String()
+		t.Record(r.Context(), e)
+	})
+}
+
+// failure keeps the body of an answer that reports an error.
+type failure struct {
+	http.ResponseWriter
+	failed bool
+	text   bytes.Buffer
+}
+
+func (f *failure) WriteHeader(status int) {
+	f.failed = status >= http.StatusBadRequest
+	f.ResponseWriter.WriteHeader(status)
+}
+
+func (f *failure) Write(p []byte) (int, error) {
+	if f.failed {
+		f.text.Write(p)
+	}
+	return f.ResponseWriter.Write(p)
+}

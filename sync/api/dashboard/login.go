@@ -1,0 +1,128 @@
+package dashboard
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"headgate/sync/api"
+	"headgate/sync/api/access"
+	"headgate/sync/api/audit"
+)
+
+// Link logs one browser in, by either of its URLs.
+type Link struct {
+	URL       string    `json:"url"`
+	PublicURL string    `json:"publicUrl,omitempty"`
+	Expires   time.Time `json:"expires"`
+}
+
+type loginInput struct {
+	Body struct {
+		Token string `json:"token"`
+	}
+}
+
+type nameInput struct {
+	Name string `path:"name" doc:"Name of the token or session."`
+}
+
+// Operations are those about sessions and tokens. Only their handlers use the fields of s.
+func (s *Site) Operations() []api.Operation {
+	return []api.Operation{
+		api.Read("getSession", "GET /session", "Who is calling, and with which role.", func(ctx context.Context, _ api.None) (api.Caller, error) {
+			return api.ExchangeOf(ctx).Caller, nil
+		}),
+		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).For(api.Anonymous),
+		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
+		api.Steer("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).For(api.Local),
+		api.Steer("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body access.TokenRequest }) (access.Issued, error) {
+			return s.Keyring.CreateToken(in.Body, api.ExchangeOf(ctx).Caller.Name)
+		}).For(api.Local),
+		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.", func(_ context.Context, in api.Paging) (api.Page[access.Credential], error) {
+			return api.Paginate(in, s.Keyring.List(), access.Credential.Who), nil
+		}).For(api.Local),
+		api.Steer("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (access.Credential, error) {
+			return s.Keyring.Revoke(in.Name)
+		}).For(api.Local),
+	}
+}
+
+func (s *Site) createLink(ctx context.Context, in struct{ Body access.Grant }) (Link, error) {
+	address, err := s.Listener.Address()
+	if err != nil {
+		return Link{}, api.Errorf(http.StatusConflict, "the dashboard is not served: %v", err)
+	}
+	code, err := s.Keyring.CreateLink(in.Body, api.ExchangeOf(ctx).Caller.Name)
+	if err != nil {
+		return Link{}, err
+	}
+	path := "/login?code=" + code.Secret
+	link := Link{URL: "http://" + address.String() + path, Expires: code.Expires}
+	if public := s.PublicURL(); public != "" {
+		link.PublicURL = public + path
+	}
+	return link, nil
+}
+
+func (s *Site) followLink(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	if r.Method == http.MethodHead || r.Header.Get("Sec-Purpose") != "" { // a preview or a prefetch must not use the link up
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
+	session, ok := s.Keyring.Redeem(r.URL.Query().Get("code"))
+	if !ok {
+		http.Redirect(w, r, "/?login=expired", http.StatusSeeOther)
+		return
+	}
+	s.begin(r.Context(), w.Header(), r, session)
+	http.Redirect(w, r, "/", http.StatusSeeOther)
+}
+
+func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
+	session, ok := s.Keyring.LogIn(in.Body.Token)
+	if !ok {
+		return api.Caller{}, api.Errorf(http.StatusUnauthorized, "the token is not valid on this host: see `headgate token list`")
+	}
+	e := api.ExchangeOf(ctx)
+	return s.begin(ctx, e.Header, e.Request, session), nil
+}
+
+// begin hands a new session to the browser.
+func (s *Site) begin(ctx context.Context, answer http.Header, r *http.Request, session access.Issued) api.Caller {
+	cookie := s.cookie(r)
+	cookie.Value, cookie.MaxAge = session.Secret, int(session.Expires.Sub(session.Created).Seconds())
+	answer.Add("Set-Cookie", cookie.String())
+	caller := api.Caller{Name: s.who(r, session.Credential), Role: session.Role}
+	s.Trail.Record(ctx, audit.Entry{Who: caller.Name, Action: "logIn", Detail: "role=" + string(caller.Role)})
+	return caller
+}
+
+func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
+	e := api.ExchangeOf(ctx)
+	cookie := s.cookie(e.Request)
+	cookie.MaxAge = -1
+	e.Header.Add("Set-Cookie", cookie.String())
+	if session, ok := s.Keyring.Check(access.Session, s.sessionOf(e.Request)); ok {
+		_, err = s.Keyring.Revoke(session.Name)
+	}
+	return api.None{}, err
+}
+
+// cookie has the port in its name: browsers share cookies among ports, and people open tunnels to several hosts.
+func (s *Site) cookie(r *http.Request) *http.Cookie {
+	c := &http.Cookie{Name: "headgate" + (&url.URL{Host: r.Host}).Port(), Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	if s.published(r) { // the prefix keeps sibling domains from setting it
+		c.Name, c.Path, c.Secure = "__Host-"+c.Name, "/", true
+	}
+	return c
+}
+
+func (s *Site) sessionOf(r *http.Request) string {
+	if c, err := r.Cookie(s.cookie(r).Name); err == nil {
+		return c.Value
+	}
+	return ""
+}

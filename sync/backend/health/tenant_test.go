@@ -1,0 +1,67 @@
+package health
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/test/script"
+)
+
+// manyPeers are peers of a network 10.N.0.0/16.
+func manyPeers(network, count int) []string {
+	var peers []string
+	for i := range count {
+		peers = append(peers, fmt.Sprintf("10.%d.%d.%d:80", network, i/250, i%250))
+	}
+	return peers
+}
+
+// TestSlowPeersOfOneNamespaceDelayNobodyElse: however many peers of a namespace let their checks run into a time-out, those of another one
+// are asked when they are due. So it stays when several do, and when one of them has the other one's peer checked as well.
+func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
+	inBubble(t, Config{Concurrency: 16}, func(c *Checker, s peersInPlay) {
+		s.Slow(8 * time.Second)
+		often := tcp()
+		often.Interval = 10 * time.Second
+		c.Want([]compose.Check{
+			check("aaa/s/80", often, append(manyPeers(1, 400), "10.9.0.1:80")...), check("aab/s/80", often, manyPeers(2, 400)...),
+			check("shop/s/80", often, "10.9.0.1:80"),
+		})
+		script.After(5 * time.Minute)
+		asked := s.times("10.9.0.1:80")
+		if len(asked) < 14 { // each takes 8 s, and the next one is due 10 s later
+			t.Errorf("the peer was asked %d times in five minutes, at %v", len(asked), asked)
+		}
+		if _, most := s.Running(); most > 32 || most < 20 {
+			t.Errorf("%d checks at once", most)
+		}
+		if got := fmt.Sprint(c.Delayed()); got != "[aaa aab]" {
+			t.Errorf("delayed namespaces: %s", got)
+		}
+		s.Slow(0)
+		script.After(2 * delayMemory)
+		if got := c.Delayed(); len(got) > 0 {
+			t.Errorf("delayed although all peers answer at once: %v", got)
+		}
+	})
+}
+
+// TestWaitingChecksAreForgotten: peers that nobody wants any more are not asked when a place is free at last.
+func TestWaitingChecksAreForgotten(t *testing.T) {
+	inBubble(t, Config{Concurrency: 2}, func(c *Checker, s peersInPlay) {
+		s.Slow(20 * time.Second)
+		c.Want([]compose.Check{check("n/s/80", tcp(), manyPeers(1, 30)...)})
+		script.After(15 * time.Second)
+		if late := c.Stats().Late; late == 0 {
+			t.Error("nothing is late")
+		}
+		c.Want(nil)
+		before := len(s.Asked())
+		script.After(5 * time.Minute)
+		if after := len(s.Asked()); after != before {
+			t.Errorf("%d peers were asked, and %d in the end", before, after)
+		}
+	})
+}

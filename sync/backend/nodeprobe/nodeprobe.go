@@ -1,0 +1,227 @@
+// Package nodeprobe finds out by TCP connections whether a way to the pods of a node works. It judges the network, where sync/backend/health
+// judges single backends: one answer of several is enough, and a reset is an answer. gateway/reach decides what is probed and what
+// follows from it. The daemon runs it; it needs no capability.
+package nodeprobe
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/reach"
+)
+
+// Config sets the pace of a Prober. A zero field has its default.
+type Config struct {
+	// Changed is called when Results returns something else. It must not block.
+	Changed func()
+	// Interval is the time between two rounds of a key: 10 s.
+	Interval time.Duration
+	// Timeout limits one connection: 2 s, which allows for one lost SYN.
+	Timeout time.Duration
+	// Rise and Fall are the rounds in a row that change a verdict to up (2) and to down (3).
+	Rise, Fall int
+}
+
+const (
+	// maxRounds run at a time. A thousand silent nodes are judged in four time-outs.
+	maxRounds = 256
+	// stragglers is how long a round waits for its other attempts once one has connected.
+	stragglers = 200 * time.Millisecond
+)
+
+// Prober probes a set of keys. Its methods are safe for concurrent use.
+type Prober struct {
+	config  Config
+	connect func(context.Context, netip.AddrPort, time.Duration) reach.Outcome
+	wake    chan struct{} // capacity 1: the queue has grown, or a round has ended
+
+	mu      sync.Mutex // guards the rest, and all entries
+	entries map[reach.ProbeKey]*entry
+	queue   []*entry // those that are due
+	running int
+	results map[reach.ProbeKey]reach.Probe // nil: out of date
+}
+
+// entry is one key. It waits for its timer, or is busy: in the queue or in a round.
+type entry struct {
+	verdict
+	targets []netip.AddrPort // nil: the key was removed
+	timer   *time.Timer
+	busy    bool
+	again   bool // a new round was asked for during this one
+}
+
+// New makes a Prober without keys.
+func New(c Config) *Prober {
+	c.Interval, c.Timeout = cmp.Or(c.Interval, 10*time.Second), cmp.Or(c.Timeout, 2*time.Second)
+	c.Rise, c.Fall = cmp.Or(c.Rise, 2), cmp.Or(c.Fall, 3)
+	if c.Changed == nil {
+		c.Changed = func() {}
+	}
+	return &Prober{config: c, connect: connect, wake: make(chan struct{}, 1), entries: map[reach.ProbeKey]*entry{}}
+}
+
+// Set replaces the keys. A new key is probed at once. One with other targets keeps its verdict, and is probed at once unless it is up.
+// A key without targets counts as absent.
+func (p *Prober) Set(keys map[reach.ProbeKey][]netip.AddrPort) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, e := range p.entries {
+		if len(keys[key]) == 0 {
+			e.stopTimer()
+			e.targets, p.results = nil, nil
+			delete(p.entries, key)
+		}
+	}
+	for key, targets := range keys {
+		targets = targets[:min(len(targets), reach.MaxProbeTargets)]
+		e := p.entries[key]
+		if len(targets) == 0 || e != nil && slices.Equal(e.targets, targets) {
+			continue
+		}
+		if e == nil {
+			e = &entry{}
+			p.entries[key] = e
+		}
+		if e.targets = slices.Clone(targets); !e.Up {
+			p.enqueue(e)
+		}
+	}
+}
+
+// Recheck probes the keys now. Unknown ones are ignored.
+func (p *Prober) Recheck(keys ...reach.ProbeKey) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, key := range keys {
+		if e := p.entries[key]; e != nil {
+			e.backoff = 0
+			p.enqueue(e)
+		}
+	}
+}
+
+// Results returns the keys that have a verdict. The map is never changed.
+func (p *Prober) Results() map[reach.ProbeKey]reach.Probe {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.results == nil {
+		p.results = make(map[reach.ProbeKey]reach.Probe, len(p.entries))
+		for key, e := range p.entries {
+			if e.known {
+				p.results[key] = e.Probe
+			}
+		}
+	}
+	return p.results
+}
+
+// Run probes until ctx ends.
+func (p *Prober) Run(ctx context.Context) error {
+	var rounds sync.WaitGroup
+	defer rounds.Wait()
+	for ctx.Err() == nil {
+		if e, targets := p.next(); e != nil {
+			rounds.Go(func() {
+				if p.finish(e, p.round(ctx, targets)) {
+					p.config.Changed()
+				}
+			})
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-p.wake:
+		}
+	}
+	return nil
+}
+
+func (e *entry) stopTimer() {
+	if e.timer != nil {
+		e.timer.Stop()
+	}
+}
+
+// enqueue is called with the lock held.
+func (p *Prober) enqueue(e *entry) {
+	if e.again = e.busy; e.busy {
+		return
+	}
+	e.stopTimer()
+	e.busy = true
+	p.queue = append(p.queue, e)
+	p.signal()
+}
+
+func (p *Prober) signal() {
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+}
+
+// next takes an entry from the queue; nil if none is due or too many rounds run.
+func (p *Prober) next() (*entry, []netip.AddrPort) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.queue) == 0 || p.running == maxRounds {
+		return nil, nil
+	}
+	e := p.queue[0]
+	p.queue, e.again = p.queue[1:], false
+	p.running++
+	return e, e.targets
+}
+
+// round tries all targets together. It returns nothing if it is inconclusive.
+func (p *Prober) round(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	attempts := make([]reach.Attempt, len(targets))
+	var all sync.WaitGroup
+	for i, target := range targets {
+		all.Go(func() {
+			attempts[i] = reach.Attempt{Target: target, Outcome: p.connect(ctx, target, p.config.Timeout)}
+			if attempts[i].Outcome == reach.ProbeConnected {
+				time.AfterFunc(stragglers, cancel)
+			}
+		})
+	}
+	all.Wait()
+	attempts = slices.DeleteFunc(attempts, func(a reach.Attempt) bool { return a.Outcome == void })
+	if len(attempts) < len(targets) && !slices.ContainsFunc(attempts, succeeded) {
+		return nil
+	}
+	return attempts
+}
+
+// finish counts a round, plans the next one, and reports whether the results have changed.
+func (p *Prober) finish(e *entry, attempts []reach.Attempt) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.running--
+	p.signal()
+	if e.targets == nil {
+		return false
+	}
+	before := e.Probe
+	wait := e.count(attempts, p.config)
+	if e.busy = false; e.again {
+		wait = 0
+	}
+	e.timer = time.AfterFunc(wait, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.enqueue(e)
+	})
+	if before.Up == e.Up && slices.Equal(before.Attempts, e.Attempts) {
+		return false
+	}
+	p.results = nil
+	return true
+}

@@ -1,0 +1,106 @@
+package noderoutes
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	rawnetlink "github.com/mdlayher/netlink"
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/backend/hostnet"
+)
+
+// The bytes that VXLAN adds to a packet.
+const overhead4, overhead6 = 50, 70
+
+// ensureDevice returns the device of a tunnel, ready to send. One that cannot be configured is left in place: removing it would cause
+// an event, and the event another try.
+func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkAttrs) (*device, error) {
+	name := id.name()
+	d := p.have.devices[name]
+	if d != nil && (hostnet.Addr(d.SrcAddr) != source || d.VxlanId != int(id.vni) || d.Port != int(id.port)) {
+		if err := unlessGone(p.Netlink.LinkDel(d.Vxlan)); err != nil {
+			return nil, fmt.Errorf("remove the outdated %s: %w", name, err)
+		}
+		delete(p.have.devices, name)
+		d = nil
+	}
+	if d == nil {
+		// Without an address of our choice udev would set one a moment later, which flushes the neighbours.
+		mac := net.HardwareAddr{0x02, 5: 0}
+		_, _ = rand.Read(mac[1:]) // documented never to fail
+		link := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: int(id.vni), Port: int(id.port), SrcAddr: source.AsSlice()}
+		link.Name, link.HardwareAddr = name, mac
+		if err := p.Netlink.LinkAdd(link); errors.Is(err, unix.EEXIST) {
+			return nil, fmt.Errorf("another VXLAN device of this host uses VNI %d on port %d", id.vni, id.port)
+		} else if err != nil {
+			return nil, fmt.Errorf("add the VXLAN device %s (kernel module vxlan): %w", name, err)
+		}
+		d = &device{link, newEntries()}
+	}
+	if err := p.configure(d.Vxlan, below); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return d, nil
+}
+
+func (k *kernel) configure(link *netlink.Vxlan, below *netlink.LinkAttrs) error {
+	mtu := below.MTU - overhead4
+	if hostnet.Addr(link.SrcAddr).Is6() {
+		mtu = below.MTU - overhead6
+	}
+	if link.MTU != mtu {
+		if err := k.Netlink.LinkSetMTU(link, mtu); err != nil {
+			return fmt.Errorf("set the MTU to %d: %w", mtu, err)
+		}
+	}
+	if link.Alias != below.Name {
+		if err := k.Netlink.LinkSetAlias(link, below.Name); err != nil {
+			return fmt.Errorf("set the alias: %w", err)
+		}
+	}
+	if err := k.dropIncoming(link); err != nil {
+		return fmt.Errorf("block incoming packets (kernel modules sch_ingress and cls_bpf): %w", err)
+	}
+	if link.Flags&net.FlagUp == 0 {
+		if err := k.Netlink.LinkSetUp(link); err != nil {
+			return fmt.Errorf("open UDP port %d: %w", link.Port, err)
+		}
+	}
+	return nil
+}
+
+// dropIncoming makes the tunnel one-way. A VXLAN device accepts frames from anybody, on all addresses of the host, and this host faces
+// the internet. Nothing is lost: the nodes reply outside the tunnel. Unlike an nftables rule, the filter survives a firewall's reload.
+// It equals: tc filter add dev DEVICE ingress bpf da bytecode '1,6 0 0 2'.
+func (k *kernel) dropIncoming(link *netlink.Vxlan) error {
+	const parent, priority = 0xffff0000, 1
+	err := k.Netlink.QdiscAdd(&netlink.Ingress{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: link.Index, Handle: parent, Parent: netlink.HANDLE_INGRESS}})
+	if err != nil && !errors.Is(err, unix.EEXIST) {
+		return err
+	}
+	program, err := binary.Append(nil, binary.NativeEndian, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_SHOT)})
+	if err != nil {
+		return err
+	}
+	options := nl.NewRtAttr(nl.TCA_OPTIONS, nil)
+	options.AddRtAttr(nl.TCA_BPF_OPS_LEN, nl.Uint16Attr(1))
+	options.AddRtAttr(nl.TCA_BPF_OPS, program)
+	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT))
+	head := nl.TcMsg{Ifindex: int32(link.Index), Handle: 1, Parent: parent, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
+	_, err = k.raw.Execute(rawnetlink.Message{
+		Header: rawnetlink.Header{Type: unix.RTM_NEWTFILTER, Flags: rawnetlink.Request | rawnetlink.Acknowledge | rawnetlink.Create | rawnetlink.Excl},
+		Data:   slices.Concat(head.Serialize(), nl.NewRtAttr(nl.TCA_KIND, nl.ZeroTerminated("bpf")).Serialize(), options.Serialize()),
+	})
+	if errors.Is(err, unix.EEXIST) {
+		return nil
+	}
+	return err
+}

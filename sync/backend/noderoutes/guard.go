@@ -1,0 +1,125 @@
+package noderoutes
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"headgate/gateway/reach"
+	"headgate/sync/backend/hostnet"
+)
+
+// The shortest prefixes that may be the pods of one node.
+const minBits4, minBits6 = 12, 40
+
+// guard refuses routes that could cut this host off. The planner checks more, but it runs in the process that parses the cluster's
+// objects, and a stored route may meet another network after a reboot.
+type guard struct {
+	host      reach.Host
+	links     map[string]*netlink.LinkAttrs
+	own       map[netip.Addr]bool // with the VIPs
+	protected []protected         // sorted
+}
+
+// protected is an address that no route may cover.
+type protected struct {
+	address netip.Addr
+	what    string
+}
+
+func newGuard(s hostnet.State, vips, hosts []netip.Addr) *guard {
+	g := &guard{host: s.Host, links: linksByName(s), own: map[netip.Addr]bool{}}
+	for _, a := range slices.Concat(s.Addresses, vips) {
+		g.own[a] = true
+	}
+	protect := func(what string, addresses ...netip.Addr) {
+		for _, a := range addresses {
+			g.protected = append(g.protected, protected{a, what})
+		}
+	}
+	protect("an address of this host", s.Addresses...)
+	protect("a VIP", vips...)
+	protect("another edge host", hosts...)
+	protect("a name server of this host", s.Resolvers...)
+	for _, d := range s.Defaults {
+		protect("the default gateway", d.Via)
+	}
+	slices.SortStableFunc(g.protected, func(a, b protected) int { return a.address.Compare(b.address) })
+	return g
+}
+
+func linksByName(s hostnet.State) map[string]*netlink.LinkAttrs {
+	links := map[string]*netlink.LinkAttrs{}
+	for _, l := range s.Links {
+		links[l.Attrs().Name] = l.Attrs()
+	}
+	return links
+}
+
+// check returns the route's interface, or why the route must not or cannot be installed.
+func (g *guard) check(r reach.Route) (*netlink.LinkAttrs, error) {
+	if err := wellFormed(r); err != nil {
+		return nil, err
+	}
+	if err := g.harmless(r); err != nil {
+		return nil, err
+	}
+	link := g.links[r.Interface]
+	onLink := func(n reach.Network) bool { return n.Interface == r.Interface && n.Prefix.Contains(r.Via) }
+	switch {
+	case link == nil:
+		return nil, fmt.Errorf("this host has no interface %q", r.Interface)
+	case link.Flags&net.FlagUp == 0:
+		return nil, fmt.Errorf("%s is down", r.Interface)
+	case !slices.Contains(g.host.Addresses, r.Source):
+		return nil, fmt.Errorf("the source %s is not a fixed address of this host", r.Source)
+	case r.Tunnel == reach.Tunnel{} && !slices.ContainsFunc(g.host.Networks, onLink):
+		return nil, fmt.Errorf("the node %s is not on a network of %s", r.Via, r.Interface)
+	}
+	return link, nil
+}
+
+func (g *guard) harmless(r reach.Route) error {
+	if g.own[r.Via] {
+		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
+	}
+	at, _ := slices.BinarySearchFunc(g.protected, r.To.Addr(), func(p protected, a netip.Addr) int { return p.address.Compare(a) })
+	if at < len(g.protected) && r.To.Contains(g.protected[at].address) {
+		return fmt.Errorf("%s covers %s, %s", r.To, g.protected[at].address, g.protected[at].what)
+	}
+	for _, n := range g.host.Networks {
+		if n.Prefix.Overlaps(r.To) {
+			return fmt.Errorf("%s overlaps %s, the network of %s", r.To, n.Prefix, n.Interface)
+		}
+	}
+	return nil
+}
+
+func wellFormed(r reach.Route) error {
+	to, shortest := r.To.Addr(), minBits4
+	if to.Is6() {
+		shortest = minBits6
+	}
+	switch {
+	case !r.To.IsValid() || r.To != r.To.Masked():
+		return fmt.Errorf("the destination %s is not a network address", r.To)
+	case r.To.Bits() < shortest:
+		return fmt.Errorf("%s is too large for the pods of a node: the limit is /%d", r.To, shortest)
+	case !unicast(to) || r.To.Contains(netip.AddrFrom4([4]byte{169, 254})):
+		return fmt.Errorf("%s holds loopback, link-local, multicast or unspecified addresses", r.To)
+	case !unicast(r.Via):
+		return fmt.Errorf("the node's address %s is not a routable unicast address", r.Via)
+	case r.Via.Is6() != to.Is6() || r.Source.Is6() != to.Is6():
+		return errors.New("destination, node and source are not of one address family")
+	case r.To.Contains(r.Via):
+		return fmt.Errorf("%s covers %s, the node itself", r.To, r.Via)
+	}
+	return nil
+}
+
+// unicast also excludes 0.0.0.0/8 and ::/8, which holds IPv4 addresses that are written as IPv6.
+func unicast(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" && a.AsSlice()[0] != 0 }

@@ -1,0 +1,241 @@
+package noderoutes
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"headgate/gateway/reach"
+	"headgate/sync/backend/hostnet"
+)
+
+const bothTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metric 4096 " +
+	"fd00:244:0:1::/64 via fd00:50::11 dev eth0 src fd00:50::2 metric 4096 pref medium"
+
+// writes counts the changes of our routes while do runs.
+func (l *lab) writes(do func()) int {
+	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
+	l.must(l.edge.Do(func() error {
+		return netlink.RouteSubscribeWithOptions(updates, done, netlink.RouteSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
+	}))
+	do()
+	l.sh("ip route add blackhole 198.51.100.0/24 proto 99") // marks the end
+	count := 0
+	for u := range updates {
+		if u.Protocol == 99 {
+			break
+		}
+		if u.Protocol == hostnet.Protocol {
+			count++
+		}
+	}
+	close(done)
+	l.sh("ip route flush proto 99")
+	for range updates { // until the subscription has ended
+	}
+	return count
+}
+
+func TestAddReplaceRemove(t *testing.T) {
+	l := started(t)
+	l.install(route("10.244.1.0/24", "10.50.0.12"), route("fd00:244:0:1::/64", "fd00:50::12"))
+	if n := l.writes(func() { l.install(both()...) }); n != 2 {
+		t.Errorf("%d writes for two new next hops: a route must be replaced in one step", n)
+	}
+	l.awaitTable(bothTable)
+	l.podsAnswer()
+	l.lan.Unplug(t, l.edge, "eth0")
+	l.until("linkdown", func() bool { return strings.Contains(l.table(), "linkdown") })
+	l.install()
+	l.awaitTable("")
+}
+
+func TestForeignRoutesStay(t *testing.T) {
+	l := started(t)
+	const show = "ip route show proto static; ip -6 route show proto static; ip route show table 7"
+	before := l.sh(`ip route add 10.244.1.0/24 via 10.50.0.99 proto static; ip route add fd00:244:0:1::/64 via fd00:50::99 proto static
+		ip route add 10.244.2.0/24 via 10.50.0.99 proto static metric 4096; ip route add 10.244.3.0/24 via 10.50.0.99 proto 171 table 7;` + show)
+	clash := route("10.244.2.0/24", "10.50.0.12")
+	if got := l.set(append(both(), clash)...)[clash.To].Error; !strings.Contains(got, "has headgate's metric") {
+		t.Errorf("beside a route with our metric: %q", got)
+	}
+	l.reportsInstalled(both()...)
+	if got := l.sh("ip route get 10.244.1.5; ip route get fd00:244:0:1::5"); strings.Count(got, "99 dev") != 2 {
+		t.Errorf("the foreign routes do not win: %s", got)
+	}
+	l.install()
+	if after := l.sh(show); after != before {
+		t.Errorf("foreign routes were\n%sand are\n%s", before, after)
+	}
+}
+
+func TestLeftoversGo(t *testing.T) {
+	l := newLab(t)
+	l.sh(`ip route add 10.244.1.0/24 via 10.50.0.13 proto 171; ip route add 10.244.1.0/24 via 10.50.0.12 proto 171 metric 4096 src 10.50.0.2
+		ip route add 10.244.9.0/24 via 10.50.0.19 proto 171 metric 4096 src 10.50.0.2; ip route add fd00:244:0:9::/64 via fd00:50::19 proto 171
+		ip route add blackhole 10.244.8.0/24 proto 171
+		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
+	l.startKeeper()
+	l.startClient()
+	l.reportsInstalled(route("10.244.9.0/24", "10.50.0.19")) // only the daemon knows that it is stale
+	l.install(both()...)
+	l.awaitTable(bothTable)
+	if links := l.sh("ip link"); strings.Contains(links, "hgvx") || !strings.Contains(links, "flannel.9") {
+		t.Errorf("want our device gone and the other one left:\n%s", links)
+	}
+}
+
+func TestRepairs(t *testing.T) {
+	l := started(t)
+	l.install(both()...)
+	const add6 = "ip address add fd00:50::2/64 dev eth0 nodad"
+	for _, damage := range []string{
+		"ip route del 10.244.1.0/24; ip route del fd00:244:0:1::/64",
+		"ip route replace 10.244.1.0/24 via 10.50.0.77 proto 171 metric 4096",
+		"ip link set eth0 down; ip link set eth0 up; " + add6,
+		"ip address flush dev eth0 scope global; ip address add 10.50.0.2/24 dev eth0; " + add6,
+	} {
+		l.sh(damage)
+		l.awaitTable(bothTable)
+	}
+	l.podsAnswer()
+	l.edge.Down(t, "eth0")
+	l.until("the reason", func() bool { return l.client.Observed().Routes[both()[0].To].Error == "eth0 is down" })
+}
+
+func TestThousandRoutesWithoutChurn(t *testing.T) {
+	l := started(t)
+	var routes []reach.Route
+	for i := range 500 {
+		routes = append(routes, route(fmt.Sprintf("10.%d.%d.0/24", 244+i/256, i%256), "10.50.0.11"), route(fmt.Sprintf("fd00:244:0:%x::/64", i), "fd00:50::11"))
+	}
+	began := time.Now()
+	l.install(routes...)
+	t.Logf("installed in %s", time.Since(began))
+	n := l.writes(func() {
+		l.stopKeeper()
+		l.startKeeper()
+		l.stopClient()
+		l.startClient()
+		l.reportsInstalled(routes...)
+		routes[0].Via = addr("10.50.0.12")
+		l.install(routes...)
+	})
+	if have := strings.Count(l.table(), "via"); n != 1 || have != 1000 {
+		t.Errorf("two restarts and one changed route: %d writes, %d routes", n, have)
+	}
+}
+
+func TestRebootWithoutDaemon(t *testing.T) {
+	l := started(t)
+	l.install(both()...)
+	l.stopClient()
+	l.stopKeeper()
+	l.sh("ip link set eth0 down; ip address flush dev eth0")
+	l.startKeeper() // before the network is configured
+	l.until("the first pass", func() bool { return len(l.keeper.Observed().Routes) == 2 })
+	l.sh("ip link set eth0 up; ip address add 10.50.0.2/24 dev eth0; ip address add fd00:50::2/64 dev eth0")
+	l.awaitTable(bothTable)
+}
+
+func TestBadFileCostsNoRoute(t *testing.T) {
+	l := started(t)
+	l.install(both()...)
+	var outdated strings.Builder
+	l.must(writeDesired(&outdated, reach.Desired{Routes: []reach.Route{route("10.244.1.0/24", "10.50.0.12")}}, func() {}))
+	for _, text := range []string{outdated.String(), "", "\x00{"} {
+		l.stopClient()
+		l.stopKeeper()
+		l.must(os.WriteFile(l.path("routes"), []byte(text), 0o600))
+		if n := l.writes(func() { l.startKeeper(); l.startClient() }); n != 0 {
+			t.Errorf("%d writes after a start with the file %q", n, text)
+		}
+		l.reportsInstalled(both()...)
+	}
+	_, err := os.Stat(l.path("routes.refused"))
+	l.must(err)
+}
+
+func TestClientOutlivesTheKeeper(t *testing.T) {
+	l := started(t)
+	l.install(both()...)
+	l.client.Set(reach.Desired{Routes: both(), LowerPriority: "no node answers"})
+	lowered := func() bool { return l.lowered.CompareAndSwap("no node answers", "seen") }
+	l.until("the lower priority", lowered)
+	l.stopKeeper()
+	l.until("the report", func() bool { return strings.Contains(l.client.Observed().Unavailable, "systemctl start headgate-vip") })
+	l.reportsInstalled(both()...)
+	l.startKeeper()
+	l.until("the request is sent again", lowered)
+	l.until("the end of the report", func() bool { return l.client.Observed().Unavailable == "" })
+
+	l.stopClient()
+	l.until("the request lapses without a daemon", func() bool {
+		l.keeper.mu.Lock()
+		defer l.keeper.mu.Unlock()
+		l.keeper.contact = time.Now().Add(-2 * lease)
+		return l.lowered.Load() == ""
+	})
+	l.awaitTable(bothTable)
+}
+
+func TestInvalidRequestsChangeNothing(t *testing.T) {
+	l := started(t)
+	l.install(both()...)
+	for _, body := range []string{"", "{}\n", "[", `{"route":{"to":"x"}}`, strings.Repeat(" ", 2*maxLineBytes), strings.Repeat("{}\n", maxLines+1) + `{"end":true}`} {
+		answer := httptest.NewRecorder()
+		l.keeper.ServeHTTP(answer, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body)))
+		if answer.Code != http.StatusBadRequest {
+			t.Errorf("%.30q: status %d", body, answer.Code)
+		}
+	}
+	l.awaitTable(bothTable)
+}
+
+func TestUnsafeRoutesAreRefused(t *testing.T) {
+	l := started(t)
+	l.sh("ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
+	const node, node6 = "10.50.0.11", "fd00:50::11"
+	fromVIP, elsewhere := route("10.245.1.0/24", node), route("10.245.2.0/24", node)
+	fromVIP.Source, elsewhere.Interface = addr("10.50.0.100"), "eth9"
+	cases := map[reach.Route]string{
+		route("0.0.0.0/0", node):              "too large",
+		route("2000::/3", node6):              "too large",
+		route("10.245.0.1/24", node):          "not a network address",
+		route("127.1.0.0/16", node):           "loopback",
+		route("169.240.0.0/12", node):         "link-local",
+		route("fe80::/64", node6):             "link-local",
+		route("224.0.0.0/24", node):           "multicast",
+		route("::ffff:10.245.0.0/120", node6): "unspecified",
+		route("10.50.0.128/25", node):         "the network of eth0",
+		route("10.50.0.8/29", node):           "the node itself",
+		route("10.60.0.0/24", node):           "another edge host",
+		route("10.70.0.0/24", node):           "an address of this host",
+		route("10.80.0.1/32", node):           "the default gateway",
+		route("203.0.113.0/24", node):         "a VIP",
+		route("10.245.3.0/24", "10.50.0.2"):   "belongs to this host",
+		route("10.245.4.0/24", "10.50.0.100"): "is a VIP",
+		route("10.245.5.0/24", "127.0.0.1"):   "not a routable",
+		route("10.245.6.0/24", "10.51.0.11"):  "not on a network of eth0",
+		route("10.245.7.0/24", node6):         "one address family",
+		fromVIP:                               "not a fixed address",
+		elsewhere:                             "no interface",
+	}
+	routes := both()
+	for r := range cases {
+		routes = append(routes, r)
+	}
+	states := l.set(routes...)
+	for r, want := range cases {
+		if got := states[r.To].Error; !strings.Contains(got, want) {
+			t.Errorf("%s via %s: %q, want %q", r.To, r.Via, got, want)
+		}
+	}
+	l.awaitTable(bothTable)
+}

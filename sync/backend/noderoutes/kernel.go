@@ -1,0 +1,98 @@
+package noderoutes
+
+import (
+	"fmt"
+	"net/netip"
+
+	rawnetlink "github.com/mdlayher/netlink"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/reach"
+	"headgate/sync/backend/hostnet"
+)
+
+// Metric is that of all our routes. It is above the defaults of the kernel (0 and 1024), of DHCP clients and of routing daemons: their
+// route to the same destination exists beside ours, and wins.
+const Metric = 4096
+
+// kernel is the way to one network namespace. Reading needs no capability.
+type kernel struct {
+	*hostnet.Reader
+	raw  *rawnetlink.Conn // for what the library cannot express
+	rest func()
+}
+
+func openKernel(vips []netip.Addr, rest func()) (*kernel, error) {
+	reader, err := hostnet.Open(vips, rest)
+	if err != nil {
+		return nil, err
+	}
+	raw, err := rawnetlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		reader.Close()
+		return nil, fmt.Errorf("open netlink: %w", err)
+	}
+	return &kernel{Reader: reader, raw: raw, rest: rest}, nil
+}
+
+func (k *kernel) close() {
+	k.Close()
+	_ = k.raw.Close() // each request was acknowledged
+}
+
+// contents is what the kernel has.
+type contents struct {
+	hostnet.State
+	devices map[string]*device // our VXLAN devices, by name
+}
+
+func (k *kernel) read() (contents, error) {
+	s, err := k.Read()
+	if err != nil {
+		return contents{}, err
+	}
+	c := contents{State: s, devices: map[string]*device{}}
+	for _, link := range s.Links {
+		if vxlan, ok := link.(*netlink.Vxlan); ok && deviceName.MatchString(vxlan.Name) {
+			if c.devices[vxlan.Name], err = k.readDevice(vxlan); err != nil {
+				return contents{}, err
+			}
+		}
+	}
+	return c, nil
+}
+
+// routes translates our routes back into what was asked for. Incomplete ones are left out.
+func (c contents) routes() map[netip.Prefix]reach.RouteState {
+	states := map[netip.Prefix]reach.RouteState{}
+	for _, own := range c.Own {
+		link := c.Links[own.LinkIndex]
+		if link == nil || own.Priority != Metric {
+			continue
+		}
+		r := reach.Route{To: hostnet.Prefix(own.Dst), Via: hostnet.Addr(own.Gw), Interface: link.Attrs().Name, Source: hostnet.Addr(own.Src)}
+		if d := c.devices[r.Interface]; d != nil {
+			mac := d.macs[r.Via]
+			r.Via, r.Interface, r.Tunnel = d.nodes[mac], d.Alias, reach.Tunnel{VNI: uint32(d.VxlanId), Port: uint16(d.Port), MAC: mac}
+		}
+		if r.Via.IsValid() && r.Source.IsValid() {
+			states[r.To] = reach.RouteState{Route: r}
+		}
+	}
+	return states
+}
+
+// Remove takes all our routes and tunnels out of the kernel and returns how many routes there were. No Keeper may run.
+func Remove() (int, error) {
+	k, err := openKernel(nil, func() {})
+	if err != nil {
+		return 0, err
+	}
+	defer k.close()
+	have, err := k.read()
+	if err != nil {
+		return 0, err
+	}
+	return len(have.Own), (&pass{kernel: k, have: have}).apply(nil)
+}

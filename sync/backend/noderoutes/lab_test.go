@@ -1,0 +1,203 @@
+package noderoutes
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"headgate/gateway/reach"
+	"headgate/sync/host/socket"
+	"headgate/test/netns"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const patience = time.Minute
+
+var (
+	addr   = netip.MustParseAddr
+	prefix = netip.MustParsePrefix
+)
+
+// lab is an edge host and a node on one LAN. The node has the pod addresses 10.244.1.5 and fd00:244:0:1::5.
+type lab struct {
+	*testing.T
+	lan        *netns.LAN
+	edge, node *netns.Namespace
+	dir        string
+	keeper     *Keeper
+	client     *Client
+	lowered    atomic.Value
+
+	stopKeeper, stopClient func()
+}
+
+func newLab(t *testing.T) *lab {
+	t.Parallel()
+	l := &lab{T: t, lan: netns.NewLAN(t), edge: netns.New(t), node: netns.New(t), dir: t.TempDir()}
+	l.lan.Join(t, l.edge, "eth0", prefix("10.50.0.2/24"), prefix("fd00:50::2/64"))
+	l.lan.Join(t, l.node, "eth0", prefix("10.50.0.11/24"), prefix("fd00:50::11/64"))
+	l.node.AddAddress(t, "lo", prefix("10.244.1.5/32"))
+	l.node.AddAddress(t, "lo", prefix("fd00:244:0:1::5/128"))
+	return l
+}
+
+func started(t *testing.T) *lab {
+	l := newLab(t)
+	l.startKeeper()
+	l.startClient()
+	return l
+}
+
+func (l *lab) must(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+func (l *lab) background(after func(), runs ...func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(l.Context())
+	var all sync.WaitGroup
+	for _, run := range runs {
+		all.Go(func() {
+			if err := run(ctx); err != nil {
+				l.Error(err)
+			}
+		})
+	}
+	stop = sync.OnceFunc(func() { cancel(); all.Wait(); after() })
+	l.Cleanup(stop)
+	return stop
+}
+
+func (l *lab) path(name string) string { return filepath.Join(l.dir, name) }
+func (l *lab) log() *slog.Logger       { return slog.New(slog.NewTextHandler(l.Output(), nil)) }
+
+func (l *lab) startKeeper() {
+	var k *Keeper
+	l.must(l.edge.Do(func() (err error) {
+		k, err = New(Config{
+			File: l.path("routes"), VIPs: []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")}, Rest: func() {}, Log: l.log(),
+			Hosts:         func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
+			IsProxy:       func(uid int) bool { return uid == 0 },
+			LowerPriority: func(_ context.Context, why string) { l.lowered.Store(why) },
+		})
+		return err
+	}))
+	// A new lock each time: a child that a parallel test has just forked may still hold the old one.
+	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
+	l.must(err)
+	l.keeper = k
+	l.stopKeeper = l.background(func() { k.Close(); _ = s.Close() }, k.Run, func(ctx context.Context) error { return s.Serve(ctx, k) })
+}
+
+func (l *lab) startClient() {
+	l.client = NewClient(l.path("s"), func() {}, l.log())
+	l.client.installed = func() (routes map[netip.Prefix]reach.RouteState, err error) {
+		err = l.edge.Do(func() (err error) { routes, err = installed(); return err })
+		return routes, err
+	}
+	l.stopClient = l.background(func() {}, l.client.Run)
+	<-l.client.Ready()
+}
+
+func (l *lab) in(n *netns.Namespace, script string) string {
+	l.Helper()
+	var out []byte
+	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		l.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return string(out)
+}
+
+func (l *lab) sh(script string) string { l.Helper(); return l.in(l.edge, script) }
+
+func (l *lab) until(what string, so func() bool) { l.Helper(); netns.Eventually(l, patience, what, so) }
+
+func route(to, via string) reach.Route {
+	r := reach.Route{To: prefix(to), Via: addr(via), Interface: "eth0", Source: addr("10.50.0.2")}
+	if r.Via.Is6() {
+		r.Source = addr("fd00:50::2")
+	}
+	return r
+}
+
+func both() []reach.Route {
+	return []reach.Route{route("10.244.1.0/24", "10.50.0.11"), route("fd00:244:0:1::/64", "fd00:50::11")}
+}
+
+// set waits until there is an outcome for exactly these routes.
+func (l *lab) set(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
+	l.Helper()
+	l.client.Set(reach.Desired{Routes: slices.Clone(routes)})
+	var states map[netip.Prefix]reach.RouteState
+	l.until("an outcome for each route", func() bool {
+		states = l.client.Observed().Routes
+		return len(states) == len(routes) && !slices.ContainsFunc(routes, func(r reach.Route) bool { return states[r.To].Route != r })
+	})
+	return states
+}
+
+func (l *lab) install(routes ...reach.Route) {
+	l.Helper()
+	l.set(routes...)
+	l.reportsInstalled(routes...)
+}
+
+func (l *lab) reportsInstalled(routes ...reach.Route) {
+	l.Helper()
+	o := l.client.Observed()
+	for _, r := range routes {
+		if !o.Installed(r) {
+			l.Fatalf("%v is not installed: %v", r, o.Routes[r.To])
+		}
+	}
+}
+
+// table is our routes as iproute2 prints them.
+func (l *lab) table() string {
+	l.Helper()
+	return strings.Join(strings.Fields(l.sh("ip -4 route show proto 171; ip -6 route show proto 171")), " ")
+}
+
+func (l *lab) awaitTable(want string) {
+	l.Helper()
+	l.until("the routes "+want, func() bool {
+		time.Sleep(20 * time.Millisecond) // each look starts three processes
+		return l.table() == want
+	})
+}
+
+// connect opens a connection from one namespace to an address of the other, and returns both ends.
+func (l *lab) connect(from, to *netns.Namespace, address string) (client, server net.Conn) {
+	l.Helper()
+	var listener net.Listener
+	l.must(to.Do(func() (err error) { listener, err = net.Listen("tcp", net.JoinHostPort(address, "0")); return err }))
+	l.Cleanup(func() { _ = listener.Close() })
+	l.must(from.Do(func() (err error) {
+		client, err = net.DialTimeout("tcp", listener.Addr().String(), patience)
+		return err
+	}))
+	server, err := listener.Accept()
+	l.must(err)
+	l.Cleanup(func() { _, _ = client.Close(), server.Close() })
+	return client, server
+}
+
+func (l *lab) podsAnswer() {
+	l.Helper()
+	l.connect(l.edge, l.node, "10.244.1.5")
+	l.connect(l.edge, l.node, "fd00:244:0:1::5")
+}

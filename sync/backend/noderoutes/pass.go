@@ -1,0 +1,159 @@
+package noderoutes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/reach"
+	"headgate/sync/backend/hostnet"
+)
+
+// pass is one comparison of the desired routes with the kernel. It writes only what differs, and adds before it removes.
+type pass struct {
+	*kernel
+	have  contents
+	guard *guard
+
+	own     map[netip.Prefix]*netlink.Route // ours with Metric
+	foreign map[netip.Prefix]bool           // others with Metric
+	tunnels map[tunnelID]*tunnel
+
+	states                   map[netip.Prefix]reach.RouteState
+	added, replaced, removed int
+}
+
+// apply notes the outcome for each route in states. The error is about something that could not be removed.
+func (p *pass) apply(routes []reach.Route) error {
+	p.index()
+	p.states = make(map[netip.Prefix]reach.RouteState, len(routes))
+	for _, r := range p.establishedFirst(routes) {
+		p.rest()
+		if _, twice := p.states[r.To]; twice {
+			continue
+		}
+		state := reach.RouteState{Route: r}
+		if err := p.install(r); errors.Is(err, unix.EPERM) {
+			state.Error = err.Error() + ": the VIP process needs CAP_NET_ADMIN"
+		} else if err != nil {
+			state.Error = err.Error()
+		}
+		p.states[r.To] = state
+	}
+	return errors.Join(p.sweepRoutes(), p.sweepTunnels())
+}
+
+func (p *pass) index() {
+	p.own, p.foreign, p.tunnels = map[netip.Prefix]*netlink.Route{}, map[netip.Prefix]bool{}, map[tunnelID]*tunnel{}
+	for i, r := range p.have.Own {
+		if to := hostnet.Prefix(r.Dst); r.Priority == Metric && p.own[to] == nil {
+			p.own[to] = &p.have.Own[i]
+		}
+	}
+	for _, r := range p.have.Routes {
+		if r.Metric == Metric {
+			p.foreign[r.To] = true
+		}
+	}
+}
+
+// establishedFirst lets a working tunnel win against a newcomer that claims its hardware address or its device.
+func (p *pass) establishedFirst(routes []reach.Route) []reach.Route {
+	if len(p.have.devices) == 0 {
+		return routes
+	}
+	installed := reach.Observed{Routes: p.have.routes()}
+	var old, young []reach.Route
+	for _, r := range routes {
+		if installed.Installed(r) {
+			old = append(old, r)
+		} else {
+			young = append(young, r)
+		}
+	}
+	return append(old, young...)
+}
+
+func (p *pass) install(r reach.Route) error {
+	link, err := p.guard.check(r)
+	if err != nil {
+		return err
+	}
+	if p.foreign[r.To] { // replacing ours could hit that one
+		return fmt.Errorf("another route to %s has headgate's metric, %d: remove it or change its metric", r.To, Metric)
+	}
+	want := &netlink.Route{
+		Dst: &net.IPNet{IP: r.To.Addr().AsSlice(), Mask: net.CIDRMask(r.To.Bits(), r.To.Addr().BitLen())},
+		Gw:  r.Via.AsSlice(), LinkIndex: link.Index, Src: r.Source.AsSlice(), Protocol: hostnet.Protocol, Priority: Metric,
+	}
+	if r.Tunnel != (reach.Tunnel{}) {
+		index, gateway, err := p.join(r, link)
+		if err != nil {
+			return err
+		}
+		want.LinkIndex, want.Gw, want.Flags = index, gateway.AsSlice(), unix.RTNH_F_ONLINK
+	}
+	write, count := p.Netlink.RouteAdd, &p.added
+	if have := p.own[r.To]; have != nil {
+		if have.LinkIndex == want.LinkIndex && have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) {
+			return nil
+		}
+		write, count = p.Netlink.RouteReplace, &p.replaced
+	}
+	if err := write(want); err != nil {
+		return fmt.Errorf("add the route: %w", err)
+	}
+	*count++
+	return nil
+}
+
+// sweepRoutes removes every route of ours but those that install has confirmed.
+func (p *pass) sweepRoutes() error {
+	var first error
+	for i, r := range p.have.Own {
+		to := hostnet.Prefix(r.Dst)
+		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.have.Own[i] {
+			continue
+		}
+		p.rest()
+		r.Flags = 0 // the kernel lists "linkdown", but does not accept it
+		if err := p.Netlink.RouteDel(&r); unlessGone(err) != nil {
+			first = cmp.Or(first, fmt.Errorf("remove the route to %s: %w", to, err))
+			continue
+		}
+		p.removed++
+	}
+	return first
+}
+
+// unlessGone drops the error of removing what is no longer there.
+func unlessGone(err error) error {
+	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
+		return nil
+	}
+	return err
+}
+
+// report logs what the pass changed, in at most two lines.
+func (p *pass) report(log *slog.Logger, before map[netip.Prefix]reach.RouteState) {
+	if p.added+p.replaced+p.removed > 0 {
+		log.Info("routes to pods changed", "added", p.added, "replaced", p.replaced, "removed", p.removed, "desired", len(p.states))
+	}
+	var example reach.RouteState
+	failed := 0
+	for to, s := range p.states {
+		if s.Error != "" && s != before[to] {
+			example = s
+			failed++
+		}
+	}
+	if failed > 0 {
+		log.Warn("routes to pods are not installed; 'headgate reach' lists them", "count", failed, "example", example.Route.To, "err", example.Error)
+	}
+}

@@ -1,0 +1,55 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"slices"
+
+	"headgate/sync/api"
+	"headgate/sync/api/audit"
+	"headgate/sync/api/spec"
+	"headgate/sync/host/socket"
+)
+
+// Operations returns the table of the API, to be described. Its handlers have no daemon and cannot be called.
+func Operations() []api.Operation { return new(daemon).operations() }
+
+// operations is the table of the API. Whatever makes a part of it may use d inside handlers only: see Operations.
+func (d *daemon) operations() []api.Operation {
+	return slices.Concat(
+		d.answerOperations(),
+		d.steeringOperations(),
+		d.apply.Operations(),
+		d.site.Operations(),
+		d.serviceOperations(),
+		d.ownOperations(),
+		d.overviewOperations(),
+		d.inventoryOperations(),
+	)
+}
+
+// ownOperations are about the API itself.
+func (d *daemon) ownOperations() []api.Operation {
+	return []api.Operation{
+		api.Read("getOpenAPI", "GET /openapi.json", "The OpenAPI document.", func(context.Context, api.None) (json.RawMessage, error) {
+			return spec.OpenAPI(d.operations())
+		}),
+		api.Read("listAudit", "GET /audit", "Who changed what through this daemon since its start, newest first.",
+			func(_ context.Context, in api.Paging) (api.Page[audit.Entry], error) {
+				return api.Paginate(in, d.trail.Latest(), func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }), nil
+			}),
+		api.Event[audit.Entry]("audit", "Somebody changed something, or tried to."),
+	}
+}
+
+func (d *daemon) buildAPI() {
+	d.trail = audit.New(room(d.log, "audit"), func(e audit.Entry) { d.events.Publish("audit", e) })
+	d.api = api.NewServer(d.operations(), d.events, d.trail)
+	d.site.API, d.site.Trail = d.api, d.trail
+}
+
+// localAPI answers on the admin socket. Whoever can open it may do everything.
+func (d *daemon) localAPI(w http.ResponseWriter, r *http.Request) {
+	d.api.Serve(w, r, api.Caller{Name: socket.Caller(r), Role: api.Local})
+}

@@ -1,0 +1,99 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"headgate/gateway/reach"
+	"headgate/sync/answers/explain"
+	"headgate/sync/answers/peers"
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/gossip"
+	"headgate/sync/nginx/luapush"
+	"headgate/vip/process"
+)
+
+// answerOperations give what the commands print with -o json.
+func (d *daemon) answerOperations() []api.Operation {
+	return []api.Operation{
+		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.", func(ctx context.Context, _ api.None) (admin.Status, error) {
+			return d.status(ctx).Normal(), nil
+		}),
+		api.Read("listProblems", "GET /problems", "What is wrong with objects.", d.listProblems),
+		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate peers`.", d.listPeers),
+		api.Read("getPeers", "GET /peers/{upstream...}", "The peers of one upstream, as `headgate peers UPSTREAM`.", d.getPeers),
+		api.Read("getReach", "GET /reach", "How pods are reached, as `headgate reach`.", func(context.Context, api.None) (reach.Report, error) {
+			report, err := d.reachReport()
+			return report, withStatus(http.StatusServiceUnavailable, err)
+		}),
+		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.", func(ctx context.Context, _ api.None) (process.Status, error) {
+			status, err := process.Ask(ctx, process.PathsOf(d.config))
+			return status, withStatus(http.StatusServiceUnavailable, err)
+		}),
+		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.", func(ctx context.Context, _ api.None) (gossip.Status, error) {
+			status, err := gossip.Ask(ctx, process.PathsOf(d.config).Socket)
+			return status, withStatus(http.StatusServiceUnavailable, err)
+		}),
+		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", d.explainRequest),
+		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2, func(context.Context) (admin.Revision, error) {
+			s := d.loop.Status()
+			return admin.Revision{Desired: s.Desired, Applied: s.Applied}, nil
+		}),
+	}
+}
+
+// withStatus gives err, which may be nil, an HTTP status.
+func withStatus(status int, err error) error {
+	if err == nil {
+		return nil
+	}
+	return api.Errorf(status, "%v", err)
+}
+
+type problemsInput struct {
+	api.Paging
+	Namespace string `query:"namespace" doc:"Only objects of this namespace."`
+}
+
+func (d *daemon) listProblems(_ context.Context, in problemsInput) (api.Page[admin.Problem], error) {
+	problems := slices.DeleteFunc(d.ownStatus().Problems, func(p admin.Problem) bool { return in.Namespace != "" && p.Namespace != in.Namespace })
+	return api.Paginate(in.Paging, problems, admin.Problem.Line), nil
+}
+
+// peersPage is the answer of the command, cut to a page.
+type peersPage struct {
+	peers.List
+	Total int `json:"total"`
+	Next  int `json:"next,omitempty"`
+}
+
+func (d *daemon) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
+	list, err := peers.All(ctx, d.control, d.upstreams())
+	page := api.Paginate(in, list.Upstreams, func(u peers.Upstream) string { return u.Upstream })
+	list.Upstreams = page.Items
+	return peersPage{list, page.Total, page.Next}, withStatus(http.StatusBadGateway, err)
+}
+
+type peersInput struct {
+	Upstream string `path:"upstream" doc:"namespace/service/port, or a beginning of it that is unique."`
+}
+
+func (d *daemon) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {
+	view, err := peers.One(ctx, d.control, d.upstreams(), in.Upstream)
+	if errors.Is(err, peers.ErrUnknown) {
+		return view, withStatus(http.StatusNotFound, err)
+	}
+	return view, withStatus(http.StatusBadGateway, err)
+}
+
+func (d *daemon) explainRequest(ctx context.Context, in struct{ Body explain.Question }) (explain.Explanation, error) {
+	e, err := d.explain.answer(ctx, in.Body)
+	if errors.Is(err, explain.ErrQuestion) {
+		return e, withStatus(http.StatusBadRequest, err)
+	}
+	return e, withStatus(http.StatusBadGateway, err)
+}

@@ -1,0 +1,104 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/loglevel"
+	"headgate/sync/config"
+	"headgate/sync/host/socket"
+	"headgate/vip/process"
+)
+
+type vipInput struct {
+	VIP string `path:"vip" doc:"Name or address of the VIP."`
+}
+
+type moveInput struct {
+	vipInput
+	Body struct {
+		Host string `json:"host"`
+	}
+}
+
+type processInput struct {
+	Process string `query:"process" doc:"daemon (the default) or vip."`
+}
+
+type levelInput struct {
+	processInput
+	Body loglevel.Answer
+}
+
+// steeringOperations do what the commands of the same names do.
+func (d *daemon) steeringOperations() []api.Operation {
+	return []api.Operation{
+		api.Steer("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (process.Done, error) {
+			return d.order(ctx, "drain", process.Order{})
+		}),
+		api.Steer("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (process.Done, error) {
+			return d.order(ctx, "undrain", process.Order{})
+		}),
+		api.Steer("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (process.Done, error) {
+			if in.Body.Host == "" {
+				return process.Done{}, api.Errorf(http.StatusBadRequest, `host is missing: send a body such as {"host": "edge2"}`)
+			}
+			return d.order(ctx, "move", process.Order{VIP: in.VIP, Host: in.Body.Host})
+		}),
+		api.Steer("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (process.Done, error) {
+			return d.order(ctx, "release", process.Order{VIP: in.VIP})
+		}),
+		api.Steer("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
+			return d.accept(), nil
+		}),
+		api.Read("previewReload", "GET /reload", "What a reload would change.", func(context.Context, api.None) (admin.Reconfiguration, error) {
+			r, err := d.Compare()
+			return r.Normal(), withStatus(http.StatusConflict, err)
+		}).For(api.Admin), // errors quote the file
+		api.Steer("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
+			r, err := d.Reload(ctx)
+			return r.Normal(), withStatus(http.StatusConflict, err)
+		}),
+		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {
+			return d.logLevel(ctx, in, "")
+		}),
+		api.Steer("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.", func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
+			level, err := loglevel.Parse(string(in.Body.Level))
+			if err != nil {
+				return loglevel.Answer{}, withStatus(http.StatusBadRequest, err)
+			}
+			return d.logLevel(ctx, in.processInput, level)
+		}),
+	}
+}
+
+// forCaller has the VIP process record the caller of the API, not just the daemon.
+func forCaller(ctx context.Context) context.Context {
+	return socket.OnBehalfOf(ctx, api.ExchangeOf(ctx).Caller.Name)
+}
+
+func (d *daemon) order(ctx context.Context, name string, o process.Order) (process.Done, error) {
+	message, err := process.Command(forCaller(ctx), process.PathsOf(d.config), name, o)
+	if errors.Is(err, process.ErrRefused) {
+		return process.Done{}, withStatus(http.StatusConflict, err)
+	}
+	return process.Done{Message: message}, withStatus(http.StatusServiceUnavailable, err)
+}
+
+// logLevel sets the level first, unless wanted is "".
+func (d *daemon) logLevel(ctx context.Context, in processInput, wanted config.LogLevel) (loglevel.Answer, error) {
+	switch in.Process {
+	case "", "daemon":
+		if wanted != "" {
+			loglevel.Set(d.level, wanted, d.log)
+		}
+		return loglevel.Current(d.level), nil
+	case "vip":
+		level, err := loglevel.Ask(forCaller(ctx), process.PathsOf(d.config).Socket, wanted)
+		return loglevel.Answer{Level: level}, withStatus(http.StatusServiceUnavailable, err)
+	}
+	return loglevel.Answer{}, api.Errorf(http.StatusBadRequest, "process: %q is not known: write daemon or vip", in.Process)
+}

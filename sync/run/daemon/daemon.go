@@ -1,0 +1,297 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/sync/answers/apply"
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/audit"
+	"headgate/sync/api/dashboard"
+	"headgate/sync/assemble"
+	"headgate/sync/backend/externalname"
+	"headgate/sync/backend/health"
+	"headgate/sync/backend/podreach"
+	"headgate/sync/config"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/nginx/statelog"
+	"headgate/sync/reconcile"
+	"headgate/sync/source/lastgood"
+	"headgate/sync/source/lossguard"
+	"headgate/sync/source/manifeststore"
+	"headgate/sync/status/kubestatus"
+	"headgate/sync/status/programmed"
+	"headgate/sync/stream/forwarding"
+	"headgate/sync/stream/relayproc"
+	"headgate/sync/telemetry/tracing"
+	"headgate/sync/telemetry/traffic"
+	"headgate/vip/process"
+)
+
+// daemon holds the rooms of one `headgate run`.
+type daemon struct {
+	config config.Config // as at the start, but for what a reload changes: see inForce
+	paths  assemble.Paths
+	log    *slog.Logger
+	base   admin.Status
+
+	// level is that of log, and load reads the configuration again.
+	level *slog.LevelVar
+	load  func() (config.Config, error)
+	file  string // that load reads
+	// machine is what was found on this host; it never changes.
+	machine assemble.Machine
+	// inForce is what the loop works with, replaced by a reload as a whole. reloading lets one reload at a time go on.
+	inForce   atomic.Pointer[inForce]
+	reloading sync.Mutex
+	problems  *kubestatus.ProblemLog
+
+	// private lets nobody reach the proxy but through its sockets.
+	private bool
+	// nginxAs is the user that root runs nginx as; nil: as this process.
+	nginxAs *syscall.Credential
+
+	socket          *admin.Socket
+	metrics         *admin.Metrics
+	metricsListener net.Listener // nil when metrics are off
+	traffic         traffic.Meter
+	traces          *tracing.Exporter
+
+	api    *api.Server
+	events *api.Events
+	trail  *audit.Trail
+	site   dashboard.Site
+	apply  apply.Service
+
+	inventory  *inventory
+	programmed *programmed.Host
+
+	source   source
+	guard    *lossguard.Guard
+	overlay  *manifeststore.Overlay
+	resolver *externalname.Resolver
+	checker  *health.Checker
+	ways     *podreach.Keeper
+	kernel   *forwarding.Client
+	control  *luapush.Client
+	stateLog *statelog.Log
+	lastGood *lastgood.Keeper
+	// logged is what the state log held at the start. It is read when first asked for, which takes a while for thousands of hosts.
+	logged  func() lastgood.State
+	proxy   *nginxproc.Proxy
+	relay   *relayproc.Keeper
+	loop    *reconcile.Loop
+	explain *explainService
+	loaded  chan struct{} // capacity 1: full once a complete state is served
+}
+
+func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
+	return &daemon{
+		config: c, paths: assemble.PathsOf(c), log: log, base: assemble.Base(version, os.Getpid(), time.Now()),
+		problems: kubestatus.NewProblemLog(room(log, "build")),
+		level:    new(slog.LevelVar), load: func() (config.Config, error) { return c, nil },
+		loaded: make(chan struct{}, 1),
+		events: api.NewEvents(), programmed: newProgrammed(c),
+	}
+}
+
+// open builds every room. What it opened is closed again when it fails.
+func (d *daemon) open(ctx context.Context) error {
+	if err := d.build(ctx); err != nil {
+		return errors.Join(err, d.close())
+	}
+	return nil
+}
+
+func (d *daemon) build(ctx context.Context) error {
+	var err error
+	if d.socket, err = admin.Open(ctx, d.config.RuntimeDir); err != nil {
+		return err
+	}
+	var binary string
+	d.machine, binary, err = d.prepareMachine(ctx)
+	if err != nil {
+		return err
+	}
+	if err := d.openMetrics(ctx); err != nil {
+		return err
+	}
+	if d.source, err = newSource(d.config, d.base.Version, d.programmed, d.log); err != nil {
+		return err
+	}
+	d.checker = health.New(health.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: room(d.log, "health")})
+	d.resolver = externalname.New(externalname.Config{Servers: d.config.DNS.Servers, Logger: room(d.log, "externalname")})
+	d.control = luapush.New(luapush.Config{Socket: d.paths.ControlSocket})
+	d.metrics.Follow(d.control.Metrics)
+	d.openTracing()
+	d.openStateLog()
+	d.guard = d.source.guarded(d.config, d.guardFile(), d.log)
+	if err := d.openManifests(); err != nil {
+		return err
+	}
+	d.lastGood = lastgood.New(d.paths.LastGood, room(d.log, "lastgood"))
+	d.openDashboard(ctx)
+	d.buildLoop(binary)
+	d.buildAPI()
+	return nil
+}
+
+func room(log *slog.Logger, name string) *slog.Logger { return log.With("room", name) }
+
+// prepareMachine finds nginx and puts on disk what it needs before it can start.
+func (d *daemon) prepareMachine(ctx context.Context) (assemble.Machine, string, error) {
+	var m assemble.Machine
+	if err := assemble.CheckBinary(d.config.Proxy.Binary); err != nil {
+		return m, "", err
+	}
+	search := assemble.Search(d.config)
+	search.As = d.nginxAs
+	found, err := nginxproc.Detect(ctx, search)
+	if err != nil {
+		return m, "", err
+	}
+	if m, err = assemble.Prepare(d.config, d.paths, found, time.Now()); err != nil {
+		return m, "", err
+	}
+	if refused := m.Certificate.Refused; refused != nil {
+		d.log.Warn("a new default certificate was made: the one that was there cannot be used", "err", refused)
+	}
+	d.base.Certificates = []admin.Certificate{{ID: "default", NotAfter: m.Certificate.NotAfter}}
+	return m, found.Binary, nil
+}
+
+func (d *daemon) openMetrics(ctx context.Context) error {
+	d.metrics = admin.NewMetrics(func() admin.Status { return d.status(context.WithoutCancel(ctx)) })
+	d.metrics.Include(d.serviceMetrics)
+	if d.config.Metrics.Listen == "" {
+		return nil
+	}
+	var err error
+	if d.metricsListener, err = new(net.ListenConfig).Listen(ctx, "tcp", d.config.Metrics.Listen); err != nil {
+		return fmt.Errorf("listen for metrics (write another metrics.listen, or \"\" to do without): %w", err)
+	}
+	d.log.Info("metrics are served", "address", d.metricsListener.Addr().String())
+	return nil
+}
+
+func (d *daemon) openStateLog() {
+	written := lastgood.Written(d.paths.StateLog)
+	d.logged = sync.OnceValue(func() lastgood.State {
+		state, err := lastgood.ReadState(d.stateLog, written)
+		if err != nil {
+			d.log.Warn("the last known good state is not counted completely", "err", err)
+		}
+		return state
+	})
+	var found statelog.Recovery
+	d.stateLog, found = statelog.Open(statelog.Config{Path: d.paths.StateLog, Log: room(d.log, "statelog")})
+	d.log.Debug("state log opened", "revision", found.Revision, "cutBytes", found.CutBytes)
+}
+
+func (d *daemon) buildLoop(binary string) {
+	f := d.firstInForce()
+	d.inForce.Store(f)
+	d.proxy = nginxproc.New(d.processConfig(binary, f.layout.Sockets()))
+	builder := &loopBuilder{
+		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: process.PathsOf(d.config).Socket},
+		observe: d.metrics.ObserveBuild, log: d.log,
+	}
+	kept := d.lastGood.Load()
+	if kept.Classless == nil { // as former versions leave it: all that was served may stay served
+		kept.Classless = d.logged().Served()
+	}
+	builder.Remember(kept)
+	d.explain = newExplainService(d, f.layout)
+	c := reconcile.Config{
+		Source: d.overlay, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
+		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
+		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: room(d.log, "reconcile"),
+	}
+	d.ways = podreach.New(podreach.Config{
+		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: room(d.log, "reach"),
+	})
+	d.kernel = forwarding.NewClient(builder.edge.socket, room(d.log, "forwarding"))
+	if !d.private { // a daemon that only explains leaves the network alone
+		c.Forward = d.forward
+		c.Ways, builder.ways = d.ways, d.ways
+		d.relay = d.newRelay()
+		c.Streams = d.relay
+	}
+	d.inventory = newInventory(d)
+	c.Witness = d.inventory.history
+	d.configure(&c, f, builder)
+	d.loop = reconcile.New(c)
+}
+
+func (d *daemon) processConfig(binary string, sockets []string) nginxproc.Config {
+	c := nginxproc.Config{
+		Binary: binary, Prefix: d.config.RuntimeDir, Conf: d.paths.Conf, FilesDir: d.paths.TLS, Sockets: sockets,
+		Output: d.paths.Output, As: d.nginxAs, Observer: d.control, Log: room(d.log, "nginxproc"),
+	}
+	if d.paths.ErrorLog != "stderr" {
+		c.ErrorLog = d.paths.ErrorLog
+	}
+	if d.config.Proxy.Mode == config.Managed {
+		c.Mode = nginxproc.Managed
+	} else {
+		c.PIDFile, c.Unit, c.ReloadUnit = d.paths.PID, assemble.ProxyUnit, nginxproc.UnitReloader(assemble.ProxyUnit)
+	}
+	if d.config.Proxy.StopWithDaemon {
+		c.Stop = nginxproc.StopWithDaemon
+	}
+	return c
+}
+
+// checks are run by a daemon that serves; one that only explains leaves the peers alone.
+func (d *daemon) checks() reconcile.Checker {
+	if d.private {
+		return nil
+	}
+	return d.checker
+}
+
+// guardFile is where the guard remembers how much was served. With no state log to serve from instead, it may as well
+// believe what it reads.
+func (d *daemon) guardFile() string {
+	if d.stateLog.Revision() == 0 {
+		if err := os.Remove(d.paths.Guard); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			d.log.Warn("cannot reset the loss guard, although the state log is empty", "err", err)
+		}
+	}
+	return d.paths.Guard
+}
+
+// close gives up what was opened; nothing runs any more.
+func (d *daemon) close() error {
+	var errs []error
+	if d.control != nil {
+		d.control.Close()
+	}
+	if d.stateLog != nil {
+		errs = append(errs, d.stateLog.Close())
+	}
+	if d.metricsListener != nil {
+		if err := d.metricsListener.Close(); !errors.Is(err, net.ErrClosed) { // Serve closed it when it ran
+			errs = append(errs, err)
+		}
+	}
+	if d.site.Listener != nil {
+		d.site.Listener.Close()
+	}
+	if d.socket != nil {
+		errs = append(errs, d.socket.Close())
+	}
+	return errors.Join(errs...)
+}

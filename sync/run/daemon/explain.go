@@ -1,0 +1,65 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/answers/explain"
+	"headgate/sync/answers/services"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/reconcile"
+)
+
+// explainService answers questions from what this daemon knows and its proxy decides.
+type explainService struct {
+	luapush.Explainer
+	control *luapush.Client
+	inForce func() *inForce
+	status  func() reconcile.Status
+	observe func(context.Context, *model.Model) services.Observer
+}
+
+func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
+	return &explainService{
+		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
+		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams,
+		status: func() reconcile.Status { return d.loop.Status() },
+	}
+}
+
+// Peers implements explain.Proxy.
+func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMessage, error) {
+	return s.control.Peers(ctx, upstream)
+}
+
+func (s *explainService) answer(ctx context.Context, q explain.Question) (explain.Explanation, error) {
+	o, now := s.inForce().options, s.status()
+	return explain.Explain(ctx, q, s, explain.Knowledge{
+		Listeners: o.Listeners, Opened: now.Opened, Settings: o.Settings, Result: now.Result, Snapshot: now.Objects, Now: time.Now(), Observe: s.observe,
+	})
+}
+
+// ServeHTTP implements http.Handler: a question as JSON, an explanation as JSON.
+func (s *explainService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	const mostBytes = 1 << 20
+	var q explain.Question
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, mostBytes)).Decode(&q); err != nil {
+		http.Error(w, "decode the question: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	e, err := s.answer(r.Context(), q)
+	switch {
+	case errors.Is(err, explain.ErrQuestion):
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	case err != nil:
+		http.Error(w, "ask the proxy: "+err.Error(), http.StatusBadGateway)
+	default:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(e) // a client that left needs no answer
+	}
+}

@@ -1,0 +1,75 @@
+package daemon
+
+import (
+	"net/netip"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/ingress"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/reconcile"
+	"headgate/sync/status/kubestatus"
+	"headgate/sync/status/programmed"
+)
+
+// inForce is a configuration and what the loop builds and renders by it. It is never changed once it is made.
+type inForce struct {
+	config  config.Config
+	options compose.Options
+	layout  nginxconf.Layout
+	compat  fromConfigMap
+}
+
+// compose translates a configuration, and says what is odd about it.
+func (d *daemon) compose(c config.Config) *inForce {
+	machine := d.machine
+	machine.OpenFiles = assemble.OpenFiles(c)
+	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine)}
+	f.layout.Private = d.private
+	f.options.Dashboard.Address, _ = d.site.Listener.Address() // none while the port is in use
+	f.options.Firewall = assemble.Firewall(c, f.layout)
+	for _, l := range assemble.Lacking(c, machine.Features) {
+		d.log.Warn("the proxy does not support what is configured", "key", l.Key, "feature", l.Feature, "served", l.Served, "needed", l.Needed)
+	}
+	f.options.Listeners = assemble.Served(f.options.Listeners, machine.Features)
+	if c.UseForwardedHeaders && len(c.TrustedProxies) == 0 {
+		d.log.Warn("useForwardedHeaders is on and trustedProxies is empty: X-Forwarded-* headers are not trusted from any client")
+	}
+	if c.Listeners.ProxyProtocol && len(c.TrustedProxies) == 0 {
+		d.log.Warn("listeners.proxyProtocol is on and trustedProxies is empty: no PROXY header names the client")
+	}
+	return f
+}
+
+// configure has the loop work with f and its builder.
+func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder) {
+	c.Builder, c.Layout, c.Settings, c.Listeners = builder, f.layout, f.options.Settings, f.options.Listeners
+	c.Window, c.MaxDelay = time.Duration(f.config.Reconcile.Window), time.Duration(f.config.Reconcile.MaxDelay)
+	builder.reach = assemble.Reach(f.config)
+	builder.compat, c.Adapt = f.compat, d.followConfigMap(f, builder)
+	if f.compat.lost {
+		c.Listeners = nil // a proxy that is started from the state log would lack restrictions
+	}
+	c.Applied = func(p reconcile.Pass) {
+		d.ways.Applied()
+		select {
+		case d.loaded <- struct{}{}:
+		default:
+		}
+		d.problems.Observe(p.Result.Problems)
+		kept := builder.LastGood()
+		d.lastGood.Keep(kept)
+		d.inventory.outline.Store(nil)
+		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
+		d.overlay.Applied(p.Result.Problems)
+		gateways := gatewayapi.StatusesOf(p.Result.Report)
+		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
+		d.source.tell(kubestatus.Desired{
+			Snapshot: p.Objects, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
+			Leases: p.Result.Leases, Gateways: gateways, HostAddresses: func() []netip.Addr { return d.hostAddresses(f) },
+		})
+	}
+}

@@ -1,0 +1,56 @@
+package daemon
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/apply"
+	"headgate/sync/answers/difference"
+	"headgate/sync/api/admin"
+	"headgate/sync/config"
+	"headgate/sync/source/lossguard"
+	"headgate/sync/source/manifeststore"
+	"headgate/sync/status/kubestatus"
+)
+
+// openManifests lays the applied manifests over what the loss guard lets through.
+func (d *daemon) openManifests() error {
+	store, err := manifeststore.Open(d.config.StateDir)
+	if err != nil {
+		return err
+	}
+	d.overlay = manifeststore.NewOverlay(store, d.guard)
+	d.apply = apply.New(apply.Config{Manifests: d.overlay, Compare: d.tryOut, Allowed: func() bool { return d.inForce.Load().config.AllowApply }})
+	return nil
+}
+
+// tryOut builds objects beside the loop, and compares the result with what is served.
+func (d *daemon) tryOut(ctx context.Context, objects *snapshot.Snapshot) (difference.Report, *compose.Result, error) {
+	moment, err := d.applied(ctx)
+	if err != nil {
+		return difference.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
+	}
+	return moment.Compare(ctx, objects, d.control)
+}
+
+// newStandalone is the source of a host that serves applied manifests only.
+func newStandalone() source {
+	health := admin.Source{Kind: "standalone", Detail: "(headgate apply)", Healthy: true, Since: time.Now()}
+	return source{
+		kind: health.Kind, objects: &noObjects{}, run: idle, writer: idle,
+		health:     func() admin.Source { return health },
+		tell:       func(kubestatus.Desired) {},
+		publish:    func(config.Publish) error { return nil },
+		apiServers: func() []netip.Addr { return nil },
+		signs:      func() lossguard.Signs { return lossguard.Signs{Healthy: true} },
+	}
+}
+
+type noObjects struct{ empty snapshot.Snapshot }
+
+func (*noObjects) Changed() <-chan struct{}               { return nil }
+func (n *noObjects) Snapshot() (*snapshot.Snapshot, bool) { return &n.empty, true }

@@ -1,0 +1,76 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"headgate/sync/answers/overview"
+	"headgate/sync/api"
+	"headgate/sync/telemetry/traffic"
+	"headgate/vip/process"
+)
+
+const (
+	overviewInterval         = 5 * time.Second
+	defaultRoutes, maxRoutes = 10, 200
+)
+
+type overviewQuery struct {
+	Routes int `query:"routes" doc:"Length of the lists of the busiest and the failing routes: 10 by default, at most 200."`
+}
+
+func (d *daemon) overviewOperations() []api.Operation {
+	const summary = "Hosts, VIPs, the traffic of the last hour, and what needs a person: as headgate top."
+	return []api.Operation{
+		api.Read("getOverview", "GET /overview", summary, d.overview),
+		api.Poll("overview", summary, overviewInterval, func(ctx context.Context) (overview.Overview, error) {
+			return d.overview(ctx, overviewQuery{})
+		}),
+		api.Read("getVIPOwners", "GET /vips/owners", "The owner and candidates of each VIP, and the last moves with their reasons.",
+			func(ctx context.Context, _ api.None) (overview.VIPs, error) { return d.group(ctx).Owners(), nil }),
+	}
+}
+
+func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overview, error) {
+	if q.Routes < 0 || q.Routes > maxRoutes {
+		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "routes: %d is out of range: write 1 to %d", q.Routes, maxRoutes)
+	}
+	return overview.Of(overview.Facts{
+		Host: d.hostName(), Status: d.status(ctx), Group: d.group(ctx), Traffic: d.traffic.Traffic(cmp.Or(q.Routes, defaultRoutes)),
+	}), nil
+}
+
+func (d *daemon) hostName() string {
+	name, _ := d.config.Gossip.Name() // only the VIP process cannot do without one
+	return cmp.Or(name, "localhost")
+}
+
+func (d *daemon) group(ctx context.Context) overview.Group {
+	ctx, cancel := context.WithTimeout(ctx, processTimeout)
+	defer cancel()
+	c := d.inForce.Load().config
+	status, err := process.Ask(ctx, process.PathsOf(c))
+	switch {
+	case !c.SharesAddresses():
+		err = nil
+	case status.StartedWithoutVIPs(c):
+		err = errors.New("the VIP process was started before VIPs were configured")
+	}
+	return overview.Group{Status: status, Err: err}
+}
+
+func (d *daemon) meterTraffic(ctx context.Context) error {
+	return d.traffic.Run(ctx, traffic.Config{
+		File: filepath.Join(d.config.RuntimeDir, "admin", "traffic.json"), Log: room(d.log, "traffic"),
+		Take: func(ctx context.Context) ([]byte, error) {
+			if !d.inForce.Load().options.Settings.RequestMetrics {
+				return nil, errors.New("requests are not counted: set metrics.requests to true, and metrics.listen to an address")
+			}
+			return d.control.TakeTraffic(ctx)
+		},
+	})
+}

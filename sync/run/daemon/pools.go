@@ -1,0 +1,76 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"headgate/gateway/ipam"
+	"headgate/gateway/services"
+	"headgate/gateway/snapshot"
+	"headgate/sync/api/admin"
+	"headgate/sync/config"
+	"headgate/sync/source/lastgood"
+	"headgate/vip/process"
+)
+
+const poolsKey = "loadBalancer.pools"
+
+// checkPools refuses a configuration that has lost its pools while Services have addresses, as with an older file or template. An
+// empty list says that this is meant.
+func (d *daemon) checkPools(c config.Config) error {
+	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil {
+		return nil
+	}
+	for _, l := range d.leases() {
+		if l.Owner.Kind == services.Kind && len(l.Served) > 0 {
+			return &config.FieldError{Place: d.file, Key: poolsKey, Message: fmt.Sprintf("there is no pool any more, but %s is served at %s: "+
+				"write the pools again, or loadBalancer: {pools: []} to stop serving all Services of type LoadBalancer", l.Owner, l.Served[0].Address)}
+		}
+	}
+	return nil
+}
+
+// leases are those of the last build, which may have been before a restart.
+func (d *daemon) leases() []ipam.Lease {
+	if d.loop != nil {
+		if r := d.loop.Status().Result; r != nil {
+			return r.Leases
+		}
+	}
+	kept, _ := lastgood.Read(d.paths.LastGood) // its keeper reports a damaged file
+	return kept.Leases
+}
+
+// loadNext reads the configuration for a reload.
+func (d *daemon) loadNext() (config.Config, error) {
+	next, err := d.load()
+	if err != nil {
+		return next, err
+	}
+	return next, d.checkPools(next)
+}
+
+// restartsForPools adds what a reload cannot do for pools: start watching Namespaces.
+func (d *daemon) restartsForPools(next config.Config, r *admin.Reconfiguration) {
+	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) && !slices.Contains(d.config.Features(), snapshot.NamespaceLabels) {
+		r.Restart = append(r.Restart, poolsKey)
+	}
+}
+
+// sharePools has a VIP process that keeps only routes start over for the first pool. It returns the keys that still wait for a
+// restart of that process.
+func sharePools(ctx context.Context, c config.Config, waiting []string) []string {
+	if !c.LoadBalancer.Enabled() {
+		return waiting
+	}
+	ctx, cancel := context.WithTimeout(ctx, figuresPatience)
+	defer cancel()
+	if status, err := process.Ask(ctx, process.PathsOf(c)); err == nil && !status.RoutesOnly {
+		return waiting
+	}
+	if _, err := process.Command(ctx, process.PathsOf(c), "start-over", process.Order{}); err != nil {
+		return append(waiting, poolsKey)
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"headgate/sync/answers/explain"
+	"headgate/sync/config"
+	"headgate/sync/host/account"
+	"headgate/sync/source/manifests"
+)
+
+// privateTimeout bounds the life of a private gateway.
+const privateTimeout = time.Minute
+
+// ExplainManifests runs a whole gateway for one question: the same rooms as the daemon's, in a folder of its own,
+// with a proxy that listens on unix sockets alone.
+func ExplainManifests(ctx context.Context, c config.Config, version string, q explain.Question) (e explain.Explanation, err error) {
+	// The daemon would wait for a folder that is not there.
+	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {
+		return e, err
+	}
+	dir, err := os.MkdirTemp("", "headgate-") // short: the paths of unix sockets are limited
+	if err != nil {
+		return e, fmt.Errorf("make a folder: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
+		return e, fmt.Errorf("open the folder to nginx: %w", err)
+	}
+	c.Kubeconfig, c.Metrics.Listen, c.Status.Enabled = "", "", false
+	c.Dashboard.Listen, c.Standalone = "", false
+	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
+	c.Proxy.Mode, c.Proxy.StopWithDaemon, c.Proxy.WorkerProcesses = config.Managed, true, 1
+
+	ctx, cancel := context.WithTimeout(ctx, privateTimeout)
+	defer cancel()
+	a, other := account.Find("", account.Daemon)
+	other = other && os.Geteuid() == 0
+	if other {
+		end, err := a.Share()
+		if err != nil {
+			return e, err
+		}
+		defer end()
+		c.Proxy.User = a.Name // the folders that nginx writes to belong to this user
+	}
+	d := makeDaemon(c, version, slog.New(slog.DiscardHandler))
+	d.private = true
+	if other {
+		d.nginxAs = a.Credential()
+		d.paths.PID, d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "nginx.pid"), filepath.Join(d.paths.ProxyDir, "error.log")
+	}
+	if err := d.open(ctx); err != nil {
+		return e, err
+	}
+	ended := make(chan error, 1) // so that it ends also when nobody waits
+	running, stop := context.WithCancel(ctx)
+	go func() { ended <- d.run(running) }()
+	defer func() {
+		stop()
+		err = errors.Join(err, <-ended)
+	}()
+	if err := d.awaitReady(ctx); err != nil {
+		return e, err
+	}
+	return d.explain.answer(ctx, q)
+}
+
+// awaitReady returns once everything that was read is served.
+func (d *daemon) awaitReady(ctx context.Context) error {
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		s := d.loop.Status()
+		switch {
+		case s.Ready:
+			return nil
+		case s.Err != nil:
+			return fmt.Errorf("serve the manifests: %w", s.Err)
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("serve the manifests: %w", ctx.Err())
+		case <-tick.C:
+		}
+	}
+}

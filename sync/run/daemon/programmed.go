@@ -1,0 +1,41 @@
+package daemon
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"headgate/sync/backend/hostnet"
+	"headgate/sync/config"
+	"headgate/sync/status/programmed"
+	"headgate/vip/process"
+)
+
+func newProgrammed(c config.Config) *programmed.Host {
+	return &programmed.Host{AskHolder: func(ctx context.Context, vip netip.Addr, question []byte) (string, []byte, error) {
+		host, answer, err := process.AskHolder(ctx, process.PathsOf(c), vip, question)
+		if host == "" && hostnet.IsLocal(vip) { // by other means, such as a local route for the whole pool
+			return "", nil, nil
+		}
+		return host, answer, err
+	}}
+}
+
+// hostAddresses are the VIPs, else the addresses that the listeners name, else the one with which this host reaches the cluster.
+func (d *daemon) hostAddresses(f *inForce) (addresses []netip.Addr) {
+	if len(f.options.VIPs) > 0 {
+		return f.options.VIPs
+	}
+	for _, l := range f.options.Listeners {
+		addresses = append(addresses, l.Address.Addr())
+	}
+	if addresses = slices.DeleteFunc(addresses, netip.Addr.IsUnspecified); len(addresses) > 0 {
+		return addresses
+	}
+	for _, server := range d.source.apiServers() {
+		if source := hostnet.SourceFor(server); source.IsGlobalUnicast() {
+			return []netip.Addr{source}
+		}
+	}
+	return nil
+}

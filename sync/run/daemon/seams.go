@@ -1,0 +1,63 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
+	"headgate/sync/backend/podreach"
+	"headgate/sync/nginx/luapush"
+)
+
+// loopBuilder is the loop's Builder. Before each build it looks up which addresses are the host's own and the
+// API server's, and tells the metrics how long the build took. It belongs to the loop's goroutine.
+type loopBuilder struct {
+	*compose.Builder
+	apiServers func() []netip.Addr
+	edge       *edgeHosts
+	ways       *podreach.Keeper // nil: nothing is routed or probed
+	reach      reach.Options
+	compat     fromConfigMap
+	observe    func(time.Duration)
+	log        *slog.Logger
+}
+
+// renew makes one that builds by other options and remembers the same.
+func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
+	next := *b
+	next.Builder = b.Renew(o)
+	return &next
+}
+
+// Build implements the loop's Builder.
+func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
+	if own, err := assemble.OwnAddresses(); err != nil {
+		b.log.Warn("addresses of this host not read: those known before are refused as upstreams", "err", err)
+	} else {
+		b.RefuseAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
+	}
+	start := time.Now()
+	defer func() { b.observe(time.Since(start)) }()
+	return b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now))
+}
+
+// timedControl tells the metrics how long each acknowledged push took.
+type timedControl struct {
+	*luapush.Client
+	observe func(time.Duration)
+}
+
+// Push implements the loop's Control.
+func (t timedControl) Push(ctx context.Context, p luapush.Push) (uint64, error) {
+	start := time.Now()
+	revision, err := t.Client.Push(ctx, p)
+	if err == nil {
+		t.observe(time.Since(start))
+	}
+	return revision, err
+}

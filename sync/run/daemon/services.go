@@ -1,0 +1,120 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/services"
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/stream/relay"
+)
+
+// figuresPatience bounds what a process that hangs costs an answer or a scrape.
+const figuresPatience = 3 * time.Second
+
+func (d *daemon) serviceOperations() []api.Operation {
+	return []api.Operation{
+		api.Read("listServices", "GET /services", "The TCP and UDP services, and the address pools.", d.listServices),
+	}
+}
+
+// servicesPage is the answer of the command, with its services cut to a page.
+type servicesPage struct {
+	services.List
+	Total int `json:"total"`
+	Next  int `json:"next,omitempty"`
+}
+
+func (d *daemon) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
+	list, err := d.services(ctx)
+	page := api.Narrow(in, list.Services, func(s services.Service) string {
+		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s", s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
+	})
+	list.Services = page.Items
+	return servicesPage{list, page.Total, page.Next}, err
+}
+
+// services answers `headgate services`.
+func (d *daemon) services(ctx context.Context) (services.List, error) {
+	now := d.loop.Status()
+	result := now.Result
+	if result == nil {
+		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; services stay as they were: see headgate status")
+	}
+	list := services.Of(result, d.observeStreams(ctx, result.Model))
+	if s := now.Objects; s != nil {
+		for _, u := range s.Unread {
+			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
+				list.Notes = append(list.Notes, u.Message)
+			}
+		}
+	}
+	return list, nil
+}
+
+func (d *daemon) serviceMetrics(ctx context.Context) admin.Collector {
+	list, _ := d.services(ctx) // empty before the first build
+	return list
+}
+
+// observeStreams asks the VIP process and the stream process once. A daemon that only explains has neither.
+func (d *daemon) observeStreams(ctx context.Context, m *model.Model) services.Observer {
+	if d.private || len(m.Streams) == 0 {
+		return nil
+	}
+	var f streamFigures
+	ctx, cancel := context.WithTimeout(ctx, figuresPatience)
+	defer cancel()
+	asked := make(chan struct{})
+	go func() {
+		defer close(asked)
+		f.kernel, f.kernelErr = d.kernel.Figures(ctx)
+	}()
+	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.InKernel() }) {
+		status, err := relay.Ask(ctx, d.paths.ProxyDir)
+		f.process, f.processErr = map[relay.Key]relay.StreamStatus{}, err
+		for _, s := range status.Streams {
+			f.process[s.Key] = s
+		}
+	}
+	<-asked
+	return f.of
+}
+
+type streamFigures struct {
+	kernel                map[forward.Key]forward.Figures
+	process               map[relay.Key]relay.StreamStatus
+	kernelErr, processErr error
+}
+
+func (f *streamFigures) of(s *model.Stream) (*services.Traffic, string) {
+	k, inKernel := f.kernel[forward.Key{Address: s.Address, Transport: s.Transport}]
+	p, inProcess := f.process[relay.KeyOf(s)]
+	switch {
+	case s.InKernel() && f.kernelErr != nil:
+		return nil, f.kernelErr.Error()
+	case s.InKernel() && inKernel:
+		return &services.Traffic{
+			Active: k.Active, Unprotected: k.Unprotected, Connections: k.Connections, ReceivedBytes: k.BytesIn, SentBytes: k.BytesOut,
+			Drops: k.Denied + k.Refused, Denied: k.Denied,
+		}, k.Error
+	case s.InKernel():
+		return nil, "the kernel does not have it yet"
+	case f.processErr != nil:
+		return nil, fmt.Sprintf("the stream process does not answer (systemctl status headgate-stream): %v", f.processErr)
+	case !inProcess:
+		return nil, "the stream process does not have it yet"
+	}
+	return &services.Traffic{ // the kernel enforces source ranges first
+		Active: uint64(p.Active), Unprotected: uint64(p.Active), Connections: p.Connections, ReceivedBytes: p.BytesIn, SentBytes: p.BytesOut,
+		Drops: k.Denied + p.Denied + p.Failed, Denied: k.Denied + p.Denied,
+	}, cmp.Or(p.Error, k.Error)
+}

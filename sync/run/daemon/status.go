@@ -1,0 +1,147 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/reach"
+	"headgate/sync/api/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/host/socket"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/reconcile"
+	"headgate/sync/stream/relay"
+	"headgate/vip/process"
+)
+
+const (
+	// processTimeout bounds what a VIP process or stream process that hangs costs an answer.
+	processTimeout = 2 * time.Second
+	// workerInterval is how often the proxy is asked while a worker lags. An idle one reports once a second.
+	workerInterval = 50 * time.Millisecond
+	notRunning     = "it is not running"
+)
+
+// ownStatus is what the daemon knows without asking another process. It may be called from any goroutine once the daemon is built.
+func (d *daemon) ownStatus() admin.Status { return d.statusAt(d.loop.Status()) }
+
+func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
+	base := d.base
+	base.Time = time.Now()
+	base.Proxy.Mode = string(d.config.Proxy.Mode)
+	base.Source = d.source.health()
+	base.ConfigMap = d.configMapStatus()
+	base.Reach = d.ways.Summary()
+	base.Forwarding = d.kernel.Trouble()
+	base.Tracing = admin.Tracing(d.traces.Stats())
+	reports := assemble.Reports{Loop: loop, Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
+	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
+		reports.Logged = d.logged()
+	}
+	if info, err := os.Stat(d.paths.StateLog); err == nil {
+		reports.LogBytes = info.Size()
+	}
+	return assemble.Status(base, reports)
+}
+
+// status is that of the whole host.
+func (d *daemon) status(ctx context.Context) admin.Status { return d.withProcesses(ctx, d.ownStatus()) }
+
+// withProcesses asks the VIP process and the stream process. A daemon that only explains has neither.
+func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status {
+	if d.private {
+		return s
+	}
+	ctx, cancel := context.WithTimeout(ctx, processTimeout)
+	defer cancel()
+	var asking sync.WaitGroup
+	asking.Go(func() { s.VIPProcess = d.vipProcess(ctx, s.Reach) })
+	s.StreamProcess = d.streamProcess(ctx)
+	asking.Wait()
+	return s
+}
+
+// vipProcess is nil if the process neither answers nor has anything to do.
+func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) *admin.Process {
+	c := d.inForce.Load().config
+	s, err := process.Ask(ctx, process.PathsOf(c))
+	if err == nil {
+		return &admin.Process{PID: s.PID, Version: s.Version, Faults: s.Unserved(c)}
+	}
+	// A node that is not reached may lack a route that only this process could add.
+	if c.SharesAddresses() || d.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
+		return &admin.Process{Error: whySilent(err)}
+	}
+	return nil
+}
+
+// streamProcess is nil if the process neither answers nor has anything to do.
+func (d *daemon) streamProcess(ctx context.Context) *admin.Process {
+	wanted := d.relay.Condition()
+	s, err := relay.Ask(ctx, d.paths.ProxyDir)
+	switch {
+	case err != nil && wanted.Needed:
+		return &admin.Process{Error: whySilent(err)}
+	case err != nil:
+		return nil
+	}
+	p := &admin.Process{PID: s.PID, Version: s.Version}
+	if wanted.Err != nil && s.Table != wanted.Table {
+		p.Faults = []string{"the stream process does not have the newest streams: " + wanted.Err.Error()}
+	}
+	return p
+}
+
+func whySilent(err error) string {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Sprintf("it has been silent for %s", processTimeout)
+	}
+	return socket.Reason(err, notRunning)
+}
+
+// awaitStatus applies the newest state of the source, and waits until all parts of the host have it or ctx ends.
+func (d *daemon) awaitStatus(ctx context.Context) admin.Status {
+	var pending []string
+	add := func(bad bool, why string) {
+		if bad {
+			pending = append(pending, why)
+		}
+	}
+	add(d.source.rescan != nil && d.source.rescan(ctx) != nil, "the folders of manifests are being read, or a file in them is still being written")
+	loop, left, err := d.loop.CatchUp(ctx)
+	add(err != nil, "a sync run is under way")
+	add(left != "", left)
+	if len(pending) == 0 && loop.Ready {
+		add(!d.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
+	}
+	add(!d.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
+	add(!d.private && !d.relay.Condition().Current, "the stream process has not acknowledged its streams")
+	s := d.withProcesses(context.WithoutCancel(ctx), d.statusAt(loop))
+	s.Pending = pending
+	return s
+}
+
+// awaitWorkers reports whether all workers that take connections came to serve the loop's configuration and at least its revision.
+// Later revisions do not prolong the wait, so it ends in a cluster that never rests, too. It notes the workers in loop.
+func (d *daemon) awaitWorkers(ctx context.Context, loop *reconcile.Status) bool {
+	lags := func(w luapush.Worker) bool { return w.Generation != loop.Proxy.Generation || w.Revision < loop.Applied }
+	for {
+		if s, err := d.control.State(ctx); err == nil {
+			loop.Proxy.Workers = s.Workers
+			serving := slices.DeleteFunc(slices.Clone(s.Workers), func(w luapush.Worker) bool { return w.Leaving })
+			if len(serving) > 0 && !slices.ContainsFunc(serving, lags) {
+				return true
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(workerInterval):
+		}
+	}
+}

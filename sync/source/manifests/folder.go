@@ -1,0 +1,322 @@
+package manifests
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/folderwatch"
+)
+
+// folder is one folder and what its files last said.
+type folder struct {
+	path   string
+	prefix string // stands before file names in origins; "" with a single folder
+	read   bool   // was read at least once
+	files  map[string]*file
+	fault  *snapshot.Fault // why it could not be read last time
+	reason string          // the same with the folder's name, for log and Health; "" when it could
+	id     identityOnDisk  // of the folder that was read last
+	doubt  string          // what of the last look is not as one expects; "" when all is
+	good   *lastGood       // what its files stood for before headgate was started
+	// misnamed reports the files that are nearly named like manifests.
+	misnamed []snapshot.Fault
+
+	watch *folderwatch.Watch    // nil when the folder is read once
+	lease func(*os.File) writer // writerByLease
+	links []string              // paths of the symbolic links that lead to files within the folder
+	due   time.Duration         // when the last look wants to be repeated; 0 if it does not
+}
+
+// file is one file and the objects it stands for, which may be older than its newest content.
+type file struct {
+	stamp   stamp
+	stable  bool // stamp is old enough to prove that the content is the one that was read
+	content []byte
+	parsed
+
+	writtenSince time.Time       // when it was first found to be incomplete; zero if it is not
+	keptUntil    time.Time       // the end of keepMissing; zero without it
+	waiting      *snapshot.Fault // reports either
+}
+
+// content is what was read of a file.
+type content struct {
+	text   []byte // nil when the file is known to be the same as before
+	stamp  stamp
+	writer writer
+}
+
+// parsed is what a file says.
+type parsed struct {
+	objects []*object
+	drafts  []*draft
+	faults  []snapshot.Fault
+	ignored kindCount
+}
+
+// stamp distinguishes one content of a file from another. The inode change time cannot be set back by touch(1).
+type stamp struct {
+	device, inode  uint64
+	size           int64
+	changed, wrote time.Time
+}
+
+// scan reads what is new. On an error the folder stays as it was.
+func (f *folder) scan(now time.Time) {
+	f.doubt, f.due = "", 0
+	err := f.look(now)
+	if err == nil {
+		f.read, f.fault, f.reason = true, nil, ""
+		return
+	}
+	why := f.whyNot(err)
+	if f.read {
+		why += "; what it last held is still served"
+	}
+	f.fault = &snapshot.Fault{Origin: f.path, Message: "the folder " + why}
+	f.reason = "the folder " + f.path + " " + why
+	f.doubt = "the folder " + f.path + " cannot be read"
+}
+
+// identityOnDisk distinguishes a folder from another one of the same path.
+type identityOnDisk struct{ device, inode uint64 }
+
+// recognise doubts a folder that is not the one it was, and one that has become empty: that is how a mount looks that is
+// not there.
+func (f *folder) recognise(root *os.Root, names map[string]bool) {
+	info, err := root.Stat(".")
+	if err != nil {
+		return // the look itself went well
+	}
+	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
+		now := identityOnDisk{uint64(sys.Dev), sys.Ino} // Dev is narrower on some architectures
+		if f.read && now != f.id {
+			f.doubt = "the folder " + f.path + " is another one than before"
+		}
+		f.id = now
+	}
+	if len(names) == 0 {
+		f.doubt = "the folder " + f.path + " is empty"
+	}
+}
+
+func (f *folder) whyNot(err error) string {
+	info, statErr := os.Stat(f.path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "does not exist: create it, or correct manifests (--manifests)"
+	case statErr == nil && !info.IsDir(): // os.OpenRoot has no sentinel for this one
+		return "is not a folder: name the folder that holds the files in manifests (--manifests)"
+	case errors.Is(err, errTooMany):
+		return fmt.Sprintf("holds more than %d files: spread them over several", maxFiles)
+	}
+	return fmt.Sprintf("cannot be read (%v): make it readable for headgate", cause(err))
+}
+
+func (f *folder) look(now time.Time) error {
+	root, err := os.OpenRoot(f.path)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	entries, err := fs.ReadDir(root.FS(), ".")
+	if err != nil {
+		return err
+	}
+	names := map[string]bool{}
+	f.links, f.misnamed = nil, nil
+	for _, entry := range entries {
+		if entry.IsDir() {
+			continue
+		}
+		if name := entry.Name(); !isManifest(name) {
+			if isManifest(strings.TrimSuffix(strings.ToLower(name), ".txt")) && len(f.misnamed) < maxFiles { // as Windows saves them
+				f.misnamed = append(f.misnamed, snapshot.Fault{Origin: f.origin(name), Warning: true,
+					Message: "the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"})
+			}
+			continue
+		}
+		if len(names) == maxFiles {
+			return errTooMany
+		}
+		names[entry.Name()] = true
+		f.visit(root, entry.Name(), now)
+		if entry.Type()&fs.ModeSymlink == 0 {
+			continue
+		}
+		if info, err := root.Stat(entry.Name()); err == nil && info.Mode().IsRegular() {
+			f.links = append(f.links, filepath.Join(f.path, entry.Name()))
+		}
+	}
+	f.recognise(root, names)
+	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !names[name] })
+	return nil
+}
+
+func isManifest(name string) bool {
+	if strings.HasPrefix(name, ".") {
+		return false
+	}
+	switch filepath.Ext(name) {
+	case ".yaml", ".yml", ".json":
+		return true
+	}
+	return false
+}
+
+// visit brings one file up to date.
+func (f *folder) visit(root *os.Root, name string, now time.Time) {
+	known, path := f.files[name], filepath.Join(f.path, name)
+	first := known == nil
+	if first {
+		known = &file{}
+		f.files[name] = known
+	}
+	if !known.keptUntil.IsZero() && !now.Before(known.keptUntil) {
+		known.stamp, known.stable = stamp{}, false
+	}
+	started := time.Now()
+	read, err := f.readFile(root, name, known)
+	switch {
+	case err != nil:
+		if first {
+			known.parsed = f.good.restore(path, f.origin(name))
+		}
+		*known = file{parsed: known.parsed}
+		known.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
+	case read.text == nil:
+	case f.beingWritten(path, known, read):
+		if first {
+			known.parsed = f.good.restore(path, f.origin(name))
+		}
+		f.postpone(name, known, now)
+	default:
+		f.take(name, known, read, now)
+		// A file that changed a moment ago could change again within one tick of the clock of the file system.
+		known.stable = started.Sub(read.stamp.changed) > time.Second
+	}
+	if !known.keptUntil.IsZero() {
+		f.lookAgain(max(quiet, known.keptUntil.Sub(now)))
+	}
+}
+
+// take lays the complete content of a file over what the file stood for.
+func (f *folder) take(name string, known *file, read content, now time.Time) {
+	path := filepath.Join(f.path, name)
+	keeping := !known.keptUntil.IsZero()
+	if keeping && read.stamp == known.stamp {
+		return
+	}
+	first := known.stamp == stamp{} && known.content == nil && len(known.objects)+len(known.drafts) == 0
+	unchanged := known.stamp != stamp{} && bytes.Equal(known.content, read.text) && !keeping
+	*known = file{stamp: read.stamp, content: read.text, parsed: known.parsed}
+	if len(read.text) == 0 && len(known.objects) > 0 {
+		f.doubt = "the file " + path + " has become empty"
+	}
+	if unchanged {
+		return
+	}
+	r := parse(f.origin(name), read.text)
+	unsure := !f.read && f.watch != nil && mayHaveEarlierWriter(read, now)
+	if first && (unsure || r.broken || r.nameless || len(r.failed) > 0) {
+		known.parsed = f.good.restore(path, f.origin(name))
+	}
+	if unsure {
+		f.keepMissing(name, known, r)
+	}
+	known.parsed = r.over(known.parsed)
+	f.good.take(path, r)
+}
+
+func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }
+
+// sorted gives the files in the order of their names.
+func (f *folder) sorted() []*file {
+	list := make([]*file, 0, len(f.files))
+	for _, name := range slices.Sorted(maps.Keys(f.files)) {
+		list = append(list, f.files[name])
+	}
+	return list
+}
+
+func (f *folder) readFile(root *os.Root, name string, known *file) (content, error) {
+	// Without O_NONBLOCK, the open of a FIFO would wait for a writer.
+	opened, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return content{}, err
+	}
+	defer opened.Close()
+	info, err := opened.Stat()
+	if err != nil {
+		return content{}, err
+	}
+	if !info.Mode().IsRegular() {
+		return content{}, errNotRegular
+	}
+	if info.Size() > maxFileBytes {
+		return content{}, errTooLarge
+	}
+	now := stampOf(info)
+	if known.stable && now == known.stamp {
+		return content{stamp: now}, nil
+	}
+	text, err := io.ReadAll(io.LimitReader(opened, maxFileBytes+1))
+	if err != nil {
+		return content{}, err
+	}
+	if len(text) > maxFileBytes {
+		return content{}, errTooLarge
+	}
+	return content{append([]byte{}, text...), now, f.lease(opened)}, nil
+}
+
+func stampOf(info fs.FileInfo) stamp {
+	s := stamp{size: info.Size(), wrote: info.ModTime()}
+	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
+		s.device, s.inode = uint64(sys.Dev), sys.Ino // Dev is narrower on some architectures
+		s.changed = time.Unix(sys.Ctim.Unix())
+	}
+	return s
+}
+
+var (
+	errNotRegular = errors.New("it is not a regular file")
+	errTooLarge   = errors.New("it is too large")
+	errTooMany    = errors.New("it holds too many files")
+)
+
+func whyUnreadable(err error) string {
+	const kept = "; what it last held is still served"
+	switch {
+	case errors.Is(err, errTooLarge):
+		return fmt.Sprintf("the file is larger than %d MiB: split it"+kept, maxFileBytes>>20)
+	case errors.Is(err, errNotRegular):
+		return "this is neither a regular file nor a link to one: remove it or give it another ending" + kept
+	case errors.Is(err, fs.ErrNotExist):
+		return "the symbolic link leads nowhere: remove it or its file's name must be corrected" + kept
+	case strings.Contains(err.Error(), "escapes from parent"):
+		// os.Root has no sentinel for this one.
+		return "the symbolic link leads out of the folder, and is not followed: copy the file into the folder" + kept
+	}
+	return fmt.Sprintf("the file cannot be read (%v): make it readable for headgate"+kept, cause(err))
+}
+
+// cause strips operation and path, which the origin says already.
+func cause(err error) error {
+	var path *fs.PathError
+	if errors.As(err, &path) {
+		return path.Err
+	}
+	return err
+}

@@ -1,0 +1,186 @@
+// Package manifeststore keeps the manifests of `headgate apply` on this host's disk, with their versions, and lays their objects
+// over those of the cluster or the folders. A change is checked as a whole, written, and only then served. The daemon puts an
+// Overlay between the loss guard and the loop, so the guard never holds a deliberate delete.
+package manifeststore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/api"
+	"headgate/sync/source/manifests"
+)
+
+const (
+	keptVersions = 10  // of each manifest
+	keptDeleted  = 100 // manifests that can still be rolled back
+	maxManifests = 10_000
+)
+
+// validName also keeps a name safe as that of a folder.
+var validName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9._]{0,98}[a-z0-9])?$`)
+
+// CheckName says what is wrong with the name of a manifest.
+func CheckName(name string) error {
+	if !validName.MatchString(name) {
+		return api.Errorf(http.StatusBadRequest, "%q is not a name for a manifest: write up to 100 lower-case letters, digits, '-', '_' and '.', such as shop", name)
+	}
+	return nil
+}
+
+// Version describes one version of a manifest. A delete and a rollback make a new version, too.
+type Version struct {
+	Name    string    `json:"name"`
+	Version int       `json:"version"`
+	Time    time.Time `json:"time"`
+	By      string    `json:"by"`
+	Objects int       `json:"objects"`
+	Deleted bool      `json:"deleted,omitempty"`
+	// RollbackTo is the version that this one repeats.
+	RollbackTo int `json:"rollbackTo,omitempty"`
+	// Damaged is set if the stored file cannot be read.
+	Damaged bool `json:"damaged,omitempty"`
+}
+
+// ETag is the entity tag of the version in HTTP.
+func (v Version) ETag() string { return strconv.Quote(strconv.Itoa(v.Version)) }
+
+// Manifest is a version with its objects.
+type Manifest struct {
+	Version
+	// YAML lacks comments and the values of Secrets.
+	YAML string `json:"yaml"`
+}
+
+// manifest is the current version of one name. It is never changed once it is in a state.
+type manifest struct {
+	Version
+	objects []manifests.Object
+	faults  []snapshot.Fault
+}
+
+func (m manifest) exists() bool { return m.Version.Version > 0 && !m.Deleted }
+
+// state is all manifests by name, with the deleted ones. It is replaced as a whole.
+type state map[string]manifest
+
+// Store holds the manifests. It is safe for concurrent use.
+type Store struct {
+	disk  disk
+	state atomic.Pointer[state]
+}
+
+// Open reads the manifests below stateDir and writes nothing. A damaged one becomes a Fault. Any other error is returned,
+// because serving without the manifests would remove their routes.
+func Open(stateDir string) (*Store, error) {
+	s := &Store{disk: diskOf(stateDir)}
+	names, err := s.disk.names()
+	if err != nil {
+		return nil, err
+	}
+	all := state{}
+	for _, name := range names {
+		numbers, err := s.disk.versions(name)
+		if err != nil {
+			return nil, err
+		}
+		if len(numbers) == 0 {
+			continue
+		}
+		r, err := s.disk.read(name, numbers[0])
+		if err != nil {
+			return nil, err
+		}
+		all[name] = r.parse()
+	}
+	s.state.Store(&all)
+	return s, nil
+}
+
+// parse reads the objects and gives each its age.
+func (r record) parse() manifest {
+	origin := snapshot.AppliedOrigin + r.Name
+	if r.Damaged { // an older version is no substitute: it may lack access control
+		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: fmt.Sprintf(
+			"the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`", r.Version.Version, r.Name)}}}
+	}
+	set := manifests.Parse(origin, []byte(r.Text))
+	for _, o := range set.Objects {
+		created, older := r.Created[o.ID()]
+		if !older {
+			created = r.Time
+		}
+		o.Metadata().Created = created
+	}
+	return manifest{Version: r.Version, objects: set.Objects, faults: set.Faults}
+}
+
+// List returns the current version of each manifest, by name.
+func (s *Store) List() []Version {
+	all := *s.state.Load()
+	var list []Version
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if all[name].exists() {
+			list = append(list, all[name].Version)
+		}
+	}
+	return list
+}
+
+// History returns the versions that are kept of a manifest, newest first.
+func (s *Store) History(name string) ([]Version, error) {
+	if _, known := (*s.state.Load())[name]; !known {
+		return nil, notFound(name)
+	}
+	numbers, err := s.disk.versions(name)
+	if err != nil {
+		return nil, err
+	}
+	var list []Version
+	for _, number := range numbers {
+		switch r, err := s.disk.read(name, number); {
+		case err == nil:
+			list = append(list, r.Version)
+		case !errors.Is(err, fs.ErrNotExist): // a change may have removed it meanwhile
+			return nil, err
+		}
+	}
+	return list, nil
+}
+
+// Get returns a version of a manifest; 0 is the current one.
+func (s *Store) Get(name string, version int) (Manifest, error) {
+	current, known := (*s.state.Load())[name]
+	if !known || version == 0 && current.Deleted {
+		return Manifest{}, notFound(name)
+	}
+	r, err := s.content(name, cmp.Or(version, current.Version.Version))
+	if err != nil {
+		return Manifest{}, err
+	}
+	text, err := manifests.Parse(name, []byte(r.Text)).Redacted()
+	return Manifest{r.Version, text}, err
+}
+
+// content reads a version that has objects.
+func (s *Store) content(name string, version int) (record, error) {
+	r, err := s.disk.read(name, version)
+	if errors.Is(err, fs.ErrNotExist) || r.Deleted || r.Damaged {
+		return r, api.Errorf(http.StatusNotFound, "no content is kept for version %d of %s: see `headgate get %[2]s --history`", version, name)
+	}
+	return r, err
+}
+
+func notFound(name string) error {
+	return api.Errorf(http.StatusNotFound, "there is no manifest %q on this host: see `headgate get`", name)
+}

@@ -1,0 +1,170 @@
+package kubestatus
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+	"headgate/sync/status/programmed"
+)
+
+const (
+	// pendingGrace is how long the holder of a VIP may lag before the status says so.
+	pendingGrace              = 2 * time.Second
+	shortestPoll, longestPoll = 25 * time.Millisecond, 5 * time.Second
+	// freeRewrites is how often a status that somebody else has changed is restored without delay.
+	freeRewrites = 3
+)
+
+// progress is what is remembered about the status of one object.
+type progress struct {
+	uid     string
+	wasOurs bool
+	pending time.Time // since when Programmed is not confirmed
+
+	// Of the last write.
+	wanted        [sha256.Size]byte
+	before, after string // resource versions
+	at            time.Time
+	rewrites      int // of the same status in a row
+}
+
+// delay slows down a fight with another writer.
+func (p *progress) delay(now time.Time) time.Duration {
+	if p.rewrites < freeRewrites {
+		return 0
+	}
+	return p.at.Add(min(time.Second<<min(p.rewrites-freeRewrites, 10), longestRetry)).Sub(now)
+}
+
+func (g *gatewayWriter) syncStatus(ctx context.Context, d *Desired, o object) (again time.Duration, err error) {
+	seen := g.config.Observed(o.kind, o.key)
+	g.lock.Lock()
+	p := g.progress[o]
+	delete(g.progress, o)
+	g.lock.Unlock()
+	if seen == nil {
+		return 0, nil
+	}
+	if p.uid != seen.UID {
+		p = progress{uid: seen.UID}
+	}
+	again, err = g.updateStatus(ctx, d, o, seen, &p)
+	g.lock.Lock()
+	defer g.lock.Unlock()
+	g.progress[o] = p
+	return again, err
+}
+
+func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, seen *snapshot.Observed, p *progress) (again time.Duration, err error) {
+	built := g.kinds[o.kind].Find(d.Snapshot, o.key)
+	if built == nil || built.Metadata().UID != seen.UID || built.Metadata().Generation != seen.Generation {
+		return 0, nil // the loop has not applied this version yet
+	}
+	if seen.ResourceVersion == p.before && p.before != p.after && time.Since(p.at) < callTimeout {
+		return callTimeout, nil // the watch has not shown the last write yet
+	}
+	have := &gatewayStatus{}
+	if err := json.Unmarshal(seen.Status, have); err != nil {
+		return 0, fmt.Errorf("decoding the status: %w", err)
+	}
+	if gateway, ok := built.(*snapshot.Gateway); ok && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
+		return 0, nil // the addresses in the status count, and the loop has not seen them yet
+	}
+	want := g.wanted(d.Gateways, o)
+	if want != nil {
+		p.wasOurs = true
+	} else if want = g.withdrawn(d.Snapshot, built, have, p); want == nil || parentsUnread(d.Snapshot) {
+		return 0, nil
+	}
+	if g.confirm(ctx, programmed.Question{Kind: o.kind, Key: o.key, UID: seen.UID, Generation: seen.Generation}, have, want) {
+		p.pending = time.Time{}
+	} else {
+		setDefault(&p.pending, time.Now())
+		waited := time.Since(p.pending)
+		again = min(shortestPoll+waited/4, longestPoll)
+		// No host serves an address before it stands in the status.
+		if waited < pendingGrace && equality.Semantic.DeepEqual(have.Addresses, want.Addresses) {
+			return again, nil
+		}
+	}
+	fields := merger{d.Gateways.Controllers, metav1.Now()}.changes(have, want)
+	if len(fields) == 0 {
+		return again, nil
+	}
+	delay, err := g.writeStatus(ctx, o, seen, want, fields, p)
+	return max(again, delay), err
+}
+
+// writeStatus patches the fields, unless that is known to be in vain or has to wait.
+func (g *gatewayWriter) writeStatus(
+	ctx context.Context, o object, seen *snapshot.Observed, want *gatewayStatus, fields map[string]any, p *progress,
+) (delay time.Duration, err error) {
+	text, err := json.Marshal(want)
+	if err != nil {
+		return 0, fmt.Errorf("encoding the status: %w", err)
+	}
+	wanted, rewrites, now := sha256.Sum256(text), 0, time.Now()
+	if wanted == p.wanted {
+		if seen.ResourceVersion == p.after {
+			return 0, nil // an older CRD has dropped fields
+		}
+		if delay := p.delay(now); delay > 0 {
+			return delay, nil
+		}
+		if now.Sub(p.at) < 2*longestRetry {
+			rewrites = p.rewrites + 1
+		}
+	}
+	version, err := g.patch(ctx, o, seen, fields)
+	if apierrors.IsInvalid(err) && o.kind == gatewayapi.KindGatewayClass {
+		delete(fields, "supportedFeatures") // it had another type before Gateway API v1.2
+		version, err = g.patch(ctx, o, seen, fields)
+	}
+	if err != nil {
+		return 0, err
+	}
+	if version == seen.ResourceVersion {
+		rewrites = 0
+	}
+	if rewrites == freeRewrites && g.logged.tellOnce("contested "+o.kind) {
+		g.log.Warn("another writer keeps changing our status: writing less often", "what", o.kind+" "+o.key.String(),
+			"advice", "give each installation of headgate its own controllerNames")
+	}
+	p.wanted, p.before, p.after, p.at, p.rewrites = wanted, seen.ResourceVersion, version, now, rewrites
+	g.log.Debug("status written", "kind", o.kind, "object", o.key.String())
+	return 0, nil
+}
+
+// patch writes on top of the version that was looked at and of no other, and returns the new resource version.
+func (g *gatewayWriter) patch(ctx context.Context, o object, seen *snapshot.Observed, fields map[string]any) (string, error) {
+	body, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": seen.UID, "resourceVersion": seen.ResourceVersion}, "status": fields})
+	if err != nil {
+		return "", fmt.Errorf("encoding the status: %w", err)
+	}
+	kind := g.kinds[o.kind]
+	result := g.config.Client().Discovery().RESTClient().Patch(types.MergePatchType).Throttle(g.limiter).
+		AbsPath("/apis", kind.Group, seen.Version).NamespaceIfScoped(o.key.Namespace, kind.Namespaced).
+		Resource(kind.Resource).Name(o.key.Name).SubResource("status").
+		Param("fieldManager", fieldManager).Param("fieldValidation", metav1.FieldValidationIgnore).
+		SetHeader("Accept", "application/json").Body(body).Do(ctx)
+	text, err := result.Raw()
+	if err != nil {
+		return "", fmt.Errorf("writing the status: %w", result.Error()) // which has the API server's message
+	}
+	var written metav1.PartialObjectMetadata
+	if err := json.Unmarshal(text, &written); err != nil {
+		return "", fmt.Errorf("decoding the answer to a status: %w", err)
+	}
+	return written.ResourceVersion, nil
+}

@@ -1,0 +1,162 @@
+package kubestatus
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/gatewayapi"
+	"headgate/gateway/snapshot"
+	"headgate/sync/status/programmed"
+)
+
+// wanted returns our part of the status of an object, or nil if the object is not ours.
+func (g *gatewayWriter) wanted(all *gatewayapi.Statuses, o object) *gatewayStatus {
+	want := &gatewayStatus{}
+	switch o.kind {
+	case gatewayapi.KindGatewayClass:
+		if s := gatewayapi.FindStatus(all.Classes, o.key); s != nil {
+			return &gatewayStatus{Conditions: s.Status.Conditions, SupportedFeatures: s.Status.SupportedFeatures}
+		}
+	case gatewayapi.KindGateway:
+		if s := gatewayapi.FindStatus(all.Gateways, o.key); s != nil {
+			want.Conditions, want.Addresses, want.AttachedListenerSets = s.Status.Conditions, g.addressesOf(s), s.Status.AttachedListenerSets
+			for _, l := range s.Status.Listeners {
+				want.Listeners = append(want.Listeners, listenerStatus(l))
+			}
+			return want
+		}
+	case gatewayapi.KindListenerSet:
+		if s := gatewayapi.FindStatus(all.ListenerSets, o.key); s != nil {
+			want.Conditions = s.Status.Conditions
+			for _, l := range s.Status.Listeners {
+				want.Listeners = append(want.Listeners, listenerStatus(l))
+			}
+			return want
+		}
+	case gatewayapi.KindBackendTLSPolicy:
+		if s := gatewayapi.FindStatus(all.Policies, o.key); s != nil {
+			for _, a := range s.Status.Ancestors {
+				want.Ancestors = append(want.Ancestors, statusEntry{entryFields: entryFields{Ancestor: &a.AncestorRef, Controller: a.ControllerName, Conditions: a.Conditions}})
+			}
+			return want
+		}
+	default:
+		if s := gatewayapi.FindStatus(all.Routes[o.kind], o.key); s != nil {
+			for _, p := range s.Status.Parents {
+				want.Parents = append(want.Parents, statusEntry{entryFields: entryFields{Parent: &p.ParentRef, Controller: p.ControllerName, Conditions: p.Conditions}})
+			}
+			return want
+		}
+	}
+	return nil
+}
+
+// addressesOf adds the hosts' addresses for a Gateway that has none of its own.
+func (g *gatewayWriter) addressesOf(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
+	if !s.OnHosts {
+		return s.Status.Addresses
+	}
+	add := func(kind gatewayv1.AddressType, value string) {
+		if value != "" && !slices.ContainsFunc(addresses, func(a gatewayv1.GatewayStatusAddress) bool { return a.Value == value }) {
+			addresses = append(addresses, gatewayv1.GatewayStatusAddress{Type: &kind, Value: value})
+		}
+	}
+	published, _ := g.published()
+	for _, p := range published {
+		add(gatewayv1.IPAddressType, p.IP)
+		add(gatewayv1.HostnameAddressType, p.Hostname)
+	}
+	if hosts := g.current.Load().HostAddresses; len(published) == 0 && hosts != nil {
+		for _, a := range hosts() {
+			add(gatewayv1.IPAddressType, a.String())
+		}
+	}
+	for _, a := range s.Status.Addresses {
+		add(*a.Type, a.Value)
+	}
+	return addresses[:min(len(addresses), maxAddresses)]
+}
+
+func ipAddresses(addresses []gatewayv1.GatewayStatusAddress) (ips []netip.Addr) {
+	for _, a := range addresses {
+		if ip, err := netip.ParseAddr(a.Value); err == nil {
+			ips = append(ips, ip.Unmap().WithZone(""))
+		}
+	}
+	return ips
+}
+
+// withdrawn returns the status for an object that is not ours, or nil to leave it alone.
+func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, p *progress) *gatewayStatus {
+	switch o := o.(type) {
+	case *snapshot.GatewayClass:
+		return nil
+	case *snapshot.Gateway:
+		if !p.wasOurs && !o.Status.Ours || g.hasController(s, o.Key) {
+			return nil
+		}
+	case *snapshot.ListenerSet:
+		parent := snapshot.Key{Namespace: o.Namespace, Name: string(o.Spec.ParentRef.Name)}
+		if namespace := o.Spec.ParentRef.Namespace; namespace != nil {
+			parent.Namespace = string(*namespace)
+		}
+		if !p.wasOurs || g.hasController(s, parent) {
+			return nil
+		}
+	default:
+		return &gatewayStatus{}
+	}
+	// The addresses stay, so that a Gateway gets them again when a class that was deleted by mistake comes back.
+	want := &gatewayStatus{Addresses: have.Addresses}
+	for _, name := range []string{conditionAccepted, conditionProgrammed} {
+		want.Conditions = append(want.Conditions, metav1.Condition{
+			Type: name, Status: metav1.ConditionUnknown, Reason: reasonPending, Message: "Waiting for controller", ObservedGeneration: o.Metadata().Generation,
+		})
+	}
+	return want
+}
+
+func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bool {
+	gateway, found := g.kinds[gatewayapi.KindGateway].Find(s, key).(*snapshot.Gateway)
+	return found && g.kinds[gatewayapi.KindGatewayClass].Find(s, snapshot.Key{Name: string(gateway.Spec.GatewayClassName)}) != nil
+}
+
+// parentsUnread reports whether an object may look foreign only because its parent cannot be read.
+func parentsUnread(s *snapshot.Snapshot) bool {
+	return slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
+		return u.Cause != snapshot.NotInstalled && object{kind: u.Kind}.urgent()
+	})
+}
+
+// confirm turns each Programmed=True into Pending unless the holders of the addresses confirm it, and reports whether all are
+// confirmed. What the status says of this generation already is not asked again: a failover must not rewrite statuses.
+func (g *gatewayWriter) confirm(ctx context.Context, q programmed.Question, have, want *gatewayStatus) bool {
+	var answer *programmed.Answer
+	confirmed, moved := true, !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
+	check := func(have []metav1.Condition, want *[]metav1.Condition, listener int) {
+		was := apimeta.FindStatusCondition(have, conditionProgrammed)
+		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) ||
+			!moved && was != nil && was.Status == metav1.ConditionTrue && was.ObservedGeneration == q.Generation {
+			return
+		}
+		if answer == nil {
+			answer = new(g.config.Programmed(ctx, q))
+		}
+		if why := answer.Why(listener); why != "" {
+			*want, confirmed = slices.Clone(*want), false
+			c := apimeta.FindStatusCondition(*want, conditionProgrammed)
+			c.Status, c.Reason, c.Message = metav1.ConditionFalse, reasonPending, why
+		}
+	}
+	check(have.Conditions, &want.Conditions, programmed.Whole)
+	for i := range want.Listeners {
+		check(conditionsOfListener(have.Listeners, want.Listeners[i].Name), &want.Listeners[i].Conditions, i)
+	}
+	return confirmed
+}

@@ -1,0 +1,152 @@
+package relay
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/stream/relaytls"
+)
+
+// tlsChild is the process that encrypts and decrypts (sync/stream/relaytls). It changes only under pause.
+type tlsChild struct {
+	args   []string
+	needed bool
+	// jobs is noFD while there is no child. An upgrade closes it, which tells the child to end after its last connection.
+	jobs int
+	// pids are the children that have not ended, the newest last.
+	pids    []int
+	failing bool
+}
+
+// keepChild collects the children that have ended, and starts one if it is needed.
+func (r *relay) keepChild() {
+	c := &r.child
+	var running []int
+	for i, pid := range c.pids {
+		var status unix.WaitStatus
+		switch ended, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
+		case ended == 0 && err == nil:
+			running = append(running, pid)
+		case i == len(c.pids)-1 && c.jobs != noFD:
+			r.log.Error("the TLS process has ended, and its connections with it", "pid", pid, "exitCode", status.ExitStatus(), "signal", int(status.Signal()))
+			c.dismiss()
+		}
+	}
+	c.pids = running
+	if !c.needed {
+		c.dismiss()
+	} else if c.jobs == noFD {
+		err := c.start()
+		if err != nil && !c.failing {
+			r.log.Error("cannot start the TLS process", "err", err)
+		}
+		c.failing = err != nil
+	}
+}
+
+func (c *tlsChild) start() error {
+	if len(c.args) == 0 {
+		return errors.New("it has no command")
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|socketFlags, 0)
+	if err != nil {
+		return err
+	}
+	defer closeFD(pair[1])
+	prefer(pair[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<20)
+	// Not the file on disk, which may be of another release by now.
+	pid, err := syscall.ForkExec("/proc/self/exe", slices.Concat(os.Args[:1], c.args), &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(pair[1]), 1, 2}})
+	if err != nil {
+		closeFD(pair[0])
+		return err
+	}
+	c.jobs, c.pids = pair[0], append(c.pids, pid)
+	return nil
+}
+
+func (c *tlsChild) dismiss() {
+	if c.jobs != noFD {
+		closeFD(c.jobs)
+		c.jobs = noFD
+	}
+}
+
+// give sends a copy of a socket to the child, and returns the socket of its plain text.
+func (c *tlsChild) give(fd int, settings *tlsSettings, preface []byte) (int, error) {
+	file, id, err := settings.open()
+	if err != nil {
+		return noFD, err
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|socketFlags, 0)
+	if err != nil {
+		return noFD, err
+	}
+	defer closeFD(pair[1])
+	if err := unix.Sendmsg(c.jobs, append(id[:], preface...), unix.UnixRights(fd, pair[1], int(file.Fd())), nil, unix.MSG_NOSIGNAL); err != nil {
+		closeFD(pair[0])
+		return noFD, fmt.Errorf("the TLS process does not take the connection: %w", err)
+	}
+	return pair[0], nil
+}
+
+// tlsSettings reach the child in a memory file, which is written for the first connection that needs it.
+type tlsSettings struct {
+	relaytls.Settings
+
+	mu   sync.Mutex // guards the rest; loops open it at the same time
+	file *os.File
+	id   relaytls.ID
+}
+
+func (s *tlsSettings) open() (*os.File, relaytls.ID, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.file != nil {
+		return s.file, s.id, nil
+	}
+	fd, err := unix.MemfdCreate("relay-tls", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, s.id, err
+	}
+	file := os.NewFile(uintptr(fd), "settings")
+	encoded, _ := json.Marshal(s.Settings) // none of its types can fail
+	if _, err := file.Write(encoded); err != nil {
+		return nil, s.id, errors.Join(err, file.Close())
+	}
+	s.file, s.id = file, sha256.Sum256(encoded)
+	return s.file, s.id, nil
+}
+
+// updateTLS takes the certificates of listeners and the identities of backends from a table.
+func (r *relay) updateTLS(t *Table) {
+	for _, s := range r.tls {
+		if s.file != nil {
+			_ = s.file.Close() // in memory
+		}
+	}
+	r.tls = map[tlsUser]*tlsSettings{}
+	for id, peer := range t.Identities {
+		r.tls[tlsUser{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: peer}}
+	}
+	for _, s := range t.Streams {
+		server := relaytls.Settings{OnlyTLS13: t.OnlyTLS13}
+		for _, id := range s.Certificates {
+			if c, found := t.Certificates[id]; found {
+				server.Certificates = append(server.Certificates, c)
+			}
+		}
+		if server.Certificates != nil {
+			r.tls[tlsUser{listener: s.Listener}] = &tlsSettings{Settings: server}
+		}
+	}
+	r.child.needed = len(r.tls) > 0
+	r.keepChild()
+}

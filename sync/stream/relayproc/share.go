@@ -1,0 +1,50 @@
+package relayproc
+
+import (
+	"maps"
+
+	"headgate/gateway/model"
+	"headgate/sync/stream/relay"
+	"headgate/sync/stream/relaytls"
+)
+
+// maxEntries bounds what a namespace has in the table. A peer and a source range count 1, a stream streamEntries, and server names
+// and certificates 1 for every entryBytes.
+const maxEntries, streamEntries, entryBytes = 100_000, 20, 50
+
+// withinShares returns the table without the streams that their namespaces have no room for, and the keys of those.
+func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
+	t = all
+	t.Streams, t.Certificates, t.Identities = nil, map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
+	used := map[string]int{}
+	for _, s := range all.Streams {
+		entries, bytes := streamEntries+len(s.Peers)+len(s.Sources), length(s.ServerNames)+length(s.Certificates)
+		certificates, identities := map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
+		for _, id := range s.Certificates {
+			if c, found := all.Certificates[id]; found && t.Certificates[id].Key == nil {
+				certificates[id], bytes = c, bytes+length(c.Chain)+len(c.Key)
+			}
+		}
+		for _, b := range s.Backends {
+			entries += 1 + len(b.Peers)
+			if p := all.Identities[b.Identity]; p != nil && t.Identities[b.Identity] == nil {
+				identities[b.Identity], bytes = p, bytes+len(p.CA)+len(p.Certificate)+len(p.Key)
+			}
+		}
+		if entries += used[s.Namespace] + bytes/entryBytes; entries > maxEntries {
+			dropped = append(dropped, s.Key)
+			continue
+		}
+		used[s.Namespace], t.Streams = entries, append(t.Streams, s)
+		maps.Copy(t.Certificates, certificates)
+		maps.Copy(t.Identities, identities)
+	}
+	return t, dropped
+}
+
+func length[T ~string | ~[]byte](list []T) (sum int) {
+	for _, one := range list {
+		sum += len(one)
+	}
+	return sum
+}

@@ -1,0 +1,126 @@
+package tracing
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/sync/config"
+	"headgate/sync/telemetry/traffic"
+)
+
+const line = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
+
+// The proxy delivers five records and one drop into a queue of four. Time is simulated.
+func TestEveryRecordIsExportedOrCounted(t *testing.T) {
+	refused := errors.New("refused")
+	for name, c := range map[string]struct {
+		err               error
+		failFor, runFor   time.Duration
+		exported, dropped uint64
+		retried           bool
+	}{
+		"success":               {runFor: time.Hour, exported: 4},
+		"the end of the daemon": {runFor: 700 * time.Millisecond, exported: 4},
+		"a short outage":        {err: refused, failFor: time.Minute, runFor: time.Hour, exported: 4, retried: true},
+		"a long outage":         {err: refused, failFor: 7 * time.Minute, runFor: time.Hour, exported: 2, dropped: 2, retried: true},
+		"400 is final":          {err: &statusError{status: 400}, failFor: time.Minute, runFor: time.Hour, dropped: 4},
+		"Retry-After":           {err: &statusError{429, time.Minute}, failFor: time.Second, runFor: 50 * time.Second, dropped: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				settings := config.Tracing{Endpoint: "http://127.0.0.1", QueueSize: 4, BatchSize: 2, Interval: config.Duration(time.Second)}
+				lines, lost, began := strings.Repeat(line, 5), uint64(1), time.Now()
+				e := New(Config{
+					Settings: func() config.Tracing { return settings }, Model: func() *model.Model { return nil }, Log: slog.New(slog.DiscardHandler),
+					Take: func(context.Context) ([]byte, uint64, error) {
+						defer func() { lines, lost = "", 0 }()
+						return []byte(lines), lost, nil
+					},
+				})
+				e.post = func(context.Context, config.Tracing, []byte) (uint64, error) {
+					if time.Since(began) < c.failFor {
+						return 0, c.err
+					}
+					return 0, nil
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), c.runFor)
+				defer cancel()
+				if err := e.Run(ctx); err != nil || time.Since(began) > c.runFor+flushTimeout {
+					t.Errorf("ended after %s: %v", time.Since(began), err)
+				}
+				s := e.Stats()
+				_, linked := e.Exemplar(traffic.RouteKey{}, 0)
+				if s.Exported != c.exported || s.DroppedByExport != c.dropped || s.DroppedByQueue != 1 || s.DroppedByProxy != 1 ||
+					s.Retries > 0 != c.retried || linked != (c.exported > 0) || linked != (s.Error == "") {
+					t.Errorf("%+v, exemplar: %t", s, linked)
+				}
+			})
+		})
+	}
+}
+
+func TestPost(t *testing.T) {
+	receiver := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("Authorization") != "Bearer hush":
+			http.Error(w, "not hush", http.StatusUnauthorized)
+		case r.URL.Path != "/v1/traces":
+			http.Redirect(w, r, "/v1/traces", http.StatusTemporaryRedirect)
+		default:
+			_, _ = w.Write([]byte{0x0a, 0x02, 0x08, 0x03}) // three spans are rejected
+		}
+	}))
+	receiver.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	receiver.StartTLS()
+	defer receiver.Close()
+	file := func(text string) string {
+		path := filepath.Join(t.TempDir(), "file")
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	ca := file(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw})))
+	headers := file("# the token\nAuthorization: Bearer hush\r\n")
+	var s sender
+	defer s.close()
+	for _, c := range []struct{ path, ca, headers, want string }{
+		{"", ca, headers, "3 <nil>"},
+		{"/other", ca, headers, "answers 307"},
+		{"", ca, "", "answers 401"},
+		{"", ca, file("Bearer hush"), "file:1 is not a header"},
+		{"", "", headers, "unknown authority"},
+		{"", file(""), headers, "holds no certificate"},
+	} {
+		got := fmt.Sprint(s.post(t.Context(), config.Tracing{Endpoint: receiver.URL + c.path, CAFile: c.ca, HeadersFile: c.headers}, nil))
+		if !strings.Contains(got, c.want) || strings.Contains(got, "hush") {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestTriesWithoutTimesOfPicks(t *testing.T) {
+	r := record{
+		Micros: 6_000_000, Peers: "[2001:db8::1]:80, 192.0.2.1:80 : 192.0.2.2:80", Statuses: "504, 502 : -",
+		Connects: "-, 0.001 : 0.000", Headers: "-, - : -", Times: "5.000, 0.250 : 0.500",
+	}
+	var got string
+	for _, try := range r.tries() {
+		got += fmt.Sprintln(try.peer, try.failure(), try.begin/1000, try.end/1000)
+	}
+	if want := "[2001:db8::1]:80 connect_timeout 250 5250\n192.0.2.1:80 bad_response 5250 5500\n192.0.2.2:80 canceled 5500 6000\n"; got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}

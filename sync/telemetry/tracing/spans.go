@@ -1,0 +1,240 @@
+package tracing
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"math/rand/v2"
+	"net/url"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/sync/telemetry/traffic"
+)
+
+// The values of SpanKind.
+const (
+	internal = 1
+	server   = 2
+	client   = 3
+)
+
+const maxNameBytes = 512
+
+type span struct {
+	trace, id, parent []byte
+	state, name       string
+	kind              uint64
+	start, end        time.Time
+	attributes        attributes
+	failed            bool
+}
+
+// attribute has a text, or else a number.
+type attribute struct {
+	key, text string
+	number    int
+}
+
+type attributes []attribute
+
+// text adds a value unless it is empty.
+func (a *attributes) text(key, value string) {
+	if value != "" {
+		*a = append(*a, attribute{key: key, text: value})
+	}
+}
+
+// number adds a value unless it is 0.
+func (a *attributes) number(key string, value int) {
+	if value != 0 {
+		*a = append(*a, attribute{key: key, number: value})
+	}
+}
+
+func (a *attributes) digits(key, value string) {
+	n, _ := strconv.Atoi(value) // 0 is left out
+	a.number(key, n)
+}
+
+func (s *span) fail(errorType string) {
+	s.failed = errorType != ""
+	s.attributes.text("error.type", errorType)
+}
+
+func (r *record) span(name string, kind uint64, parent []byte, from, to int64) span {
+	s := span{
+		trace: r.trace, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parent: parent, name: name, kind: kind,
+		start: r.at(from), end: r.at(max(from, to)),
+	}
+	if r.parent != nil {
+		s.state = r.State
+	}
+	return s
+}
+
+// spans returns that of the request, followed by a pick and a try for each peer. Names follow the semantic conventions for HTTP.
+func (r *record) spans(m *model.Model, operationName string) []span {
+	request := r.requestSpan(m, operationName)
+	spans, tries := []span{request}, r.tries()
+	reason, last := "first", 0
+	for i, t := range tries {
+		pick := r.span("pick", internal, request.id, t.picking, t.begin)
+		pick.attributes.text("headgate.upstream", r.Upstream)
+		pick.attributes.text("headgate.try.reason", reason)
+		if !t.peer.IsValid() {
+			pick.fail(map[bool]string{true: "no_peer", false: "retry_refused"}[i == 0])
+			spans = append(spans, pick)
+			continue
+		}
+		pick.attributes.text("headgate.peer", t.peer.String())
+		s := r.trySpan(t, request.id)
+		s.attributes.number("http.request.resend_count", i)
+		s.attributes.text("headgate.try.reason", reason)
+		spans = append(spans, pick, s)
+		reason, last = cmp.Or(t.failure(), "redirect"), len(spans)-1
+	}
+	// nginx writes the request once for all tries, so the backend's spans can belong to only one of them.
+	if last > 0 {
+		spans[last].id = r.lastTry
+	} else if len(spans) == 1 {
+		spans[0].id = r.lastTry // an auth server may have seen it
+	}
+	return spans
+}
+
+// method returns http.request.method, and the word for names of spans.
+func (r *record) method() (attribute, name string) {
+	switch r.Method {
+	case "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY":
+		return r.Method, r.Method
+	}
+	return "_OTHER", "HTTP"
+}
+
+func (r *record) requestSpan(m *model.Model, operationName string) span {
+	key := traffic.ParseLabel(cmp.Or(r.Counted, r.Route))
+	rule := r.rule(m)
+	method, name := r.method()
+	s := r.span(strings.TrimSpace(name+" "+rule), server, r.parent, 0, r.Micros)
+	if template := cmp.Or(r.Name, operationName); template != "" {
+		s.name = r.expand(template, rule, key)
+	}
+	s.attributes = make(attributes, 0, 20)
+	a := &s.attributes
+	a.text("http.request.method", method)
+	if method != r.Method {
+		a.text("http.request.method_original", r.Method)
+	}
+	a.text("url.scheme", r.Scheme)
+	a.text("url.path", r.Path)
+	a.text("http.route", rule)
+	a.text("server.address", r.Host)
+	a.digits("server.port", r.Port)
+	a.text("client.address", r.Client)
+	a.text("user_agent.original", r.Agent)
+	version := strings.TrimPrefix(r.Protocol, "HTTP/")
+	if version != "1.0" {
+		version = strings.TrimSuffix(version, ".0")
+	}
+	a.text("network.protocol.version", version)
+	a.number("http.response.status_code", r.Status)
+	a.digits("http.request.size", r.Received)
+	a.digits("http.response.size", r.Sent)
+	a.text("headgate.request.id", r.ID)
+	a.text("headgate.source.kind", key.Kind)
+	a.text("headgate.source.name", key.Object)
+	a.text("headgate.upstream", r.Upstream)
+	a.text("headgate.sampling.reason", r.Reason)
+	if r.Status >= 500 {
+		s.fail(strconv.Itoa(r.Status))
+	}
+	return s
+}
+
+func (r *record) trySpan(t try, parent []byte) span {
+	method, name := r.method()
+	s := r.span(name, client, parent, t.begin, t.end)
+	scheme := "http"
+	if strings.Contains(r.Pool, string(model.ProtocolHTTPS)) || strings.Contains(r.Pool, string(model.ProtocolGRPCS)) {
+		scheme = "https"
+	}
+	a := &s.attributes
+	a.text("http.request.method", method)
+	a.text("url.full", scheme+"://"+t.peer.String()+r.Path)
+	for _, prefix := range []string{"server", "network.peer"} {
+		a.text(prefix+".address", t.peer.Addr().String())
+		a.number(prefix+".port", int(t.peer.Port()))
+	}
+	if t.answered || t.failure() == strconv.Itoa(t.status) {
+		a.number("http.response.status_code", t.status)
+	}
+	s.fail(t.failure())
+	return s
+}
+
+var variable = regexp.MustCompile(`\$(\w+|\{\w+\})`)
+
+func (r *record) expand(template, rule string, key traffic.RouteKey) string {
+	namespace, object, _ := strings.Cut(key.Object, "/")
+	values := map[string]string{
+		"request_method": r.Method, "scheme": r.Scheme, "host": r.Host, "uri": r.Path, "location_path": rule,
+		"namespace": namespace, "ingress_name": object, "service_name": key.Service, "service_port": key.Port,
+	}
+	name := variable.ReplaceAllStringFunc(template, func(written string) string {
+		if value, known := values[strings.Trim(written, "${}")]; known {
+			return value
+		}
+		return written
+	})
+	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
+}
+
+// rule returns the path of the rule that served the request. The proxy keeps paths with the same source as one route, so the path
+// is looked up among those; "" if that is ambiguous, as between regular expressions.
+func (r *record) rule(m *model.Model) string {
+	if m == nil || r.Route == "" {
+		return ""
+	}
+	name := model.HostName(traffic.ParseLabel(r.Route).Host)
+	for _, first := range []model.HostName{name, name.On("")} { // that of Ingresses, then those on listeners of Gateways
+		at, _ := slices.BinarySearchFunc(m.Hosts, first, func(h *model.Host, n model.HostName) int { return cmp.Compare(h.Name, n) })
+		for _, h := range m.Hosts[at:] {
+			if plain, _ := h.Name.Split(); plain != name {
+				break
+			}
+			if rule := r.ruleOf(h); rule != "" {
+				return rule
+			}
+		}
+	}
+	return ""
+}
+
+func (r *record) ruleOf(h *model.Host) string {
+	asked, _ := url.PathUnescape(r.Path) // "" if it was cut within an escape
+	cleaned := path.Clean(asked) + "/"
+	var regexes []string
+	var label []byte
+	wanted := []byte(r.Route)
+	for _, route := range h.Routes {
+		if label = traffic.AppendLabel(label[:0], h.Name, route.Source); !bytes.Equal(label, wanted) {
+			continue
+		}
+		switch p := route.Match.Path; {
+		case p.Type == model.PathRegex:
+			regexes = append(regexes, p.Value)
+		case p.Value == asked, p.Type == model.PathPrefix && strings.HasPrefix(cleaned, strings.TrimRight(p.Value, "/")+"/"):
+			return p.Value
+		}
+	}
+	if len(regexes) == 1 {
+		return regexes[0]
+	}
+	return ""
+}

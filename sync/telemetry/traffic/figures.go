@@ -1,0 +1,138 @@
+// Package traffic keeps figures of the requests that the proxy has answered: of the last hour for the host, and of the last half
+// minute for each route. Workers report only routes that had requests, so the cost depends neither on the number of routes nor
+// on who is looking. sync/run/daemon runs it.
+package traffic
+
+import (
+	"math"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// Buckets is the number of buckets of a histogram of durations.
+const Buckets = 12
+
+// bounds are the upper bounds of all buckets but the last, in milliseconds, as in metrics.lua.
+func bounds() [Buckets - 1]float64 {
+	return [...]float64{5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000}
+}
+
+// Bucket returns the index of the bucket of a duration in seconds.
+func Bucket(seconds float64) int {
+	for i, bound := range bounds() {
+		if seconds <= bound/1000 {
+			return i
+		}
+	}
+	return Buckets - 1
+}
+
+// Figures describe the requests that ended within some time.
+type Figures struct {
+	Requests uint64  `json:"requests"`
+	Rate     float64 `json:"rate"` // per second
+	// ErrorShare is that of statuses from 500, ClientErrorShare that of 400 to 499; both from 0 to 1.
+	ErrorShare       float64 `json:"errorShare"`
+	ClientErrorShare float64 `json:"clientErrorShare"`
+	// P50Ms and P99Ms are interpolated within buckets from 5 ms to 10 s; 0 without requests.
+	P50Ms                  float64 `json:"p50Ms"`
+	P99Ms                  float64 `json:"p99Ms"`
+	ReceivedBytesPerSecond float64 `json:"receivedBytesPerSecond"`
+	SentBytesPerSecond     float64 `json:"sentBytesPerSecond"`
+}
+
+// RouteKey names what is counted together: the paths of one host and one object that lead to one port of a Service. Requests that
+// match no path have only Host, and those that match no host have nothing.
+type RouteKey struct {
+	Host    string `json:"host"`
+	Kind    string `json:"kind"`
+	Object  string `json:"object"` // namespace/name
+	Service string `json:"service"`
+	Port    string `json:"port"`
+}
+
+// RouteFigures are the current figures of a route.
+type RouteFigures struct {
+	RouteKey
+	Figures
+}
+
+// ParseLabel reads the label by which metrics.lua counts a route.
+func ParseLabel(label string) RouteKey {
+	var k RouteKey
+	for _, field := range []*string{&k.Host, &k.Object, &k.Service, &k.Port, &k.Kind} {
+		*field, label, _ = strings.Cut(label, "\n")
+	}
+	if k.Kind == "" && k.Object != "" {
+		k.Kind = "Ingress"
+	}
+	return k
+}
+
+// AppendLabel appends the label of a route.
+func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
+	host, _ = host.Split() // all listeners count together
+	b = append(append(b, host...), '\n')
+	if s.Name != "" {
+		b = append(append(append(b, s.Namespace...), '/'), s.Name...)
+	}
+	b = append(append(b, '\n'), s.Service...)
+	b = append(append(b, '\n'), s.Port...)
+	if s.Name != "" && s.Kind != "Ingress" {
+		b = append(append(b, '\n'), s.Kind...)
+	}
+	return b
+}
+
+// counts are sums over at most a window, for which 32 bits are enough.
+type counts struct {
+	Requests, ClientErrors, Errors uint32
+	Durations                      [Buckets]uint32
+	Received, Sent                 float32
+}
+
+func (c *counts) add(other *counts) {
+	c.Requests += other.Requests
+	c.ClientErrors += other.ClientErrors
+	c.Errors += other.Errors
+	c.Received += other.Received
+	c.Sent += other.Sent
+	for i, n := range &other.Durations {
+		c.Durations[i] += n
+	}
+}
+
+func (c *counts) figures(seconds float64) Figures {
+	if c.Requests == 0 {
+		return Figures{}
+	}
+	n := float64(c.Requests)
+	return Figures{
+		Requests: uint64(c.Requests), Rate: round(n/seconds, 1e3),
+		ErrorShare: round(float64(c.Errors)/n, 1e6), ClientErrorShare: round(float64(c.ClientErrors)/n, 1e6),
+		P50Ms: c.quantile(0.5), P99Ms: c.quantile(0.99),
+		ReceivedBytesPerSecond: math.Round(float64(c.Received) / seconds), SentBytesPerSecond: math.Round(float64(c.Sent) / seconds),
+	}
+}
+
+// quantile estimates as histogram_quantile of Prometheus does, so that both show the same.
+func (c *counts) quantile(q float64) float64 {
+	var rank, lower float64
+	for _, n := range &c.Durations {
+		rank += float64(n)
+	}
+	if rank *= q; rank == 0 {
+		return 0
+	}
+	for i, upper := range bounds() {
+		n := float64(c.Durations[i])
+		if rank <= n {
+			return round(lower+(upper-lower)*rank/n, 10)
+		}
+		rank, lower = rank-n, upper
+	}
+	return lower
+}
+
+func round(x, scale float64) float64 { return math.Round(x*scale) / scale }
