@@ -52,12 +52,12 @@ linters:
         sync:
           files: ["**/sync/**/*.go", "!**/sync/daemon/*.go", "!**/sync/answers/**/*.go"]
           deny:
-            - {pkg: headgate/vip, desc: "sync/ and vip/ meet only in sync/run/daemon, sync/answers and vip/process: declare an interface"}
+            - {pkg: headgate/vip, desc: "sync/ and vip/ meet only in sync/run/daemon, sync/answers and sync/run/vipd: declare an interface"}
             - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
         vip:
           files: ["**/vip/**/*.go", "!**/vip/process/*.go", "!**/test/**/*.go"]
           deny:
-            - {pkg: headgate/sync, desc: "sync/ and vip/ meet only in sync/run/daemon, sync/answers and vip/process: declare an interface"}
+            - {pkg: headgate/sync, desc: "sync/ and vip/ meet only in sync/run/daemon, sync/answers and sync/run/vipd: declare an interface"}
             - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
             - {pkg: github.com/hashicorp/memberlist, desc: "gossip is sync/gossip's"}
         everywhere:

@@ -12,7 +12,7 @@ import (
 	"headgate/cmd/text"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
-	"headgate/vip/process"
+	"headgate/sync/run/vipd"
 )
 
 func newDrain() *cobra.Command {
@@ -51,8 +51,8 @@ left.` + exitCodesOfOrders,
 
 // give gives an order and prints what happened.
 func give(cmd *cobra.Command, c config.Config, name string) error {
-	message, err := process.Command(cmd.Context(), process.PathsOf(c), name, process.Order{})
-	if errors.Is(err, process.ErrRefused) {
+	message, err := vipd.Command(cmd.Context(), vipd.PathsOf(c), name, vipd.Order{})
+	if errors.Is(err, vipd.ErrRefused) {
 		return &exitError{exitFailed, err}
 	}
 	if err != nil {
@@ -64,7 +64,7 @@ func give(cmd *cobra.Command, c config.Config, name string) error {
 
 // awaitConnections shows how many connections to the VIPs are open until none is, for at most limit.
 func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) error {
-	s, err := process.Ask(cmd.Context(), process.PathsOf(c))
+	s, err := vipd.Ask(cmd.Context(), vipd.PathsOf(c))
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}

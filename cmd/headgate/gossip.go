@@ -10,7 +10,7 @@ import (
 	"headgate/cmd/text"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
-	"headgate/vip/process"
+	"headgate/sync/run/vipd"
 )
 
 func newGossip() *cobra.Command {
@@ -167,5 +167,5 @@ func gossipSocket(cmd *cobra.Command) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return process.PathsOf(c).Socket, nil
+	return vipd.PathsOf(c).Socket, nil
 }

@@ -13,7 +13,7 @@ import (
 	"headgate/cmd/text"
 	"headgate/sync/api/loglevel"
 	"headgate/sync/config"
-	"headgate/vip/process"
+	"headgate/sync/run/vipd"
 )
 
 func newVIP() *cobra.Command {
@@ -67,7 +67,7 @@ func vipConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 	if err != nil || refused == nil {
 		return c, nil, err
 	}
-	if _, err := os.Stat(process.PathsOf(c).Routes); err != nil || c.SharesAddresses() {
+	if _, err := os.Stat(vipd.PathsOf(c).Routes); err != nil || c.SharesAddresses() {
 		return c, nil, refused
 	}
 	return c, refused, nil
@@ -86,22 +86,22 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		log.Error("the configuration has a mistake: using the one that was accepted last", "err", refused)
 	}
 	if c.VIP.Realtime && c.SharesAddresses() {
-		if err := process.Realtime(); err != nil {
+		if err := vipd.Realtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
 		}
 	}
-	p, err := process.New(cmd.Context(), c, version, log)
+	p, err := vipd.New(cmd.Context(), c, version, log)
 	if err != nil {
 		return &exitError{exitFailed, err}
 	}
 	p.LogLevel = loglevel.Handler(level, log)
-	log.Info("the VIP process starts", "version", version, "scheduler", process.Scheduler())
+	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
 	p.SharesNow = func() bool {
 		next, err := loadConfig(cmd, config.NoSource)
 		return err == nil && next.SharesAddresses()
 	}
-	if err := p.Run(cmd.Context()); errors.Is(err, process.ErrStartOver) {
-		log.Info("the VIP process starts over", "reason", process.ErrStartOver)
+	if err := p.Run(cmd.Context()); errors.Is(err, vipd.ErrStartOver) {
+		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
 		return runVIP(cmd, nil)
 	} else if err != nil {
 		return &exitError{exitFailed, err}
@@ -132,9 +132,9 @@ Exit codes:
 				return err
 			}
 			if watch {
-				return watchVIP(cmd, process.PathsOf(c), as)
+				return watchVIP(cmd, vipd.PathsOf(c), as)
 			}
-			s, err := process.Ask(cmd.Context(), process.PathsOf(c))
+			s, err := vipd.Ask(cmd.Context(), vipd.PathsOf(c))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
@@ -150,7 +150,7 @@ Exit codes:
 	return cmd
 }
 
-func showVIP(cmd *cobra.Command, s process.Status, as output) error {
+func showVIP(cmd *cobra.Command, s vipd.Status, as output) error {
 	err := printAnswer(cmd.OutOrStdout(), as, s, text.VIPStatus)
 	if err == nil && len(s.Degraded) > 0 {
 		return &exitError{code: exitFailed}
@@ -161,7 +161,7 @@ func showVIP(cmd *cobra.Command, s process.Status, as output) error {
 // clearScreen is ECMA-48: cursor home, erase all.
 const clearScreen = "\x1b[H\x1b[2J"
 
-func watchVIP(cmd *cobra.Command, paths process.Paths, as output) error {
+func watchVIP(cmd *cobra.Command, paths vipd.Paths, as output) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	if as == jsonOutput {
@@ -172,7 +172,7 @@ func watchVIP(cmd *cobra.Command, paths process.Paths, as output) error {
 		if as == textOutput {
 			_, _ = io.WriteString(w, clearScreen) // the next write meets the same end
 		}
-		s, err := process.Ask(cmd.Context(), paths)
+		s, err := vipd.Ask(cmd.Context(), paths)
 		if err == nil {
 			err = printAnswer(w, as, s, text.VIPStatus)
 		} else if cmd.Context().Err() == nil {
@@ -237,15 +237,15 @@ func order(cmd *cobra.Command, name string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var o process.Order
+		var o vipd.Order
 		if len(args) > 0 {
 			o.VIP = args[0]
 		}
 		if len(args) > 1 {
 			o.Host = args[1]
 		}
-		message, err := process.Command(cmd.Context(), process.PathsOf(c), name, o)
-		if errors.Is(err, process.ErrRefused) {
+		message, err := vipd.Command(cmd.Context(), vipd.PathsOf(c), name, o)
+		if errors.Is(err, vipd.ErrRefused) {
 			return &exitError{exitFailed, err}
 		}
 		if err != nil {
@@ -283,9 +283,9 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 			}
 			var text string
 			if routes {
-				text, err = process.RemoveAll(c)
+				text, err = vipd.RemoveAll(c)
 			} else {
-				text, err = process.Cleanup(c, log)
+				text, err = vipd.Cleanup(c, log)
 			}
 			if err != nil {
 				return &exitError{exitFailed, err}

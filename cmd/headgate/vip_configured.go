@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/sync/config"
-	"headgate/vip/process"
+	"headgate/sync/run/vipd"
 )
 
 func newVIPConfigured() *cobra.Command {
@@ -26,7 +26,7 @@ Exit codes:
 				return nil //nolint:nilerr // see above
 			}
 			if !c.SharesAddresses() {
-				return &exitError{exitFailed, process.ErrNothing}
+				return &exitError{exitFailed, vipd.ErrNothing}
 			}
 			return nil
 		},

@@ -17,7 +17,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 func TestStatus(t *testing.T)      { printAll(t, "sync/api/admin", "status", Status) }
-func TestVIPStatus(t *testing.T)   { printAll(t, "vip/process", "vip", VIPStatus) }
+func TestVIPStatus(t *testing.T)   { printAll(t, "sync/run/vipd", "vip", VIPStatus) }
 func TestExplanation(t *testing.T) { printAll(t, "sync/answers/explain", "explain", Explanation) }
 
 func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {

@@ -110,9 +110,9 @@ func rooms() []room {
 		{path: "sync/host/stages", uses: []string{"golang.org/x/sync"}},
 		{path: "sync/source/rbac", uses: []string{"gateway/snapshot", "sync/config", yaml}, closed: impure()},
 		{path: "sync/assemble", uses: []string{"gateway", "sync", "lua", "github.com/google/renameio/v2", "golang.org/x/sys"}},
-		{path: "sync/run/daemon", uses: []string{"gateway", "sync", "vip/process", "web", "github.com/google/renameio/v2", "golang.org/x/sync"}},
+		{path: "sync/run/daemon", uses: []string{"gateway", "sync", "sync/run/vipd", "web", "github.com/google/renameio/v2", "golang.org/x/sync"}},
 		// The VIP process works without the daemon and the cluster.
-		{path: "vip/process", uses: []string{
+		{path: "sync/run/vipd", uses: []string{
 			"sync/host/account", "sync/api/admin", "sync/api/audit", "sync/backend/noderoutes", "vip", "sync/assemble", "sync/config", "sync/gossip", "sync/nginx/luapush", "sync/stream/relay", "sync/host/socket", "sync/host/stages",
 			"gateway/forward", "gateway/ipam", "gateway/model", "gateway/reach", "sync/stream/forwarding", "sync/backend/hostnet",
 			"github.com/coreos/go-systemd/v22", "github.com/prometheus/client_golang", "golang.org/x/sync", "golang.org/x/sys",
@@ -128,10 +128,10 @@ func rooms() []room {
 		{path: "sync/answers/difference", uses: []string{"sync/answers/services", "gateway", "sync/api/admin", "sync/assemble", "sync/config/compat", "sync/config", "sync/source/lastgood", "sync/nginx/luapush", "sync/source/manifests", "sync/source/manifeststore"}},
 		{path: "sync/answers/apply", uses: []string{"gateway", "sync/api/admin", "sync/answers/difference", "sync/api", "sync/source/manifeststore"}},
 		{path: "sync/answers/gateways", uses: []string{"gateway", "sync/api/admin", "sync/assemble", quanta, "sigs.k8s.io/gateway-api"}},
-		{path: "sync/answers/overview", uses: []string{"gateway/model", "gateway/shell", "sync/api/admin", "sync/telemetry/traffic", "vip/election", "vip/process", "vip/speaker"}},
+		{path: "sync/answers/overview", uses: []string{"gateway/model", "gateway/shell", "sync/api/admin", "sync/telemetry/traffic", "vip/election", "sync/run/vipd", "vip/speaker"}},
 		{path: "sync/answers/preview", uses: []string{"gateway", "lua", "sync/host/account", "sync/api/admin", "sync/assemble", "sync/config/compat", "sync/config", "sync/nginx/defaultcert", "sync/source/manifests", "sync/nginx/nginxproc"}},
 		{path: "sync/answers/check", uses: []string{"gateway", "sync", "vip", "k8s.io", "sigs.k8s.io/gateway-api/apis", "github.com/miekg/dns", "github.com/vishvananda/netlink", "golang.org/x/net", "golang.org/x/sys"}},
-		{path: "sync/answers/bundle", uses: []string{"gateway/luastate", "gateway/nginxconf", "sync", "vip/process", "k8s.io/client-go/tools/clientcmd", "github.com/vishvananda/netlink", "golang.org/x/sys"}},
+		{path: "sync/answers/bundle", uses: []string{"gateway/luastate", "gateway/nginxconf", "sync", "sync/run/vipd", "k8s.io/client-go/tools/clientcmd", "github.com/vishvananda/netlink", "golang.org/x/sys"}},
 
 		{path: "vip/election", closed: []string{"time", "net", "net/http", "os", "log", "log/slog"}},
 		{path: "vip/ether", uses: []string{"github.com/mdlayher/packet", "golang.org/x/sys"}},
@@ -193,7 +193,7 @@ func TestTheDirections(t *testing.T) {
 }
 
 // junctions are the only rooms in which sync/ and vip/ meet.
-func junctions() []string { return []string{"sync/run/daemon", "sync/answers", "vip/process"} }
+func junctions() []string { return []string{"sync/run/daemon", "sync/answers", "sync/run/vipd"} }
 
 // direction says why one package may not import another, or "".
 func direction(importer, imported string) string {
@@ -223,9 +223,9 @@ func TestDirection(t *testing.T) {
 	}{
 		{"cmd/headgate", "sync/run/daemon", false},
 		{"sync/run/daemon", "cmd/setup", true},
-		{"sync/answers/check", "vip/process", false},
-		{"sync/reconcile", "vip/process", true},
-		{"vip/process", "sync/gossip", false},
+		{"sync/answers/check", "sync/run/vipd", false},
+		{"sync/reconcile", "sync/run/vipd", true},
+		{"sync/run/vipd", "sync/gossip", false},
 		{"vip/speaker", "sync/gossip", true},
 		{"gateway/plan", "sync/config", true},
 	} {

@@ -16,10 +16,10 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/answers/check"
+	"headgate/sync/run/vipd"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/vip/lab"
-	"headgate/vip/process"
 )
 
 // wall is a real firewall. enable closes all ports, and forwarding.
@@ -311,7 +311,7 @@ func notTried(t *testing.T, s *site) {
 
 	// After a planned move, the old owner keeps the addresses.
 	s.Serve(t, s.services...)
-	a.Order(t, "drain", process.Order{})
+	a.Order(t, "drain", vipd.Order{})
 	if text := listing(a.doctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b")); strings.Contains(text, "does not own it") {
 		t.Errorf("doctor warns of a planned move:\n%s", text)
 	}

@@ -14,12 +14,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/sync/run/vipd"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
 	"headgate/vip/arp"
 	"headgate/vip/ether"
 	"headgate/vip/ndp"
-	"headgate/vip/process"
 )
 
 // The newcomer that bears the owner's name must serve nothing, and say why.
@@ -306,7 +306,7 @@ func interfaceMadeAnew(t *testing.T, proxy *lab.Proxy) {
 	e.LAN.Join(t, owner.Namespace, lab.Interface,
 		netip.PrefixFrom(lab.Address4(owner.Number), 24), netip.PrefixFrom(lab.Address6(owner.Number), 64))
 	e.Settled(t)
-	other.Order(t, "move", process.Order{VIP: "web", Host: owner.Name})
+	other.Order(t, "move", vipd.Order{VIP: "web", Host: owner.Name})
 	e.taken(t, owner, "a move to the new interface")
 	e.known(t, owner)
 }

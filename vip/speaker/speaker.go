@@ -1,7 +1,7 @@
 // Package speaker owns VIPs: it turns what members, the proxy and the kernel say into addresses that are on or off on
 // this host. All of it is decided in one goroutine by a state machine (Init, Backup, Active for each VIP) that reads
 // no clock of its own, so that the simulation of its tests runs the very code that a host runs. It knows neither
-// netlink nor sockets: the kernel, the wire and the members are interfaces that vip/process fills.
+// netlink nor sockets: the kernel, the wire and the members are interfaces that sync/run/vipd fills.
 //
 // The rules, in short:
 //

@@ -22,7 +22,7 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/host/account"
-	"headgate/vip/process"
+	"headgate/sync/run/vipd"
 )
 
 // parts are the files, in the order in which somebody reads them.
@@ -105,14 +105,14 @@ func vipStatus(ctx context.Context, g *gathering) ([]byte, error) {
 	if !g.Config.SharesAddresses() {
 		return nil, errNone
 	}
-	return indented(process.Ask(ctx, process.PathsOf(g.Config)))
+	return indented(vipd.Ask(ctx, vipd.PathsOf(g.Config)))
 }
 
 func gossipStatus(ctx context.Context, g *gathering) ([]byte, error) {
 	if !g.Config.SharesAddresses() || len(g.Config.Gossip.Peers) == 0 {
 		return nil, errNone
 	}
-	return indented(gossip.Ask(ctx, process.PathsOf(g.Config).Socket))
+	return indented(gossip.Ask(ctx, vipd.PathsOf(g.Config).Socket))
 }
 
 func vipMetrics(ctx context.Context, g *gathering) ([]byte, error) {

@@ -19,8 +19,8 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/host/account"
+	"headgate/sync/run/vipd"
 	"headgate/sync/source/kubewatch"
-	"headgate/vip/process"
 )
 
 // learnSecrets gives the scrubber every secret of this host that can be read. What cannot be read by whoever makes the bundle
@@ -28,7 +28,7 @@ import (
 func learnSecrets(s *scrubber, c config.Config) {
 	learnRing(s, c.Gossip.KeyFile)
 	_ = account.AsOwner(func() error { // what cannot be read is left out
-		learnRing(s, process.PathsOf(c).Keyring)
+		learnRing(s, vipd.PathsOf(c).Keyring)
 		learnFile(s, filepath.Join(c.StateDir, "default.key"))
 		return filepath.WalkDir(assemble.PathsOf(c).TLS, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Type().IsRegular() {

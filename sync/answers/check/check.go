@@ -20,8 +20,8 @@ import (
 
 	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/run/vipd"
 	"headgate/vip/firewall"
-	"headgate/vip/process"
 )
 
 // Verdict is what happened to one look.
@@ -93,7 +93,7 @@ type run struct {
 	Subject
 	installed *nginxproc.Installation // once it has accepted the configuration
 	deep      bool                    // for Doctor
-	tried     process.Trial           // zero without a VIP process
+	tried     vipd.Trial              // zero without a VIP process
 	chains    *firewall.Chains        // see firewalls
 	chainsErr error
 	area      string

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"headgate/sync/gossip"
+	"headgate/sync/run/vipd"
 	"headgate/vip/firewall"
-	"headgate/vip/process"
 )
 
 // firewalls reads them once.
@@ -67,7 +67,7 @@ func (r *run) hostPorts() string {
 // hostOpenings are the same on all edge hosts, so they include this one as a client.
 func (r *run) hostOpenings(ctx context.Context) (openings []firewall.Opening) {
 	var hosts []netip.Addr
-	status, _ := gossip.Ask(ctx, process.PathsOf(r.Config).Socket) // without a process, gossip.peers are all
+	status, _ := gossip.Ask(ctx, vipd.PathsOf(r.Config).Socket) // without a process, gossip.peers are all
 	for _, m := range status.Members {
 		hosts = append(hosts, m.Address.Addr())
 	}

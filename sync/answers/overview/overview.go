@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"headgate/sync/api/admin"
+	"headgate/sync/run/vipd"
 	"headgate/sync/telemetry/traffic"
-	"headgate/vip/process"
 	"headgate/vip/speaker"
 )
 
@@ -25,7 +25,7 @@ type Facts struct {
 
 // Group is what the VIP process knows. It is empty on a host without VIPs.
 type Group struct {
-	process.Status
+	vipd.Status
 	// Err is why the process does not answer although VIPs are configured.
 	Err error
 }

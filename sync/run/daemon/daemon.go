@@ -28,6 +28,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
 	"headgate/sync/reconcile"
+	"headgate/sync/run/vipd"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
@@ -37,7 +38,6 @@ import (
 	"headgate/sync/stream/relayproc"
 	"headgate/sync/telemetry/tracing"
 	"headgate/sync/telemetry/traffic"
-	"headgate/vip/process"
 )
 
 // daemon holds the rooms of one `headgate run`.
@@ -205,7 +205,7 @@ func (d *daemon) buildLoop(binary string) {
 	d.inForce.Store(f)
 	d.proxy = nginxproc.New(d.processConfig(binary, f.layout.Sockets()))
 	builder := &loopBuilder{
-		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: process.PathsOf(d.config).Socket},
+		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipd.PathsOf(d.config).Socket},
 		observe: d.metrics.ObserveBuild, log: d.log,
 	}
 	kept := d.lastGood.Load()

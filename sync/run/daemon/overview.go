@@ -10,8 +10,8 @@ import (
 
 	"headgate/sync/answers/overview"
 	"headgate/sync/api"
+	"headgate/sync/run/vipd"
 	"headgate/sync/telemetry/traffic"
-	"headgate/vip/process"
 )
 
 const (
@@ -53,7 +53,7 @@ func (d *daemon) group(ctx context.Context) overview.Group {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
 	c := d.inForce.Load().config
-	status, err := process.Ask(ctx, process.PathsOf(c))
+	status, err := vipd.Ask(ctx, vipd.PathsOf(c))
 	switch {
 	case !c.SharesAddresses():
 		err = nil

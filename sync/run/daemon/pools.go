@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
+	"headgate/sync/run/vipd"
 	"headgate/sync/source/lastgood"
-	"headgate/vip/process"
 )
 
 const poolsKey = "loadBalancer.pools"
@@ -66,10 +66,10 @@ func sharePools(ctx context.Context, c config.Config, waiting []string) []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, figuresPatience)
 	defer cancel()
-	if status, err := process.Ask(ctx, process.PathsOf(c)); err == nil && !status.RoutesOnly {
+	if status, err := vipd.Ask(ctx, vipd.PathsOf(c)); err == nil && !status.RoutesOnly {
 		return waiting
 	}
-	if _, err := process.Command(ctx, process.PathsOf(c), "start-over", process.Order{}); err != nil {
+	if _, err := vipd.Command(ctx, vipd.PathsOf(c), "start-over", vipd.Order{}); err != nil {
 		return append(waiting, poolsKey)
 	}
 	return nil

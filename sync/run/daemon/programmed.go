@@ -7,13 +7,13 @@ import (
 
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/config"
+	"headgate/sync/run/vipd"
 	"headgate/sync/status/programmed"
-	"headgate/vip/process"
 )
 
 func newProgrammed(c config.Config) *programmed.Host {
 	return &programmed.Host{AskHolder: func(ctx context.Context, vip netip.Addr, question []byte) (string, []byte, error) {
-		host, answer, err := process.AskHolder(ctx, process.PathsOf(c), vip, question)
+		host, answer, err := vipd.AskHolder(ctx, vipd.PathsOf(c), vip, question)
 		if host == "" && hostnet.IsLocal(vip) { // by other means, such as a local route for the whole pool
 			return "", nil, nil
 		}

@@ -15,9 +15,9 @@ import (
 
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
+	"headgate/sync/run/vipd"
 	"headgate/sync/stream/forwarding"
 	"headgate/test/netns"
-	"headgate/vip/process"
 )
 
 // Host is an edge host. Its fields may be changed before its VIP process starts (again).
@@ -159,23 +159,23 @@ func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-func (h *Host) paths() process.Paths {
+func (h *Host) paths() vipd.Paths {
 	c := config.Default()
 	c.RuntimeDir, c.StateDir = filepath.Join(h.dir, "run"), filepath.Join(h.dir, "state")
-	return process.PathsOf(c)
+	return vipd.PathsOf(c)
 }
 
 // ask is for callers that try again.
-func (h *Host) ask() (process.Status, error) { return h.askWithin(time.Second) }
+func (h *Host) ask() (vipd.Status, error) { return h.askWithin(time.Second) }
 
-func (h *Host) askWithin(limit time.Duration) (process.Status, error) {
+func (h *Host) askWithin(limit time.Duration) (vipd.Status, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit) // also at the end of a test
 	defer cancel()
-	return process.Ask(ctx, h.paths())
+	return vipd.Ask(ctx, h.paths())
 }
 
 // Status asks the VIP process.
-func (h *Host) Status(t testing.TB) process.Status {
+func (h *Host) Status(t testing.TB) vipd.Status {
 	t.Helper()
 	s, err := h.askWithin(Patience)
 	if err != nil {
@@ -194,16 +194,16 @@ func (h *Host) Owner() string {
 }
 
 // Order tells the VIP process to do something: "move", "release", "drain", "undrain".
-func (h *Host) Order(t testing.TB, name string, o process.Order) {
+func (h *Host) Order(t testing.TB, name string, o vipd.Order) {
 	t.Helper()
-	if _, err := process.Command(t.Context(), h.paths(), name, o); err != nil {
+	if _, err := vipd.Command(t.Context(), h.paths(), name, o); err != nil {
 		t.Fatalf("%s on %s: %v\n%s", name, h.Name, err, h.Tail())
 	}
 }
 
 // move asks for a VIP to come to this host.
 func (h *Host) move(ctx context.Context, vip string) error {
-	_, err := process.Command(ctx, h.paths(), "move", process.Order{VIP: vip, Host: h.GossipName})
+	_, err := vipd.Command(ctx, h.paths(), "move", vipd.Order{VIP: vip, Host: h.GossipName})
 	return err
 }
 

@@ -1,0 +1,35 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"headgate/sync/host/socket"
+)
+
+// ErrStartOver ends a Run without VIPs when the configuration has got some. Such a process has nothing to hand over, and its routes
+// and rules stay in the kernel. The caller makes a new Process.
+var ErrStartOver = errors.New("the configuration has addresses to share now")
+
+// serveStartOver is called by the daemon when it has been given the first pool.
+func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
+	if p.speaker != nil || p.SharesNow == nil || !p.SharesNow() {
+		socket.WriteJSON(w, http.StatusConflict, Done{Error: "the VIP process shares addresses already, or its configuration has none"})
+		return
+	}
+	socket.WriteJSON(w, http.StatusOK, Done{Message: "the VIP process starts over"})
+	select {
+	case p.startOver <- struct{}{}:
+	default:
+	}
+}
+
+func (p *Process) awaitStartOver(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-p.startOver:
+		return ErrStartOver
+	}
+}

@@ -1,0 +1,429 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"headgate/sync/config"
+	"headgate/vip/addr"
+	"headgate/vip/election"
+	"headgate/vip/flows"
+	"headgate/vip/speaker"
+)
+
+// keeper gives connections that are open at a planned move a second chance (vip/flows): the new owner sends them on to
+// the old one, before it announces; the old owner goes on answering them, from before its address goes. Where only the old
+// owner's VIP process died its proxy lives: what is under way gets afterCrash to end.
+type keeper struct {
+	rest       func()       // between orders, which may be many
+	flows      *flows.Flows // nil: off
+	keep       time.Duration
+	log        *slog.Logger
+	configured keptVIPs
+	current    atomic.Pointer[keptVIPs] // with the service addresses
+	regrouped  chan struct{}            // capacity 1: the interfaces of current have changed
+	refused    map[bool]string          // by family, true for IPv6: why it cannot be done here
+	later      chan order               // what run does, beside the speaker
+	host       election.Host
+	at         func(host string) []netip.Addr // the addresses of another host
+
+	// Of the speaker's goroutine, by VIP.
+	holders map[string][]speaker.Holder // the other hosts of the circle; nil: there is none
+	led     map[string]lead             // where packets go
+	takes   map[string]uint32           // flows.Circle's Take, of VIPs that another host handed over
+
+	mu    sync.Mutex      // guards owned
+	owned map[string]bool // by VIP: it is here
+
+	ordering sync.Mutex     // guards the rest, and is held while an order is carried out beside the speaker
+	orders   map[string]int // by VIP: the number of the last one
+}
+
+// lead is where packets of no connection here go.
+type lead struct {
+	to     election.Host
+	circle flows.Circle
+	at     time.Time // when the kernel was updated
+}
+
+// order is where the kernel is to send packets. It is void once there is another one for the VIP.
+type order struct {
+	vip    string
+	at     []netip.Addr
+	circle flows.Circle
+	until  time.Time
+	number int
+}
+
+// waiting is how many orders may wait; behind them the speaker does it itself.
+const waiting = 16
+
+// afterCrash is how long connections go on at the host of a VIP process that died: the kernel keeps the address that long after
+// the last refresh, and a cleanup sees to it that it does. Whether anybody answers them there is not known, so no longer.
+const afterCrash = 2 * time.Second
+
+// errNoAddress says that the old owner keeps no connections.
+var errNoAddress = errors.New("the old owner reported no address in a network of this host")
+
+// newKeeper never fails: without a second chance a move is what it is elsewhere.
+func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest func()) *keeper {
+	k := &keeper{
+		keep: time.Duration(c.VIP.KeepFlows), log: log, regrouped: make(chan struct{}, 1),
+		configured: keptVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
+		refused:    map[bool]string{}, later: make(chan order, waiting), orders: map[string]int{}, owned: map[string]bool{},
+		host: election.Host(host), holders: map[string][]speaker.Holder{}, led: map[string]lead{}, takes: map[string]uint32{},
+		at: func(string) []netip.Addr { return nil }, rest: rest,
+	}
+	for _, g := range c.VIP.All() {
+		k.configured.interfaces[g.Name] = g.Interface
+		for _, text := range g.Addresses {
+			if p, err := config.ParseVIP(text); err == nil { // validated before
+				k.configured.vips[g.Name] = append(k.configured.vips[g.Name], p.Addr())
+				k.configured.all = append(k.configured.all, p.Addr())
+			}
+		}
+	}
+	k.current.Store(&k.configured)
+	if k.keep == 0 || len(c.Gossip.Peers) == 0 {
+		return k
+	}
+	f, err := flows.New(flows.Config{StateFile: stateFile, Interfaces: c.VIP.Interfaces(), Log: log, Rest: rest})
+	if err != nil {
+		log.Warn("connections are cut by planned moves", "err", err)
+		k.refused[false], k.refused[true] = err.Error(), err.Error()
+		return k
+	}
+	k.flows = f
+	k.try()
+	return k
+}
+
+// try asks the kernel once for each family.
+func (k *keeper) try() {
+	for _, ipv6 := range []bool{false, true} {
+		at := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+		if at < 0 {
+			continue
+		}
+		if err := k.flows.Available(k.configured.all[at]); err != nil {
+			k.refused[ipv6] = err.Error()
+			k.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
+		}
+	}
+}
+
+// own are the addresses at which other hosts on the VIPs' networks reach this one.
+func (k *keeper) own() []netip.Addr {
+	if k.flows == nil {
+		return nil
+	}
+	var list []netip.Addr
+	for _, name := range distinct(k.current.Load().interfaces) {
+		v4, v6, err := k.flows.Own(name, k.current.Load().all)
+		if err != nil {
+			continue // it is not there; its VIPs are not here either
+		}
+		for _, a := range []netip.Addr{v4, v6} {
+			if a.IsValid() {
+				list = append(list, a.WithZone(""))
+			}
+		}
+	}
+	return list
+}
+
+func distinct(names map[string]string) []string {
+	var list []string
+	for _, name := range names {
+		list = append(list, name)
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// tell follows a transition, in the speaker's goroutine: the kernel must be ready before the addresses are announced, or
+// before they go.
+func (k *keeper) tell(t speaker.Transition) {
+	now := time.Now()
+	k.mu.Lock()
+	k.owned[t.VIP] = t.To == speaker.Active
+	k.mu.Unlock()
+	delete(k.takes, t.VIP)
+	if t.To == speaker.Active && t.Reason == speaker.HandedOver {
+		k.takes[t.VIP] = rand.Uint32() | 1 //nolint:gosec // any other than before
+	}
+	switch {
+	case k.flows == nil, len(k.addresses(t.VIP)) == 0:
+	case t.Reason == speaker.HandedOver && t.From == speaker.Active:
+		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
+			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
+		}
+		if k.circles(t.VIP) { // else it goes on as before
+			k.follow(t.VIP, k.soon)
+		}
+	case t.Reason == speaker.HandedOver && k.circles(t.VIP):
+		k.follow(t.VIP, k.now)
+	case t.Reason == speaker.HandedOver: // the host before this one sends on in its turn
+		k.forward(t.VIP, t.Member, flows.Circle{Take: k.takes[t.VIP]}, k.now)
+	case t.Reason == speaker.OwnerCrashed: // clients may wait: what is older ends at its own deadline
+		delete(k.led, t.VIP) // it joins the circle when its speaker is back
+		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
+	case t.To == speaker.Active && k.circles(t.VIP): // whoever had it has not said that it gave it away: no copies
+		k.follow(t.VIP, k.soon)
+	}
+}
+
+// share learns which other hosts may hold connections of a VIP, in the speaker's goroutine.
+func (k *keeper) share(vip string, holders []speaker.Holder) {
+	k.holders[vip] = holders
+	taken := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner }) // a transition follows
+	if k.flows != nil && k.circles(vip) && !taken && k.takesPart(vip) {
+		k.follow(vip, k.soon)
+	}
+}
+
+// circles reports that the hosts of a VIP form a circle.
+func (k *keeper) circles(vip string) bool {
+	return k.holders[vip] != nil && len(k.holders[vip]) < flows.MaxHosts
+}
+
+// takesPart reports that this host owns the VIP, or answers connections of when it did.
+func (k *keeper) takesPart(vip string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all := k.addresses(vip)
+	return len(all) > 0 && (k.owned[vip] || k.flows.KeptUntil(all[0]).After(time.Now()))
+}
+
+func (k *keeper) owns(vip string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.owned[vip]
+}
+
+// follow sends on to the next host of the circle. Where there is none any more that ends in a moment, and what is unknown is reset
+// instead of sent to a host that is gone: should it be back by then, nothing was lost.
+func (k *keeper) follow(vip string, carryOut func(order)) {
+	holders := k.holders[vip]
+	if next := speaker.Next(k.host, holders); next != "" {
+		k.forward(vip, next, flows.Circle{Hosts: len(holders) + 1, Copies: k.othersKeep(vip), Take: k.takes[vip]}, carryOut)
+		return
+	}
+	if last := k.led[vip]; last.to != "" {
+		delete(k.led, vip)
+		last.circle.Copies = false // it may have been the owner, which never said that it gave the VIP away
+		carryOut(order{vip: vip, at: k.at(string(last.to)), circle: last.circle, until: time.Now().Add(min(k.keep, afterCrash))})
+	}
+}
+
+// othersKeep reports that all other hosts of the circle but the owner have said that they gave the VIP away.
+func (k *keeper) othersKeep(vip string) bool {
+	owners := 0
+	for _, h := range k.holders[vip] {
+		if h.Owner {
+			owners++
+		}
+	}
+	return owners == 0 || owners == 1 && !k.owns(vip)
+}
+
+// followCrashed takes half a millisecond a family, but 15 where what an earlier crash left must be written again: clients that open
+// connections do not wait for that.
+func (k *keeper) followCrashed(o order) {
+	if k.flows.Forwards(k.addresses(o.vip)) {
+		k.soon(o)
+		return
+	}
+	k.now(o)
+}
+
+// soon lets run carry an order out, beside the speaker: neither clients nor another host wait for it.
+func (k *keeper) soon(o order) {
+	o.number = k.next(o.vip)
+	select {
+	case k.later <- o:
+	default:
+		k.forwardAt(o)
+	}
+}
+
+// now carries an order out before the speaker goes on.
+func (k *keeper) now(o order) {
+	k.next(o.vip)
+	k.forwardAt(o)
+}
+
+func (k *keeper) next(vip string) int {
+	k.ordering.Lock()
+	defer k.ordering.Unlock()
+	k.orders[vip]++
+	return k.orders[vip]
+}
+
+// forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
+func (k *keeper) forward(vip string, to election.Host, c flows.Circle, carryOut func(order)) {
+	const recent = time.Second
+	next, before := lead{to, c, time.Now()}, k.led[vip]
+	if before.to == to && before.circle == c && next.at.Sub(before.at) < min(recent, k.keep/2) {
+		return
+	}
+	k.led[vip] = next
+	carryOut(order{vip: vip, at: k.at(string(to)), circle: c, until: next.at.Add(k.keep)})
+}
+
+func (k *keeper) forwardAt(o order) {
+	vips := k.addresses(o.vip)
+	for _, ipv6 := range []bool{false, true} {
+		mine := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
+		if len(mine) == 0 || k.refused[ipv6] != "" {
+			continue
+		}
+		if err := k.forwardTo(mine, o); err != nil {
+			k.log.Warn("open connections do not survive the move", "vip", o.vip, "addresses", o.at, "err", err)
+		}
+	}
+}
+
+// forwardTo tries the addresses of the other host until one is on a network of this one.
+func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
+	err := errNoAddress
+	for _, a := range o.at {
+		if a.Is6() != vips[0].Is6() {
+			continue
+		}
+		if a.IsLinkLocalUnicast() { // one of IPv4 belongs to a host that has no other address there
+			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[o.vip])
+		}
+		if err = k.flows.Pass(vips, a, o.circle, o.until); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+func (k *keeper) run(ctx context.Context) error {
+	if k.flows == nil {
+		<-ctx.Done()
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return k.flows.Run(ctx) })
+	g.Go(func() error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case o := <-k.later:
+				k.catchUp(o)
+				k.rest()
+			}
+		}
+	})
+	return g.Wait()
+}
+
+// catchUp does what the speaker did not wait for, unless it is void by now.
+func (k *keeper) catchUp(o order) {
+	k.ordering.Lock()
+	defer k.ordering.Unlock()
+	if o.number == k.orders[o.vip] {
+		k.forwardAt(o)
+	}
+}
+
+// close leaves the second chances: they end at their deadlines.
+func (k *keeper) close() {
+	if k.flows != nil {
+		k.flows.Close()
+	}
+}
+
+// status lists the second chances that go on.
+func (k *keeper) status() []Flow {
+	list := []Flow{}
+	if k.flows == nil {
+		return list
+	}
+	owned := make(map[netip.Addr]bool, len(k.current.Load().all))
+	for vip, all := range k.current.Load().vips {
+		owns := k.owns(vip)
+		for _, a := range all {
+			owned[a] = owns
+		}
+	}
+	for _, f := range k.flows.Status() {
+		// The owner has kept the address on its loopback since it had the VIP last, and the others pass packets on: that is how it works,
+		// and not what happens to connections.
+		if owned[f.VIP] != (f.Role == flows.Forwarding) {
+			continue
+		}
+		flow := Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}
+		if f.To.IsValid() {
+			flow.To = f.To.String()
+		}
+		list = append(list, flow)
+	}
+	return list
+}
+
+// kept says until when this host answers connections of VIPs that the run before gave away.
+func (k *keeper) kept() map[string]time.Time {
+	list := map[string]time.Time{}
+	if k.flows == nil {
+		return list
+	}
+	for vip, all := range k.current.Load().vips {
+		for _, a := range all {
+			if t := k.flows.KeptUntil(a); t.After(list[vip]) {
+				list[vip] = t
+			}
+		}
+	}
+	return list
+}
+
+// lasts is how long this host takes part in the circle after a planned move; 0: not at all.
+func (k *keeper) lasts() time.Duration {
+	if k.flows == nil || len(k.refused) > 0 {
+		return 0
+	}
+	return k.keep
+}
+
+// keepCrashed lets the proxy of this host, whose VIP process died, answer what is under way for a moment, and says what came of
+// it. It must be done before the addresses go.
+func keepCrashed(c config.Config, log *slog.Logger) error {
+	p := PathsOf(c)
+	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
+		return nil
+	}
+	set, err := addr.New(addr.Config{StateFile: p.Addresses, Log: log})
+	if err != nil {
+		return fmt.Errorf("addresses: %w", err)
+	}
+	defer set.Close()
+	held, err := set.Held()
+	if err != nil || len(held) == 0 {
+		return err //nolint:wrapcheck // it says what it was about
+	}
+	f, err := flows.New(flows.Config{StateFile: p.Flows, Interfaces: c.VIP.Interfaces(), Log: log})
+	if err != nil {
+		return fmt.Errorf("connections: %w", err)
+	}
+	defer f.Close()
+	var vips []netip.Addr
+	for _, a := range held {
+		vips = append(vips, a.IP)
+	}
+	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), afterCrash))) //nolint:wrapcheck // likewise
+}

@@ -1,0 +1,134 @@
+package vipd
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// burst is the CPU time after which the governor looks at the process. The kernel checks it once a tick.
+	burst = 2 * time.Millisecond
+	// demotion is how long a busy process then competes with others as their equal. No heartbeat is delayed by more.
+	demotion = 8 * time.Millisecond
+)
+
+// scheduling keeps the governor from promoting a thread that has left the real-time scheduler to start a program.
+var scheduling sync.Mutex //nolint:gochecknoglobals // the threads of a process are global
+
+// govern bounds how long a real-time process keeps others off the cores, whatever it does: the garbage collector and libraries take no
+// rests. One thread of a higher priority sleeps on the CPU clock of the process, so it costs an idle process nothing.
+func govern(ctx context.Context) error {
+	thread, ended := make(chan int, 1), make(chan error, 1)
+	go func() {
+		runtime.LockOSThread() // not unlocked: the thread ends with the goroutine
+		thread <- unix.Gettid()
+		usual, err := becomeGovernor()
+		for err == nil && ctx.Err() == nil {
+			if awaitBurst() {
+				demote(usual)
+			}
+		}
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	}
+	for id := <-thread; len(ended) == 0; time.Sleep(time.Millisecond) { //nolint:forbidigo // again, in case it was not asleep yet
+		_ = unix.Tgkill(os.Getpid(), id, unix.SIGWINCH) // ends its sleep; Go ignores the signal
+	}
+	return <-ended
+}
+
+// govern runs the governor of a real-time process.
+func (p *Process) govern(ctx context.Context) error {
+	if p.rest == nil {
+		return nil
+	}
+	if err := govern(ctx); err != nil {
+		p.log.Warn("much work of this process may delay the proxy: give it CAP_SYS_NICE", "err", err)
+	}
+	return nil
+}
+
+// becomeGovernor raises the calling thread above the others, and returns their scheduler.
+func becomeGovernor() (*unix.SchedAttr, error) {
+	usual, err := unix.SchedGetAttr(0, 0)
+	if err != nil {
+		return nil, fmt.Errorf("read the scheduler: %w", err)
+	}
+	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: usual.Priority + 1}, 0); err != nil {
+		return nil, fmt.Errorf("raise the priority of a thread: %w", err)
+	}
+	// Go preempts a goroutine with SIGURG. Demoted threads would have to give the governor its turn back.
+	var preemption unix.Sigset_t
+	preemption.Val[0] = 1 << (unix.SIGURG - 1)
+	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &preemption, nil); err != nil {
+		return nil, fmt.Errorf("block preemption: %w", err)
+	}
+	return usual, nil
+}
+
+// awaitBurst waits until the process has used more CPU time, and reports whether it took over half a core for that.
+func awaitBurst() bool {
+	begin, usedBefore := processClock()
+	t := unix.NsecToTimespec(int64(burst))
+	if unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil) != nil {
+		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
+	}
+	end, used := processClock()
+	return 2*(used-usedBefore) > end-begin
+}
+
+func demote(usual *unix.SchedAttr) {
+	scheduling.Lock()
+	defer scheduling.Unlock()
+	pause := unix.NsecToTimespec(int64(demotion))
+	demoteFor(threadsUnder(usual), &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH}, usual, &pause)
+	// Threads that were started meanwhile have inherited the demotion.
+	for range maxRounds {
+		late := threadsUnder(&unix.SchedAttr{Policy: unix.SCHED_BATCH})
+		if len(late) == 0 {
+			return
+		}
+		schedule(late, usual)
+	}
+}
+
+// demoteFor cannot be interrupted by Go's scheduler: it only makes raw system calls, and has no stack check.
+//
+//go:nosplit
+//go:norace
+func demoteFor(threads []int, low, usual *unix.SchedAttr, pause *unix.Timespec) {
+	schedule(threads, low)
+	_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(pause)), 0, 0) //nolint:gosec // a system call
+	schedule(threads, usual)
+}
+
+//go:nosplit
+//go:norace
+func schedule(threads []int, attr *unix.SchedAttr) {
+	for _, id := range threads {
+		_, _, _ = syscall.RawSyscall(unix.SYS_SCHED_SETATTR, uintptr(id), uintptr(unsafe.Pointer(attr)), 0) //nolint:gosec // the thread may have ended
+	}
+}
+
+func threadsUnder(want *unix.SchedAttr) []int {
+	all, _ := threads() // none are changed then
+	var some []int
+	for _, id := range all {
+		if have, err := unix.SchedGetAttr(id, 0); err == nil && have.Policy == want.Policy && have.Priority == want.Priority {
+			some = append(some, id)
+		}
+	}
+	return some
+}

@@ -1,0 +1,33 @@
+package vipd
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/sync/gossip"
+	"headgate/vip/detect"
+	"headgate/vip/speaker"
+)
+
+func TestNobodyIsToldToRemoveTheAddressOfAnEdgeHost(t *testing.T) {
+	const hardware, remove = "aa:00:00:00:00:01", "remove the address there"
+	group, heard := new(gossip.Status), []detect.Stranger{{From: hardware, Claims: "b"}}
+	for name, c := range map[string]struct {
+		gossip    *gossip.Status
+		members   []speaker.MemberStatus
+		strangers []detect.Stranger
+		want      string
+	}{
+		"a single host":        {nil, nil, nil, remove},
+		"all hosts are heard":  {group, []speaker.MemberStatus{{Alive: true}}, nil, remove},
+		"its heartbeats come":  {group, nil, heard, `the edge host "b"`},
+		"without heartbeats":   {group, nil, nil, "may be an edge host"},
+		"a member is silent":   {group, []speaker.MemberStatus{{}}, nil, "may be an edge host"},
+		"a third one is amiss": {&gossip.Status{Conditions: []gossip.Condition{{Kind: gossip.WrongKey}}}, []speaker.MemberStatus{{Alive: true}}, heard, `the edge host "b"`},
+	} {
+		s := Status{Status: speaker.Status{Members: c.members}, Gossip: c.gossip, Strangers: c.strangers}
+		if got := s.occupant(hardware); !strings.Contains(got, c.want) || strings.Contains(got, remove) != (c.want == remove) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

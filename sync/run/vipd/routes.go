@@ -1,0 +1,108 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+
+	"headgate/sync/backend/noderoutes"
+	"headgate/sync/config"
+	users "headgate/sync/host/account"
+)
+
+// Routes counts the routes to pods that the process keeps.
+type Routes struct {
+	Installed int `json:"installed"`
+	Failed    int `json:"failed"`
+}
+
+func (p *Process) openRoutes() error {
+	var vips []netip.Addr
+	for _, g := range p.config.VIP.All() {
+		for _, text := range g.Addresses {
+			if prefix, err := config.ParseVIP(text); err == nil { // validated before
+				vips = append(vips, prefix.Addr())
+			}
+		}
+	}
+	var err error
+	p.routes, err = noderoutes.New(noderoutes.Config{
+		File: p.paths.Routes, VIPs: vips, Hosts: p.edgeHosts, LowerPriority: p.lowerPriority, IsProxy: proxyUsers(),
+		Rest: p.rest.take, Log: p.log.With("room", "routes"),
+	})
+	if err != nil {
+		return fmt.Errorf("routes to pods: %w", err)
+	}
+	return nil
+}
+
+// proxyUsers recognizes who may run nginx: the package's user, or ours in managed mode. Started by root, nginx chooses a user itself.
+func proxyUsers() func(uid int) bool {
+	self := os.Geteuid()
+	proxy, found := users.Find("", users.Proxy)
+	return func(uid int) bool { return self == 0 || uid == self || found && uid == proxy.UID }
+}
+
+// edgeHosts are the addresses to which gossip and heartbeats go.
+func (p *Process) edgeHosts() []netip.Addr {
+	if p.gossip == nil {
+		return nil
+	}
+	var list []netip.Addr
+	for _, m := range p.gossip.Members() {
+		list = append(list, m.Address.Addr())
+	}
+	for _, peer := range p.config.Gossip.Peers {
+		if a, err := netip.ParseAddr(peer); err == nil {
+			list = append(list, a)
+		} else if a, err := netip.ParseAddrPort(peer); err == nil {
+			list = append(list, a.Addr())
+		}
+	}
+	return list
+}
+
+func (p *Process) lowerPriority(ctx context.Context, why string) {
+	if p.speaker != nil {
+		_ = p.speaker.LowerPriority(ctx, why) // it fails only while the process stops
+	}
+}
+
+func (p *Process) countRoutes() Routes {
+	var count Routes
+	for _, s := range p.routes.Observed().Routes {
+		if s.Error == "" {
+			count.Installed++
+		} else {
+			count.Failed++
+		}
+	}
+	return count
+}
+
+// RemoveAll removes the VIPs, the routes to pods and the TCP and UDP services from the kernel and from the disk. The error wraps
+// ErrRunning while the process runs. The text says what it did.
+func RemoveAll(c config.Config) (string, error) {
+	p := PathsOf(c)
+	lock, err := claim(p)
+	if err == nil {
+		defer func() { _ = lock.Close() }() // nothing was written
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	// Addresses go first: without its rules, a service address would expose all ports of the host.
+	if err := removeAddresses(p); err != nil {
+		return "", fmt.Errorf("remove the addresses: %w", err)
+	}
+	count, err := noderoutes.Remove()
+	if err = errors.Join(err, removeServices(p)); err != nil {
+		return "", err
+	}
+	if err := os.Remove(p.Routes); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("forget the routes: %w", err)
+	}
+	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are off\nroutes to pods removed: %d", count), nil
+}

@@ -1,0 +1,77 @@
+package vipd
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/vip/conntrack"
+	"headgate/vip/nat"
+)
+
+// Bindings implements flowsync.Edge. A port of all addresses has one list, which the owner of the first VIP sends.
+func (s *services) Bindings() (all []conntrack.Flow, failed error) {
+	v := s.served.Load()
+	for key, service := range v.services {
+		if !nat.Sticky(service) {
+			continue
+		}
+		ip, protocol := key.Address.Addr(), uint8(unix.IPPROTO_TCP)
+		if at := slices.IndexFunc(v.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
+			ip = v.network.VIPs[at]
+		}
+		if _, carried := s.Owner(ip); !carried {
+			continue
+		}
+		if key.Transport == model.UDP {
+			protocol = unix.IPPROTO_UDP
+		}
+		bindings, err := nat.Bindings(service, s.p.rest.take)
+		failed = errors.Join(failed, err)
+		for client, b := range bindings {
+			all = append(all, conntrack.Flow{
+				Key:  conntrack.Key{Protocol: protocol, Client: netip.AddrPortFrom(client, 0), Service: netip.AddrPortFrom(ip, key.Address.Port())},
+				Peer: b.Peer, TimeoutSeconds: uint32(b.Left / time.Second),
+			})
+		}
+	}
+	return all, failed
+}
+
+// Bind implements flowsync.Edge.
+func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
+	v, lists := s.served.Load(), map[*forward.Service][]nat.Rebinding{}
+	for key, peer := range peers {
+		if service := v.serviceOf(conntrack.Flow{Key: key}); nat.Sticky(service) {
+			lists[service] = append(lists[service], nat.Rebinding{Client: key.Client.Addr(), To: peer})
+		}
+	}
+	for service, list := range lists {
+		held, err := nat.Bindings(service, s.p.rest.take)
+		for i := range list {
+			list[i].From = held[list[i].Client].Peer
+		}
+		for some := range slices.Chunk(list, nat.MaxRebindings) {
+			if err == nil {
+				err = s.rebind(service.Key, some)
+			}
+		}
+		failed = errors.Join(failed, err)
+	}
+	return failed
+}
+
+// rebind holds changes up, so that no client is bound to a pod that one has just removed.
+func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if service := s.served.Load().services[key]; nat.Sticky(service) {
+		return nat.Rebind(service, list, s.p.rest.take)
+	}
+	return nil
+}

@@ -1,0 +1,72 @@
+package vipd
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/forward"
+	"headgate/vip/nat"
+)
+
+// impeded is what this host cannot serve although its services are valid. It is never changed once it is made.
+type impeded struct {
+	obstacles []nat.Obstacle
+	services  map[forward.Key]nat.Obstacle // those that have an address of their own
+	// vips are left to other hosts, if one of them does better.
+	vips []string
+}
+
+// findImpeded counts all services of the kernel as blocked if it has refused them.
+func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
+	found, vips := &impeded{services: map[forward.Key]nat.Obstacle{}}, map[string]bool{}
+	for key, s := range v.services {
+		addresses := []netip.Addr{key.Address.Addr()}
+		if addresses[0].IsUnspecified() {
+			addresses = v.network.VIPs
+		}
+		for _, a := range addresses {
+			if s.Local || v.vipOf[a] == "" || a.Is4() != key.Address.Addr().Is4() {
+				continue
+			}
+			o, blocked := paths.Obstacle(s, a, v.interfaces[a])
+			if blocked || refusal != nil {
+				vips[v.vipOf[a]] = true
+			}
+			if blocked && a == key.Address.Addr() {
+				found.services[key] = o
+			}
+			if blocked && !slices.Contains(found.obstacles, o) {
+				found.obstacles = append(found.obstacles, o)
+			}
+		}
+	}
+	slices.SortFunc(found.obstacles, func(a, b nat.Obstacle) int { return cmp.Compare(a.Message, b.Message) })
+	found.vips = slices.Sorted(maps.Keys(vips))
+	return found
+}
+
+// checkObstacles lowers the priority of this host for the addresses that it cannot serve.
+func (s *services) checkObstacles(ctx context.Context, v *served, refusal error) {
+	var exits []string
+	for _, route := range s.site.Defaults {
+		if route.To.Addr().Is4() {
+			exits = append(exits, route.Interface)
+		}
+	}
+	old, next := s.impeded.Load(), findImpeded(v, s.rules.Paths(exits), refusal)
+	if !slices.Equal(old.vips, next.vips) {
+		if s.p.speaker != nil && s.p.speaker.SetImpeded(ctx, next.vips) != nil {
+			return // the next check tries again
+		}
+		s.log.Info("the VIPs that this host leaves to other hosts have changed", "vips", next.vips)
+	}
+	s.impeded.Store(next)
+	for _, o := range next.obstacles {
+		if !slices.Contains(old.obstacles, o) {
+			s.log.Error("a setting of this host blocks TCP and UDP services", "err", o.Message, "fix", o.Fix)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package vipd
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+
+	"headgate/vip/addr"
+	"headgate/vip/conntrack"
+	"headgate/vip/flows"
+	"headgate/vip/nat"
+)
+
+// removeAddresses removes the shared addresses, also those that are kept for open connections.
+func removeAddresses(p Paths) error {
+	if _, err := os.Stat(p.Dir); errors.Is(err, fs.ErrNotExist) {
+		return nil // no VIP process has run since the boot
+	}
+	kept, err := flows.New(flows.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	defer kept.Close()
+	return errors.Join(addr.Cleanup(p.Addresses), kept.Clear())
+}
+
+// removeServices removes the rules, settings, flows and the file of the services.
+func removeServices(p Paths) error {
+	_, stored := os.Stat(p.Services)
+	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
+		return nil // there have been none
+	}
+	links, err := net.Interfaces()
+	if err != nil {
+		return err
+	}
+	rules, err := nat.Open(p.Settings, func() {})
+	if err != nil {
+		return err
+	}
+	defer rules.Close()
+	table, err := conntrack.Open(func() {})
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}), table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
+	for _, file := range []string{p.Services, p.Settings} {
+		if err == nil {
+			if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
+				err = nil
+			}
+		}
+	}
+	return err
+}

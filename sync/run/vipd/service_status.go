@@ -1,0 +1,161 @@
+package vipd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"headgate/gateway/forward"
+	"headgate/vip/conntrack"
+	"headgate/vip/flowsync"
+	"headgate/vip/nat"
+)
+
+// Services sums up the TCP and UDP services.
+type Services struct {
+	// InKernel counts the ports that the kernel forwards, Addresses the service addresses.
+	InKernel  int `json:"inKernel"`
+	Addresses int `json:"addresses"`
+	nat.Totals
+	// Flushes counts how often somebody removed the rules.
+	Flushes  int             `json:"flushes"`
+	Copies   flowsync.Status `json:"copies"`
+	Problems []string        `json:"problems,omitempty"`
+	// Unserved are those of the problems that keep the kernel or an address from serving.
+	Unserved []string `json:"unserved,omitempty"`
+	// Obstacles are those of the problems that a setting of this host causes, each with its remedy.
+	Obstacles []nat.Obstacle `json:"obstacles,omitempty"`
+	// OffLink is the first service address that lies in no network of this host, while neither vip.routed nor its pool says how it is reached.
+	OffLink string `json:"offLink,omitempty"`
+}
+
+const seeDoctor = ": see 'headgate doctor'"
+
+// status is nil without services. group is the status of the VIPs and the other hosts.
+func (s *services) status(group Status) *Services {
+	if s == nil || s.served.Load().desired.Empty() {
+		return nil
+	}
+	v, passage := s.served.Load(), s.passage.Load()
+	status := &Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: passage.totals, Flushes: v.flushes, Problems: v.problems()}
+	add := func(format string, args ...any) {
+		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
+	}
+	unserved := func(text string) {
+		status.Problems, status.Unserved = append(status.Problems, text), append(status.Unserved, text)
+	}
+	ofHost := *v
+	ofHost.faults = nil // those of single services
+	status.Unserved = ofHost.problems()
+	if at := slices.IndexFunc(v.offLink, func(a netip.Addr) bool { return v.desired.Addresses[a] == "" }); at >= 0 {
+		status.OffLink = v.offLink[at].String()
+	}
+	status.Obstacles = s.impeded.Load().obstacles
+	for _, o := range status.Obstacles {
+		unserved(o.Message)
+	}
+	occupied := group.occupied()
+	for _, hardware := range slices.Sorted(maps.Keys(occupied)) {
+		unserved(group.occupiedText(hardware, occupied[hardware]...))
+	}
+	for _, d := range passage.walled {
+		unserved(d.String() + seeDoctor)
+	}
+	if s.copier == nil || status.InKernel == 0 {
+		return status
+	}
+	status.Copies = s.copier.Status()
+	if why, _ := s.copyError.Load().(string); why != "" {
+		add("connections are not copied, so a failover would cut some: %s", why)
+	}
+	for _, h := range status.Copies.Hosts {
+		if h.Error != "" {
+			add("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release", h.Host, h.Error, s.copier.Listen.Port())
+		}
+	}
+	return status
+}
+
+// Figures implements forwarding.Kernel.
+func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
+	v, all := s.served.Load(), map[forward.Key]forward.Figures{}
+	if len(v.services) > 0 && v.err == nil {
+		var err error
+		if all, err = nat.Figures(s.p.rest.take); err == nil {
+			err = s.countActive(v, all)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	group, occupied := s.p.groupStatus(), map[string]error{}
+	for hardware, addresses := range group.occupied() {
+		for _, a := range addresses {
+			occupied[a] = errors.New(group.occupiedText(hardware, a))
+		}
+	}
+	for key := range v.desired.Services {
+		if err := cmp.Or(v.err, v.faults[key], occupied[key.Address.Addr().String()], s.blockedHere(v, key)); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+			f := all[key]
+			f.Error = err.Error()
+			all[key] = f
+		}
+	}
+	return all, nil
+}
+
+// blockedHere is the obstacle of a service, unless another host serves it.
+func (s *services) blockedHere(v *served, key forward.Key) error {
+	o, blocked := s.impeded.Load().services[key]
+	for _, d := range s.passage.Load().walled {
+		if service := v.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
+			o.Message, blocked = d.String(), true
+		}
+	}
+	if !blocked {
+		return nil
+	}
+	if owner, _ := s.Owner(key.Address.Addr()); owner != s.p.host {
+		return nil
+	}
+	return errors.New(o.Message + seeDoctor)
+}
+
+// countActive leaves out the copies of other hosts' flows.
+func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) error {
+	table, err := conntrack.Open(s.p.rest.take)
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
+		service, shared := v.serviceOf(flow), v.vipOf[flow.Service.Addr()] != ""
+		if owner, _ := s.Owner(flow.Service.Addr()); service == nil || !flow.Open() || shared && owner != s.p.host {
+			return
+		}
+		f := all[service.Key]
+		if f.Active++; !shared || !flow.Movable() {
+			f.Unprotected++
+		}
+		all[service.Key] = f
+	})
+}
+
+func serviceMetrics() []metric {
+	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
+	of := func(value func(*Services) uint64) func(Status, func(float64, ...string)) {
+		return single(func(s Status) float64 { return float64(value(cmp.Or(s.Services, new(Services)))) })
+	}
+	return []metric{
+		{"headgate_vip_copied_flows", "Open connections of TCP and UDP services that this host has sent to the other hosts.", gauge, nil, of(func(s *Services) uint64 { return uint64(s.Copies.Flows) })},
+		{"headgate_vip_refused_copies_total", "Copies of connections that the kernel of this host did not take.", counter, nil, of(func(s *Services) uint64 { return s.Copies.Refused })},
+		{"headgate_vip_uncopied_flows_total", "TCP connections that arrived in mid-stream without a copy; some of them are cut.", counter, nil, of(func(s *Services) uint64 { return s.Uncopied })},
+		{"headgate_vip_unprotected_flows_total", "Connections that got the address of this host as source, so that a failover cuts them (vip.snat).", counter, nil, of(func(s *Services) uint64 { return s.Unprotected })},
+		{"headgate_vip_rule_flushes_total", "How often another program removed the nftables rules of the services.", counter, nil, of(func(s *Services) uint64 { return uint64(s.Flushes) })},
+	}
+}

@@ -1,0 +1,339 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"headgate/gateway/forward"
+	"headgate/sync/backend/hostnet"
+	"headgate/sync/stream/forwarding"
+	"headgate/vip/flowsync"
+	"headgate/vip/nat"
+	"headgate/vip/speaker"
+)
+
+const (
+	// tableCheck is how soon the tables are back after a firewall has flushed all rules.
+	tableCheck = 50 * time.Millisecond
+	// siteCheck is how often interfaces and kernel settings are read, and a failure is tried again.
+	siteCheck = time.Second
+)
+
+// services keeps the kernel and the speaker equal to the TCP and UDP services that the daemon asks for. None of its work runs in the
+// goroutines of the speaker or the heartbeats.
+type services struct {
+	p      *Process
+	log    *slog.Logger
+	server *forwarding.Server
+	copier *flowsync.Copier // nil: this host is alone, or copies are off
+	// served is never nil, and never changed.
+	served    atomic.Pointer[served]
+	impeded   atomic.Pointer[impeded] // likewise
+	passage   atomic.Pointer[passage] // likewise
+	copyError atomic.Value            // string
+	outdated  atomic.Bool             // some flows may be
+	changed   chan struct{}           // capacity 1: served has changed
+	watching  chan struct{}           // closed once host is set
+
+	mu      sync.Mutex       // guards the rest
+	desired *forward.Desired // nil: unknown, so the kernel stays as it is
+	rules   *nat.Rules
+	host    *hostnet.Watcher
+	site    site
+	spoken  *placement // what the speaker has
+	flushes int
+}
+
+// served is what the kernel was given last.
+type served struct {
+	*placement
+	desired  forward.Desired
+	services map[forward.Key]*forward.Service
+	faults   map[forward.Key]error
+	err      error
+	flushes  int
+}
+
+// openServices brings the stored services into the kernel: their rules must be there before the speaker takes an address.
+func (p *Process) openServices(ctx context.Context) {
+	s := &services{p: p, log: p.log.With("room", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
+	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.rest.take, Log: s.log}
+	s.spoken = newPlacement(p.config, site{}, nil)
+	s.served.Store(&served{placement: s.spoken})
+	s.impeded.Store(new(impeded))
+	s.passage.Store(new(passage))
+	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
+		s.copier = flowsync.New(flowsync.Config{
+			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.rest.take, Log: p.log.With("room", "flowsync"),
+		})
+	}
+	p.services = s
+	if d := s.server.Stored(); d != nil {
+		s.Apply(ctx, *d)
+	}
+}
+
+// Apply implements forwarding.Kernel.
+func (s *services) Apply(ctx context.Context, d forward.Desired) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.desired = &d
+	s.pass(ctx, nil)
+}
+
+// pass applies what is desired. With a nil placement it keeps the old one if the addresses are the same.
+func (s *services) pass(ctx context.Context, at *placement) {
+	old := s.served.Load()
+	next := &served{placement: old.placement, desired: *s.desired, services: old.services, flushes: s.flushes}
+	if next.err = s.prepare(); next.err == nil {
+		if at != nil {
+			next.placement = at
+		} else if old.err != nil || old.desired.Empty() || !maps.Equal(old.desired.Addresses, s.desired.Addresses) {
+			next.placement = s.place()
+		}
+		next.admit(old)
+		if next.placement != old.placement && old.err == nil { // before the speaker takes new addresses
+			s.checkObstacles(ctx, next, nil)
+		}
+		next.err = s.install(ctx, next)
+	} else if s.desired.Empty() {
+		next.err = nil // a host without netfilter has nothing to remove
+	}
+	s.served.Store(next)
+	if next.mayOutdate(old) {
+		s.outdated.Store(true)
+	}
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+	known := old.problems()
+	for _, problem := range next.problems() {
+		if !slices.Contains(known, problem) {
+			s.log.Error("TCP or UDP services are not served as desired", "err", problem)
+		}
+	}
+}
+
+// prepare opens what a host without services does not need.
+func (s *services) prepare() (err error) {
+	if s.rules == nil {
+		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.rest.take); err != nil {
+			return err
+		}
+		if s.copier != nil {
+			s.rules.LimitEvents()
+		}
+	}
+	if s.host == nil && !s.desired.Empty() {
+		if s.host, err = hostnet.NewWatcher(s.spoken.network.VIPs, func() {}, s.log); err != nil {
+			return err
+		}
+		close(s.watching)
+	}
+	return nil
+}
+
+// look reads the network, and reports whether it has changed.
+func (s *services) look() bool {
+	next := site{edge: s.p.edgeHosts()}
+	var err error
+	if next.links, next.tunnels, err = hostnet.Links(); err != nil {
+		s.log.Debug("using the last list of interfaces", "err", err)
+		return false
+	}
+	if s.host != nil {
+		next.Host = s.host.Host()
+		next.Routes = nil
+	}
+	slices.SortFunc(next.edge, netip.Addr.Compare)
+	old := s.site
+	s.site = next
+	return !reflect.DeepEqual(old, next)
+}
+
+func (s *services) place() *placement {
+	s.look()
+	if !s.p.config.SharesAddresses() {
+		at := newPlacement(s.p.config, s.site, nil)
+		for a := range s.desired.Addresses {
+			at.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
+		}
+		return at
+	}
+	// An address stays on its interface while that has no network, as when systemd-networkd reconfigures it.
+	addresses := maps.Clone(s.desired.Addresses)
+	for _, g := range s.spoken.groups {
+		for _, a := range g.Addresses {
+			if named, wanted := addresses[a.IP]; wanted && named == "" && s.site.networkOf(a.IP) < 0 {
+				addresses[a.IP] = a.Interface
+			}
+		}
+	}
+	return newPlacement(s.p.config, s.site, addresses)
+}
+
+// admit checks the services that have changed.
+func (v *served) admit(old *served) {
+	v.services, v.faults = make(map[forward.Key]*forward.Service, len(v.desired.Services)), map[forward.Key]error{}
+	for key, s := range v.desired.Services {
+		if v.placement != old.placement || old.services[key] != s {
+			var err error
+			if s, err = v.placement.admit(s); err != nil {
+				v.faults[key] = err
+			}
+		}
+		if s == nil && v.refused[key.Address.Addr()] == nil {
+			s = old.services[key] // the last good version, with its source ranges
+		}
+		if s != nil {
+			v.services[key] = s
+		}
+	}
+}
+
+// install closes the other ports of an address before it comes, and opens them only after it has gone.
+func (s *services) install(ctx context.Context, v *served) error {
+	if v.placement != s.spoken {
+		gone := slices.DeleteFunc(slices.Clone(s.spoken.network.Pooled), func(a netip.Addr) bool { return v.vipOf[a] != "" })
+		both := *v.network
+		both.Pooled = slices.Concat(both.Pooled, gone)
+		if err := s.rules.Apply(v.services, &both); err != nil {
+			return err
+		}
+		if err := s.speak(ctx, v.groups, gone); err != nil {
+			return err
+		}
+		s.spoken = v.placement
+	}
+	if err := s.rules.Apply(v.services, v.network); err != nil {
+		return err
+	}
+	if s.p.flows != nil { // only now do the rules exempt what is forwarded on its new addresses
+		s.p.flows.setGroups(v.groups, v.services)
+	}
+	return nil
+}
+
+func (s *services) speak(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
+	known := interfacesOf(s.spoken.groups)
+	s.p.checkSettings(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
+	if s.p.detector != nil && s.p.config.VIP.LinkHeartbeat { // hosts that share only this network must still be able to hand over
+		s.p.detector.AlsoUse(interfacesOf(groups))
+	}
+	if s.p.speaker == nil { // there is none, or it starts with these groups
+		return nil
+	}
+	if err := s.p.speaker.SetGroups(ctx, groups); err != nil {
+		return err
+	}
+	return s.p.flows.expire(gone)
+}
+
+func interfacesOf(groups []speaker.VIP) (names []string) {
+	for _, g := range groups {
+		for _, a := range g.Addresses {
+			if !slices.Contains(names, a.Interface) {
+				names = append(names, a.Interface)
+			}
+		}
+	}
+	return names
+}
+
+func (s *services) run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return s.server.Run(ctx) })
+	select {
+	case <-ctx.Done():
+	case <-s.watching:
+		g.Go(func() error { return s.host.Run(ctx) })
+		g.Go(func() error { return s.followFlows(ctx) })
+		s.watch(ctx)
+	}
+	return g.Wait()
+}
+
+// watch repairs what others change.
+func (s *services) watch(ctx context.Context) {
+	tables, sites := time.NewTicker(tableCheck), time.NewTicker(siteCheck)
+	defer tables.Stop()
+	defer sites.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tables.C:
+			s.checkTables(ctx)
+		case <-sites.C:
+			s.checkSite(ctx)
+		}
+	}
+}
+
+func (s *services) checkTables(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.rules.Intact() {
+		s.flushes++
+		s.pass(ctx, nil)
+		s.log.Warn("somebody removed the nftables rules of the services; they are back, without counters and session affinity: let the firewall flush only its own tables", "table", nat.TableName)
+	}
+}
+
+func (s *services) checkSite(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	failed := s.served.Load().err != nil
+	if s.look() || failed || s.rules.SettingsChanged() {
+		s.pass(ctx, s.place())
+	}
+	if v := s.served.Load(); failed {
+		s.checkObstacles(ctx, v, v.err)
+	} else { // only a refusal that lasts counts: a firewall that reloads may cause a short one
+		s.checkObstacles(ctx, v, nil)
+	}
+	s.count()
+}
+
+func (s *services) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.rules != nil {
+		s.rules.Close()
+		s.rules = nil
+	}
+}
+
+// problems lists the first few.
+func (v *served) problems() []string {
+	const most = 10
+	var list []string
+	for _, err := range v.refused {
+		list = append(list, err.Error())
+	}
+	for key, err := range v.faults {
+		if v.refused[key.Address.Addr()] == nil {
+			list = append(list, fmt.Sprintf("%s: %v", key, err))
+		}
+	}
+	slices.Sort(list)
+	if list = slices.Compact(list); len(list) > most {
+		list = append(list[:most], "more services have faults: see 'headgate services'")
+	}
+	if v.err != nil {
+		list = slices.Insert(list, 0, "the kernel does not have the TCP and UDP services: "+v.err.Error())
+	}
+	return list
+}

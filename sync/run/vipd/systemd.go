@@ -1,0 +1,111 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"headgate/vip/speaker"
+)
+
+// notifySystemd tells systemd that we are up once it is known whose the VIPs are, what we do, and that the speaker's
+// goroutine runs: its status is young, or the watchdog is not fed.
+func (p *Process) notifySystemd(ctx context.Context) error {
+	return p.notify(ctx, func() unitState {
+		s := p.speaker.Status()
+		looksAround := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
+		return unitState{alive: time.Since(s.Time) < time.Second, ready: !s.Time.IsZero() && !looksAround, text: line(s)}
+	})
+}
+
+// notifySystemdOfRoutes takes its place on a host without VIPs.
+func (p *Process) notifySystemdOfRoutes(ctx context.Context) error {
+	return p.notify(ctx, func() unitState {
+		return unitState{alive: true, ready: true, text: fmt.Sprintf("no VIP is configured; routes to pods: %d", p.countRoutes().Installed)}
+	})
+}
+
+// unitState is what systemd learns of the process.
+type unitState struct {
+	alive, ready bool
+	text         string
+}
+
+func (p *Process) notify(ctx context.Context, look func() unitState) error {
+	every := 500 * time.Millisecond
+	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
+		every = min(every, watchdog/3)
+	}
+	ticker := time.NewTicker(every)
+	defer ticker.Stop()
+	ready, last := false, ""
+	for {
+		select {
+		case <-ctx.Done():
+			if !errors.Is(context.Cause(ctx), ErrStartOver) {
+				p.send(daemon.SdNotifyStopping)
+			}
+			return nil
+		case <-ticker.C:
+		}
+		now := look()
+		if now.alive {
+			p.send(daemon.SdNotifyWatchdog)
+		}
+		if !ready && now.ready {
+			ready = true
+			p.send(daemon.SdNotifyReady)
+		}
+		if now.text != last {
+			last = now.text
+			p.send("STATUS=" + last)
+		}
+	}
+}
+
+// send tells systemd, or nobody when NOTIFY_SOCKET is not set. Whoever does not listen must not stop a VIP.
+func (p *Process) send(message string) {
+	if _, err := daemon.SdNotify(false, message); err != nil {
+		p.log.Warn("systemd does not listen", "err", err)
+	}
+}
+
+// line does not change while nothing does.
+func line(s speaker.Status) string {
+	var active []string
+	for _, v := range s.VIPs {
+		if v.State == speaker.Active {
+			active = append(active, v.Name)
+		}
+	}
+	alive := 0
+	for _, peer := range s.Members {
+		if peer.Alive {
+			alive++
+		}
+	}
+	const most = 5
+	names := strings.Join(active[:min(len(active), most)], ", ")
+	if len(active) > most {
+		names += ", …"
+	}
+	text := fmt.Sprintf("owns %d of %d VIPs", len(active), len(s.VIPs))
+	if names != "" {
+		text += " (" + names + ")"
+	}
+	text += fmt.Sprintf("; %d other hosts", alive)
+	switch {
+	case s.Draining:
+		text += "; drained"
+	case !s.Ready:
+		text += "; the proxy is not ready"
+	case s.Lowered != "":
+		text += "; priority lowered"
+	}
+	return text
+}

@@ -1,0 +1,37 @@
+package vipd
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/sync/config"
+	"headgate/vip/speaker"
+)
+
+func TestUnserved(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Status, *speaker.VIPStatus)
+		want   string
+	}{
+		"standby":            {func(*Status, *speaker.VIPStatus) {}, ""},
+		"drained":            {func(s *Status, _ *speaker.VIPStatus) { s.Draining = true }, ""},
+		"released":           {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Why = true, "released" }, ""},
+		"a member is away":   {func(s *Status, _ *speaker.VIPStatus) { s.Members = []speaker.MemberStatus{{Host: "c"}} }, ""},
+		"a Service's fault":  {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Problems: []string{"a peer"}} }, ""},
+		"the kernel's fault": {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Unserved: []string{"refused"}} }, "refused"},
+		"link down":          {func(_ *Status, v *speaker.VIPStatus) { v.Why = "eth0 is down" }, "cannot take web: eth0 is down"},
+		"released to nobody": {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Owner = true, "" }, "web has no owner"},
+		"starting":           {func(_ *Status, v *speaker.VIPStatus) { v.Owner, v.State = "", speaker.Init }, "no owner yet"},
+		"stopping":           {func(s *Status, _ *speaker.VIPStatus) { s.Stopping = true }, "is stopping"},
+		"no proxy":           {func(s *Status, _ *speaker.VIPStatus) { s.Ready = false }, "its proxy cannot serve"},
+		"started too early":  {func(s *Status, _ *speaker.VIPStatus) { s.RoutesOnly = true }, "systemctl restart headgate-vip"},
+	} {
+		var s Status
+		s.Ready, s.VIPs = true, []speaker.VIPStatus{{Name: "web", Addresses: []string{"192.0.2.10/32 eth0"}, Owner: "b", State: speaker.Backup}}
+		c.change(&s, &s.VIPs[0])
+		got := strings.Join(s.Unserved(config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}), "\n")
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
