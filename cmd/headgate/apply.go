@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/apply"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/reference"
+	"headgate/cmd/headgate/reference"
 )
 
 func newDevDocs() *cobra.Command {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/echo"
+	"headgate/cmd/headgate/echo"
 )
 
 func newDevEcho() *cobra.Command {

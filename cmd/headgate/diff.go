@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/difference"
 	"headgate/sync/config"
 )

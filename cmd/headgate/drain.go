@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/setup"
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/setup"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
 	"headgate/sync/run/vipd"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/explain"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/run/vipd"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/setup"
+	"headgate/cmd/headgate/setup"
 	"headgate/gateway/shell"
 	"headgate/sync/config"
 	"headgate/sync/source/rbac"

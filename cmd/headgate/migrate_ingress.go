@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/dynamic"
 
-	"headgate/cmd/ingresses"
+	"headgate/cmd/headgate/migrate/ingresses"
 	"headgate/gateway/ingress"
 	"headgate/gateway/snapshot"
 	"headgate/sync/config"

@@ -58,7 +58,7 @@ func printAs(w io.Writer, as output, what any, text func(io.Writer) error) error
 	return nil
 }
 
-// printAnswer is printAs with a function of cmd/text.
+// printAnswer is printAs with a function of cmd/headgate/text.
 func printAnswer[T any](w io.Writer, as output, answer T, text func(io.Writer, T) error) error {
 	return printAs(w, as, answer, func(w io.Writer) error { return text(w, answer) })
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/services"
 	"headgate/sync/api/admin"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/api/loglevel"
 	"headgate/sync/config"
 	"headgate/sync/run/vipd"

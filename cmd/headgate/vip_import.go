@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/keepalived"
+	"headgate/cmd/headgate/migrate/keepalived"
 )
 
 type vipImport struct {

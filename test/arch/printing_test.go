@@ -21,7 +21,7 @@ func TestOnlyCommandsPrint(t *testing.T) {
 	for _, f := range files(t, inRoom) {
 		for _, name := range printers(t, f.text) {
 			if allowed[f.path] != name {
-				t.Errorf("%s: %s prints: return data, and print it in cmd/text", f.path, name)
+				t.Errorf("%s: %s prints: return data, and print it in cmd/headgate/text", f.path, name)
 			}
 		}
 	}

@@ -31,10 +31,10 @@ func rooms() []room {
 	)
 	return []room{
 		{path: "cmd", uses: []string{"*"}},
-		{path: "cmd/text", uses: []string{"gateway", "sync", "vip"}, closed: impure()},
-		{path: "cmd/ingresses", uses: []string{"gateway", apis, quanta, yaml, "sigs.k8s.io/gateway-api/apis"}, closed: impure()},
-		{path: "cmd/metallb", uses: []string{"gateway", "sync/config", "go.yaml.in/yaml/v3"}, closed: impure()},
-		{path: "cmd/keepalived", uses: []string{"sync/config"}, closed: impure()},
+		{path: "cmd/headgate/text", uses: []string{"gateway", "sync", "vip"}, closed: impure()},
+		{path: "cmd/headgate/migrate/ingresses", uses: []string{"gateway", apis, quanta, yaml, "sigs.k8s.io/gateway-api/apis"}, closed: impure()},
+		{path: "cmd/headgate/migrate/metallb", uses: []string{"gateway", "sync/config", "go.yaml.in/yaml/v3"}, closed: impure()},
+		{path: "cmd/headgate/migrate/keepalived", uses: []string{"sync/config"}, closed: impure()},
 
 		{path: "gateway/snapshot", uses: []string{apis, quanta, "sigs.k8s.io/gateway-api/apis"}, closed: impure()},
 		{path: "gateway/model", closed: impure()},
@@ -222,7 +222,7 @@ func TestDirection(t *testing.T) {
 		refused  bool
 	}{
 		{"cmd/headgate", "sync/run/daemon", false},
-		{"sync/run/daemon", "cmd/setup", true},
+		{"sync/run/daemon", "cmd/headgate/setup", true},
 		{"sync/answers/check", "sync/run/vipd", false},
 		{"sync/reconcile", "sync/run/vipd", true},
 		{"sync/run/vipd", "sync/gossip", false},

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
 	"headgate/test/cluster/harness"

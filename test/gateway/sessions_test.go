@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/echo"
+	"headgate/cmd/headgate/echo"
 )
 
 // secondPod adds an echo to a Service.

@@ -20,7 +20,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"headgate/cmd/echo"
+	"headgate/cmd/headgate/echo"
 	"headgate/test/product"
 )
 

@@ -236,7 +236,7 @@ func manyPeers() string {
 	return `{"peers":[` + strings.Join(list, ",") + `]}`
 }
 
-// The tests of cmd/text print the same files.
+// The tests of cmd/headgate/text print the same files.
 func TestJSON(t *testing.T) {
 	for _, c := range textCases() {
 		t.Run(c.name, func(t *testing.T) {

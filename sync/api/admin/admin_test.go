@@ -113,7 +113,7 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// The tests of cmd/text print the same files.
+// The tests of cmd/headgate/text print the same files.
 func TestJSON(t *testing.T) {
 	for name, s := range cases() {
 		t.Run(name, func(t *testing.T) {

@@ -87,7 +87,7 @@ func broken() Status {
 	return s
 }
 
-// The tests of cmd/text print the same files.
+// The tests of cmd/headgate/text print the same files.
 func TestJSON(t *testing.T) {
 	for name, s := range map[string]Status{"healthy": healthy(), "broken": broken()} {
 		t.Run(name, func(t *testing.T) {

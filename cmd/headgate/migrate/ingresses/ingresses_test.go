@@ -8,7 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
-	"headgate/cmd/ingresses"
+	"headgate/cmd/headgate/migrate/ingresses"
 	"headgate/gateway/annotations"
 	"headgate/gateway/snapshot"
 )

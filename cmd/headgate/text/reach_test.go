@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/text"
+	"headgate/cmd/headgate/text"
 	"headgate/gateway/reach"
 )
 
