@@ -16,8 +16,8 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"headgate/cmd/headgate/migrate/ingresses"
-	"headgate/gateway/ingress"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/manifests"

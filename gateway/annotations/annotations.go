@@ -3,7 +3,7 @@
 // All and OfService are the only lists. The names and meanings of All are those of ingress-nginx. No string
 // leaves this package unparsed.
 //
-// It is pure: gateway/ingress and gateway/compose run it, the reference page is made from the lists.
+// It is pure: gateway/source/ingress and gateway/compose run it, the reference page is made from the lists.
 package annotations
 
 import (

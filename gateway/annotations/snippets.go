@@ -19,7 +19,7 @@ func authSnippet() Annotation {
 	})
 }
 
-// snippetFamily only makes the names known. These snippets depend on one another and on all other annotations, so gateway/ingress
+// snippetFamily only makes the names known. These snippets depend on one another and on all other annotations, so gateway/source/ingress
 // has them translated afterwards.
 func snippetFamily() []Annotation {
 	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. A restriction that cannot be translated closes the paths (503)."

@@ -11,9 +11,9 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/ingress"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // withoutClass is an Ingress of a cluster, or, without a UID, of a manifest.

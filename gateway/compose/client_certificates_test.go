@@ -8,10 +8,10 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // TestCertificatesOfTheWholeHost: in ingress-nginx auth-tls-secret holds for all of a host, whoever wrote its paths. While the Secret is missing,

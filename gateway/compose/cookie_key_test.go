@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // TestCookieKey: the key of persistent cookies is the same wherever the Service is read, differs between Services,

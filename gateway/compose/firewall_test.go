@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
+	"headgate/gateway/source/ingress"
 )
 
 func TestFirewallPackages(t *testing.T) {

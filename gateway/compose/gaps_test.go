@@ -14,8 +14,8 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/services"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/services"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/model"
-	"headgate/gateway/services"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/services"
 )
 
 const onPort80 = "{name: web, port: 80, protocol: HTTP}"

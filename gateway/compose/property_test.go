@@ -13,9 +13,9 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // ourIngresses serves the class and the controller "us".

@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
+	"headgate/gateway/source/ingress"
 )
 
 const renewed = `

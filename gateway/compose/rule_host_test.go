@@ -13,12 +13,12 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/gatewayapi"
-	"headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/source/ingress"
 )
 
 // routeBed is a Gateway with one listener, and the Services a and b in the namespaces shop and blog.

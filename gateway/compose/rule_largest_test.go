@@ -9,11 +9,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // listOf repeats an entry of a list, with its index for each #.

@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 func TestServersAreShared(t *testing.T) {

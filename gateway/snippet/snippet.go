@@ -1,5 +1,5 @@
 // Package snippet translates the snippets of ingress-nginx, and the headgate.io annotations of an Ingress, into model.Rules and
-// settings. It reports what it cannot translate, and says when that must close the paths. It is pure: gateway/ingress runs it.
+// settings. It reports what it cannot translate, and says when that must close the paths. It is pure: gateway/source/ingress runs it.
 package snippet
 
 import (
@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"headgate/gateway/model"
-	"headgate/gateway/nginxsyntax"
+	"headgate/gateway/snippet/nginxsyntax"
 )
 
 // The annotations that are translated, without their prefix.

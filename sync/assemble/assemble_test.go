@@ -14,10 +14,10 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 	"headgate/sync/config"
 	"headgate/sync/nginx/defaultcert"
 )

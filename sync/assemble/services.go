@@ -3,7 +3,7 @@ package assemble
 import (
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
-	"headgate/gateway/services"
+	"headgate/gateway/source/services"
 	"headgate/sync/config"
 )
 

@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/api/admin"
 	"headgate/sync/backend/health"
 	"headgate/sync/nginx/luapush"

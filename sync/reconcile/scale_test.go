@@ -20,10 +20,10 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 	"headgate/sync/nginx/luapush"
 )
 

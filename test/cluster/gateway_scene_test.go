@@ -16,8 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"

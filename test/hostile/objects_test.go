@@ -13,11 +13,11 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	ingresses "headgate/gateway/ingress"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
+	ingresses "headgate/gateway/source/ingress"
 )
 
 // objects are what an API server would hand over, without its validation.

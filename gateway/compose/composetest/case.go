@@ -19,9 +19,9 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // Now is the time at which every case is built.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
+	"headgate/gateway/source/ingress"
 )
 
 // Dump writes a result as text, for people and goldens. What every route has by default is left out.

@@ -10,10 +10,10 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 )
 
 // World is a set of objects of any kind that a test edits one by one, and a Builder that follows them. It begins with the

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 	"headgate/sync/answers/difference"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/source/manifeststore"
 )
 

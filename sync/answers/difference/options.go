@@ -6,9 +6,9 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/gatewayapi"
-	"headgate/gateway/ingress"
-	"headgate/gateway/services"
+	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/source/ingress"
+	"headgate/gateway/source/services"
 )
 
 // Options are compose.Options that can be sent: the function in them is the same on both sides.

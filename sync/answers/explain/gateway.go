@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/assemble"
 )
 

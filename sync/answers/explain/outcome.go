@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/ingress"
 	"headgate/gateway/model"
+	"headgate/gateway/source/ingress"
 )
 
 // outcome says what happens to the request, and why if it is an error.

@@ -11,9 +11,9 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 )

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/nginxsyntax"
 	"headgate/gateway/problem"
 	"headgate/gateway/snippet"
+	"headgate/gateway/snippet/nginxsyntax"
 	"headgate/gateway/spelling"
 	"headgate/sync/config"
 )

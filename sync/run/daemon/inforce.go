@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/gatewayapi"
-	"headgate/gateway/ingress"
 	"headgate/gateway/nginxconf"
+	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/source/ingress"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"headgate/gateway/ipam"
-	"headgate/gateway/services"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/services"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
 	"headgate/sync/run/vipd"

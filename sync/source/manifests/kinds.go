@@ -108,7 +108,7 @@ func checkName(h header, k *kind) []finding {
 	return findings
 }
 
-// checkIngress refuses what the API server refuses and gateway/ingress could not make sense of. Hosts are checked there.
+// checkIngress refuses what the API server refuses and gateway/source/ingress could not make sense of. Hosts are checked there.
 func checkIngress(in *networkingv1.Ingress) []finding {
 	var findings []finding
 	if in.Spec.DefaultBackend != nil {

@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/status/programmed"
 )
 

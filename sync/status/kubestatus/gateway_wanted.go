@@ -10,8 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/status/programmed"
 )
 

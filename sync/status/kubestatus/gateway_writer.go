@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/client-go/util/workqueue"
 
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 )
 
 const (

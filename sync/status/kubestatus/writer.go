@@ -26,10 +26,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/status/programmed"
 )
 

@@ -15,9 +15,9 @@ import (
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/host/socket"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
-	"headgate/gateway/ingress"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
 )
 
 // Options say what to read and what to write.

@@ -8,10 +8,10 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/model"
+	"headgate/gateway/source/gatewayapi"
 )
 
 // randomEdits are names and objects in which <x|y> stands for one of x and y.

@@ -11,10 +11,10 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/ingress"
 	"headgate/gateway/ipam"
-	"headgate/gateway/services"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
+	"headgate/gateway/source/services"
 )
 
 func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {

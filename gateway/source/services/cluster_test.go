@@ -14,8 +14,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
-	"headgate/gateway/services"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/services"
 )
 
 type failer interface {

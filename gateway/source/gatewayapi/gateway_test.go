@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 )
 
 func httpsListener(name, more string) string {

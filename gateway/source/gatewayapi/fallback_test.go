@@ -8,8 +8,8 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/gatewayapi"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
 )
 
 const (
