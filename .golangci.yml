@@ -49,17 +49,6 @@ linters:
           deny:
             - {pkg: headgate/sync, desc: "a test that needs more than one room lives in test/"}
             - {pkg: headgate/vip, desc: "a test that needs more than one room lives in test/"}
-        sync:
-          files: ["**/sync/**/*.go", "!**/sync/daemon/*.go", "!**/sync/answers/**/*.go"]
-          deny:
-            - {pkg: headgate/vip, desc: "sync/ and vip/ meet only in sync/run/daemon, sync/answers and sync/run/vipd: declare an interface"}
-            - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
-        vip:
-          files: ["**/vip/**/*.go", "!**/vip/process/*.go", "!**/test/**/*.go"]
-          deny:
-            - {pkg: headgate/sync, desc: "sync/ and vip/ meet only in sync/run/daemon, sync/answers and sync/run/vipd: declare an interface"}
-            - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
-            - {pkg: github.com/hashicorp/memberlist, desc: "gossip is sync/gossip's"}
         everywhere:
           files: [$all]
           deny:

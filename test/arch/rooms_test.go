@@ -8,7 +8,7 @@ import (
 )
 
 // A room is a folder with its own rules of import. The standard library is open to every room
-// but for what closed names. An entry of uses opens that package and all below it.
+// but for what closed names. An entry of uses opens that room, or all rooms in that folder.
 type room struct {
 	path   string   // below the module; the longest match is a package's room
 	uses   []string // other rooms (starting with a room's first folder) and modules
@@ -30,7 +30,7 @@ func rooms() []room {
 		yaml   = "sigs.k8s.io/yaml"
 	)
 	return []room{
-		{path: "cmd", uses: []string{"*"}},
+		{path: "cmd/headgate", uses: []string{"*"}},
 		{path: "cmd/headgate/text", uses: []string{"gateway", "sync", "vip"}, closed: impure()},
 		{path: "cmd/headgate/migrate/ingresses", uses: []string{"gateway", apis, quanta, yaml, "sigs.k8s.io/gateway-api/apis"}, closed: impure()},
 		{path: "cmd/headgate/migrate/metallb", uses: []string{"gateway", "sync/config", "go.yaml.in/yaml/v3"}, closed: impure()},
@@ -63,7 +63,6 @@ func rooms() []room {
 		{path: "gateway/forward", uses: []string{"gateway/model"}, closed: impure()},
 		{path: "gateway/plan", uses: []string{"gateway/model", "gateway/nginxconf", "gateway/luastate"}, closed: impure()},
 
-		{path: "test/script"},
 		{path: "sync/stream/relayproc", uses: []string{"gateway", "sync/stream/relay", "sync/stream/relaytls", "github.com/google/renameio/v2", "golang.org/x/sys"}},
 		{path: "sync/stream/relaytls", uses: []string{"golang.org/x/sys"}},
 		{path: "sync/stream/relay", uses: []string{"gateway/model", "sync/stream/relaytls", "sync/host/socket", "golang.org/x/sync", "golang.org/x/sys"}},
@@ -174,15 +173,15 @@ func TestEveryPackageKeepsToItsRoom(t *testing.T) {
 	}
 }
 
-// networks is to a test what t.TempDir is: tests of every room may make namespaces.
-const networks = "test/netns"
+// Tests of every package may use these, as they use package testing.
+var testSupport = []string{"test/netns", "test/script"}
 
 // The directions that no line of the table can open, tests of the rooms included.
 func TestTheDirections(t *testing.T) {
 	for _, p := range packages(t) {
 		for _, imported := range p.allImports() {
 			other, inHouse := strings.CutPrefix(imported, module+"/")
-			if !inHouse || other == networks && !slices.Contains(p.Imports, imported) {
+			if !inHouse || slices.Contains(testSupport, other) && !slices.Contains(p.Imports, imported) {
 				continue
 			}
 			if why := direction(p.path(), other); why != "" {
@@ -192,26 +191,15 @@ func TestTheDirections(t *testing.T) {
 	}
 }
 
-// junctions are the only rooms in which sync/ and vip/ meet.
-func junctions() []string { return []string{"sync/run/daemon", "sync/answers", "sync/run/vipd"} }
-
-// direction says why one package may not import another, or "".
+// direction says why one package may not import another, or "". A folder imports only those after it.
 func direction(importer, imported string) string {
-	from, _, _ := strings.Cut(importer, "/")
-	to, _, _ := strings.Cut(imported, "/")
-	switch {
-	case from == to || from == "cmd" || from == "test" || from == "bench":
-		return ""
-	case to == "cmd", to == "test", to == "bench":
-		return "nobody imports " + to + "/"
-	case from == "gateway":
-		return "gateway/ imports nobody but itself"
-	case slices.ContainsFunc(junctions(), func(j string) bool { return within(importer, j) }):
-		return ""
-	case from == "sync" && to == "vip", from == "vip" && to == "sync":
-		return "sync/ and vip/ meet only in " + strings.Join(junctions(), ", ")
-	case from == "lua":
-		return "lua/ imports nobody"
+	layers := []string{"test", "cmd", "sync", "vip", "gateway", "web", "lua"}
+	layer := func(path string) int {
+		folder, _, _ := strings.Cut(path, "/")
+		return max(0, slices.Index(layers, folder)) // bench/ stands beside test/
+	}
+	if from, to := layer(importer), layer(imported); to < from {
+		return fmt.Sprintf("%s/ may not import %s/", layers[from], layers[to])
 	}
 	return ""
 }
@@ -223,11 +211,11 @@ func TestDirection(t *testing.T) {
 	}{
 		{"cmd/headgate", "sync/run/daemon", false},
 		{"sync/run/daemon", "cmd/headgate/setup", true},
-		{"sync/answers/check", "sync/run/vipd", false},
-		{"sync/reconcile", "sync/run/vipd", true},
-		{"sync/run/vipd", "sync/gossip", false},
+		{"sync/run/vipd", "vip/speaker", false},
 		{"vip/speaker", "sync/gossip", true},
 		{"gateway/plan", "sync/config", true},
+		{"test/vip", "bench/load", false},
+		{"cmd/headgate", "bench/load", true},
 	} {
 		if got := direction(c.from, c.to) != ""; got != c.refused {
 			t.Errorf("%s imports %s: refused %t, want %t", c.from, c.to, got, c.refused)
@@ -245,13 +233,13 @@ func TestRefuses(t *testing.T) {
 		{"gateway/compose", module + "/gateway/compose/part", false},
 		{"gateway/source/ingress", "k8s.io/api/networking/v1", false},
 		{"gateway/compose", "k8s.io/api/networking/v1", true},
-		{"gateway/compose", module + "/gateway/ingress", true},
+		{"gateway/compose", module + "/gateway/source/ingress", true},
 		{"gateway/compose", "k8s.io/client-go/kubernetes", true},
 		{"gateway/compose", "log/slog", true},
 		{"gateway/compose", "net/netip", false},
 		{"gateway/model", "k8s.io/api/core/v1", true},
 		{"gateway/model", module + "/gateway/snapshot", true},
-		{"sync/nginx/luapush", module + "/sync/nginxproc", true},
+		{"sync/nginx/luapush", module + "/sync/nginx/nginxproc", true},
 		{"sync/reconcile", module + "/gateway/plan", false},
 		{"sync/reconcile", "k8s.io/client-go/rest", true},
 		{"vip/speaker", "github.com/hashicorp/memberlist", true},
@@ -283,7 +271,10 @@ const textfile = "gateway/textfile"
 // refuses says why the room may not import the package, or "".
 func (r room) refuses(table []room, imported string) string {
 	if path, inHouse := strings.CutPrefix(imported, module+"/"); inHouse {
-		if other, ok := roomOf(table, path); ok && other.path == r.path || r.opens(path) || path == textfile {
+		other, _ := roomOf(table, path)
+		isRoom := func(path string) bool { return slices.ContainsFunc(table, func(r room) bool { return r.path == path }) }
+		opens := func(open string) bool { return open == "*" || open == other.path || !isRoom(open) && within(path, open) }
+		if other.path == r.path || slices.ContainsFunc(r.uses, opens) || path == textfile {
 			return ""
 		}
 		return fmt.Sprintf("the room %s may use %s", r.path, orNothing(r.uses))

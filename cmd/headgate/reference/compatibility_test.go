@@ -28,7 +28,7 @@ func testBodies(t *testing.T) map[string]string {
 		return err
 	}
 	for _, room := range []string{"gateway", "sync", "test"} {
-		if err := filepath.WalkDir(filepath.Join("../..", room), read); err != nil {
+		if err := filepath.WalkDir(filepath.Join("../../..", room), read); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // The sample was written by the binary of release 0.2, from a real API server, and must never be regenerated.
 func TestTheStoreOfRelease02IsRead(t *testing.T) {
-	st := &store{dir: "../../test/upgrade/testdata/0.2/gateway-api", log: slog.New(slog.DiscardHandler)}
+	st := &store{dir: "../../../test/upgrade/testdata/0.2/gateway-api", log: slog.New(slog.DiscardHandler)}
 	k := st.load("https://127.0.0.1:44413", func(string) bool { return true })
 	for name := range strings.FieldsSeq("GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)
