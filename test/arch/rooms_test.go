@@ -174,7 +174,7 @@ func TestEveryPackageKeepsToItsRoom(t *testing.T) {
 }
 
 // Tests of every package may use these, as they use package testing.
-var testSupport = []string{"test/netns", "test/script"}
+var testSupport = []string{"test/netns", "test/script", "test/seed"}
 
 // The directions that no line of the table can open, tests of the rooms included.
 func TestTheDirections(t *testing.T) {

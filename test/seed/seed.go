@@ -1,0 +1,42 @@
+// Package seed gives random tests their seed. It is fixed, so that a commit fails only for what it has changed.
+// HEADGATE_TEST_SEED names another number, or is "random" for a fresh seed in each test.
+package seed
+
+import (
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"testing"
+	"time"
+)
+
+const variable = "HEADGATE_TEST_SEED"
+
+// Of returns the seed for a test, and logs how to repeat it. There is room to count up from a fresh seed.
+func Of(tb testing.TB) uint64 {
+	tb.Helper()
+	seed := uint64(1)
+	switch text := os.Getenv(variable); text {
+	case "":
+	case "random":
+		seed = rand.Uint64() >> 1
+	default:
+		var err error
+		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
+			tb.Fatalf("%s: %q is neither a number nor \"random\"", variable, text)
+		}
+	}
+	tb.Logf("%s=%d repeats the random choices of this test", variable, seed)
+	return seed
+}
+
+// Rand returns a generator with the seed of Of. It is not safe for concurrent use.
+func Rand(tb testing.TB) *rand.Rand {
+	tb.Helper()
+	return rand.New(rand.NewPCG(Of(tb), 0))
+}
+
+// Duration draws a duration from zero up to, but not including, limit.
+func Duration(random *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(random.Int64N(int64(limit)))
+}
