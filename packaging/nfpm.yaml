@@ -64,9 +64,12 @@ contents:
   - {src: packaging/rbac.yaml, dst: /usr/share/doc/headgate/rbac.yaml, file_info: *file}
   - {src: "examples/quickstart/*.yaml", dst: /usr/share/doc/headgate/examples/, file_info: *file}
   - {src: "docs/*.md", dst: /usr/share/doc/headgate/, file_info: *file}
-  - {src: "docs/howto/*", dst: /usr/share/doc/headgate/howto/, file_info: *file}
+  - {src: "docs/images/*", dst: /usr/share/doc/headgate/images/, file_info: *file}
+  - {src: "docs/start/*.md", dst: /usr/share/doc/headgate/start/, file_info: *file}
+  - {src: "docs/howto/*.md", dst: /usr/share/doc/headgate/howto/, file_info: *file}
   - {src: "docs/operations/*.md", dst: /usr/share/doc/headgate/operations/, file_info: *file}
   - {src: "docs/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
+  - {src: "docs/internals/*.md", dst: /usr/share/doc/headgate/internals/, file_info: *file}
   - {src: "docs/design/*.md", dst: /usr/share/doc/headgate/design/, file_info: *file}
   - {src: packaging/copyright, dst: /usr/share/doc/headgate/copyright, file_info: *file}
   - {src: build/package/third-party-licenses.gz, dst: /usr/share/doc/headgate/third-party-licenses.gz, file_info: *file}

@@ -1,5 +1,5 @@
 --- Upstreams and the pick of a peer. An algorithm is a module with new(peers, previous, options),
--- which gives a table with peers and pick(ctx); docs/design/0004 says what these hold.
+-- which gives a table with peers and pick(ctx); docs/internals/data-plane.md says what these hold.
 local affinity = require "headgate.affinity"
 local chash = require "headgate.balancer.chash"
 local ewma = require "headgate.balancer.ewma"

@@ -1,4 +1,4 @@
---- The control API (docs/design/0001-seams.md), served on a unix socket. Keys and certificates pass
+--- The control API (docs/internals/interfaces.md), on a unix socket. Keys and certificates pass
 -- through it; nothing of a body is ever logged or sent back.
 local json = require "headgate.json"
 local outbox = require "headgate.outbox"

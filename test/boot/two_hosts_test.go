@@ -48,7 +48,7 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 	})
 }
 
-// configure sets both hosts up as docs/howto/two-hosts-with-a-vip.md says.
+// configure sets both hosts up as docs/start/two-hosts-with-a-vip.md says.
 func (p *pair) configure(t *testing.T, version string) {
 	for i, h := range p.hosts {
 		eventually(t, bootLimit, "the address of "+h.name, func() bool {

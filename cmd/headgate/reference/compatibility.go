@@ -15,7 +15,7 @@ func compatibility() string {
 	b.WriteString(`# Compatibility with ingress-nginx
 
 What headgate does with each [annotation](#annotations), [snippet directive](#snippet-directives) and [ConfigMap key](#configmap-keys) of ingress-nginx v1.15.
-The last column names the Go test that covers the row. For the steps of a move, see [Take over from ingress-nginx](../howto/take-over-from-ingress-nginx.md).
+The last column names the Go test that covers the row. See also [the different answers and flags](ingress-nginx-differences.md), and [the steps of a move](../howto/from-metallb-and-ingress-nginx.md).
 `)
 	compatibleAnnotations(&b)
 	b.WriteString("\n## Snippet directives\n\nAny other directive is reported. A restriction that cannot be translated closes its paths.\n" + tableHead("directive"))

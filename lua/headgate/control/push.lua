@@ -1,4 +1,4 @@
---- PUT /v1/state: pushes, in one or more parts (docs/design/0001-seams.md).
+--- PUT /v1/state: pushes, in one or more parts (docs/internals/interfaces.md).
 local apply = require "headgate.apply"
 local push_lock = require "headgate.push_lock"
 local schema = require "headgate.schema"

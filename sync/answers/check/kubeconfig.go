@@ -54,7 +54,7 @@ func (r *run) newKubeconfig() string {
 	if _, ok := account.Find(r.Host.Root, account.Daemon); ok {
 		owner = "-o root -g " + account.Daemon + " "
 	}
-	return "install " + owner + "-m 0640 NEW " + shell.Word(r.Config.Kubeconfig) + " (/usr/share/doc/headgate/howto/first-cluster.md, step 2, makes one)"
+	return "install " + owner + "-m 0640 NEW " + shell.Word(r.Config.Kubeconfig) + " (/usr/share/doc/headgate/start/first-cluster.md, step 2, makes one)"
 }
 
 // kubeconfigFiles looks who may read the kubeconfig and the files that it names.

@@ -1,4 +1,4 @@
-// Package luapush is the client of the proxy's control socket (docs/design/0001-seams.md): it reads
+// Package luapush is the client of the proxy's control socket (docs/internals/interfaces.md): it reads
 // what the proxy holds and hands it pushes. It turns records into HTTP requests over a unix socket
 // and the answers into values and sentinel errors. It decides nothing: which records a push holds is
 // gateway/plan's business, when it is sent sync/reconcile's, who runs the client.

@@ -7,7 +7,7 @@ import (
 )
 
 // Features are what only newer proxies can. This is the one place that knows which do: everybody else asks for the
-// feature and never for a version. docs/install.md has the same as a table.
+// feature and never for a version. docs/start/install.md has the same as a table.
 type Features struct {
 	// HTTP2Directive: "http2 on" stands for the word in listen, which is deprecated then. Such a proxy speaks HTTP/1.1 and
 	// HTTP/2 on one port without TLS; older ones only one of them.

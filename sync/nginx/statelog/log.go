@@ -1,5 +1,5 @@
 // Package statelog keeps the state that was pushed to the proxy on disk, in the checksummed log that
-// nginx itself loads when its shared dict is empty (docs/design/0001-seams.md). It turns pushes into
+// nginx itself loads when its shared dict is empty (docs/internals/interfaces.md). It turns pushes into
 // batches and, after a restart, the file back into the state that the proxy may hold. It decides
 // nothing about the state; it never guesses at a file that it does not understand, and a disk that is
 // full or read-only costs durability, not traffic: the state goes on in memory and the file is
