@@ -1,7 +1,7 @@
 --- The peers of one upstream in this worker: who is out, who is new, who is full, and so who may be
 -- picked. A peer is one table for an upstream and an address, kept over pushes: {address, weight,
--- blocked, share} for the algorithms (docs/internals/data-plane.md), the rest for these modules. Files
--- in life/ add to the class what pushes change, what requests do and what is reported.
+-- blocked, share} for the algorithms (docs/internals/data-plane.md), the rest for this class. Files
+-- in life/ add to it what pushes change, what requests do and what is reported.
 local admission = require "headgate.admission"
 local ejections = require "headgate.ejections"
 

@@ -1,5 +1,5 @@
 --- Hands TLS connections of passthrough hosts to the stream process, before nginx has sent a byte.
--- docs/design/0016-the-stream-process.md says why; sync/stream/relay/passthrough.go describes the message.
+-- See docs/design/0016-the-stream-process.md, and sync/stream/relay/passthrough.go for the message.
 local passes = require("headgate.reserved").passes
 
 local char, gsub, lower, sub = string.char, string.gsub, string.lower, string.sub

@@ -55,7 +55,7 @@ local function limiter(o)
     end
 end
 
---- Make function(record, route, status), which queues a record for sync/telemetry/tracing/record.go. CR
+--- Make function(record, route, status), to queue a record for sync/telemetry/tracing/record.go. CR
 -- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
 -- header with credentials leaves the worker.
 local function recorder(o, out, written)
