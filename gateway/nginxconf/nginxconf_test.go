@@ -6,8 +6,6 @@ import (
 	"flag"
 	"math/rand/v2"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/model"
+	"headgate/test/goldenconf"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -52,7 +51,7 @@ func routeOf(p model.Profile) *model.Route {
 }
 
 type goldenCase struct {
-	name   string // of the file in testdata, which says in its first line what it shows
+	name   string // of the file in testdata
 	model  model.Model
 	layout func(*Layout)
 }
@@ -70,6 +69,7 @@ func goldenCases() []goldenCase {
 	counted := testSettings()
 	counted.RequestMetrics, counted.StrictAnswers = true, true
 	return []goldenCase{
+		{name: goldenconf.Base, model: model.Model{Settings: testSettings(), Listeners: standard[:1]}},
 		{name: "protocols", model: protocolModel(testSettings()), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "protocols-forwarded", model: protocolModel(trusting), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "buffers", model: bufferModel()},
@@ -175,6 +175,7 @@ func bufferModel() model.Model {
 }
 
 func TestGolden(t *testing.T) {
+	configs := map[string]string{}
 	for _, c := range goldenCases() {
 		t.Run(c.name, func(t *testing.T) {
 			l := testLayout()
@@ -197,21 +198,13 @@ func TestGolden(t *testing.T) {
 			if bytes.Count(config.Text, []byte(config.Generation)) != 1 {
 				t.Errorf("the generation %s does not stand in the text once", config.Generation)
 			}
-			file := filepath.Join("testdata", c.name+".conf")
-			if *update {
-				if err := os.WriteFile(file, config.Text, 0o644); err != nil {
-					t.Fatal(err)
-				}
-			}
-			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if diff := cmp.Diff(string(want), string(config.Text)); diff != "" {
-				t.Errorf("-want +got (rewrite with -update):\n%s", diff)
-			}
+			configs[c.name] = string(config.Text)
 		})
 	}
+	if *update {
+		goldenconf.Write(t, "testdata", configs)
+	}
+	goldenconf.Compare(t, "testdata", configs)
 }
 
 // TestNothingFromObjectsIsWritten: whatever stands in objects, the text stays the same.

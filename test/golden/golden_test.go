@@ -1,10 +1,9 @@
 // Package golden carries the cases of gateway/compose on to what nginx and Lua get: the objects of each case stand
-// in its file as lua.json; the nginx.conf is one for all of them, and the few that differ have files of their own
-// in testdata. The cases of testdata/folders start one room earlier, at a folder of manifests.
+// in its file as lua.json; the nginx.conf is one for all of them, and the few that differ have a diff
+// in testdata. The cases of testdata/folders start one step earlier, at a folder of manifests.
 package golden
 
 import (
-	"bytes"
 	"context"
 	"flag"
 	"net/netip"
@@ -26,6 +25,7 @@ import (
 	"headgate/lua"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
+	"headgate/test/goldenconf"
 	"headgate/test/product"
 )
 
@@ -90,8 +90,9 @@ func TestObjects(t *testing.T) {
 
 // TestConfigurations proves that no object ever changes nginx.conf but by the profiles that it needs: a case whose
 // settings are the usual ones, and whose routes have the usual profile, gets the usual file to the byte. Of a case of
-// several steps the first stands in a file of its own where it needs one.
+// several steps the first has a diff where it needs one.
 func TestConfigurations(t *testing.T) {
+	configs := map[string]string{}
 	cases(t, func(t *testing.T, c *composetest.Case, dir string, m *model.Model) {
 		config, err := nginxconf.Render(m, layout())
 		if err != nil {
@@ -100,32 +101,25 @@ func TestConfigurations(t *testing.T) {
 		if len(config.Refused) > 0 {
 			t.Errorf("profiles that build should not have made: %v", config.Refused)
 		}
-		file := "testdata/nginx.conf"
+		name := goldenconf.Base
 		usual := composetest.Defaults()
 		if !cmp.Equal(c.Options.Settings, usual.Settings) || c.Options.DefaultMaxBodyBytes != usual.DefaultMaxBodyBytes ||
 			len(config.ProfileList) > 0 || config.Passthrough {
-			file = "testdata/" + c.Name + ".conf"
+			name = c.Name
 		}
-		if dir == "" || file == "testdata/nginx.conf" {
-			compare(t, file, config.Text)
+		if dir != "" && name != goldenconf.Base {
+			return
+		}
+		if earlier, ok := configs[name]; !ok {
+			configs[name] = string(config.Text)
+		} else if diff := cmp.Diff(earlier, string(config.Text)); diff != "" {
+			t.Errorf("the case changes nginx.conf (-usual +got):\n%s", diff)
 		}
 	})
-}
-
-func compare(t *testing.T, file string, got []byte) {
-	t.Helper()
 	if *update {
-		if err := os.WriteFile(file, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		goldenconf.Write(t, "testdata", configs)
 	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(want, got) {
-		t.Errorf("%s (-want +got):\n%s", file, cmp.Diff(string(want), string(got)))
-	}
+	goldenconf.Compare(t, "testdata", configs)
 }
 
 // TestNginxAccepts has the nginx of this machine judge the configuration of every case.

@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,27 +12,20 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
+	"headgate/test/goldenconf"
 )
 
 // TestGoldensPassNginxT: every golden configuration is accepted by the nginx of this machine. Only
 // the folders differ: those of the goldens are moved below a folder of the test.
 func TestGoldensPassNginxT(t *testing.T) {
-	goldens, err := filepath.Glob("../../gateway/nginxconf/testdata/*.conf")
-	if err != nil || len(goldens) == 0 {
-		t.Fatalf("no goldens: %v", err)
-	}
-	for _, golden := range goldens {
-		t.Run(filepath.Base(golden), func(t *testing.T) {
-			text, err := os.ReadFile(golden)
-			if err != nil {
-				t.Fatal(err)
-			}
+	for name, text := range goldenconf.Read(t, "../../gateway/nginxconf/testdata") {
+		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			l := dpLayout(t, dir)
 			if err := lua.Write(dir + "/lua"); err != nil {
 				t.Fatal(err)
 			}
-			conf := dpAdapt(t, string(text), dir, l)
+			conf := dpAdapt(t, text, dir, l)
 			for _, d := range []string{"/run/proxy", "/run/temp", "/state", "/log"} {
 				if err := os.MkdirAll(dir+d, 0o755); err != nil {
 					t.Fatal(err)
@@ -107,10 +99,10 @@ func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 // TestNumbersAgree: Go, Lua and nginx.conf each hold the schema and the number of pools.
 func TestNumbersAgree(t *testing.T) {
 	for file, want := range map[string]string{
-		"../../lua/headgate/schema.lua":                  fmt.Sprintf("NUMBER = %d ", luastate.Schema),
-		"../../gateway/nginxconf/testdata/standard.conf": fmt.Sprintf("schema = %d,", luastate.Schema),
-		"../../lua/headgate/balancer.lua":                fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
-		"../../lua/headgate/record.lua":                  fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
+		"../../lua/headgate/schema.lua":               fmt.Sprintf("NUMBER = %d ", luastate.Schema),
+		"../../gateway/nginxconf/testdata/nginx.conf": fmt.Sprintf("schema = %d,", luastate.Schema),
+		"../../lua/headgate/balancer.lua":             fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
+		"../../lua/headgate/record.lua":               fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
 	} {
 		b, err := os.ReadFile(file)
 		if err != nil || !strings.Contains(string(b), want) {
