@@ -165,8 +165,8 @@ func (s tlsServer) handshake(w *writer) {
 	w.lines(
 		"# nginx verifies; each route decides what it accepts.",
 		"ssl_verify_client optional_no_ca;",
-		"# Sessions are resumed by the default server, which takes no tickets. So a session",
-		"# of TLS 1.3 that began here cannot be resumed under another name.",
+		"# Older nginx resumes sessions in the default server, which takes no tickets. Newer nginx",
+		"# can resume a session under another name; Lua then answers 421.",
 		"ssl_session_tickets on;",
 		"error_page 495 = @headgate_bad_certificate;",
 		"location @headgate_bad_certificate {",
