@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/bench/figure"
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/test/vip/lab"
 )
 
@@ -103,7 +103,7 @@ func (m *moves) move(t testing.TB, l *lab.Lab, kernel *lab.Kernel, owner *lab.Ho
 		return l.Settled(t)
 	}
 	next := l.Hosts[(slices.Index(l.Hosts, owner)+1+draw(len(l.Hosts)-1))%len(l.Hosts)]
-	owner.Order(t, "move", vipd.Order{VIP: "web", Host: next.Name})
+	owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 	until(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(lab.Web4()), []string{next.Name}) })
 	return next
 }

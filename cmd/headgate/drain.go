@@ -11,8 +11,8 @@ import (
 	"headgate/cmd/headgate/setup"
 	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/check"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
-	"headgate/sync/run/vipd"
 )
 
 func newDrain() *cobra.Command {
@@ -51,8 +51,8 @@ left.` + exitCodesOfOrders,
 
 // give gives an order and prints what happened.
 func give(cmd *cobra.Command, c config.Config, name string) error {
-	message, err := vipd.Command(cmd.Context(), vipd.PathsOf(c), name, vipd.Order{})
-	if errors.Is(err, vipd.ErrRefused) {
+	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, vipclient.Order{})
+	if errors.Is(err, vipclient.ErrRefused) {
 		return &exitError{exitFailed, err}
 	}
 	if err != nil {
@@ -64,7 +64,7 @@ func give(cmd *cobra.Command, c config.Config, name string) error {
 
 // awaitConnections shows how many connections to the VIPs are open until none is, for at most limit.
 func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) error {
-	s, err := vipd.Ask(cmd.Context(), vipd.PathsOf(c))
+	s, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}

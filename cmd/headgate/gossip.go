@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/headgate/text"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
-	"headgate/sync/run/vipd"
 )
 
 func newGossip() *cobra.Command {
@@ -167,5 +167,5 @@ func gossipSocket(cmd *cobra.Command) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return vipd.PathsOf(c).Socket, nil
+	return vipclient.PathsOf(c).Socket, nil
 }

@@ -12,10 +12,10 @@ import (
 
 	"headgate/cmd/headgate/setup"
 	"headgate/gateway/shell"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/host/account"
-	"headgate/sync/run/vipd"
 )
 
 type joinFlags struct {
@@ -183,7 +183,7 @@ func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
 // secretInUse is the secret that the hosts use now: after a rotation it is in the keyring, and the file of the configuration
 // still has the one before. The running process knows; without one the keyring goes first.
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
-	paths := vipd.PathsOf(c)
+	paths := vipclient.PathsOf(c)
 	var secrets []gossip.Secret
 	err := account.AsOwner(func() (err error) {
 		secrets, err = gossip.ReadSecretFile(paths.Keyring)

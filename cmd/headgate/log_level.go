@@ -8,8 +8,8 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/api/loglevel"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
-	"headgate/sync/run/vipd"
 )
 
 // theVIP is the argument of --process that means the VIP process.
@@ -46,7 +46,7 @@ Exit codes:
 			switch which {
 			case theDaemon:
 			case theVIP:
-				socket = vipd.PathsOf(c).Socket
+				socket = vipclient.PathsOf(c).Socket
 			default:
 				return usageError(fmt.Errorf("--process %q: write daemon or vip", which))
 			}

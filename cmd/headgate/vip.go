@@ -12,6 +12,7 @@ import (
 
 	"headgate/cmd/headgate/text"
 	"headgate/sync/api/loglevel"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/run/vipd"
 )
@@ -67,7 +68,7 @@ func vipConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 	if err != nil || refused == nil {
 		return c, nil, err
 	}
-	if _, err := os.Stat(vipd.PathsOf(c).Routes); err != nil || c.SharesAddresses() {
+	if _, err := os.Stat(vipclient.PathsOf(c).Routes); err != nil || c.SharesAddresses() {
 		return c, nil, refused
 	}
 	return c, refused, nil
@@ -132,9 +133,9 @@ Exit codes:
 				return err
 			}
 			if watch {
-				return watchVIP(cmd, vipd.PathsOf(c), as)
+				return watchVIP(cmd, vipclient.PathsOf(c), as)
 			}
-			s, err := vipd.Ask(cmd.Context(), vipd.PathsOf(c))
+			s, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
@@ -150,7 +151,7 @@ Exit codes:
 	return cmd
 }
 
-func showVIP(cmd *cobra.Command, s vipd.Status, as output) error {
+func showVIP(cmd *cobra.Command, s vipclient.Status, as output) error {
 	err := printAnswer(cmd.OutOrStdout(), as, s, text.VIPStatus)
 	if err == nil && len(s.Degraded) > 0 {
 		return &exitError{code: exitFailed}
@@ -161,7 +162,7 @@ func showVIP(cmd *cobra.Command, s vipd.Status, as output) error {
 // clearScreen is ECMA-48: cursor home, erase all.
 const clearScreen = "\x1b[H\x1b[2J"
 
-func watchVIP(cmd *cobra.Command, paths vipd.Paths, as output) error {
+func watchVIP(cmd *cobra.Command, paths vipclient.Paths, as output) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	if as == jsonOutput {
@@ -172,7 +173,7 @@ func watchVIP(cmd *cobra.Command, paths vipd.Paths, as output) error {
 		if as == textOutput {
 			_, _ = io.WriteString(w, clearScreen) // the next write meets the same end
 		}
-		s, err := vipd.Ask(cmd.Context(), paths)
+		s, err := vipclient.Ask(cmd.Context(), paths)
 		if err == nil {
 			err = printAnswer(w, as, s, text.VIPStatus)
 		} else if cmd.Context().Err() == nil {
@@ -237,15 +238,15 @@ func order(cmd *cobra.Command, name string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var o vipd.Order
+		var o vipclient.Order
 		if len(args) > 0 {
 			o.VIP = args[0]
 		}
 		if len(args) > 1 {
 			o.Host = args[1]
 		}
-		message, err := vipd.Command(cmd.Context(), vipd.PathsOf(c), name, o)
-		if errors.Is(err, vipd.ErrRefused) {
+		message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, o)
+		if errors.Is(err, vipclient.ErrRefused) {
 			return &exitError{exitFailed, err}
 		}
 		if err != nil {

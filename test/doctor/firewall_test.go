@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/answers/check"
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/vip/lab"
@@ -311,7 +311,7 @@ func notTried(t *testing.T, s *site) {
 
 	// After a planned move, the old owner keeps the addresses.
 	s.Serve(t, s.services...)
-	a.Order(t, "drain", vipd.Order{})
+	a.Order(t, "drain", vipclient.Order{})
 	if text := listing(a.doctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b")); strings.Contains(text, "does not own it") {
 		t.Errorf("doctor warns of a planned move:\n%s", text)
 	}

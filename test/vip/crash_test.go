@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
 )
@@ -220,7 +220,7 @@ func clockJumps(t *testing.T, proxy *lab.Proxy) {
 		flows := lab.OpenFlows(t, e.Client, lab.Web4(), open)
 		other.SetClock(t, later)
 		e.mark(t)
-		owner.Order(t, "move", vipd.Order{VIP: "web", Host: other.Name})
+		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
 		e.taken(t, other, "a move")
 		owner.SetClock(t, -later)
 		e.unnoticed(t, "a move, and a clock that is set meanwhile")

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
 	"headgate/vip/arp"
@@ -306,7 +306,7 @@ func interfaceMadeAnew(t *testing.T, proxy *lab.Proxy) {
 	e.LAN.Join(t, owner.Namespace, lab.Interface,
 		netip.PrefixFrom(lab.Address4(owner.Number), 24), netip.PrefixFrom(lab.Address6(owner.Number), 64))
 	e.Settled(t)
-	other.Order(t, "move", vipd.Order{VIP: "web", Host: owner.Name})
+	other.Order(t, "move", vipclient.Order{VIP: "web", Host: owner.Name})
 	e.taken(t, owner, "a move to the new interface")
 	e.known(t, owner)
 }

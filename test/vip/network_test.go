@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
 )
@@ -200,7 +200,7 @@ func onlyAddress(t *testing.T, proxy *lab.Proxy) {
 		flows := lab.OpenFlows(t, e.Client, lab.Web4(), open)
 		e.known(t, owner)
 		e.mark(t)
-		owner.Order(t, "move", vipd.Order{VIP: "web", Host: other.Name})
+		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
 		e.taken(t, other, "a move")
 		e.unnoticed(t, "a move")
 		e.gapless(t, "a move")

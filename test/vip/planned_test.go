@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
 )
@@ -19,12 +19,12 @@ func plannedMoves(t *testing.T, proxy *lab.Proxy) {
 		do   func(owner, other *lab.Host)
 		undo func(owner *lab.Host)
 	}{
-		{"move", func(owner, other *lab.Host) { owner.Order(t, "move", vipd.Order{VIP: "web", Host: other.Name}) }, func(*lab.Host) {}},
+		{"move", func(owner, other *lab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) }, func(*lab.Host) {}},
 		{"move, asked for elsewhere", func(_, other *lab.Host) {
-			other.Order(t, "move", vipd.Order{VIP: "192.0.2.100", Host: other.Name})
+			other.Order(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
 		}, func(*lab.Host) {}},
-		{"release", func(owner, _ *lab.Host) { owner.Order(t, "release", vipd.Order{VIP: "web"}) }, func(o *lab.Host) { o.Order(t, "undrain", vipd.Order{}) }},
-		{"drain", func(owner, _ *lab.Host) { owner.Order(t, "drain", vipd.Order{}) }, func(o *lab.Host) { o.Order(t, "undrain", vipd.Order{}) }},
+		{"release", func(owner, _ *lab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) }, func(o *lab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
+		{"drain", func(owner, _ *lab.Host) { owner.Order(t, "drain", vipclient.Order{}) }, func(o *lab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
 		{"stop", func(owner, _ *lab.Host) { owner.StopVIP(t) }, func(o *lab.Host) { o.StartVIP(t) }},
 	} {
 		const open = 20
@@ -84,7 +84,7 @@ func anyPath(t *testing.T, proxy *lab.Proxy) {
 	e.mark(t)
 	move := func() {
 		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+rand.IntN(len(e.Hosts)-1))%len(e.Hosts)] //nolint:gosec // any other
-		owner.Order(t, "move", vipd.Order{VIP: "web", Host: next.Name})
+		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, lab.Patience, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
 		owner = next
 		pass(t, rand.N(most)) //nolint:gosec // likewise

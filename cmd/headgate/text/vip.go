@@ -6,13 +6,13 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/vip/detect"
 	"headgate/vip/speaker"
 )
 
 // VIPStatus prints what is wrong first, then who owns which VIP and why, then how the hosts see each other.
-func VIPStatus(w io.Writer, s vipd.Status) error {
+func VIPStatus(w io.Writer, s vipclient.Status) error {
 	p := &vipPage{now: s.Time}
 	p.verdict(s)
 	for _, v := range s.VIPs {
@@ -23,7 +23,7 @@ func VIPStatus(w io.Writer, s vipd.Status) error {
 	} else {
 		p.hosts(s)
 	}
-	if s.Routes != (vipd.Routes{}) {
+	if s.Routes != (vipclient.Routes{}) {
 		p.line("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
 	}
 	p.services(s.Services)
@@ -75,7 +75,7 @@ func (p *vipPage) age(t time.Time) string {
 	return d.Round(time.Second).String()
 }
 
-func (p *vipPage) verdict(s vipd.Status) {
+func (p *vipPage) verdict(s vipclient.Status) {
 	if len(s.Degraded) == 0 {
 		p.line("vip", "ok")
 	} else {
@@ -92,7 +92,7 @@ func (p *vipPage) verdict(s vipd.Status) {
 	p.line("host", "%s: %s: %s%s", s.Host, ready, s.Health, also(s))
 }
 
-func (p *vipPage) services(s *vipd.Services) {
+func (p *vipPage) services(s *vipclient.Services) {
 	if s == nil {
 		return
 	}
@@ -112,7 +112,7 @@ func (p *vipPage) services(s *vipd.Services) {
 	}
 }
 
-func also(s vipd.Status) string {
+func also(s vipclient.Status) string {
 	var words []string
 	if s.Draining {
 		words = append(words, "drained")
@@ -163,7 +163,7 @@ func more(n int) string {
 	return fmt.Sprintf(" and %d more", n)
 }
 
-func (p *vipPage) hosts(s vipd.Status) {
+func (p *vipPage) hosts(s vipclient.Status) {
 	detectors := map[string]detect.MemberStatus{}
 	for _, d := range s.Detectors {
 		detectors[d.Host] = d
@@ -211,7 +211,7 @@ func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
 	}
 }
 
-func (p *vipPage) flows(list []vipd.Flow) {
+func (p *vipPage) flows(list []vipclient.Flow) {
 	for _, f := range list {
 		to := ""
 		if f.To != "" {

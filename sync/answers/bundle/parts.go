@@ -18,11 +18,11 @@ import (
 
 	"headgate/sync/answers/gateways"
 	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/host/account"
-	"headgate/sync/run/vipd"
 )
 
 // parts are the files, in the order in which somebody reads them.
@@ -105,14 +105,14 @@ func vipStatus(ctx context.Context, g *gathering) ([]byte, error) {
 	if !g.Config.SharesAddresses() {
 		return nil, errNone
 	}
-	return indented(vipd.Ask(ctx, vipd.PathsOf(g.Config)))
+	return indented(vipclient.Ask(ctx, vipclient.PathsOf(g.Config)))
 }
 
 func gossipStatus(ctx context.Context, g *gathering) ([]byte, error) {
 	if !g.Config.SharesAddresses() || len(g.Config.Gossip.Peers) == 0 {
 		return nil, errNone
 	}
-	return indented(gossip.Ask(ctx, vipd.PathsOf(g.Config).Socket))
+	return indented(gossip.Ask(ctx, vipclient.PathsOf(g.Config).Socket))
 }
 
 func vipMetrics(ctx context.Context, g *gathering) ([]byte, error) {

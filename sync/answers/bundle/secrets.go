@@ -15,11 +15,11 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd/api"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/host/account"
-	"headgate/sync/run/vipd"
 	"headgate/sync/source/kubewatch"
 )
 
@@ -28,7 +28,7 @@ import (
 func learnSecrets(s *scrubber, c config.Config) {
 	learnRing(s, c.Gossip.KeyFile)
 	_ = account.AsOwner(func() error { // what cannot be read is left out
-		learnRing(s, vipd.PathsOf(c).Keyring)
+		learnRing(s, vipclient.PathsOf(c).Keyring)
 		learnFile(s, filepath.Join(c.StateDir, "default.key"))
 		return filepath.WalkDir(assemble.PathsOf(c).TLS, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Type().IsRegular() {

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 )
 
 // capability is one of capabilities(7).
@@ -36,7 +36,7 @@ func (r *run) capabilities(ctx context.Context) {
 		return
 	}
 	pid, whose := "self", "this user"
-	if status, err := vipd.Ask(ctx, vipd.PathsOf(r.Config)); err == nil {
+	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)); err == nil {
 		pid, whose = strconv.Itoa(status.PID), "the VIP process (PID "+strconv.Itoa(status.PID)+")"
 	} else if r.Host.UID != 0 {
 		r.warn("run headgate doctor as root", "no VIP process answers, and what its unit may do is not known to this user")

@@ -18,9 +18,9 @@ import (
 	"time"
 	"unicode"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/sync/run/vipd"
 	"headgate/vip/firewall"
 )
 
@@ -93,7 +93,7 @@ type run struct {
 	Subject
 	installed *nginxproc.Installation // once it has accepted the configuration
 	deep      bool                    // for Doctor
-	tried     vipd.Trial              // zero without a VIP process
+	tried     vipclient.Trial         // zero without a VIP process
 	chains    *firewall.Chains        // see firewalls
 	chainsErr error
 	area      string

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/vip/firewall"
 	"headgate/vip/nat"
 )
 
 // forwarding looks for what stands in the way of TCP and UDP services in the kernel.
 func (r *run) forwarding(ctx context.Context) {
-	status, _ := vipd.Ask(ctx, vipd.PathsOf(r.Config)) // a missing process is reported elsewhere
+	status, _ := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
 	s := status.Services
 	if s == nil && !r.Config.LoadBalancer.Enabled() {
 		return
@@ -23,7 +23,7 @@ func (r *run) forwarding(ctx context.Context) {
 		r.warn(o.Fix, "%s", o.Message)
 	}
 	if s == nil {
-		s = new(vipd.Services)
+		s = new(vipclient.Services)
 	}
 	for _, o := range s.Obstacles {
 		r.fail(o.Fix, "%s", o.Message)
@@ -61,7 +61,7 @@ func (r *run) forwardHook(ctx context.Context) {
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
-	dead, closed := attempts(r.tried.Inbound).closed(vipd.InKernel), chains.Closed(firewall.Forward)
+	dead, closed := attempts(r.tried.Inbound).closed(vipclient.InKernel), chains.Closed(firewall.Forward)
 	var blamed firewall.Chains
 	for _, d := range r.tried.Drops {
 		suspects := chains.Suspects(firewall.Forward, d.Family)
@@ -69,13 +69,13 @@ func (r *run) forwardHook(ctx context.Context) {
 		if fix == "" {
 			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept 'ct mark and 0x10000000 != 0' before it"
 		}
-		dropped := dead.where(func(a vipd.Attempt) bool {
+		dropped := dead.where(func(a vipclient.Attempt) bool {
 			return everybody(a.Address.Addr()) == d.Family && d.Last.After(r.tried.Began)
 		})
 		switch {
 		case len(dropped) > 0:
 			r.fail(fix, "%s: %s", dropped.failure(), d)
-			dead = dead.where(func(a vipd.Attempt) bool { return !slices.Contains(dropped, a) })
+			dead = dead.where(func(a vipclient.Attempt) bool { return !slices.Contains(dropped, a) })
 		case d.InARow == 0:
 			continue
 		case slices.ContainsFunc(closed, func(c firewall.Chain) bool { return c.Sees(d.Family) }):
@@ -98,8 +98,8 @@ func (r *run) forwardHook(ctx context.Context) {
 func (r *run) stoppedPorts(ctx context.Context) {
 	ports, _ := nat.StoppedPorts() // the firewalls cannot be read, either
 	ports = slices.DeleteFunc(ports, func(at netip.AddrPort) bool {
-		return slices.ContainsFunc(r.tried.Inbound, func(a vipd.Attempt) bool {
-			return a.Use == vipd.InProcess && a.Tried() && a.Address.Port() == at.Port() && everybody(a.Address.Addr()) == at.Addr()
+		return slices.ContainsFunc(r.tried.Inbound, func(a vipclient.Attempt) bool {
+			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == at.Port() && everybody(a.Address.Addr()) == at.Addr()
 		})
 	})
 	if len(ports) > 0 {
@@ -108,7 +108,7 @@ func (r *run) stoppedPorts(ctx context.Context) {
 }
 
 // explained reports whether forwarding lists a problem of the status, with its remedy.
-func (r *run) explained(status vipd.Status, problem string) bool {
+func (r *run) explained(status vipclient.Status, problem string) bool {
 	return slices.ContainsFunc(r.tried.Drops, func(d nat.Drops) bool { return strings.HasPrefix(problem, d.String()) }) ||
 		status.Services != nil && slices.ContainsFunc(status.Services.Obstacles, func(o nat.Obstacle) bool { return o.Message == problem })
 }

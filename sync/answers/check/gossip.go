@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/shell"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/gossip"
-	"headgate/sync/run/vipd"
 )
 
 // peer is a host of gossip.peers.
@@ -46,7 +46,7 @@ func (r *run) gossip(ctx context.Context) {
 		r.ok("the secret of the hosts can be read: key %s", secret.ID())
 		r.secretFile(g.KeyFile, "the secret of the hosts")
 	}
-	status, askErr := gossip.Ask(ctx, vipd.PathsOf(r.Config).Socket)
+	status, askErr := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket)
 	if askErr == nil {
 		r.members(ctx, status)
 		return
@@ -78,7 +78,7 @@ func (r *run) secret() (gossip.Secret, error) {
 // keyring is the VIP process's own file: see readOurs.
 func (r *run) keyring() (secrets []gossip.Secret, err error) {
 	read := func() error {
-		secrets, err = gossip.ReadSecretFile(vipd.PathsOf(r.Config).Keyring)
+		secrets, err = gossip.ReadSecretFile(vipclient.PathsOf(r.Config).Keyring)
 		return err
 	}
 	if daemon, ok := r.daemon(); ok {

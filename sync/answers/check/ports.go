@@ -11,23 +11,23 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/vip/firewall"
 )
 
 // attempts are some of a trial.
-type attempts []vipd.Attempt
+type attempts []vipclient.Attempt
 
-func (all attempts) where(is func(vipd.Attempt) bool) attempts {
-	return slices.DeleteFunc(slices.Clone(all), func(a vipd.Attempt) bool { return !is(a) })
+func (all attempts) where(is func(vipclient.Attempt) bool) attempts {
+	return slices.DeleteFunc(slices.Clone(all), func(a vipclient.Attempt) bool { return !is(a) })
 }
 
-func (all attempts) closed(uses ...vipd.Use) attempts {
-	return all.where(func(a vipd.Attempt) bool { return a.Outcome.Closed() && slices.Contains(uses, a.Use) })
+func (all attempts) closed(uses ...vipclient.Use) attempts {
+	return all.where(func(a vipclient.Attempt) bool { return a.Outcome.Closed() && slices.Contains(uses, a.Use) })
 }
 
 // groups splits them by a key, in the order of the keys.
-func (all attempts) groups(key func(vipd.Attempt) string) (list []attempts) {
+func (all attempts) groups(key func(vipclient.Attempt) string) (list []attempts) {
 	by := map[string]attempts{}
 	for _, a := range all {
 		by[key(a)] = append(by[key(a)], a)
@@ -58,10 +58,10 @@ func (all attempts) failure() string {
 
 // trial has the hosts connect to each other. forwarding judges the services in the kernel of this host.
 func (r *run) trial(ctx context.Context) {
-	t, err := vipd.Try(ctx, vipd.PathsOf(r.Config))
+	t, err := vipclient.Try(ctx, vipclient.PathsOf(r.Config))
 	r.tried = t
 	switch {
-	case err != nil && !errors.Is(err, vipd.ErrUnreachable) && len(r.Config.Gossip.Peers) > 0:
+	case err != nil && !errors.Is(err, vipclient.ErrUnreachable) && len(r.Config.Gossip.Peers) > 0:
 		r.warn("systemctl restart headgate-vip", "not tried: %v", err)
 		return
 	case len(t.Outbound) == 0:
@@ -74,10 +74,10 @@ func (r *run) trial(ctx context.Context) {
 	r.inbound(ctx, t.Inbound)
 	r.outbound(ctx, t.Outbound)
 	all := attempts(slices.Concat(t.Inbound, t.Outbound))
-	for _, g := range all.where(func(a vipd.Attempt) bool { return a.Outcome == vipd.Open }).groups(func(a vipd.Attempt) string { return a.From + " " + a.Host }) {
+	for _, g := range all.where(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open }).groups(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, some(g.addresses()))
 	}
-	for _, g := range all.where(func(a vipd.Attempt) bool { return !a.Tried() && a.From != "" }).groups(func(a vipd.Attempt) string { return a.From + " " + string(a.Outcome) }) {
+	for _, g := range all.where(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" }).groups(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", g[0].From, some(g.addresses()), g[0].Outcome)
 	}
 }
@@ -96,28 +96,28 @@ func (r *run) alone(ctx context.Context) {
 // inbound judges the ports of this host's processes.
 func (r *run) inbound(ctx context.Context, all attempts) {
 	// A firewall that rejects looks like a port that nobody has, except from here.
-	deaf := all.closed(vipd.BetweenHosts, vipd.InProcess, vipd.OwnListener).where(func(a vipd.Attempt) bool {
-		return a.Outcome == vipd.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
+	deaf := all.closed(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener).where(func(a vipclient.Attempt) bool {
+		return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
 	})
-	all = all.where(func(a vipd.Attempt) bool { return !slices.Contains(deaf, a) })
-	if deaf = deaf.closed(vipd.BetweenHosts, vipd.InProcess); len(deaf) > 0 {
+	all = all.where(func(a vipclient.Attempt) bool { return !slices.Contains(deaf, a) })
+	if deaf = deaf.closed(vipclient.BetweenHosts, vipclient.InProcess); len(deaf) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", deaf.failure())
 	}
-	if closed := all.closed(vipd.BetweenHosts); len(closed) > 0 {
+	if closed := all.closed(vipclient.BetweenHosts); len(closed) > 0 {
 		r.fail(r.remedy(ctx, r.hostOpenings(ctx), r.hostPorts()), "%s on this host: open sessions go on, but the hosts may not find each other after a restart", closed.failure())
 	}
-	if closed := all.closed(vipd.InProcess); len(closed) > 0 {
+	if closed := all.closed(vipclient.InProcess); len(closed) > 0 {
 		r.fail(r.openToClients(ctx, closed.addresses()), "%s, although this host listens there", closed.failure())
 	}
 	// Only a warning: a firewall may open the port for the VIPs alone.
-	standIns := all.closed(vipd.OwnListener).where(func(own vipd.Attempt) bool {
-		return !slices.ContainsFunc(all, func(a vipd.Attempt) bool {
-			return a.Use == vipd.InProcess && a.Tried() && a.Address.Port() == own.Address.Port()
+	standIns := all.closed(vipclient.OwnListener).where(func(own vipclient.Attempt) bool {
+		return !slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
+			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == own.Address.Port()
 		})
 	})
 	if len(standIns) > 0 && len(r.Config.VIP.All()) > 0 {
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {
-			return !slices.ContainsFunc(standIns, func(a vipd.Attempt) bool { return a.Address.Port() == l.Port() })
+			return !slices.ContainsFunc(standIns, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
 		r.warn(r.openToClients(ctx, listeners), "%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.failure())
 	}
@@ -125,16 +125,16 @@ func (r *run) inbound(ctx context.Context, all attempts) {
 
 // outbound judges the ports of the other hosts.
 func (r *run) outbound(ctx context.Context, all attempts) {
-	for _, ofHost := range all.groups(func(a vipd.Attempt) string { return a.Host }) {
+	for _, ofHost := range all.groups(func(a vipclient.Attempt) string { return a.Host }) {
 		host := ofHost[0].Host
 		// A host listens for copies only once it has a service, and release 0.1 never does.
-		between := ofHost.closed(vipd.BetweenHosts).where(func(a vipd.Attempt) bool {
-			return a.Outcome != vipd.Refused || int(a.Address.Port()) != r.Config.VIP.FlowPort
+		between := ofHost.closed(vipclient.BetweenHosts).where(func(a vipclient.Attempt) bool {
+			return a.Outcome != vipclient.Refused || int(a.Address.Port()) != r.Config.VIP.FlowPort
 		})
 		if len(between) > 0 {
 			r.fail(r.openElsewhere(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart", between.failure(), host)
 		}
-		if served := ofHost.closed(vipd.InProcess, vipd.InKernel); len(served) > 0 {
+		if served := ofHost.closed(vipclient.InProcess, vipclient.InKernel); len(served) > 0 {
 			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", served.failure(), host)
 		}
 	}

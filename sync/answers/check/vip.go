@@ -15,8 +15,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
-	"headgate/sync/run/vipd"
 	"headgate/vip/arp"
 	"headgate/vip/flows"
 	"headgate/vip/ndp"
@@ -33,7 +33,7 @@ func (r *run) vips(ctx context.Context) {
 		r.warn("ip address", "the addresses of this host are not known: %v", err)
 	}
 	look := vipLook{run: r, here: here}
-	if status, err := vipd.Ask(ctx, vipd.PathsOf(r.Config)); err == nil {
+	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)); err == nil {
 		look.status = &status
 		if status.StartedWithoutVIPs(r.Config) {
 			r.fail("systemctl restart headgate-vip", "the VIP process was started before a VIP was configured")
@@ -136,7 +136,7 @@ func (r *run) judgeSubnet(vip netip.Addr, iface string, have []netip.Prefix) {
 type vipLook struct {
 	*run
 	here   map[netip.Addr]string
-	status *vipd.Status // nil: no VIP process runs here
+	status *vipclient.Status // nil: no VIP process runs here
 }
 
 // owner is who has the VIP as far as the VIP process knows: "" for nobody.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"headgate/sync/api/admin"
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )
@@ -25,7 +25,7 @@ type Facts struct {
 
 // Group is what the VIP process knows. It is empty on a host without VIPs.
 type Group struct {
-	vipd.Status
+	vipclient.Status
 	// Err is why the process does not answer although VIPs are configured.
 	Err error
 }

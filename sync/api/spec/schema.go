@@ -139,6 +139,7 @@ func nameOf(t reflect.Type) string {
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {
 		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
 	}
+	words = strings.Replace(words, "vipclient.", "process.", 1) // as released in 0.2
 	var name strings.Builder
 	for word := range strings.SplitSeq(words, ".") {
 		name.WriteString(strings.ToUpper(word[:1]) + word[1:])

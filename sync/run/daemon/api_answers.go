@@ -12,9 +12,9 @@ import (
 	"headgate/sync/answers/peers"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/gossip"
 	"headgate/sync/nginx/luapush"
-	"headgate/sync/run/vipd"
 )
 
 // answerOperations give what the commands print with -o json.
@@ -30,12 +30,12 @@ func (d *daemon) answerOperations() []api.Operation {
 			report, err := d.reachReport()
 			return report, withStatus(http.StatusServiceUnavailable, err)
 		}),
-		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.", func(ctx context.Context, _ api.None) (vipd.Status, error) {
-			status, err := vipd.Ask(ctx, vipd.PathsOf(d.config))
+		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.", func(ctx context.Context, _ api.None) (vipclient.Status, error) {
+			status, err := vipclient.Ask(ctx, vipclient.PathsOf(d.config))
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.", func(ctx context.Context, _ api.None) (gossip.Status, error) {
-			status, err := gossip.Ask(ctx, vipd.PathsOf(d.config).Socket)
+			status, err := gossip.Ask(ctx, vipclient.PathsOf(d.config).Socket)
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", d.explainRequest),

@@ -8,9 +8,9 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/loglevel"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/host/socket"
-	"headgate/sync/run/vipd"
 )
 
 type vipInput struct {
@@ -36,20 +36,20 @@ type levelInput struct {
 // steeringOperations do what the commands of the same names do.
 func (d *daemon) steeringOperations() []api.Operation {
 	return []api.Operation{
-		api.Steer("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipd.Done, error) {
-			return d.order(ctx, "drain", vipd.Order{})
+		api.Steer("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
+			return d.order(ctx, "drain", vipclient.Order{})
 		}),
-		api.Steer("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipd.Done, error) {
-			return d.order(ctx, "undrain", vipd.Order{})
+		api.Steer("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
+			return d.order(ctx, "undrain", vipclient.Order{})
 		}),
-		api.Steer("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (vipd.Done, error) {
+		api.Steer("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (vipclient.Done, error) {
 			if in.Body.Host == "" {
-				return vipd.Done{}, api.Errorf(http.StatusBadRequest, `host is missing: send a body such as {"host": "edge2"}`)
+				return vipclient.Done{}, api.Errorf(http.StatusBadRequest, `host is missing: send a body such as {"host": "edge2"}`)
 			}
-			return d.order(ctx, "move", vipd.Order{VIP: in.VIP, Host: in.Body.Host})
+			return d.order(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
 		}),
-		api.Steer("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipd.Done, error) {
-			return d.order(ctx, "release", vipd.Order{VIP: in.VIP})
+		api.Steer("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipclient.Done, error) {
+			return d.order(ctx, "release", vipclient.Order{VIP: in.VIP})
 		}),
 		api.Steer("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
 			return d.accept(), nil
@@ -80,12 +80,12 @@ func forCaller(ctx context.Context) context.Context {
 	return socket.OnBehalfOf(ctx, api.ExchangeOf(ctx).Caller.Name)
 }
 
-func (d *daemon) order(ctx context.Context, name string, o vipd.Order) (vipd.Done, error) {
-	message, err := vipd.Command(forCaller(ctx), vipd.PathsOf(d.config), name, o)
-	if errors.Is(err, vipd.ErrRefused) {
-		return vipd.Done{}, withStatus(http.StatusConflict, err)
+func (d *daemon) order(ctx context.Context, name string, o vipclient.Order) (vipclient.Done, error) {
+	message, err := vipclient.Command(forCaller(ctx), vipclient.PathsOf(d.config), name, o)
+	if errors.Is(err, vipclient.ErrRefused) {
+		return vipclient.Done{}, withStatus(http.StatusConflict, err)
 	}
-	return vipd.Done{Message: message}, withStatus(http.StatusServiceUnavailable, err)
+	return vipclient.Done{Message: message}, withStatus(http.StatusServiceUnavailable, err)
 }
 
 // logLevel sets the level first, unless wanted is "".
@@ -97,7 +97,7 @@ func (d *daemon) logLevel(ctx context.Context, in processInput, wanted config.Lo
 		}
 		return loglevel.Current(d.level), nil
 	case "vip":
-		level, err := loglevel.Ask(forCaller(ctx), vipd.PathsOf(d.config).Socket, wanted)
+		level, err := loglevel.Ask(forCaller(ctx), vipclient.PathsOf(d.config).Socket, wanted)
 		return loglevel.Answer{Level: level}, withStatus(http.StatusServiceUnavailable, err)
 	}
 	return loglevel.Answer{}, api.Errorf(http.StatusBadRequest, "process: %q is not known: write daemon or vip", in.Process)

@@ -19,6 +19,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/audit"
 	"headgate/sync/api/dashboard"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/externalname"
 	"headgate/sync/backend/health"
@@ -28,7 +29,6 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
 	"headgate/sync/reconcile"
-	"headgate/sync/run/vipd"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
@@ -205,7 +205,7 @@ func (d *daemon) buildLoop(binary string) {
 	d.inForce.Store(f)
 	d.proxy = nginxproc.New(d.processConfig(binary, f.layout.Sockets()))
 	builder := &loopBuilder{
-		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipd.PathsOf(d.config).Socket},
+		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
 		observe: d.metrics.ObserveBuild, log: d.log,
 	}
 	kept := d.lastGood.Load()

@@ -10,7 +10,7 @@ import (
 
 	"headgate/sync/answers/overview"
 	"headgate/sync/api"
-	"headgate/sync/run/vipd"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/telemetry/traffic"
 )
 
@@ -53,7 +53,7 @@ func (d *daemon) group(ctx context.Context) overview.Group {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
 	c := d.inForce.Load().config
-	status, err := vipd.Ask(ctx, vipd.PathsOf(c))
+	status, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	switch {
 	case !c.SharesAddresses():
 		err = nil

@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/services"
 	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
-	"headgate/sync/run/vipd"
 	"headgate/sync/source/lastgood"
 )
 
@@ -66,10 +66,10 @@ func sharePools(ctx context.Context, c config.Config, waiting []string) []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, figuresPatience)
 	defer cancel()
-	if status, err := vipd.Ask(ctx, vipd.PathsOf(c)); err == nil && !status.RoutesOnly {
+	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
 		return waiting
 	}
-	if _, err := vipd.Command(ctx, vipd.PathsOf(c), "start-over", vipd.Order{}); err != nil {
+	if _, err := vipclient.Command(ctx, vipclient.PathsOf(c), "start-over", vipclient.Order{}); err != nil {
 		return append(waiting, poolsKey)
 	}
 	return nil

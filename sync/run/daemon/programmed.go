@@ -5,15 +5,15 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/config"
-	"headgate/sync/run/vipd"
 	"headgate/sync/status/programmed"
 )
 
 func newProgrammed(c config.Config) *programmed.Host {
 	return &programmed.Host{AskHolder: func(ctx context.Context, vip netip.Addr, question []byte) (string, []byte, error) {
-		host, answer, err := vipd.AskHolder(ctx, vipd.PathsOf(c), vip, question)
+		host, answer, err := vipclient.AskHolder(ctx, vipclient.PathsOf(c), vip, question)
 		if host == "" && hostnet.IsLocal(vip) { // by other means, such as a local route for the whole pool
 			return "", nil, nil
 		}

@@ -11,11 +11,11 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
 	"headgate/sync/host/socket"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/reconcile"
-	"headgate/sync/run/vipd"
 	"headgate/sync/stream/relay"
 )
 
@@ -69,7 +69,7 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 // vipProcess is nil if the process neither answers nor has anything to do.
 func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) *admin.Process {
 	c := d.inForce.Load().config
-	s, err := vipd.Ask(ctx, vipd.PathsOf(c))
+	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	if err == nil {
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: s.Unserved(c)}
 	}

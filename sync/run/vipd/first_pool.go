@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/host/socket"
 )
 
@@ -15,10 +16,10 @@ var ErrStartOver = errors.New("the configuration has addresses to share now")
 // serveStartOver is called by the daemon when it has been given the first pool.
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
 	if p.speaker != nil || p.SharesNow == nil || !p.SharesNow() {
-		socket.WriteJSON(w, http.StatusConflict, Done{Error: "the VIP process shares addresses already, or its configuration has none"})
+		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process shares addresses already, or its configuration has none"})
 		return
 	}
-	socket.WriteJSON(w, http.StatusOK, Done{Message: "the VIP process starts over"})
+	socket.WriteJSON(w, http.StatusOK, vipclient.Done{Message: "the VIP process starts over"})
 	select {
 	case p.startOver <- struct{}{}:
 	default:

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/vip/addr"
 	"headgate/vip/election"
@@ -349,8 +350,8 @@ func (k *keeper) close() {
 }
 
 // status lists the second chances that go on.
-func (k *keeper) status() []Flow {
-	list := []Flow{}
+func (k *keeper) status() []vipclient.Flow {
+	list := []vipclient.Flow{}
 	if k.flows == nil {
 		return list
 	}
@@ -367,7 +368,7 @@ func (k *keeper) status() []Flow {
 		if owned[f.VIP] != (f.Role == flows.Forwarding) {
 			continue
 		}
-		flow := Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}
+		flow := vipclient.Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}
 		if f.To.IsValid() {
 			flow.To = f.To.String()
 		}
@@ -403,7 +404,7 @@ func (k *keeper) lasts() time.Duration {
 // keepCrashed lets the proxy of this host, whose VIP process died, answer what is under way for a moment, and says what came of
 // it. It must be done before the addresses go.
 func keepCrashed(c config.Config, log *slog.Logger) error {
-	p := PathsOf(c)
+	p := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/vip/addr"
 	"headgate/vip/speaker"
@@ -151,7 +152,7 @@ func (k *kernel) muted(name string, vip netip.Addr) string {
 // could take them: the next start adopts them, or they expire. Otherwise the proxy goes on answering for a moment what is
 // under way, without a word on the network. The text says what it did.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
-	p := PathsOf(c)
+	p := vipclient.PathsOf(c)
 	lock, err := claim(p)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "nothing to clean up: no VIP process has run here", nil

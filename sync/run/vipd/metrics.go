@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/host/socket"
 	"headgate/vip/speaker"
 )
@@ -18,19 +19,19 @@ type metric struct {
 	kind       prometheus.ValueType
 	labels     []string
 	// read calls set for each series, with a value for each label.
-	read func(s Status, set func(value float64, labels ...string))
+	read func(s vipclient.Status, set func(value float64, labels ...string))
 }
 
 func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
 
 // single makes the read of a metric without a label.
-func single(value func(Status) float64) func(Status, func(float64, ...string)) {
-	return func(s Status, set func(float64, ...string)) { set(value(s)) }
+func single(value func(vipclient.Status) float64) func(vipclient.Status, func(float64, ...string)) {
+	return func(s vipclient.Status, set func(float64, ...string)) { set(value(s)) }
 }
 
 // each makes the read of a metric of each VIP.
-func each(value func(speaker.VIPStatus) float64) func(Status, func(float64, ...string)) {
-	return func(s Status, set func(float64, ...string)) {
+func each(value func(speaker.VIPStatus) float64) func(vipclient.Status, func(float64, ...string)) {
+	return func(s vipclient.Status, set func(float64, ...string)) {
 		for _, v := range s.VIPs {
 			set(value(v), v.Name)
 		}
@@ -46,27 +47,27 @@ func metricList() []metric {
 		{"headgate_vip_able", "1 while this host could take the VIP, apart from the state of its proxy.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.Able) })},
 		{"headgate_vip_term", "Highest term that is known of the VIP; it rises with each change of owner.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return float64(v.Term) })},
 		{"headgate_vip_conflicts_total", "Announcements of the VIP by others while this host owned it.", counter, vip, each(func(v speaker.VIPStatus) float64 { return float64(v.Conflicts) })},
-		{"headgate_vip_transitions_total", "Changes of the VIP's state on this host (init, backup, active) by reason.", counter, []string{"vip", "state", "reason"}, func(s Status, set func(float64, ...string)) {
+		{"headgate_vip_transitions_total", "Changes of the VIP's state on this host (init, backup, active) by reason.", counter, []string{"vip", "state", "reason"}, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, c := range s.Counts {
 				set(float64(c.Count), c.VIP, c.State, string(c.Reason))
 			}
 		}},
-		{"headgate_vip_proxy_ready", "1 while the proxy of this host can serve.", gauge, nil, single(func(s Status) float64 { return truth(s.Ready) })},
-		{"headgate_vip_draining", "1 while this host is drained.", gauge, nil, single(func(s Status) float64 { return truth(s.Draining) })},
-		{"headgate_vip_priority_lowered", "1 while this host has lowered its priority because it cannot reach most nodes.", gauge, nil, single(func(s Status) float64 { return truth(s.Lowered != "") })},
-		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s Status) float64 { return truth(len(s.Degraded) > 0) })},
-		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s Status) float64 { return float64(s.Stalls) })},
-		{"headgate_vip_peer_alive", "1 while the other host is heard.", gauge, peer, func(s Status, set func(float64, ...string)) {
+		{"headgate_vip_proxy_ready", "1 while the proxy of this host can serve.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(s.Ready) })},
+		{"headgate_vip_draining", "1 while this host is drained.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(s.Draining) })},
+		{"headgate_vip_priority_lowered", "1 while this host has lowered its priority because it cannot reach most nodes.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(s.Lowered != "") })},
+		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(len(s.Degraded) > 0) })},
+		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s vipclient.Status) float64 { return float64(s.Stalls) })},
+		{"headgate_vip_peer_alive", "1 while the other host is heard.", gauge, peer, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, p := range s.Members {
 				set(truth(p.Alive), string(p.Host))
 			}
 		}},
-		{"headgate_vip_peer_ready", "1 while the other host's proxy can serve.", gauge, peer, func(s Status, set func(float64, ...string)) {
+		{"headgate_vip_peer_ready", "1 while the other host's proxy can serve.", gauge, peer, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, p := range s.Members {
 				set(truth(p.Alive && p.Ready), string(p.Host))
 			}
 		}},
-		{"headgate_vip_kept_flows", "VIPs whose open connections continue after a planned move, by role (forwarding, keeping).", gauge, []string{"role"}, func(s Status, set func(float64, ...string)) {
+		{"headgate_vip_kept_flows", "VIPs whose open connections continue after a planned move, by role (forwarding, keeping).", gauge, []string{"role"}, func(s vipclient.Status, set func(float64, ...string)) {
 			count := map[string]float64{"forwarding": 0, "keeping": 0}
 			for _, f := range s.Flows {
 				count[f.Role]++
@@ -82,33 +83,33 @@ func detectorMetrics() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 	verdicts := []string{"peer", "verdict"}
 	return []metric{
-		{"headgate_detect_stalls_total", "How often the detectors found this process stalled, and paused judging.", counter, nil, single(func(s Status) float64 { return float64(s.DetectorStalls) })},
-		{"headgate_detect_deaths_total", "Times that the other host was declared dead (crashed, silent).", counter, verdicts, func(s Status, set func(float64, ...string)) {
+		{"headgate_detect_stalls_total", "How often the detectors found this process stalled, and paused judging.", counter, nil, single(func(s vipclient.Status) float64 { return float64(s.DetectorStalls) })},
+		{"headgate_detect_deaths_total", "Times that the other host was declared dead (crashed, silent).", counter, verdicts, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, p := range s.Detectors {
 				set(float64(p.Crashes), p.Host, "crashed")
 				set(float64(p.Silences), p.Host, "silent")
 			}
 		}},
-		{"headgate_detect_false_deaths_total", "Wrong verdicts: the same process of the other host was heard again.", counter, verdicts, func(s Status, set func(float64, ...string)) {
+		{"headgate_detect_false_deaths_total", "Wrong verdicts: the same process of the other host was heard again.", counter, verdicts, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, p := range s.Detectors {
 				set(float64(p.FalseCrashes), p.Host, "crashed")
 				set(float64(p.FalseSilences), p.Host, "silent")
 			}
 		}},
-		{"headgate_detect_lost", "1 while a detector does not hear the other host and another one does.", gauge, []string{"peer", "detector"}, func(s Status, set func(float64, ...string)) {
+		{"headgate_detect_lost", "1 while a detector does not hear the other host and another one does.", gauge, []string{"peer", "detector"}, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, p := range s.Detectors {
 				for _, d := range p.Detectors {
 					set(truth(d.Lost), p.Host, string(d.Detector))
 				}
 			}
 		}},
-		{"headgate_gossip_members", "Hosts of the cluster that gossip knows, including this one.", gauge, nil, single(func(s Status) float64 {
+		{"headgate_gossip_members", "Hosts of the cluster that gossip knows, including this one.", gauge, nil, single(func(s vipclient.Status) float64 {
 			if s.Gossip == nil {
 				return 1
 			}
 			return float64(len(s.Gossip.Members))
 		})},
-		{"headgate_gossip_conditions_total", "Faults between this host and another one, by kind.", counter, []string{"kind"}, func(s Status, set func(float64, ...string)) {
+		{"headgate_gossip_conditions_total", "Faults between this host and another one, by kind.", counter, []string{"kind"}, func(s vipclient.Status, set func(float64, ...string)) {
 			if s.Gossip == nil {
 				return
 			}
@@ -144,7 +145,7 @@ func MetricDocs() []MetricDoc {
 }
 
 // collector reads a Status for each scrape.
-type collector struct{ status func() Status }
+type collector struct{ status func() vipclient.Status }
 
 func (m metric) desc() *prometheus.Desc { return prometheus.NewDesc(m.name, m.help, m.labels, nil) }
 
@@ -165,7 +166,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-func registry(status func() Status) *prometheus.Registry {
+func registry(status func() vipclient.Status) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collector{status}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r

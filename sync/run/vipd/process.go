@@ -15,13 +15,13 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
@@ -45,7 +45,7 @@ type Process struct {
 	version string
 	started time.Time
 	log     *slog.Logger
-	paths   Paths
+	paths   vipclient.Paths
 
 	scheduler string // for people
 	rest      *rest  // nil: none is needed
@@ -72,33 +72,6 @@ type Process struct {
 	health       chan speaker.Health
 }
 
-// Paths are the files of the process.
-type Paths struct {
-	Dir       string // below the runtime directory, 0750
-	Socket    string // of the admin API
-	Lock      string // held while the process lives
-	Addresses string // vip/addr's state: which addresses are ours
-	Flows     string // vip/flows's
-	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
-	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
-	Keyring   string // the secrets after a rotation; in the state directory
-	Routes    string // the routes to pods; likewise
-	Services  string // the TCP and UDP services; likewise
-	Settings  string // the kernel settings that were changed for them; in Dir
-}
-
-// PathsOf gives them.
-func PathsOf(c config.Config) Paths {
-	dir := filepath.Join(c.RuntimeDir, "vip")
-	return Paths{
-		Dir: dir, Socket: filepath.Join(dir, "vip.sock"), Lock: filepath.Join(dir, "vip.lock"),
-		Addresses: filepath.Join(dir, "addresses.json"), Flows: filepath.Join(dir, "flows.json"),
-		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"),
-		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
-		Services: filepath.Join(c.StateDir, "services.jsonl"), Settings: filepath.Join(dir, "settings.json"),
-	}
-}
-
 // ErrNothing says that the configuration has no VIP.
 var ErrNothing = errors.New("no VIP is configured: write vip.interface and vip.addresses, such as vip: {interface: eth0, addresses: [192.0.2.10]}")
 
@@ -110,7 +83,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 		return nil, err
 	}
 	p := &Process{
-		config: c, host: host, version: version, started: time.Now(), log: log, paths: PathsOf(c), scheduler: Scheduler(),
+		config: c, host: host, version: version, started: time.Now(), log: log, paths: vipclient.PathsOf(c), scheduler: Scheduler(),
 		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), rest: newRest(isRealtime()),
 		startOver: make(chan struct{}, 1),
 	}

@@ -8,16 +8,11 @@ import (
 	"net/netip"
 	"os"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	users "headgate/sync/host/account"
 )
-
-// Routes counts the routes to pods that the process keeps.
-type Routes struct {
-	Installed int `json:"installed"`
-	Failed    int `json:"failed"`
-}
 
 func (p *Process) openRoutes() error {
 	var vips []netip.Addr
@@ -71,8 +66,8 @@ func (p *Process) lowerPriority(ctx context.Context, why string) {
 	}
 }
 
-func (p *Process) countRoutes() Routes {
-	var count Routes
+func (p *Process) countRoutes() vipclient.Routes {
+	var count vipclient.Routes
 	for _, s := range p.routes.Observed().Routes {
 		if s.Error == "" {
 			count.Installed++
@@ -86,7 +81,7 @@ func (p *Process) countRoutes() Routes {
 // RemoveAll removes the VIPs, the routes to pods and the TCP and UDP services from the kernel and from the disk. The error wraps
 // ErrRunning while the process runs. The text says what it did.
 func RemoveAll(c config.Config) (string, error) {
-	p := PathsOf(c)
+	p := vipclient.PathsOf(c)
 	lock, err := claim(p)
 	if err == nil {
 		defer func() { _ = lock.Close() }() // nothing was written

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 
+	"headgate/sync/api/vipclient"
 	"headgate/vip/addr"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
@@ -14,7 +15,7 @@ import (
 )
 
 // removeAddresses removes the shared addresses, also those that are kept for open connections.
-func removeAddresses(p Paths) error {
+func removeAddresses(p vipclient.Paths) error {
 	if _, err := os.Stat(p.Dir); errors.Is(err, fs.ErrNotExist) {
 		return nil // no VIP process has run since the boot
 	}
@@ -27,7 +28,7 @@ func removeAddresses(p Paths) error {
 }
 
 // removeServices removes the rules, settings, flows and the file of the services.
-func removeServices(p Paths) error {
+func removeServices(p vipclient.Paths) error {
 	_, stored := os.Stat(p.Services)
 	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
 		return nil // there have been none

@@ -11,38 +11,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"headgate/gateway/forward"
+	"headgate/sync/api/vipclient"
 	"headgate/vip/conntrack"
-	"headgate/vip/flowsync"
 	"headgate/vip/nat"
 )
-
-// Services sums up the TCP and UDP services.
-type Services struct {
-	// InKernel counts the ports that the kernel forwards, Addresses the service addresses.
-	InKernel  int `json:"inKernel"`
-	Addresses int `json:"addresses"`
-	nat.Totals
-	// Flushes counts how often somebody removed the rules.
-	Flushes  int             `json:"flushes"`
-	Copies   flowsync.Status `json:"copies"`
-	Problems []string        `json:"problems,omitempty"`
-	// Unserved are those of the problems that keep the kernel or an address from serving.
-	Unserved []string `json:"unserved,omitempty"`
-	// Obstacles are those of the problems that a setting of this host causes, each with its remedy.
-	Obstacles []nat.Obstacle `json:"obstacles,omitempty"`
-	// OffLink is the first service address that lies in no network of this host, while neither vip.routed nor its pool says how it is reached.
-	OffLink string `json:"offLink,omitempty"`
-}
 
 const seeDoctor = ": see 'headgate doctor'"
 
 // status is nil without services. group is the status of the VIPs and the other hosts.
-func (s *services) status(group Status) *Services {
+func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if s == nil || s.served.Load().desired.Empty() {
 		return nil
 	}
 	v, passage := s.served.Load(), s.passage.Load()
-	status := &Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: passage.totals, Flushes: v.flushes, Problems: v.problems()}
+	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: passage.totals, Flushes: v.flushes, Problems: v.problems()}
 	add := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 	}
@@ -59,9 +41,9 @@ func (s *services) status(group Status) *Services {
 	for _, o := range status.Obstacles {
 		unserved(o.Message)
 	}
-	occupied := group.occupied()
+	occupied := group.OccupiedAddresses()
 	for _, hardware := range slices.Sorted(maps.Keys(occupied)) {
-		unserved(group.occupiedText(hardware, occupied[hardware]...))
+		unserved(group.OccupiedText(hardware, occupied[hardware]...))
 	}
 	for _, d := range passage.walled {
 		unserved(d.String() + seeDoctor)
@@ -94,9 +76,9 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 		}
 	}
 	group, occupied := s.p.groupStatus(), map[string]error{}
-	for hardware, addresses := range group.occupied() {
+	for hardware, addresses := range group.OccupiedAddresses() {
 		for _, a := range addresses {
-			occupied[a] = errors.New(group.occupiedText(hardware, a))
+			occupied[a] = errors.New(group.OccupiedText(hardware, a))
 		}
 	}
 	for key := range v.desired.Services {
@@ -148,14 +130,14 @@ func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) e
 
 func serviceMetrics() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	of := func(value func(*Services) uint64) func(Status, func(float64, ...string)) {
-		return single(func(s Status) float64 { return float64(value(cmp.Or(s.Services, new(Services)))) })
+	of := func(value func(*vipclient.Services) uint64) func(vipclient.Status, func(float64, ...string)) {
+		return single(func(s vipclient.Status) float64 { return float64(value(cmp.Or(s.Services, new(vipclient.Services)))) })
 	}
 	return []metric{
-		{"headgate_vip_copied_flows", "Open connections of TCP and UDP services that this host has sent to the other hosts.", gauge, nil, of(func(s *Services) uint64 { return uint64(s.Copies.Flows) })},
-		{"headgate_vip_refused_copies_total", "Copies of connections that the kernel of this host did not take.", counter, nil, of(func(s *Services) uint64 { return s.Copies.Refused })},
-		{"headgate_vip_uncopied_flows_total", "TCP connections that arrived in mid-stream without a copy; some of them are cut.", counter, nil, of(func(s *Services) uint64 { return s.Uncopied })},
-		{"headgate_vip_unprotected_flows_total", "Connections that got the address of this host as source, so that a failover cuts them (vip.snat).", counter, nil, of(func(s *Services) uint64 { return s.Unprotected })},
-		{"headgate_vip_rule_flushes_total", "How often another program removed the nftables rules of the services.", counter, nil, of(func(s *Services) uint64 { return uint64(s.Flushes) })},
+		{"headgate_vip_copied_flows", "Open connections of TCP and UDP services that this host has sent to the other hosts.", gauge, nil, of(func(s *vipclient.Services) uint64 { return uint64(s.Copies.Flows) })},
+		{"headgate_vip_refused_copies_total", "Copies of connections that the kernel of this host did not take.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Copies.Refused })},
+		{"headgate_vip_uncopied_flows_total", "TCP connections that arrived in mid-stream without a copy; some of them are cut.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Uncopied })},
+		{"headgate_vip_unprotected_flows_total", "Connections that got the address of this host as source, so that a failover cuts them (vip.snat).", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Unprotected })},
+		{"headgate_vip_rule_flushes_total", "How often another program removed the nftables rules of the services.", counter, nil, of(func(s *vipclient.Services) uint64 { return uint64(s.Flushes) })},
 	}
 }

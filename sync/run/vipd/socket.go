@@ -1,7 +1,6 @@
 package vipd
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"headgate/sync/api/audit"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/host/socket"
 	"headgate/sync/stream/forwarding"
@@ -26,28 +26,28 @@ import (
 var ErrRunning = errors.New("another VIP process runs on this runtime directory")
 
 // openSocket makes the folder, which is what protects the socket, claims it and listens.
-func openSocket(ctx context.Context, p Paths) (*socket.Socket, error) {
+func openSocket(ctx context.Context, p vipclient.Paths) (*socket.Socket, error) {
 	if err := os.MkdirAll(p.Dir, 0o750); err != nil {
 		return nil, fmt.Errorf("runtimeDir: %w: write the path of a folder that this user may make and write", err)
 	}
 	s, err := socket.Open(ctx, p.Socket, p.Lock)
 	if err != nil {
-		return nil, p.running(err)
+		return nil, running(p, err)
 	}
 	return s, nil
 }
 
 // claim takes the lock. The error wraps ErrRunning, or fs.ErrNotExist when there is no folder.
-func claim(p Paths) (*os.File, error) {
+func claim(p vipclient.Paths) (*os.File, error) {
 	lock, err := socket.Claim(p.Lock)
 	if err != nil {
-		return nil, p.running(err)
+		return nil, running(p, err)
 	}
 	return lock, nil
 }
 
 // running says whose the lock is, if that is what err is about.
-func (p Paths) running(err error) error {
+func running(p vipclient.Paths, err error) error {
 	if held := (*socket.HeldError)(nil); errors.As(err, &held) {
 		return fmt.Errorf("%w: PID %s holds %s: stop it first, or give this one a runtimeDir of its own", ErrRunning, held.PID, p.Dir)
 	}
@@ -57,9 +57,6 @@ func (p Paths) running(err error) error {
 func (p *Process) serveSocket(ctx context.Context) error {
 	return p.socket.Serve(ctx, p.handler())
 }
-
-// moveLimit is how long a move, a release or a drain is waited for.
-const moveLimit = 10 * time.Second
 
 // handler answers the commands. Whoever can open the socket may give them.
 func (p *Process) handler() http.Handler {
@@ -76,8 +73,8 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
 	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
 	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
-	mux.HandleFunc("POST "+holderPath, p.serveHolder)
-	mux.HandleFunc("POST "+trialPath, p.serveTrial)
+	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)
+	mux.HandleFunc("POST "+vipclient.TrialPath, p.serveTrial)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {
 		mux.Handle(forwarding.Path, p.services.server)
@@ -95,60 +92,48 @@ func (p *Process) handler() http.Handler {
 	return mux
 }
 
-// Order is the body of a command.
-type Order struct {
-	VIP  string `json:"vip,omitempty"`
-	Host string `json:"host,omitempty"`
-}
-
-// Done is the answer to a command: what happened, or why it did not.
-type Done struct {
-	Message string `json:"message,omitempty"`
-	Error   string `json:"error,omitempty"`
-}
-
 // maxOrderBytes bounds an Order.
 const maxOrderBytes = 4096
 
-func (p *Process) command(do func(context.Context, Order) (string, error)) http.HandlerFunc {
+func (p *Process) command(do func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if p.speaker == nil {
-			socket.WriteJSON(w, http.StatusConflict, Done{Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip"})
+			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip"})
 			return
 		}
-		var order Order
+		var order vipclient.Order
 		if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&order); err != nil {
-			socket.WriteJSON(w, http.StatusBadRequest, Done{Error: "the body is not a valid command: " + err.Error()})
+			socket.WriteJSON(w, http.StatusBadRequest, vipclient.Done{Error: "the body is not a valid command: " + err.Error()})
 			return
 		}
 		// A command that was interrupted is finished anyway.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), moveLimit)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), vipclient.MoveTimeout)
 		defer cancel()
 		message, err := do(ctx, order)
 		if err != nil {
-			socket.WriteJSON(w, http.StatusConflict, Done{Error: err.Error()})
+			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: err.Error()})
 			return
 		}
-		socket.WriteJSON(w, http.StatusOK, Done{Message: message})
+		socket.WriteJSON(w, http.StatusOK, vipclient.Done{Message: message})
 	}
 }
 
-func (p *Process) move(ctx context.Context, o Order) (string, error) {
+func (p *Process) move(ctx context.Context, o vipclient.Order) (string, error) {
 	if err := p.speaker.Move(ctx, o.VIP, election.Host(o.Host)); err != nil {
 		return "", err
 	}
-	owned := func(s Status) bool {
-		v := s.find(o.VIP)
+	owned := func(s vipclient.Status) bool {
+		v := findVIP(s, o.VIP)
 		return v != nil && string(v.Owner) == o.Host
 	}
 	if !p.await(ctx, owned) {
-		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why", o.Host, o.VIP, moveLimit)
+		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why", o.Host, o.VIP, vipclient.MoveTimeout)
 	}
 	return fmt.Sprintf("%s is at %s", o.VIP, o.Host), nil
 }
 
-// find gives a VIP by its name or one of its addresses.
-func (s Status) find(name string) *speaker.VIPStatus {
+// findVIP finds a VIP by its name or one of its addresses.
+func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
 	for i, v := range s.VIPs {
 		if v.Name == name {
 			return &s.VIPs[i]
@@ -162,38 +147,38 @@ func (s Status) find(name string) *speaker.VIPStatus {
 	return nil
 }
 
-func (p *Process) release(ctx context.Context, o Order) (string, error) {
+func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error) {
 	if err := p.speaker.Release(ctx, o.VIP); err != nil {
 		return "", err
 	}
-	if !p.await(ctx, func(s Status) bool { v := s.find(o.VIP); return v != nil && string(v.Owner) != p.host }) {
-		return "", fmt.Errorf("%s is still here after %s", o.VIP, moveLimit)
+	if !p.await(ctx, func(s vipclient.Status) bool { v := findVIP(s, o.VIP); return v != nil && string(v.Owner) != p.host }) {
+		return "", fmt.Errorf("%s is still here after %s", o.VIP, vipclient.MoveTimeout)
 	}
-	v := p.status().find(o.VIP)
+	v := findVIP(p.status(), o.VIP)
 	if v.Owner == "" {
 		return o.VIP + " is released; no other host can serve it", nil
 	}
 	return fmt.Sprintf("%s is released; it is at %s", o.VIP, v.Owner), nil
 }
 
-func (p *Process) drain(ctx context.Context, _ Order) (string, error) {
+func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
 	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil { //nolint:gosec // it says nothing
 		return "", fmt.Errorf("note that the host is drained: %w", err)
 	}
 	if err := p.speaker.Drain(ctx); err != nil {
 		return "", err
 	}
-	if p.await(ctx, func(s Status) bool { return len(s.owned()) == 0 || s.Draining && s.Lasting }) {
-		if owned := p.status().owned(); len(owned) > 0 {
+	if p.await(ctx, func(s vipclient.Status) bool { return len(ownedVIPs(s)) == 0 || s.Draining && s.Lasting }) {
+		if owned := ownedVIPs(p.status()); len(owned) > 0 {
 			return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")), nil
 		}
 		return "drained: this host owns no VIP", nil
 	}
-	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(p.status().owned(), ", "), moveLimit)
+	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 }
 
-// owned are the VIPs that this host owns.
-func (s Status) owned() []string {
+// ownedVIPs names the VIPs that this host owns.
+func ownedVIPs(s vipclient.Status) []string {
 	var names []string
 	for _, v := range s.VIPs {
 		if v.Owner == s.Host {
@@ -203,7 +188,7 @@ func (s Status) owned() []string {
 	return names
 }
 
-func (p *Process) undrain(ctx context.Context, _ Order) (string, error) {
+func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error) {
 	if err := os.Remove(p.paths.Drained); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("note that the host is not drained: %w", err)
 	}
@@ -214,7 +199,7 @@ func (p *Process) undrain(ctx context.Context, _ Order) (string, error) {
 }
 
 // await looks at the status until it is so; false when ctx ended before.
-func (p *Process) await(ctx context.Context, so func(Status) bool) bool {
+func (p *Process) await(ctx context.Context, so func(vipclient.Status) bool) bool {
 	const look = 10 * time.Millisecond
 	ticker := time.NewTicker(look)
 	defer ticker.Stop()
@@ -229,69 +214,3 @@ func (p *Process) await(ctx context.Context, so func(Status) bool) bool {
 		}
 	}
 }
-
-// ErrUnreachable reports that no VIP process answers on the socket.
-var ErrUnreachable = errors.New("no VIP process answers")
-
-// ErrRefused reports that the process answered, and did not do what it was asked for.
-var ErrRefused = errors.New("not done")
-
-// maxAnswerBytes bounds what is read of an answer.
-const maxAnswerBytes = 16 << 20
-
-// Ask gets the status of the process. The error wraps ErrUnreachable when there is none, or when the caller may not ask it.
-func Ask(ctx context.Context, p Paths) (Status, error) {
-	var s Status
-	code, body, err := call(ctx, p, http.MethodGet, "/v1/status", nil)
-	if err != nil {
-		return s, err
-	}
-	if code != http.StatusOK {
-		return s, fmt.Errorf("%w on %s: status %d", ErrUnreachable, p.Socket, code)
-	}
-	if err := json.Unmarshal(body, &s); err != nil {
-		return s, fmt.Errorf("decode the status from %s: %w", p.Socket, err)
-	}
-	return s, nil
-}
-
-// Command gives an order ("move", "release", "drain", "undrain", "start-over") and returns what happened. The error wraps ErrUnreachable,
-// or ErrRefused with what the process says.
-func Command(ctx context.Context, p Paths, name string, o Order) (string, error) {
-	body, err := json.Marshal(o)
-	if err != nil {
-		return "", fmt.Errorf("encode the order: %w", err)
-	}
-	code, text, err := call(ctx, p, http.MethodPost, "/v1/"+name, bytes.NewReader(body))
-	if err != nil {
-		return "", err
-	}
-	var done Done
-	if err := json.Unmarshal(text, &done); err != nil {
-		return "", fmt.Errorf("%w: status %d", ErrRefused, code)
-	}
-	if code != http.StatusOK {
-		return "", fmt.Errorf("%w: %s", ErrRefused, done.Error)
-	}
-	return done.Message, nil
-}
-
-func call(ctx context.Context, p Paths, method, path string, body io.Reader) (int, []byte, error) {
-	code, text, err := socket.Ask(ctx, socket.Question{
-		Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: moveLimit + 5*time.Second, Most: maxAnswerBytes,
-	})
-	if err != nil {
-		why := socket.Reason(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
-		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, p.Socket, why), err}
-	}
-	return code, text, nil
-}
-
-// unreachableError is an ErrUnreachable that keeps its cause.
-type unreachableError struct {
-	text  string
-	cause error
-}
-
-func (e *unreachableError) Error() string   { return e.text }
-func (e *unreachableError) Unwrap() []error { return []error{ErrUnreachable, e.cause} }

@@ -13,32 +13,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
-)
-
-// Outcome is what became of an attempt to connect. Its texts are on the wire, and are shown to people.
-type Outcome string
-
-// The outcomes of a connection that was tried.
-const (
-	Open     Outcome = "open"
-	Refused  Outcome = "refused"
-	Rejected Outcome = "unreachable" // by ICMP, or nobody has the address
-	Silent   Outcome = "no answer"
+	"headgate/sync/api/vipclient"
 )
 
 // Why a host does not try. Others may come from other releases.
 const (
-	unknownPort Outcome = "it does not know the port"
-	hasAddress  Outcome = "it has the address itself, as after a planned move"
-	notAdmitted Outcome = "it is outside the source ranges of the service"
-	noPods      Outcome = "the service refuses connections for lack of pods"
-	noRoute     Outcome = "it has no route to the address"
-	behindRoute Outcome = "it has no address in that network, and got no answer through a router"
-	noSocket    Outcome = "it could not open a socket"
+	unknownPort vipclient.Outcome = "it does not know the port"
+	hasAddress  vipclient.Outcome = "it has the address itself, as after a planned move"
+	notAdmitted vipclient.Outcome = "it is outside the source ranges of the service"
+	noPods      vipclient.Outcome = "the service refuses connections for lack of pods"
+	noRoute     vipclient.Outcome = "it has no route to the address"
+	behindRoute vipclient.Outcome = "it has no address in that network, and got no answer through a router"
+	noSocket    vipclient.Outcome = "it could not open a socket"
 )
-
-// Closed reports that the connection was tried and failed.
-func (o Outcome) Closed() bool { return o == Refused || o == Rejected || o == Silent }
 
 const (
 	// connectTimeout lets the kernel repeat a lost SYN once, and is below the deadline of the host that asks.
@@ -57,7 +44,7 @@ func (p *Process) answerConnect(ctx context.Context, question []byte) ([]byte, e
 }
 
 // connectAll connects to all at once, sends nothing, and closes the connections.
-func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip.AddrPort]Target, rest func()) []Outcome {
+func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip.AddrPort]target, rest func()) []vipclient.Outcome {
 	var networks []netip.Prefix
 	own, _ := net.InterfaceAddrs() // without them, no shared address counts as closed
 	for _, a := range own {
@@ -65,7 +52,7 @@ func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip
 			networks = append(networks, network)
 		}
 	}
-	outcomes := make([]Outcome, len(addresses))
+	outcomes := make([]vipclient.Outcome, len(addresses))
 	var running sync.WaitGroup
 	for i, at := range addresses {
 		running.Go(func() {
@@ -81,7 +68,7 @@ func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip
 	return outcomes
 }
 
-func (t Target) connect(ctx context.Context, networks []netip.Prefix) Outcome {
+func (t target) connect(ctx context.Context, networks []netip.Prefix) vipclient.Outcome {
 	if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Addr() == t.Address.Addr() }) {
 		return hasAddress
 	}
@@ -101,7 +88,7 @@ func (t Target) connect(ctx context.Context, networks []netip.Prefix) Outcome {
 	}
 	outcome := dial(ctx, t.Address)
 	// Routers often do not lead back into the network that a packet came from, which says nothing about clients.
-	if outcome.Closed() && (t.Use == InProcess || t.Use == InKernel) && !anyContains(networks, t.Address.Addr()) {
+	if outcome.Closed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(networks, t.Address.Addr()) {
 		return behindRoute
 	}
 	return outcome
@@ -111,22 +98,22 @@ func anyContains(networks []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) })
 }
 
-func dial(ctx context.Context, to netip.AddrPort) Outcome {
+func dial(ctx context.Context, to netip.AddrPort) vipclient.Outcome {
 	dialer := net.Dialer{Timeout: connectTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", to.String())
 	var timeout net.Error
 	switch {
 	case err == nil:
 		_ = conn.Close() // nothing was written
-		return Open
+		return vipclient.Open
 	case errors.Is(err, unix.ECONNRESET): // accepted, and ended at once
-		return Open
+		return vipclient.Open
 	case errors.Is(err, unix.ECONNREFUSED):
-		return Refused
+		return vipclient.Refused
 	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EACCES):
-		return Rejected
+		return vipclient.Rejected
 	case errors.As(err, &timeout) && timeout.Timeout():
-		return Silent
+		return vipclient.Silent
 	}
 	return noSocket
 }

@@ -7,39 +7,20 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
 	"headgate/sync/stream/relay"
 )
 
-// Use says what a port is for.
-type Use string
-
-// The uses.
-const (
-	// BetweenHosts is a port of gossip, heartbeats or copies of connections.
-	BetweenHosts Use = "betweenHosts"
-	// OwnListener is a listener on a host's own address. It stands in for the VIPs where none of them can be tried.
-	OwnListener Use = "ownListener"
-	// InProcess is a port of the proxy or the stream process on a shared address.
-	InProcess Use = "inProcess"
-	// InKernel is a port that the kernel forwards.
-	InKernel Use = "inKernel"
-)
-
-// Target is a TCP port of the group.
-type Target struct {
-	Address netip.AddrPort `json:"address"`
-	Use     Use            `json:"use"`
-	// Host has the address now.
-	Host string `json:"host"`
-
+type target struct {
+	vipclient.Target
 	service *forward.Service // nil if the kernel has no rule for it
 }
 
 // targets are all that this host connects to in a trial, whoever asks. They follow from its own configuration, its own services and
 // the members that it hears.
-func (p *Process) targets(ctx context.Context) map[netip.AddrPort]Target {
-	all, group, v := map[netip.AddrPort]Target{}, p.groupStatus(), p.services.served.Load()
+func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
+	all, group, v := map[netip.AddrPort]target{}, p.groupStatus(), p.services.served.Load()
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(all, group, listeners)
 
@@ -53,9 +34,9 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]Target {
 			addresses = v.network.VIPs
 		}
 		for _, a := range addresses {
-			t := Target{netip.AddrPortFrom(a, at.Port()), InProcess, owners[v.vipOf[a]], s}
+			t := target{vipclient.Target{Address: netip.AddrPortFrom(a, at.Port()), Use: vipclient.InProcess, Host: owners[v.vipOf[a]]}, s}
 			if s != nil && !s.Local {
-				t.Use = InKernel
+				t.Use = vipclient.InKernel
 			}
 			// The port of an address goes before the same port of all addresses.
 			known := all[t.Address].service
@@ -78,7 +59,7 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]Target {
 			add(key.Address, s)
 		}
 	}
-	for _, addresses := range group.occupied() {
+	for _, addresses := range group.OccupiedAddresses() {
 		for at := range all {
 			if slices.Contains(addresses, at.Addr().String()) {
 				delete(all, at) // it is another machine's
@@ -89,7 +70,7 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]Target {
 }
 
 // addHostTargets adds the ports on the own addresses of this host and of the members that are alive.
-func (p *Process) addHostTargets(all map[netip.AddrPort]Target, group Status, listeners []netip.AddrPort) {
+func (p *Process) addHostTargets(all map[netip.AddrPort]target, group vipclient.Status, listeners []netip.AddrPort) {
 	ports := map[string][]netip.AddrPort{p.host: {p.gossip.Address(), p.detector.Address()}}
 	for _, m := range group.Members {
 		if known := p.members.find(string(m.Host)); m.Alive && known.address.IsValid() {
@@ -102,11 +83,11 @@ func (p *Process) addHostTargets(all map[netip.AddrPort]Target, group Status, li
 			list = append(list, netip.AddrPortFrom(own, c.Listen.Port()))
 		}
 		for _, at := range list {
-			all[at] = Target{Address: at, Use: BetweenHosts, Host: host}
+			all[at] = target{Target: vipclient.Target{Address: at, Use: vipclient.BetweenHosts, Host: host}}
 		}
 		for _, l := range listeners {
 			if at := netip.AddrPortFrom(own, l.Port()); l == model.AllAddresses(at) {
-				all[at] = Target{Address: at, Use: OwnListener, Host: host}
+				all[at] = target{Target: vipclient.Target{Address: at, Use: vipclient.OwnListener, Host: host}}
 			}
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"go.uber.org/goleak"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
@@ -39,9 +40,9 @@ func TestMain(m *testing.M) {
 func moment() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
 // healthy is a host that owns one of two VIPs and hears its member.
-func healthy() Status {
+func healthy() vipclient.Status {
 	at := moment()
-	s := Status{
+	s := vipclient.Status{
 		Version: "v1", PID: 7, Started: at.Add(-time.Hour), Time: at, Scheduler: "SCHED_RR 10",
 		Status: speaker.Status{
 			Host: "edge1", Ready: true, Health: "the proxy serves a complete revision",
@@ -61,15 +62,15 @@ func healthy() Status {
 			Detectors: []detect.DetectorStatus{{Detector: detect.Session, Heard: at.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
 		Gossip: &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, Counts: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
-		Flows:  []Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: at.Add(4 * time.Minute)}},
-		Counts: []Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
+		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: at.Add(4 * time.Minute)}},
+		Counts: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}
-	s.Degraded = s.degraded()
+	s.Degraded = s.Faults()
 	return s
 }
 
 // broken has everything that can be wrong at once.
-func broken() Status {
+func broken() vipclient.Status {
 	s := healthy()
 	s.Ready, s.Health, s.Draining, s.Stopping, s.Lasting, s.Stalls = false, "the proxy says nothing for 100ms", true, true, true, 2
 	s.VIPs[0] = speaker.VIPStatus{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100, Since: moment(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist", Conflicts: 4, Rival: "aa:00:00:00:00:01"}
@@ -83,13 +84,13 @@ func broken() Status {
 	s.Strangers = []detect.Stranger{{Detector: detect.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Message: "10.0.0.12 has another key"}}
-	s.Degraded = s.degraded()
+	s.Degraded = s.Faults()
 	return s
 }
 
 // The tests of cmd/headgate/text print the same files.
 func TestJSON(t *testing.T) {
-	for name, s := range map[string]Status{"healthy": healthy(), "broken": broken()} {
+	for name, s := range map[string]vipclient.Status{"healthy": healthy(), "broken": broken()} {
 		t.Run(name, func(t *testing.T) {
 			out, err := json.MarshalIndent(s, "", "  ")
 			if err != nil {
@@ -114,7 +115,7 @@ func TestJSON(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	families, err := registry(func() Status { return broken() }).Gather()
+	families, err := registry(func() vipclient.Status { return broken() }).Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,7 +184,7 @@ func serveProcess(t *testing.T) config.Config {
 	t.Helper()
 	c := config.Default()
 	c.RuntimeDir = filepath.Join(t.TempDir(), "run")
-	paths := PathsOf(c)
+	paths := vipclient.PathsOf(c)
 	s, err := openSocket(t.Context(), paths)
 	if err != nil {
 		t.Fatal(err)
@@ -208,32 +209,32 @@ func serveProcess(t *testing.T) config.Config {
 			t.Error(err)
 		}
 	})
-	eventually(t, "it owns the VIP", func() bool { return len(p.status().owned()) == 1 })
+	eventually(t, "it owns the VIP", func() bool { return len(ownedVIPs(p.status())) == 1 })
 	return c
 }
 
 func TestCommands(t *testing.T) {
 	c := serveProcess(t)
-	paths := PathsOf(c)
-	s, err := Ask(t.Context(), paths)
+	paths := vipclient.PathsOf(c)
+	s, err := vipclient.Ask(t.Context(), paths)
 	if err != nil || s.Host != "edge1" || s.VIPs[0].Owner != "edge1" || s.Counts[len(s.Counts)-1].Count != 1 {
 		t.Errorf("%+v, %v", s, err)
 	}
 	for _, c := range []struct {
 		name  string
-		order Order
+		order vipclient.Order
 		want  string
 		err   error
 	}{
-		{"move", Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},
-		{"move", Order{VIP: "web", Host: "edge2"}, `not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, ErrRefused},
-		{"move", Order{VIP: "x", Host: "edge1"}, `not done: no VIP is called "x": write one of ["web"]`, ErrRefused},
-		{"drain", Order{}, "drained, but no other host can serve web: it stays here until one can", nil},
-		{"move", Order{VIP: "web", Host: "edge1"}, "not done: web cannot be moved to edge1: it is draining: undrain it first", ErrRefused},
-		{"undrain", Order{}, "undrained: this host takes VIPs again", nil},
-		{"release", Order{VIP: "web"}, "web is released; no other host can serve it", nil},
+		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},
+		{"move", vipclient.Order{VIP: "web", Host: "edge2"}, `not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, vipclient.ErrRefused},
+		{"move", vipclient.Order{VIP: "x", Host: "edge1"}, `not done: no VIP is called "x": write one of ["web"]`, vipclient.ErrRefused},
+		{"drain", vipclient.Order{}, "drained, but no other host can serve web: it stays here until one can", nil},
+		{"move", vipclient.Order{VIP: "web", Host: "edge1"}, "not done: web cannot be moved to edge1: it is draining: undrain it first", vipclient.ErrRefused},
+		{"undrain", vipclient.Order{}, "undrained: this host takes VIPs again", nil},
+		{"release", vipclient.Order{VIP: "web"}, "web is released; no other host can serve it", nil},
 	} {
-		got, err := Command(t.Context(), paths, c.name, c.order)
+		got, err := vipclient.Command(t.Context(), paths, c.name, c.order)
 		if err != nil {
 			got = err.Error()
 		}
@@ -255,7 +256,7 @@ func TestCommands(t *testing.T) {
 func TestNobodyAnswers(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
-	if _, err := Ask(t.Context(), PathsOf(c)); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "'headgate vip run' does not run") {
+	if _, err := vipclient.Ask(t.Context(), vipclient.PathsOf(c)); !errors.Is(err, vipclient.ErrUnreachable) || !strings.Contains(err.Error(), "'headgate vip run' does not run") {
 		t.Error(err)
 	}
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.Contains(text, "nothing to clean up") {
@@ -267,7 +268,7 @@ func TestNobodyAnswers(t *testing.T) {
 func TestCleanupKeepsWhatNobodyCouldTake(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
-	paths := PathsOf(c)
+	paths := vipclient.PathsOf(c)
 	if err := os.Mkdir(paths.Dir, 0o750); err != nil {
 		t.Fatal(err)
 	}

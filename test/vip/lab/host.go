@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
-	"headgate/sync/run/vipd"
 	"headgate/sync/stream/forwarding"
 	"headgate/test/netns"
 )
@@ -159,23 +159,23 @@ func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-func (h *Host) paths() vipd.Paths {
+func (h *Host) paths() vipclient.Paths {
 	c := config.Default()
 	c.RuntimeDir, c.StateDir = filepath.Join(h.dir, "run"), filepath.Join(h.dir, "state")
-	return vipd.PathsOf(c)
+	return vipclient.PathsOf(c)
 }
 
 // ask is for callers that try again.
-func (h *Host) ask() (vipd.Status, error) { return h.askWithin(time.Second) }
+func (h *Host) ask() (vipclient.Status, error) { return h.askWithin(time.Second) }
 
-func (h *Host) askWithin(limit time.Duration) (vipd.Status, error) {
+func (h *Host) askWithin(limit time.Duration) (vipclient.Status, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit) // also at the end of a test
 	defer cancel()
-	return vipd.Ask(ctx, h.paths())
+	return vipclient.Ask(ctx, h.paths())
 }
 
 // Status asks the VIP process.
-func (h *Host) Status(t testing.TB) vipd.Status {
+func (h *Host) Status(t testing.TB) vipclient.Status {
 	t.Helper()
 	s, err := h.askWithin(Patience)
 	if err != nil {
@@ -194,16 +194,16 @@ func (h *Host) Owner() string {
 }
 
 // Order tells the VIP process to do something: "move", "release", "drain", "undrain".
-func (h *Host) Order(t testing.TB, name string, o vipd.Order) {
+func (h *Host) Order(t testing.TB, name string, o vipclient.Order) {
 	t.Helper()
-	if _, err := vipd.Command(t.Context(), h.paths(), name, o); err != nil {
+	if _, err := vipclient.Command(t.Context(), h.paths(), name, o); err != nil {
 		t.Fatalf("%s on %s: %v\n%s", name, h.Name, err, h.Tail())
 	}
 }
 
 // move asks for a VIP to come to this host.
 func (h *Host) move(ctx context.Context, vip string) error {
-	_, err := vipd.Command(ctx, h.paths(), "move", vipd.Order{VIP: vip, Host: h.GossipName})
+	_, err := vipclient.Command(ctx, h.paths(), "move", vipclient.Order{VIP: vip, Host: h.GossipName})
 	return err
 }
 

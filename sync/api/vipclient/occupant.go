@@ -1,4 +1,4 @@
-package vipd
+package vipclient
 
 import (
 	"fmt"
@@ -35,8 +35,8 @@ func (s Status) occupant(hardware string) string {
 	return fmt.Sprintf("the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", hardware)
 }
 
-// occupied lists the service addresses that other machines have, by hardware address.
-func (s Status) occupied() map[string][]string {
+// OccupiedAddresses lists the service addresses that other machines have, by hardware address.
+func (s Status) OccupiedAddresses() map[string][]string {
 	list := map[string][]string{}
 	for _, v := range s.VIPs {
 		for _, o := range v.Occupied {
@@ -46,7 +46,8 @@ func (s Status) occupied() map[string][]string {
 	return list
 }
 
-func (s Status) occupiedText(hardware string, addresses ...string) string {
+// OccupiedText says why addresses that another machine has are not served.
+func (s Status) OccupiedText(hardware string, addresses ...string) string {
 	text := fmt.Sprintf("the service address %s is not served here: %s", slices.Min(addresses), s.occupant(hardware))
 	if len(addresses) > 1 {
 		text += fmt.Sprintf(" (likewise %d more: see 'headgate services')", len(addresses)-1)

@@ -1,4 +1,4 @@
-package vipd
+package vipclient
 
 import (
 	"fmt"

@@ -1,0 +1,98 @@
+// Package vipclient is the client of the VIP process: the paths of its socket and files, the types of its answers, and the calls.
+// sync/run/vipd is the server.
+package vipclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"headgate/sync/host/socket"
+)
+
+// MoveTimeout is how long a move, a release or a drain is waited for.
+const MoveTimeout = 10 * time.Second
+
+// Order is the body of a command.
+type Order struct {
+	VIP  string `json:"vip,omitempty"`
+	Host string `json:"host,omitempty"`
+}
+
+// Done is the answer to a command: what happened, or why it did not.
+type Done struct {
+	Message string `json:"message,omitempty"`
+	Error   string `json:"error,omitempty"`
+}
+
+// ErrUnreachable reports that no VIP process answers on the socket.
+var ErrUnreachable = errors.New("no VIP process answers")
+
+// ErrRefused reports that the process answered, and did not do what it was asked for.
+var ErrRefused = errors.New("not done")
+
+// maxAnswerBytes bounds what is read of an answer.
+const maxAnswerBytes = 16 << 20
+
+// Ask gets the status of the process. The error wraps ErrUnreachable when there is none, or when the caller may not ask it.
+func Ask(ctx context.Context, p Paths) (Status, error) {
+	var s Status
+	code, body, err := call(ctx, p, http.MethodGet, "/v1/status", nil)
+	if err != nil {
+		return s, err
+	}
+	if code != http.StatusOK {
+		return s, fmt.Errorf("%w on %s: status %d", ErrUnreachable, p.Socket, code)
+	}
+	if err := json.Unmarshal(body, &s); err != nil {
+		return s, fmt.Errorf("decode the status from %s: %w", p.Socket, err)
+	}
+	return s, nil
+}
+
+// Command gives an order ("move", "release", "drain", "undrain", "start-over") and returns what happened. The error wraps ErrUnreachable,
+// or ErrRefused with what the process says.
+func Command(ctx context.Context, p Paths, name string, o Order) (string, error) {
+	body, err := json.Marshal(o)
+	if err != nil {
+		return "", fmt.Errorf("encode the order: %w", err)
+	}
+	code, text, err := call(ctx, p, http.MethodPost, "/v1/"+name, bytes.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	var done Done
+	if err := json.Unmarshal(text, &done); err != nil {
+		return "", fmt.Errorf("%w: status %d", ErrRefused, code)
+	}
+	if code != http.StatusOK {
+		return "", fmt.Errorf("%w: %s", ErrRefused, done.Error)
+	}
+	return done.Message, nil
+}
+
+func call(ctx context.Context, p Paths, method, path string, body io.Reader) (int, []byte, error) {
+	code, text, err := socket.Ask(ctx, socket.Question{
+		Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: MoveTimeout + 5*time.Second, Most: maxAnswerBytes,
+	})
+	if err != nil {
+		why := socket.Reason(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
+		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, p.Socket, why), err}
+	}
+	return code, text, nil
+}
+
+// unreachableError is an ErrUnreachable that keeps its cause.
+type unreachableError struct {
+	text  string
+	cause error
+}
+
+func (e *unreachableError) Error() string { return e.text }
+
+func (e *unreachableError) Unwrap() []error { return []error{ErrUnreachable, e.cause} }

@@ -1,0 +1,34 @@
+package vipclient
+
+import (
+	"path/filepath"
+
+	"headgate/sync/config"
+)
+
+// Paths are the files of the process.
+type Paths struct {
+	Dir       string // below the runtime directory, 0750
+	Socket    string // of the admin API
+	Lock      string // held while the process lives
+	Addresses string // vip/addr's state: which addresses are ours
+	Flows     string // vip/flows's
+	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
+	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
+	Keyring   string // the secrets after a rotation; in the state directory
+	Routes    string // the routes to pods; likewise
+	Services  string // the TCP and UDP services; likewise
+	Settings  string // the kernel settings that were changed for them; in Dir
+}
+
+// PathsOf gives them.
+func PathsOf(c config.Config) Paths {
+	dir := filepath.Join(c.RuntimeDir, "vip")
+	return Paths{
+		Dir: dir, Socket: filepath.Join(dir, "vip.sock"), Lock: filepath.Join(dir, "vip.lock"),
+		Addresses: filepath.Join(dir, "addresses.json"), Flows: filepath.Join(dir, "flows.json"),
+		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"),
+		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
+		Services: filepath.Join(c.StateDir, "services.jsonl"), Settings: filepath.Join(dir, "settings.json"),
+	}
+}
