@@ -1,4 +1,4 @@
-// Package arch tests the shape of the tree rather than what the code does: which room imports
+// Package arch tests the shape of the tree rather than what the code does: which package imports
 // which, how packages are called, what every file must and must not hold, and that the README
 // tells the truth. It reads sources and runs `go list`; it starts nothing and changes nothing.
 package arch
@@ -30,8 +30,6 @@ type pkg struct {
 func (p pkg) path() string {
 	return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 }
-
-func (p pkg) allImports() []string { return slices.Concat(p.Imports, p.TestImports, p.XTestImports) }
 
 func packages(t *testing.T) []pkg {
 	t.Helper()

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,23 +12,18 @@ import (
 
 // Answers are data, so that commands, an API and a dashboard can show the same. Only cmd/ lays them out for a terminal.
 func TestOnlyCommandsPrint(t *testing.T) {
-	allowed := map[string]string{
-		"sync/answers/bundle/bundle.go": "Write", // an archive
-		"sync/host/account/again.go":    "Again", // passes on the output of a child process
+	checked := func(path string) bool {
+		return isGo(path) && !strings.HasSuffix(path, "_test.go") && inAny(path, "sync vip gateway internal")
 	}
-	inRoom := func(path string) bool {
-		return isGo(path) && !strings.HasSuffix(path, "_test.go") && (within(path, "gateway") || within(path, "sync") || within(path, "vip"))
-	}
-	for _, f := range files(t, inRoom) {
+	for _, f := range files(t, checked) {
 		for _, name := range printers(t, f.text) {
-			if allowed[f.path] != name {
-				t.Errorf("%s: %s prints: return data, and print it in cmd/headgate/text", f.path, name)
-			}
+			t.Errorf("%s: %s prints: return data, and print it in cmd/headgate/text", f.path, name)
 		}
 	}
 }
 
-// printers finds uses of standard output and of tables, and exported functions that take an io.Writer.
+// printers finds uses of standard output and of tables, and exported functions that take an io.Writer in a file that writes
+// text. A file that only passes bytes on, such as an archive or the output of a child process, does not print.
 func printers(t *testing.T, source string) []string {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
@@ -35,11 +31,12 @@ func printers(t *testing.T, source string) []string {
 		t.Fatal(err)
 	}
 	isWriter := func(p *ast.Field) bool { return selector(p.Type) == "io.Writer" }
+	writesText := regexp.MustCompile(`fmt\.Fprint|WriteString\(|"text/template"`).MatchString(source)
 	var found []string
 	for n := range ast.Preorder(parsed) {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
-			if n.Name.IsExported() && slices.ContainsFunc(n.Type.Params.List, isWriter) {
+			if writesText && n.Name.IsExported() && slices.ContainsFunc(n.Type.Params.List, isWriter) {
 				found = append(found, n.Name.Name)
 			}
 		case *ast.SelectorExpr:

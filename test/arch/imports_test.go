@@ -1,0 +1,204 @@
+package arch
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// order lists the folders from top to bottom. A package belongs to the longest entry that contains it, and imports only from
+// that entry and from later ones.
+var order = strings.Fields(`
+	cmd
+
+	sync/run sync/answers sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
+	sync/api sync/gossip sync/config sync/host
+
+	vip vip/speaker vip/election
+
+	gateway/compose/composetest gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
+	gateway/ipam gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
+	gateway/redact gateway
+
+	internal web lua`)
+
+// apart lists the imports that are refused although the order allows them.
+var apart = map[string]string{
+	// Printing and migration ask no cluster.
+	"cmd/headgate/text":    "k8s.io",
+	"cmd/headgate/migrate": "k8s.io/client-go",
+	// A source knows neither another source nor what is made of its claims.
+	"gateway/source": "gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
+	// The output depends on the model alone.
+	"gateway/plan":      "gateway/compose gateway/claim gateway/snapshot",
+	"gateway/nginxconf": "gateway/compose gateway/claim gateway/snapshot",
+	"gateway/luastate":  "gateway/claim gateway/snapshot",
+	// The VIP process works without the daemon and the cluster.
+	"sync/run/vipd": "sync/run sync/answers sync/reconcile sync/status sync/source",
+	// The loop reaches everything but nginx through its own interfaces.
+	"sync/reconcile": "sync/status sync/source sync/stream sync/backend sync/api vip",
+	// All hosts must come to the same result.
+	"vip/election": "time",
+}
+
+// libraries says which folders may import a library. An unlisted one is refused.
+var libraries = map[string]string{
+	"k8s.io/api":              "cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
+	"k8s.io/apimachinery":     "cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
+	"sigs.k8s.io/gateway-api": "cmd sync/answers sync/status sync/source gateway/source gateway/snapshot",
+	"k8s.io/client-go":        "cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
+	"k8s.io/klog":             "sync/source/kubewatch",
+	"sigs.k8s.io/json":        "sync/source/manifests",
+	"sigs.k8s.io/yaml":        "cmd sync/source gateway/compose/composetest",
+	"go.yaml.in/yaml":         "cmd sync/source/manifests sync/config",
+
+	"github.com/coreos/go-systemd":     "cmd sync/run sync/nginx/nginxproc",
+	"github.com/go-viper/mapstructure": "sync/config",
+	"github.com/google/nftables":       "vip/flows vip/nat",
+	"github.com/google/renameio":       "cmd sync vip",
+	"github.com/hashicorp/memberlist":  "sync/gossip",
+	"github.com/mdlayher":              "sync/backend vip",
+	"github.com/miekg/dns":             "sync/answers/check sync/backend/externalname",
+	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/api/admin",
+	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
+	"github.com/spf13/cobra":           "cmd",
+	"github.com/spf13/viper":           "sync/config",
+	"github.com/systemd/slog-journal":  "cmd",
+	"github.com/vishvananda/netlink":   "sync/answers sync/backend sync/nginx/nginxproc vip",
+	"golang.org/x":                     "cmd sync vip",
+	"google.golang.org/protobuf":       "sync/telemetry/tracing sync/api/admin",
+}
+
+// The pure folders only compute, and import none of the impure packages.
+const (
+	pure   = "cmd/headgate/text cmd/headgate/migrate sync/source/rbac vip/election gateway"
+	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
+)
+
+func TestImports(t *testing.T) {
+	for _, p := range packages(t) {
+		if inAny(p.path(), "test bench") {
+			continue
+		}
+		if rank(p.path()) < 0 {
+			t.Errorf("%s has no place in the order of test/arch/imports_test.go", p.path())
+			continue
+		}
+		for _, imported := range p.Imports {
+			if why := refusal(p.path(), imported); why != "" {
+				t.Errorf("%s imports %s: %s (test/arch/imports_test.go)", p.path(), imported, why)
+			}
+		}
+	}
+}
+
+// refusal says why a package may not import another, or "".
+func refusal(importer, imported string) string {
+	path, ours := strings.CutPrefix(imported, module+"/")
+	for folder, refused := range apart {
+		if within(importer, folder) && inAny(path, refused) && !within(path, importer) {
+			return fmt.Sprintf("%s is kept apart from %s", folder, refused)
+		}
+	}
+	if ours {
+		if rank(path) < rank(importer) {
+			return "that goes against the order"
+		}
+		return ""
+	}
+	if host, _, _ := strings.Cut(imported, "/"); !strings.Contains(host, ".") {
+		// A package whose name ends in "test" supports tests, as net/http/httptest does.
+		if inAny(importer, pure) && !strings.HasSuffix(importer, "test") && slices.Contains(strings.Fields(impure), imported) {
+			return "the package must stay pure"
+		}
+		return ""
+	}
+	for library, users := range libraries {
+		if within(imported, library) && inAny(importer, users) {
+			return ""
+		}
+	}
+	return "the library is not listed for this package"
+}
+
+// rank is the index of a package's entry in the order, or -1.
+func rank(path string) int {
+	found := -1
+	for i, folder := range order {
+		if within(path, folder) && (found < 0 || len(folder) > len(order[found])) {
+			found = i
+		}
+	}
+	return found
+}
+
+// The tests of a package follow the order of the top-level folders. They may also use those packages of test/ that know nothing
+// of the product.
+func TestImportsOfTests(t *testing.T) {
+	standalone := map[string]bool{}
+	for _, p := range packages(t) {
+		standalone[p.ImportPath] = within(p.path(), "test") && !slices.ContainsFunc(p.Imports, func(imported string) bool {
+			return within(imported, module) && !within(imported, module+"/test")
+		})
+	}
+	for _, p := range packages(t) {
+		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {
+			if path, ours := strings.CutPrefix(imported, module+"/"); ours && topRank(path) < topRank(p.path()) && !standalone[imported] {
+				t.Errorf("the tests of %s import %s: move them to test/", p.path(), imported)
+			}
+		}
+	}
+}
+
+// topRank is the rank of a package's top-level folder; -1 for test/ and bench/.
+func topRank(path string) int {
+	top, _, _ := strings.Cut(path, "/")
+	return slices.IndexFunc(order, func(folder string) bool { return within(folder, top) })
+}
+
+func TestRefusal(t *testing.T) {
+	for _, c := range []struct {
+		from, to string
+		refused  bool
+	}{
+		{"cmd/headgate", module + "/sync/run/daemon", false},
+		{"cmd/headgate", module + "/vip/speaker", false},
+		{"cmd/headgate", module + "/bench/load", true},
+		{"sync/run/daemon", module + "/cmd/headgate/setup", true},
+		{"sync/run/vipd", module + "/vip/speaker", false},
+		{"sync/run/vipd", module + "/sync/source/kubewatch", true},
+		{"sync/answers/check", module + "/sync/run/vipd", true},
+		{"sync/nginx/luapush", module + "/sync/reconcile", true},
+		{"sync/reconcile", module + "/gateway/plan", false},
+		{"sync/reconcile", "k8s.io/client-go/rest", true},
+		{"vip/speaker", module + "/sync/gossip", true},
+		{"vip/speaker", module + "/vip/addr", true},
+		{"vip/speaker", "github.com/hashicorp/memberlist", true},
+		{"gateway/plan", module + "/sync/config", true},
+		{"gateway/source/ingress", "k8s.io/api/networking/v1", false},
+		{"gateway/source/ingress", module + "/gateway/source/services", true},
+		{"gateway/compose/part", module + "/gateway/snapshot", false},
+		{"gateway/compose", module + "/gateway/compose/part", false},
+		{"gateway/compose", module + "/gateway/source/ingress", true},
+		{"gateway/compose", "k8s.io/api/networking/v1", true},
+		{"gateway/compose", "k8s.io/client-go/kubernetes", true},
+		{"gateway/compose", "log/slog", true},
+		{"gateway/compose", "net/netip", false},
+		{"gateway/model", "k8s.io/api/core/v1", true},
+		{"gateway/model", module + "/gateway/snapshot", true},
+	} {
+		if got := refusal(c.from, c.to) != ""; got != c.refused {
+			t.Errorf("%s imports %s: refused %t, want %t", c.from, c.to, got, c.refused)
+		}
+	}
+}
+
+func within(path, folder string) bool {
+	return path == folder || strings.HasPrefix(path, folder+"/")
+}
+
+// inAny takes folders that are separated by spaces.
+func inAny(path, folders string) bool {
+	return slices.ContainsFunc(strings.Fields(folders), func(folder string) bool { return within(path, folder) })
+}
