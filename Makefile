@@ -114,7 +114,7 @@ arch: ## test the rules of the rooms alone
 	go test ./test/arch/...
 
 lua-test: ## run the Lua specs (busted under LuaJIT)
-	@if [ -d lua/spec ]; then cd lua && luajit /usr/bin/busted spec; fi
+	cd lua && luajit /usr/bin/busted
 
 fuzz: ## run every fuzz target for FUZZTIME (10s); FUZZ=REGEX picks some, KEEP=N keeps N new inputs each
 	@scripts/fuzz.sh

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Family is a family of metrics that the proxy reports (GET /v1/metrics): headgate/families.lua is their list.
+// Family is a family of metrics that the proxy reports (GET /v1/metrics): headgate/telemetry/families.lua is their list.
 type Family struct {
 	Name   string
 	Kind   string // "counter", "gauge" or "histogram"
@@ -20,7 +20,7 @@ var (
 
 // Families reads the list of the proxy's metrics.
 func Families() []Family {
-	source, err := files.ReadFile("headgate/families.lua")
+	source, err := files.ReadFile("headgate/telemetry/families.lua")
 	if err != nil {
 		panic("lua: reading an embedded file: " + err.Error())
 	}

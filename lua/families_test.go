@@ -7,7 +7,7 @@ import (
 )
 
 func TestFamilies(t *testing.T) {
-	source, err := os.ReadFile("headgate/families.lua")
+	source, err := os.ReadFile("headgate/telemetry/families.lua")
 	if err != nil {
 		t.Fatal(err)
 	}

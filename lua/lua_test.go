@@ -26,7 +26,7 @@ func TestWrite(t *testing.T) {
 		func(p string) error { return os.WriteFile(p, []byte("x"), 0o600) },
 		os.Remove,
 	} {
-		if err := damage(filepath.Join(Dir(dir), "headgate", "router.lua")); err != nil {
+		if err := damage(filepath.Join(Dir(dir), "headgate", "load.lua")); err != nil {
 			t.Fatal(err)
 		}
 		if err := Write(dir); err != nil || !same(Dir(dir)) {

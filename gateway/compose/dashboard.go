@@ -40,7 +40,7 @@ func (d Dashboard) excludes(v *version) bool {
 }
 
 // keepFromRoute takes the reserved host out of the server names of another namespace's TLSRoute. If a wildcard covers the host, and
-// nobody has it on that listener, refused is the name of a stream that must refuse it. For HTTP, lua/headgate/reserved.lua does this.
+// nobody has it on that listener, refused is the name of a stream that must refuse it. For HTTP, lua/headgate/route/protection/reserved.lua does this.
 func (s *streamBuild) keepFromRoute(e *entry, c *claim.Stream, names []model.HostName) (rest, refused []model.HostName) {
 	d := s.options.Dashboard
 	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }

@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// served gives the route that the router of the proxy chooses for a path (lua/headgate/router.lua), or nil.
+// served gives the route that the router of the proxy chooses for a path (lua/headgate/route/router.lua), or nil.
 func served(h *model.Host, path string) *model.Route {
 	var elder *model.Route
 	length := -1

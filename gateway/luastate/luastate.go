@@ -15,7 +15,7 @@ import (
 )
 
 // Schema numbers the shape of pointers and bodies. The proxy refuses any other.
-// lua/headgate/schema.lua and nginxconf write the same number; tests compare them.
+// lua/headgate/control/schema.lua and nginxconf write the same number; tests compare them.
 const Schema = 1
 
 // settingsPointer leads to what Lua needs of the settings.

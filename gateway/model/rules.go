@@ -22,7 +22,7 @@ type Rules struct {
 // Kind implements Step.
 func (Rules) Kind() string { return "rules" }
 
-// Program is data for lua/headgate/rules, which reads it by these JSON names.
+// Program is data for lua/headgate/filter/snippet, which reads it by these JSON names.
 type Program struct {
 	// Each of these three inherits from the one before it.
 	HTTP   Scope `json:"http"`

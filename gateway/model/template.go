@@ -10,7 +10,7 @@ import (
 )
 
 // Template is a text with values of the request in it. Each variable is written as "${name}", and no other "$" occurs. It is data for
-// lua/headgate/template.lua and never reaches nginx.conf, unless it passed ParseTransactionID.
+// lua/headgate/pdk/template.lua and never reaches nginx.conf, unless it passed ParseTransactionID.
 // ParseTemplate is the only way to make one.
 type Template string
 

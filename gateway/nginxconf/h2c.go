@@ -2,7 +2,7 @@ package nginxconf
 
 import "headgate/gateway/model"
 
-// switchesToH2C reports whether Lua must tell HTTP/2 from HTTP/1.1 on a listener, because this nginx cannot (lua/headgate/h2c.lua).
+// switchesToH2C reports whether Lua must tell HTTP/2 from HTTP/1.1 on a listener, because this nginx cannot (lua/headgate/listener/h2c.lua).
 func (c conf) switchesToH2C(l model.Listener) bool {
 	return l.Scheme == model.HTTP && l.HTTP2 && !c.http2Directive
 }

@@ -47,7 +47,7 @@ type Layout struct {
 	// ErrorLog is a file or "stderr". AccessLog is a file; "" turns it off.
 	ErrorLog, AccessLog string
 	// ErrorQueue is a file in memory that takes nginx's messages about requests, which hold their queries. Lua writes them to the error
-	// log without (errors.lua). Daemon and workers must both be able to write to it. "": they go to the error log as they are.
+	// log without (error_log.lua). Daemon and workers must both be able to write to it. "": they go to the error log as they are.
 	ErrorQueue string
 	// AccessLogFormat says how lines of AccessLog look.
 	AccessLogFormat AccessLogFormat

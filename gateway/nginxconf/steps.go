@@ -2,7 +2,7 @@ package nginxconf
 
 import "slices"
 
-// runSteps is the phase in which the steps of a route see its requests (steps.lua).
+// runSteps is the phase in which the steps of a route see its requests (route/filters.lua).
 const runSteps = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
 // stepPhases writes what a location needs for routes with steps.

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// The pools for pushed TLS, and how long they keep a connection at most. delivery/pools.lua relies on both.
+// The pools for pushed TLS, and how long they keep a connection at most. upstream/policy/pools.lua relies on both.
 const (
 	securedPools = 32
 	securedIdle  = time.Minute

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// tuning writes what snippets ask of a location. Their texts come through variables, which lua/headgate/rules fills.
+// tuning writes what snippets ask of a location. Their texts come through variables, which lua/headgate/filter/snippet fills.
 func (c conf) tuning(w *writer, p profile) {
 	t := p.Tuning
 	c.headerDefaults(w, p)

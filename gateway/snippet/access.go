@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	maxLimits = 4 // lua/headgate/rules/access.lua has as many counters
+	maxLimits = 4 // lua/headgate/filter/snippet/access.lua has as many counters
 	maxCount  = 1_000_000
 )
 

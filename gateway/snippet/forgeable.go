@@ -11,7 +11,7 @@ import (
 )
 
 // noteForgeable notes a variable that a condition or a limit may depend on, if it holds a header that only proxies should send.
-// Those see what the client sent (lua/headgate/rules/claims.lua).
+// Those see what the client sent (lua/headgate/filter/snippet/claims.lua).
 func (x *translation) noteForgeable(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
 	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.at.Name) {

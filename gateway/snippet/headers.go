@@ -226,7 +226,7 @@ func (b block) replace(d directive) error {
 	if err = cmp.Or(err, wrong); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
-	const longest = 255 // see lua/headgate/rules/response.lua
+	const longest = 255 // see lua/headgate/filter/snippet/response.lua
 	if len(b.scope.Replace) == model.MaxReplacements || from == "" || len(from) > longest {
 		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes", model.MaxReplacements, longest)
 	}

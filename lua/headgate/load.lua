@@ -3,13 +3,13 @@
 -- in nginx.conf call (worker.lua).
 local cjson = require "cjson.safe"
 
-local boot = require "headgate.boot"
-local config = require "headgate.config"
-local load_number = require "headgate.load_number"
-local metrics = require "headgate.metrics"
-local outbox = require "headgate.outbox"
-local random = require "headgate.random"
-local schema = require "headgate.schema"
+local boot = require "headgate.init.boot"
+local config = require "headgate.init.config"
+local load_number = require "headgate.init.load_number"
+local metrics = require "headgate.telemetry.metrics"
+local outbox = require "headgate.telemetry.outbox"
+local random = require "headgate.ffi.random"
+local schema = require "headgate.control.schema"
 
 local function new_id()
     return (random.bytes(12):gsub(".", function(c) return string.format("%02x", c:byte()) end))
@@ -58,5 +58,5 @@ return function(o)
     require("jit.opt").start("maxrecord=16000", "maxirconst=2000", "maxsnap=2000")
     -- LuaJIT compiles the read of a global, but not the require that each phase would begin with
     -- (require alone was 2 % of a request).
-    _G.headgate = require "headgate.worker"
+    _G.headgate = require "headgate.init.worker"
 end

@@ -129,7 +129,7 @@ func TestHostileControl(t *testing.T) {
 	}
 }
 
-// The regexes that take longest to compile are checked in turns (lua/spec/control_spec.lua counts them): requests of the same
+// The regexes that take longest to compile are checked in turns (lua/spec/control/api_spec.lua counts them): requests of the same
 // worker go on between.
 func TestRegexesThatCompileLong(t *testing.T) {
 	p := startProxy(t)

@@ -15,7 +15,7 @@ import (
 // TestMoreCertificatesThanAreHeld: a worker frees parsed certificates as soon as it holds too many. Whoever asks for one of
 // them gets it anyway, connections that were made with it go on, and nothing is freed twice.
 func TestMoreCertificatesThanAreHeld(t *testing.T) {
-	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/worker.lua
+	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/init/worker.lua
 	settings := dpSettings()
 	settings.WorkerProcesses = 1
 	p := dpStart(t, settings)

@@ -99,10 +99,10 @@ func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 // TestNumbersAgree: Go, Lua and nginx.conf each hold the schema and the number of pools.
 func TestNumbersAgree(t *testing.T) {
 	for file, want := range map[string]string{
-		"../../lua/headgate/schema.lua":               fmt.Sprintf("NUMBER = %d ", luastate.Schema),
+		"../../lua/headgate/control/schema.lua":       fmt.Sprintf("NUMBER = %d ", luastate.Schema),
 		"../../gateway/nginxconf/testdata/nginx.conf": fmt.Sprintf("schema = %d,", luastate.Schema),
-		"../../lua/headgate/balancer.lua":             fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
-		"../../lua/headgate/record.lua":               fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
+		"../../lua/headgate/upstream/balancer.lua":    fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
+		"../../lua/headgate/control/record.lua":       fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
 	} {
 		b, err := os.ReadFile(file)
 		if err != nil || !strings.Contains(string(b), want) {

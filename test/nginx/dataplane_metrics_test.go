@@ -357,7 +357,7 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 }
 
 // TestScrapeOfManyHosts: telling of 10,000 hosts goes on in pieces, and between two of them the worker serves others. What it
-// computes for a piece is counted in lua/spec/metrics_spec.lua, and timed by bench-scale.
+// computes for a piece is counted in lua/spec/telemetry/metrics_spec.lua, and timed by bench-scale.
 func TestScrapeOfManyHosts(t *testing.T) {
 	settings := dpSettings()
 	settings.WorkerProcesses, settings.StateMemoryBytes = 1, 64<<20

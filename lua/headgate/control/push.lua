@@ -1,8 +1,8 @@
 --- PUT /v1/state: pushes, in one or more parts (docs/internals/interfaces.md).
-local apply = require "headgate.apply"
-local push_lock = require "headgate.push_lock"
-local schema = require "headgate.schema"
-local whole_number = require "headgate.whole_number"
+local apply = require "headgate.control.apply"
+local push_lock = require "headgate.control.push_lock"
+local schema = require "headgate.control.schema"
+local whole_number = require "headgate.control.whole_number"
 
 local match = string.match
 
@@ -36,7 +36,7 @@ function _M.read_push(header)
     return push
 end
 
---- @tparam table o as of control.lua
+--- @tparam table o as of control/api.lua
 -- @tparam table reply answer, refuse, body
 -- @treturn function
 function _M.new(o, reply)

@@ -1,6 +1,6 @@
 --- GET /v1/peers and /v1/metrics: how upstreams and their peers are, and what was counted.
-local exposition = require "headgate.exposition"
-local json = require "headgate.json"
+local exposition = require "headgate.telemetry.exposition"
+local json = require "headgate.control.json"
 
 local sub = string.sub
 
@@ -11,7 +11,7 @@ local UPSTREAMS_A_TURN = 100
 local PAUSE = 0.001
 local LARGE_PIECE = 2048 -- bytes
 
---- @tparam table o as of control.lua
+--- @tparam table o as of control/api.lua
 -- @tparam table reply answer, refuse
 -- @treturn function of GET /v1/peers
 -- @treturn function of GET /v1/metrics

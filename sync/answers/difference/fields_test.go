@@ -474,7 +474,7 @@ func luaSource(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
 	err := filepath.WalkDir(filepath.Join("..", "..", "..", "lua", "headgate"), func(path string, _ os.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ".lua" {
+		if err != nil || filepath.Ext(path) != ".lua" || filepath.Base(path) == "_spec.lua" {
 			return err
 		}
 		text, err := os.ReadFile(path)

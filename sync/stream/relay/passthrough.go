@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// passthroughSocket is where nginx hands over client connections (lua/headgate/passthrough). It connects for each, and sends one
+// passthroughSocket is where nginx hands over client connections (lua/headgate/listener/passthrough.lua). It connects for each, and sends one
 // message with the client's socket (SCM_RIGHTS):
 //
 //	HOST [SOURCE DESTINATION SOURCE_PORT DESTINATION_PORT] "\n" TLS records with the ClientHello

@@ -1,0 +1,113 @@
+--- The control API (docs/internals/interfaces.md), on a unix socket. Keys and certificates pass
+-- through it; nothing of a body is ever logged or sent back.
+local json = require "headgate.control.json"
+local outbox = require "headgate.telemetry.outbox"
+local push = require "headgate.control.push"
+local stall = require "headgate.control.stall"
+local state = require "headgate.control.status"
+local upstreams = require "headgate.control.upstreams"
+local whole_number = require "headgate.control.whole_number"
+
+local _M = {}
+
+local REGEXES_A_TURN = 100
+-- The shortest sleep: nginx without OpenResty's patches warns of one of 0.
+local PAUSE = 0.001
+local LONGEST_STALLS = 60000 -- ms
+
+--- Make the content handler.
+-- @tparam table o ngx, dict, meta, config, encode, decode, upstreams, peers, state, master_pid,
+--   now: seconds of a clock that never jumps,
+--   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
+--   its counted; retired: function() true when
+--   this worker must not answer any more; siblings: function() gives function(pid), which says
+--   whether there is such a worker; traffic, traces: see outbox.lua
+-- @treturn function
+function _M.new(o)
+    local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
+
+    local function answer(status, value)
+        local body = type(value) == "table" and encode(value) or value
+        ngx.status = status
+        ngx.header["Content-Type"] = "application/json"
+        ngx.header["Content-Length"] = #body
+        ngx.print(body)
+    end
+
+    local function refuse(status, reason, fields)
+        fields = fields or {}
+        fields.error = reason
+        fields.revision = meta:get("revision") or 0
+        return answer(status, fields)
+    end
+
+    local function read_body()
+        ngx.req.read_body()
+        local body = ngx.req.get_body_data()
+        if not body and ngx.req.get_body_file() then
+            return nil
+        end
+        return body or ""
+    end
+
+    local function post_regex()
+        local patterns = o.decode(read_body() or "")
+        if type(patterns) ~= "table" then
+            return refuse(400, "record", { message = "send a JSON list of patterns" })
+        end
+        local verdicts = {}
+        for i, pattern in ipairs(patterns) do
+            if type(pattern) ~= "string" then
+                return refuse(400, "record", { message = "send a JSON list of patterns" })
+            end
+            -- Without "o": what is only checked must not fill the cache of compiled regexes.
+            local _, _, err = ngx.re.find("", pattern, "aij")
+            verdicts[i] = err and encode(err) or "null"
+            if i % REGEXES_A_TURN == 0 then
+                ngx.sleep(PAUSE)
+            end
+        end
+        return answer(200, json.list(verdicts))
+    end
+
+    --- Watch this worker for some milliseconds (stall.lua).
+    local function get_stalls()
+        local ms = whole_number(ngx.req.get_uri_args().ms)
+        if not ms or ms < 1 or ms > LONGEST_STALLS then
+            return refuse(400, "record", {
+                message = "write ?ms=N with N from 1 to " .. LONGEST_STALLS,
+            })
+        end
+        local seen = stall.measure(ms, ngx.sleep, stall.CLOCKS)
+        seen.pid = ngx.worker.pid()
+        return answer(200, seen)
+    end
+
+    local reply = { answer = answer, refuse = refuse, body = read_body }
+    local get_state, get_keys = state.new(o, reply)
+    local get_peers, get_metrics = upstreams.new(o, reply)
+    local handlers = {
+        ["GET /v1/state"] = get_state, ["PUT /v1/state"] = push.new(o, reply),
+        ["GET /v1/keys"] = get_keys,
+        ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
+        ["GET /v1/metrics"] = get_metrics,
+        ["GET /v1/stalls"] = get_stalls,
+        ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
+        ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
+    }
+
+    return function()
+        -- Around a reload old workers accept for a moment; where it made the dict again they hold
+        -- the old one.
+        if o.retired() or dict:get("boot") ~= meta:get("boot") then
+            return refuse(503, "exiting", { message = "an old worker answered; ask again" })
+        end
+        local handler = handlers[ngx.req.get_method() .. " " .. ngx.var.uri]
+        if not handler then
+            return refuse(404, "unknown", { message = "no such call" })
+        end
+        return handler()
+    end
+end
+
+return _M

@@ -1,0 +1,87 @@
+--- Basic authentication (RFC 7617). A password is hashed once; the workers then share the result
+-- under a keyed hash of password and stored hash, so a changed Secret counts at once.
+local crypt = require "headgate.filter.basicauth.crypt"
+
+local find, lower, match, sub = string.find, string.lower, string.match, string.sub
+
+local _M = {}
+
+-- nginx.conf declares it.
+local THREAD_POOL = "headgate_passwords"
+local RIGHT_SECONDS, WRONG_SECONDS = 3600, 60
+-- The cost of some hashes grows with the length of the password.
+local MAX_CREDENTIALS = 2048
+
+--- @tparam table o ngx; get: reads variables of nginx; dict: shared; sign: function(text) gives a
+--   keyed hash; hasher: see hasher.lua; now: function() seconds
+-- @treturn function function(rule, users) gives 200, or 401 and a challenge, or 500 or 503
+function _M.new(o)
+    local ngx, get, dict, sign = o.ngx, o.get, o.dict, o.sign
+
+    local function credentials()
+        local header = get("http_authorization") or ""
+        if #header > MAX_CREDENTIALS or lower(sub(header, 1, 6)) ~= "basic " then
+            return nil
+        end
+        local text = ngx.decode_base64(match(header, "%S+", 7) or "")
+        if not text or find(text, "\0", 1, true) then
+            return nil
+        end
+        return match(text, "^([^:]*):(.*)$")
+    end
+
+    --- Keyed hashes are compared, so the time that it takes reveals nothing.
+    local function judge(key, hash, stored)
+        local right = sign(hash) == sign(stored)
+        dict:set(key, right, right and RIGHT_SECONDS or WRONG_SECONDS)
+        return right
+    end
+
+    --- In an nginx without threads the worker hashes, and then serves others for as long.
+    local function slow_hash(password, stored)
+        if ngx.run_worker_thread then
+            local _, hash = assert(ngx.run_worker_thread(THREAD_POOL,
+                "headgate.filter.basicauth.crypt", "hash", password, stored))
+            return hash
+        end
+        local started = o.now()
+        local hash = crypt.hash(password, stored)
+        ngx.update_time()
+        ngx.sleep(math.max(o.now() - started, 0.001))
+        return hash
+    end
+
+    local function verify(rule, password, stored)
+        local key = sign(stored .. "\0" .. password)
+        local right = dict:get(key)
+        if right ~= nil then
+            return right
+        end
+        if sub(stored, 1, 1) == "{" then -- {SHA}, {SSHA} and {PLAIN} take a microsecond
+            return judge(key, crypt.hash(password, stored), stored)
+        end
+        return o.hasher:run({
+            key = key, namespace = rule.namespace, client = get("binary_remote_addr"),
+            check = function() return judge(key, slow_hash(password, stored), stored) end,
+        })
+    end
+
+    return function(rule, users)
+        local user, password = credentials()
+        local stored = user and users[user]
+        if stored then
+            local right, err = verify(rule, password, stored)
+            if right then
+                return 200
+            elseif err then
+                ngx.log(ngx.ERR, "cannot check a password: ", err)
+                return 500
+            elseif right == nil then
+                return 503
+            end
+        end
+        return 401, "Basic realm=" .. rule.quoted_realm
+    end
+end
+
+return _M

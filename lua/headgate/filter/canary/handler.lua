@@ -1,0 +1,110 @@
+--- Sends some requests of a route to canaries (model.Canaries): by sticky session, then by header
+-- and cookie, then by weight. Only the upstream changes, so all other steps of the route apply.
+local label = require("headgate.telemetry.metrics").label
+local mark_of = require("headgate.upstream.affinity.cookie").mark_of
+local variable = require "headgate.ffi.variable"
+
+local format, max = string.format, math.max
+
+local _M = {}
+
+local WORDS = { always = true, never = false }
+
+local function build(conf)
+    local sum = 0
+    for _, canary in ipairs(conf.list) do
+        canary.from = sum
+        sum = sum + canary.weight / canary.total
+        canary.to = sum
+        canary.header_variable = canary.header and "http_" .. canary.header:lower():gsub("-", "_")
+        canary.cookie_variable = canary.cookie and "cookie_" .. canary.cookie
+        canary.session_variable = canary.session and "cookie_" .. canary.session
+    end
+    conf.range = max(sum, 1)
+    conf.session_variable = conf.session and "cookie_" .. conf.session
+end
+
+local function explain(conf, r, chosen, reason)
+    for _, canary in ipairs(conf.list) do
+        local source = canary.source
+        r:note(format("canary %s/%s has a weight of %g %%, and %s", source[2], source[3],
+            100 * (canary.to - canary.from) / conf.range,
+            canary == chosen and "gets this request by " .. reason or "does not get this request"))
+    end
+end
+
+--- @tparam table env ngx, re, upstreams, random, config, handover
+function _M.new(env)
+    -- Not env.get, which remembers every name for ever.
+    local get, re_find = variable.reader(env.ngx.var), env.re.find
+
+    local function has_peers(id, r)
+        local upstream = env.upstreams:get(id, r.stamp)
+        return upstream and upstream.count > 0
+    end
+
+    --- @treturn boolean|nil true selects the canary, false excludes it, nil leaves it to the weight
+    -- @treturn string|nil what decided
+    local function asked_for(canary)
+        local header = canary.header_variable and get(canary.header_variable)
+        if header then
+            if canary.value or canary.pattern then
+                if header == canary.value
+                    or canary.pattern and re_find(header, canary.pattern, "jo") then
+                    return true, "header"
+                end
+            elseif WORDS[header] ~= nil then
+                return WORDS[header], "header"
+            end
+        end
+        if canary.cookie_variable then
+            return WORDS[get(canary.cookie_variable) or ""], "cookie"
+        end
+        return nil
+    end
+
+    local function stays_on_main(conf, r)
+        local session = conf.session_variable and get(conf.session_variable) or ""
+        return session ~= "" and not mark_of(session) and has_peers(r.route.backend or "", r)
+    end
+
+    local function pick(conf, r)
+        if stays_on_main(conf, r) then
+            return nil
+        end
+        local list, lot = conf.list, env.random() * conf.range
+        local asked, reason, drawn
+        for i = 1, #list do
+            local canary = list[i]
+            if has_peers(canary.upstream, r) then
+                if canary.mark and mark_of(get(canary.session_variable) or "") == canary.mark then
+                    return canary, "its sticky session"
+                end
+                local wanted, by = asked_for(canary)
+                if wanted and not asked then
+                    asked, reason = canary, by
+                elseif wanted == nil and lot >= canary.from and lot < canary.to then
+                    drawn = canary
+                end
+            end
+        end
+        return asked or drawn, reason or "chance"
+    end
+
+    local function choose(conf, r)
+        local canary, reason = pick(conf, r)
+        if r.explaining then
+            explain(conf, r, canary, reason)
+        elseif canary and env.config.metrics then
+            canary.label = canary.label or label(r.host.name, canary.source)
+            env.handover.tell(canary.label)
+        end
+        if canary then
+            r.backend = canary.upstream
+        end
+    end
+
+    return { build = build, choose = choose }
+end
+
+return _M

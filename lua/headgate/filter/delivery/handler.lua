@@ -1,0 +1,108 @@
+--- Hands a request to upstream/policy/tries.lua, with what its route asks for (model.Delivery).
+local concat, match = table.concat, string.match
+
+local _M = {}
+
+local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
+-- Where bodies are passed on as they come, one of a known length up to this is kept for retries.
+local KEPT_BODY = 64 * 1024
+
+local function seconds(ms)
+    return ms and ms / 1000
+end
+
+function _M.new(env)
+    local ngx, supervision, sessions = env.ngx, env.supervision, env.sessions
+    local hooks = {}
+
+    local function explain(conf, r)
+        local tls = conf.tls and env.backend_tls:get(conf.tls, r.stamp)
+        if tls then
+            r:note("TLS to the backend, whose certificate "
+                .. (tls.names and "must have one of the names " .. tls.names or "is not verified"))
+        end
+        if conf.requestMs then
+            r:note("the request times out after " .. conf.requestMs .. " ms")
+        end
+        if conf.tryMs then
+            r:note("each try times out after " .. conf.tryMs .. " ms")
+        end
+        if conf.attempts then
+            r:note("up to " .. conf.attempts .. " retries after connection errors and time-outs"
+                .. (conf.codes and ", and after status " .. concat(conf.codes, ", ") or ""))
+        end
+        local session = conf.session
+        if session then
+            r:note((session.header and "header " or "cookie ") .. session.name
+                .. (sessions.read(session) and " continues" or " begins") .. " a session")
+        end
+    end
+
+    local function streamed(r)
+        local length = r.phase.body()
+        if length == 0 or not env.config.streaming[r.route.profile] then
+            return false
+        end
+        if length < 0 or length > KEPT_BODY then
+            return true
+        end
+        ngx.req.read_body()
+        return false
+    end
+
+    function hooks.build(conf)
+        conf.dropped = conf.codes and " " .. concat(conf.codes, " ") .. " "
+    end
+
+    function hooks.first(conf, r)
+        -- A push may replace the TLS settings while another step waits.
+        r.delivery = {
+            began = env.now(), tls = conf.tls and env.backend_tls:get(conf.tls, r.stamp),
+            try = seconds(conf.tryMs), retries = conf.attempts, codes = conf.dropped,
+            backoff = seconds(conf.backoffMs or 0), session = conf.session,
+            bound = conf.session and sessions.read(conf.session),
+        }
+    end
+
+    function hooks.send(conf, r)
+        if r.explaining then
+            return explain(conf, r)
+        end
+        local d = r.delivery
+        d.total = conf.requestMs and seconds(conf.requestMs) - (env.now() - d.began)
+        if d.total and d.total <= 0 then
+            return supervision.fail(GATEWAY_TIMEOUT)
+        end
+        d.streamed = conf.attempts and streamed(r)
+        if not conf.tls then
+            return supervision.begin(d)
+        end
+        local upstream = env.upstreams:get(env.handover.upstream(), env.state:stamp())
+        local http2 = r.route.pool == "headgate_grpcs_unkept"
+        local pool = supervision.secure(conf.tls, upstream, http2, d)
+        if not pool then
+            return r:answer(503)
+        end
+        -- The target of the request may stand behind the pool.
+        ngx.var.hg_pool = pool .. match(env.get("hg_pool"), "^[%w_]*(.*)$")
+    end
+
+    function hooks.header(conf, r)
+        local d = r.delivery
+        if not d then
+            return
+        end
+        if d.new_peer then
+            sessions.begin(conf.session, d.new_peer, r:scheme())
+        end
+        if (d.total or d.try) and ngx.status == SWITCHING_PROTOCOLS then
+            supervision.lift_deadline()
+        end
+    end
+
+    hooks.log = supervision and supervision.finish
+
+    return hooks
+end
+
+return _M

@@ -1,0 +1,88 @@
+--- Has another upstream answer in place of errors, and of a backend without peers
+-- (model.ErrorPages). The headers that it gets are those of ingress-nginx.
+local peers = require "headgate.upstream.peers"
+
+local sub = string.sub
+
+local _M = {}
+
+local BAD_GATEWAY, UNAVAILABLE, GATEWAY_TIMEOUT = 502, 503, 504
+local TIMED_OUT = peers.TIMED_OUT .. peers.REFUSED
+
+--- nginx says 502 whenever the balancer refuses a retry, even after a time-out.
+function _M.real_status(get, status)
+    local late = status == BAD_GATEWAY and sub(get("headgate_peer"), -#TIMED_OUT) == TIMED_OUT
+    return late and GATEWAY_TIMEOUT or status
+end
+
+function _M.new(env)
+    local ngx, get = env.ngx, env.get
+    local hooks = {}
+
+    local function has_peers(id, stamp)
+        local upstream = id and env.upstreams:get(id, stamp)
+        return upstream ~= nil and upstream.count > 0
+    end
+
+    local function describe(r, status)
+        local set, source = ngx.req.set_header, r.route.made_by
+        set("X-Code", status)
+        set("X-Format", get("http_accept"))
+        set("X-Original-URI", get("request_uri"))
+        set("X-Namespace", source[2])
+        set("X-Ingress-Name", source[3])
+        set("X-Service-Name", source[4])
+        set("X-Service-Port", source[5])
+    end
+
+    function hooks.build(conf)
+        conf.intercepts = {}
+        for status in conf.statuses:gmatch("%d+") do
+            conf.intercepts[tonumber(status)] = true
+        end
+    end
+
+    function hooks.first(conf, r)
+        r.intercepts = r.intercepts or conf.intercepts -- those of the step rules include them
+        if r.explaining and conf.statuses ~= "" then
+            r:note("responses with status " .. conf.statuses .. " are replaced by those of "
+                .. (conf.upstream or "the gateway"))
+        end
+    end
+
+    function hooks.choose(conf, r)
+        local id = r.backend or r.route.backend
+        if conf.standby and id and (conf.missing or not has_peers(id, r.stamp))
+            and has_peers(conf.upstream, r.stamp) then
+            r.backend = conf.upstream
+            describe(r, UNAVAILABLE)
+            r:note("the Service has no endpoints, so default-backend answers")
+        end
+    end
+
+    function hooks.error(conf, r)
+        r.status = _M.real_status(get, r.status)
+        if not conf.upstream or not conf.intercepts[r.status]
+            or conf.guarded and not r.forwarded then
+            return false
+        end
+        -- Or nginx would store it first, even one that was refused for its size.
+        if not pcall(ngx.req.discard_body) then
+            return false
+        end
+        describe(r, r.status)
+        local args = get("args") or ""
+        return r.phase.divert(r, conf.upstream, args == "" and "/" or "/?" .. args)
+    end
+
+    -- For profiles that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
+    function hooks.header()
+        if ngx.status == BAD_GATEWAY and _M.real_status(get, BAD_GATEWAY) == GATEWAY_TIMEOUT then
+            ngx.status = GATEWAY_TIMEOUT
+        end
+    end
+
+    return hooks
+end
+
+return _M

@@ -1,0 +1,201 @@
+--- Asks an authentication server about a request, as nginx's auth_request does in ingress-nginx
+-- (model.ExternalAuth).
+local cache = require "headgate.filter.forwardauth.cache"
+local checked_host = require "headgate.http.forwarded_host"
+local http_client = require "headgate.upstream.client"
+local own_route = require "headgate.route.own_route"
+local template = require "headgate.pdk.template"
+
+local byte, format, gsub, lower = string.byte, string.format, string.gsub, string.lower
+local concat = table.concat
+
+local _M = {}
+
+local FAILED = { status = 500 }
+-- What describes the request comes from the gateway alone, even behind a trusted proxy. An empty
+-- value removes the client's header.
+local STANDARD = {
+    { "X-Request-ID", "${req_id}" }, { "X-Sent-From", "nginx-ingress-controller" },
+    { "X-Original-URL", "${scheme}://${http_host}${request_uri}" },
+    { "X-Original-URI", "${request_uri}" }, { "X-Original-Method", "${request_method}" },
+    { "X-Auth-Request-Redirect", "${request_uri}" }, { "X-Scheme", "${scheme}" },
+    { "X-Real-IP", "${remote_addr}" }, { "X-Forwarded-For", "${remote_addr}" },
+    { "X-Forwarded-Host", "${http_host}" }, { "CDN-Loop", "${hg_loop}" },
+    { "X-Forwarded-Proto", "" }, { "X-Forwarded-Scheme", "" }, { "X-Forwarded-Port", "" },
+    -- These are about the backend's resource; the server could answer 304, 412 or 416.
+    { "If-Match", "" }, { "If-None-Match", "" }, { "If-Modified-Since", "" },
+    { "If-Unmodified-Since", "" }, { "If-Range", "" }, { "Range", "" },
+}
+for _, name in ipairs(checked_host.DESCRIBING) do
+    table.insert(STANDARD, 1, { name, "" })
+end
+-- Variables that hold a piece of a URL already.
+local ENCODED = {
+    args = true, best_http_host = true, escaped_request_uri = true, host = true, http_host = true,
+    is_args = true, query_string = true, request_uri = true,
+}
+
+local function percent(c)
+    return format("%%%02X", byte(c))
+end
+
+--- Keep a value that the client chose from adding parameters to a URL.
+local function in_url(value, name)
+    if ENCODED[name] then
+        return value
+    end
+    return (gsub(value, name == "uri" and "[^%w/._~-]" or "[%c #&;?]", percent))
+end
+
+local function from_vouch(i)
+    return function(r) return r.auth and r.auth.vouch and r.auth.vouch[i] end
+end
+
+local VOUCH_HEADERS = { "x-vouch-err", "x-vouch-failcount", "x-vouch-jwt" }
+local VOUCH = {
+    auth_resp_err = from_vouch(1), auth_resp_failcount = from_vouch(2),
+    auth_resp_jwt = from_vouch(3),
+}
+
+--- @tparam table lists of pairs of name and template; the last pair of a name counts
+-- @treturn table list of { name, fill }, with replaced (a set of lower-case names) and host
+local function compile_headers(lists)
+    local last, compiled = {}, {}
+    for _, list in ipairs(lists) do
+        for _, pair in ipairs(list) do
+            last[lower(pair[1])] = pair
+        end
+    end
+    for key, pair in pairs(last) do
+        if pair[2] ~= "" and key == "host" then
+            compiled.host = template.compile(pair[2])
+        elseif pair[2] ~= "" then
+            compiled[#compiled + 1] = { name = pair[1], fill = template.compile(pair[2]) }
+        end
+    end
+    compiled.replaced = last
+    return compiled
+end
+
+-- A backend of the gateway expects this one, as it gets it with any other request.
+local FOR_BACKENDS = { { "X-Forwarded-Proto", "${scheme}" } }
+local TO_SERVER = compile_headers({ STANDARD })
+local TO_BACKEND = compile_headers({ STANDARD, FOR_BACKENDS })
+
+--- Prepare the pushed settings in place.
+function _M.build(rule)
+    rule.fill_target = template.compile(rule.target, nil, in_url)
+    rule.fill_sign_in = rule.signIn and template.compile(rule.signIn, VOUCH, in_url)
+    rule.read_key = rule.cache and cache.key_reader(rule.cache.key)
+    rule.sent = rule.upstream and TO_SERVER or TO_BACKEND
+    if rule.headers[1] then
+        local more = rule.upstream and {} or FOR_BACKENDS
+        rule.sent = compile_headers({ STANDARD, more, rule.headers })
+    end
+    local keep = rule.keepalive
+    rule.pool = keep and { size = keep[1], requests = keep[2], seconds = keep[3] / 1000 }
+    rule.dashed = {}
+    for i, name in ipairs(rule.copied) do
+        rule.dashed[i] = gsub(lower(name), "_", "-")
+    end
+end
+
+--- What is needed of an answer. It can be written as JSON.
+local function verdict_of(rule, answer)
+    local headers = answer.headers
+    local verdict = { status = answer.status, cookies = headers["set-cookie"] }
+    verdict.kept = rule.kept and {}
+    for _, name in ipairs(rule.kept or {}) do
+        local values = headers[gsub(name, "_", "-")] or headers[name]
+        verdict.kept[name] = values and concat(values, ", ")
+    end
+    if answer.status < 300 then
+        verdict.status, verdict.copied = 200, {}
+        for i, name in ipairs(rule.copied) do
+            local values = headers[lower(name)] or headers[rule.dashed[i]]
+            verdict.copied[i] = values and concat(values, ", ") or ""
+        end
+    elseif answer.status == 401 then
+        verdict.challenges, verdict.vouch = headers["www-authenticate"], {}
+        for i, name in ipairs(VOUCH_HEADERS) do
+            verdict.vouch[i] = headers[name] and headers[name][1] or ""
+        end
+    end
+    return verdict
+end
+
+--- @tparam table env of filters.lua
+-- @tparam function sign function(text) gives a keyed hash
+-- @treturn table check(rule, r) gives the verdict: status (200, 401, 403 or 500), and perhaps
+--   copied, cookies and challenges. locate(rule, r) gives the upstream of the server, or nil, error
+function _M.new(env, sign)
+    local ngx, get, dict = env.ngx, env.get, env.ngx.shared.headgate_verdicts
+    local send = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
+
+    --- @return[1] the upstream, and the request without its headers
+    -- @return[2] nil and an error
+    local function locate(rule, r)
+        r.stamp = env.state:stamp() -- the check of a password may have waited
+        local name = rule.host or get("host")
+        local request = {
+            method = rule.method, target = rule.fill_target(r), tls = rule.tls,
+            host = rule.sent.host and rule.sent.host(r) or name,
+            timeout = rule.timeoutMs / 1000, keepalive = rule.pool,
+        }
+        local id, err = rule.upstream, nil
+        if not id then
+            id, err = own_route.find(env, name, request, r)
+        end
+        local upstream = id and env.upstreams:get(id, r.stamp)
+        if not upstream or upstream.count == 0 then
+            return nil, err or id .. " has no endpoints"
+        end
+        return upstream, request
+    end
+
+    local function ask(rule, r)
+        if get("hg_loop") == "" then
+            return nil, "it leads back to a path that needs authentication"
+        end
+        local upstream, request = locate(rule, r)
+        if not upstream then
+            return nil, request
+        end
+        local lines = http_client.passed_on(ngx.req.get_headers(0, true), rule.sent.replaced)
+        for _, header in ipairs(rule.sent) do
+            local value = header.fill(r)
+            if value ~= "" then
+                lines[#lines + 1] = http_client.line(header.name, value)
+            end
+        end
+        request.headers = lines
+        local answer, err = send(upstream, request)
+        if answer and answer.status >= 300 and answer.status ~= 401 and answer.status ~= 403 then
+            return nil, "it answered " .. answer.status .. " instead of 2xx, 401 or 403"
+        end
+        return answer, err
+    end
+
+    local function check(rule, r)
+        local key = rule.read_key and rule.read_key(r)
+        key = key and sign(concat({ rule.cache.scope, rule.fill_target(r), key }, "\n"))
+        local verdict = key and cache.get(dict, key)
+        if verdict then
+            return verdict
+        end
+        local answer, err = ask(rule, r)
+        if not answer then
+            ngx.log(ngx.ERR, "auth-url failed: ", err)
+            return FAILED
+        end
+        verdict = verdict_of(rule, answer)
+        if key then
+            cache.set(dict, key, verdict, cache.lifetime(rule.cache.times, answer))
+        end
+        return verdict
+    end
+
+    return { check = check, locate = locate }
+end
+
+return _M

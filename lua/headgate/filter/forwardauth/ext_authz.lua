@@ -1,0 +1,229 @@
+--- Asks servers whether a request may pass (model.ExtAuthz). Every failure ends in 500.
+--
+-- A protocol is a module with two functions:
+--
+--   request(check, r, asked)  turns method, target, headers and body of the client's request into
+--                             those for the server
+--   verdict(check, answer)    raises an error, or gives response (edits of headers), and either
+--                             admitted, request (edits) and query, or status and body
+local calls = require "headgate.upstream.calls"
+local checked_host = require "headgate.http.forwarded_host"
+local forwarding = require "headgate.http.forwarding"
+local grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
+local header_edits = require "headgate.pdk.headers"
+local http = require "headgate.filter.forwardauth.ext_authz_http"
+local http_client = require "headgate.upstream.client"
+local target = require "headgate.pdk.target"
+
+local edit_response = require("headgate.filter.headers.response").edit
+
+local _M = {}
+
+local NONE = {}
+-- For all servers of one request. Each edit searches all headers, and may copy one.
+local MAX_EDITS, MAX_EDIT_BYTES = 256, 64 * 1024
+
+--- Like assert, without the name of this file in the message.
+local function must(value, err)
+    return value or error(err, 0)
+end
+
+--- A server may not change how a message is framed, nor where it goes.
+local function allowed(edit)
+    local key = edit[2]:lower()
+    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http_client.NOT_PASSED[key]
+        and key ~= "cdn-loop"
+end
+
+--- Raise an error for edits that would hold up the worker, or begin another header.
+-- @tparam table used counts those of the request
+local function vet(edits, used)
+    for _, edit in ipairs(edits) do
+        used.edits, used.bytes = used.edits + 1, used.bytes + #edit[2] + #edit[3]
+        must(used.edits <= MAX_EDITS and used.bytes <= MAX_EDIT_BYTES,
+            "it changes more than 256 headers or 64 KiB")
+        must(not edit[3]:find("[%z\r\n]"), "the value of a header has a line break or NUL")
+    end
+end
+
+--- The headers of a request, which only the gateway and the route's filters may describe.
+local function described(check, r)
+    local all, get = header_edits.all(r), r.phase.get
+    local own = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
+    for _, name in ipairs(checked_host.DESCRIBING) do
+        own[name] = false
+    end
+    if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
+        own["x-forwarded-port"] = false
+    end
+    for i = 1, check.after do
+        local edit = r.route.steps.request_headers.edits[i]
+        local key = edit[2]:lower()
+        if own[key] ~= nil then
+            own[key] = edit[1] ~= "remove" and edit[3]
+        end
+    end
+    for name, value in pairs(own) do
+        all[name] = value or nil
+    end
+    return all
+end
+
+local function headers_for(check, r)
+    local all = described(check, r)
+    if not check.headers[1] then
+        return all
+    end
+    local chosen = { host = all.host }
+    for _, name in ipairs(check.headers) do
+        chosen[name] = all[name]
+    end
+    return chosen
+end
+
+--- @tparam table changes new values by name; false removes a parameter
+local function change_query(r, changes)
+    local ngx, kept = r.phase.ngx, {}
+    for pair in (r.phase.get("args") or ""):gmatch("[^&]+") do
+        if changes[ngx.unescape_uri(pair:match("^[^=]*"))] == nil then
+            kept[#kept + 1] = pair
+        end
+    end
+    for name, value in pairs(changes) do
+        kept[#kept + 1] = value and ngx.escape_uri(name) .. "=" .. ngx.escape_uri(value) or nil
+    end
+    ngx.req.set_uri_args(table.concat(kept, "&"))
+end
+
+--- @tparam table env ngx, get, now, state, upstreams, config, bodies, router
+function _M.new(env)
+    local ngx, get = env.ngx, env.get
+    local exchange = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
+    local hooks = {}
+
+    --- @treturn string|nil the body, or nil and the status that refuses it
+    local function read_body(r, most)
+        local length, route = r.phase.body(), r.route
+        if length > most then
+            return nil, 413
+        elseif env.bodies and length < 0
+            and not env.bodies:enter(r.host.name, length, route.maxBody, route.profile) then
+            return nil, 507
+        end
+        -- lua-nginx-module 0.10.26 refuses all requests of HTTP/2 that have no Content-Length.
+        if not pcall(ngx.req.read_body) then
+            return length == 0 and "" or nil, 411
+        end
+        local body, path = ngx.req.get_body_data() or "", ngx.req.get_body_file()
+        if path then
+            local file = must(io.open(path, "rb"))
+            body = file:read(most + 1) or ""
+            file:close()
+        end
+        return #body <= most and body or nil, 413
+    end
+
+    local function ask(check, r, body)
+        local upstream = env.upstreams:get(check.to.upstream, env.state:stamp())
+        must(upstream and upstream.count > 0, "it has no endpoints")
+        must(get("hg_loop") ~= "", "it leads back to the gateway")
+        local protocol = check.grpc and grpc or http
+        local asked = protocol.request(check, r, {
+            method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
+            headers = headers_for(check, r),
+        })
+        asked.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
+        local request = calls.request(check.to, asked.method, asked.target, asked.headers,
+            env.config.calls_socket)
+        request.body, request.repeatable = asked.body, true
+        local answer = must(exchange(upstream, request))
+        if request.through and answer.status == 502 then -- nginx repeats no POST by itself
+            answer = must(exchange(upstream, request))
+        end
+        local verdict = protocol.verdict(check, answer)
+        vet(verdict.request or NONE, r.ext_authz)
+        vet(verdict.response, r.ext_authz)
+        return verdict
+    end
+
+    local function admit(r, verdict)
+        if env.config.odd_headers then
+            local dashed = {}
+            for i, edit in ipairs(verdict.request) do
+                dashed[i] = edit[2]:lower():gsub("_", "-")
+            end
+            forwarding.clear_lookalikes(ngx.req, forwarding.reserved(dashed))
+        end
+        for _, edit in ipairs(verdict.request) do
+            if allowed(edit) then
+                header_edits.change(r, edit[1], edit[2], edit[3])
+            end
+        end
+        if verdict.query then
+            change_query(r, verdict.query)
+        end
+    end
+
+    local function refuse(verdict)
+        local body = verdict.body or ""
+        ngx.req.clear_header("Expect")
+        ngx.status = verdict.status
+        ngx.header["Content-Length"] = #body
+        ngx.print(body)
+        ngx.exit(ngx.HTTP_OK)
+        return true
+    end
+
+    --- @treturn boolean|nil true if the request was answered
+    local function run(check, r)
+        header_edits.apply(r, check.after)
+        local body, status
+        if check.maxBody then
+            body, status = read_body(r, check.maxBody)
+            if not body then
+                return r:answer(status)
+            end
+        end
+        local ok, verdict = pcall(ask, check, r, body)
+        if not ok then
+            ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", verdict)
+            return r:answer(500)
+        end
+        for _, edit in ipairs(verdict.response) do
+            r.ext_authz[#r.ext_authz + 1] = allowed(edit) and edit or nil
+        end
+        if not verdict.admitted then
+            return refuse(verdict)
+        end
+        admit(r, verdict)
+    end
+
+    function hooks.access(conf, r)
+        r.ext_authz = { edits = 0, bytes = 0 } -- and the list of edits for the response
+        checked_host.keep(env, r)
+        for _, check in ipairs(conf.checks) do
+            if r.explaining then
+                r:note("the authentication server " .. check.to.upstream
+                    .. " must admit the request (ExternalAuth); explain does not ask it")
+            elseif run(check, r) then
+                return true
+            end
+        end
+    end
+
+    --- The peer must get the path that was checked, not one with dot segments.
+    function hooks.send(_, r)
+        local checked = target.of(r)
+        if checked ~= get("request_uri") then
+            target.send(r, checked)
+        end
+    end
+
+    function hooks.header(_, r)
+        edit_response(r.ext_authz or NONE)
+    end
+
+    return hooks
+end
+
+return _M

@@ -1,0 +1,39 @@
+--- Sets headers of the request to the peer (model.RequestHeaders).
+local header_edits = require "headgate.pdk.headers"
+local url = require "headgate.pdk.url"
+
+local _M = {}
+
+function _M.new(env)
+    local ngx, get = env.ngx, env.get
+    local hooks = {}
+
+    function hooks.build(conf)
+        for _, header in ipairs(conf.set) do
+            header.fill = url.compile(header[2])
+        end
+    end
+
+    function hooks.send(conf, r)
+        for i = 1, #conf.set do
+            local name, value = conf.set[i][1], conf.set[i].fill(r)
+            ngx.req.set_header(name, value)
+            if r.explaining then
+                r:note("the backend gets " .. name .. ": " .. value)
+            end
+        end
+        if conf.edits then
+            header_edits.apply(r, #conf.edits)
+            if r.explaining then
+                r:note("request headers: " .. conf.summary)
+            end
+        end
+        if conf.connection and get("headgate_upgrade") == "" then
+            ngx.var.headgate_connection = conf.connection
+        end
+    end
+
+    return hooks
+end
+
+return _M

@@ -1,0 +1,61 @@
+--- Answers every request with a redirect (model.Redirect).
+local host_name = require("headgate.http.redirect").name
+local target = require "headgate.pdk.target"
+local without_slash = require("headgate.http.redirect").without_slash
+local url = require "headgate.pdk.url"
+
+local match = string.match
+
+local _M = {}
+
+local PORTS = { http = "80", https = "443" }
+
+function _M.new(env)
+    local get = env.get
+    local hooks = {}
+
+    function hooks.build(conf)
+        conf.target = conf.to and url.compile(conf.to)
+    end
+
+    --- As in ingress-nginx, the port is always written and a trailing slash is dropped.
+    local function on_host(r, host)
+        local scheme = r:scheme()
+        local port = match(r:authority(), ":(%d+)$") or PORTS[scheme]
+        return scheme .. "://" .. host .. ":" .. port .. without_slash(get("request_uri"))
+    end
+
+    --- The port of the listener, or that of a trusted proxy in front of it.
+    local function client_port(r)
+        local port = r.explaining and get("proxy_protocol_server_port")
+            or get("headgate_sent_x_forwarded_port")
+        return match(port or "", "^%d+")
+    end
+
+    --- A model.URLChange waits for access control. The URL is absolute, so no path can name a host.
+    function hooks.choose(conf, r)
+        local change = conf.url
+        local scheme, host = change.scheme or r:scheme(), change.host or host_name(r:authority())
+        if not host then
+            return r:answer(400)
+        end
+        local port = change.port or not change.scheme and client_port(r)
+        if port and port ~= PORTS[scheme] then
+            host = host .. ":" .. port
+        end
+        return r:redirect(scheme .. "://" .. host .. target.of(r, change.path), conf.status)
+    end
+
+    function hooks.first(conf, r)
+        if conf.url then
+            return
+        end
+        local location = conf.host and on_host(r, conf.host)
+            or url.location(r, conf.target(r), conf.relative)
+        return r:redirect(location, conf.status)
+    end
+
+    return hooks
+end
+
+return _M

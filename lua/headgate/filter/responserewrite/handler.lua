@@ -1,0 +1,87 @@
+--- Rewrites the cookies and redirects of peers (model.ResponseRewrite), as nginx's directives
+-- proxy_cookie_domain, proxy_cookie_path and proxy_redirect do.
+local url = require "headgate.pdk.url"
+
+local gsub, lower, match, sub = string.gsub, string.lower, string.match, string.sub
+
+local _M = {}
+
+local function compile(pair)
+    return pair and { from = url.compile(pair[1]), to = url.compile(pair[2]) }
+end
+
+--- @treturn string|nil nil if the text begins otherwise
+local function replace_prefix(rule, r, text)
+    local from = rule.from(r)
+    return sub(text, 1, #from) == from and rule.to(r) .. sub(text, #from + 1) or nil
+end
+
+local function replace_domain(rule, r, text)
+    local dot, domain = match(text, "^(%.?)(.-)%s*$")
+    return lower(domain) == lower(match(rule.from(r), "^%.?(.*)"))
+        and dot .. match(rule.to(r), "^%.?(.*)") or nil
+end
+
+local function rewrite_cookie(conf, r, cookie)
+    return (gsub(cookie, "(;%s*(%a+)%s*=%s*)([^;]*)", function(head, name, value)
+        name = lower(name)
+        local new = name == "path" and conf.path and replace_prefix(conf.path, r, value)
+            or name == "domain" and conf.domain and replace_domain(conf.domain, r, value)
+        return new and head .. new
+    end))
+end
+
+local function rewrite_cookies(conf, r, header)
+    local cookies = header["Set-Cookie"]
+    if not cookies then
+        return
+    end
+    cookies = type(cookies) == "table" and cookies or { cookies }
+    for i = 1, #cookies do
+        cookies[i] = rewrite_cookie(conf, r, cookies[i])
+    end
+    header["Set-Cookie"] = cookies
+end
+
+local function rewrite_redirects(conf, r, header)
+    local location, refresh = header["Location"], header["Refresh"]
+    location = type(location) == "string" and replace_prefix(conf.location, r, location)
+    if location then
+        header["Location"] = nil -- nginx would complete a path with the port of the listener
+        header["Location"] = url.location(r, location, conf.relative)
+    end
+    if type(refresh) == "string" then
+        local head, target = match(refresh, "^(.-[Uu][Rr][Ll]=)(.*)")
+        target = target and replace_prefix(conf.location, r, target)
+        if target then
+            header["Refresh"] = head .. target
+        end
+    end
+end
+
+function _M.new(env)
+    local hooks = {}
+
+    function hooks.build(conf)
+        return {
+            domain = compile(conf.domain), path = compile(conf.path),
+            location = compile(conf.location), relative = conf.relative,
+        }
+    end
+
+    function hooks.header(conf, r)
+        if not r.forwarded then
+            return
+        end
+        if conf.domain or conf.path then
+            rewrite_cookies(conf, r, env.ngx.header)
+        end
+        if conf.location then
+            rewrite_redirects(conf, r, env.ngx.header)
+        end
+    end
+
+    return hooks
+end
+
+return _M

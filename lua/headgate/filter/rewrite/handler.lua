@@ -1,0 +1,10 @@
+--- Changes the path that the peer is asked for (model.Rewrite).
+local target = require "headgate.pdk.target"
+
+local _M = {}
+
+function _M.new()
+    return { send = function(conf, r) target.send(r, target.of(r, conf.path)) end }
+end
+
+return _M

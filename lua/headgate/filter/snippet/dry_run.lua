@@ -1,0 +1,120 @@
+--- Runs a model.Program on another reading of a request's path, to see whether it would refuse
+-- that. Nothing of the request changes, and nothing is sent or counted.
+local access = require "headgate.filter.snippet.access"
+local claims = require "headgate.filter.snippet.claims"
+local other_ending = require("headgate.route.protection.loose").other_ending
+local variables = require "headgate.filter.snippet.variables"
+
+local ipairs, lower, match = ipairs, string.lower, string.match
+
+local _M = {}
+
+local NONE = {}
+
+local function nothing() end
+local function done() return true end
+
+local INERT = setmetatable({}, { __index = function() return nothing end })
+
+--- Let conditions on the path disregard letter case and a trailing slash.
+-- @tparam table of_path set of the values that are the path
+local function loosen(r, of_path)
+    local re = r.phase.re
+    r.phase.re = { match = function(subject, pattern, options)
+        if not of_path[subject] then
+            return re.match(subject, pattern, options)
+        end
+        local groups, err = re.match(subject, pattern, options .. "i")
+        if groups or err then
+            return groups, err
+        end
+        local path, query = match(subject, "^([^?]*)(.*)")
+        return re.match(other_ending(path) .. query, pattern, options .. "i")
+    end }
+    function r.alike(value, other)
+        return of_path[value] and (lower(value) == lower(other)
+            or lower(other_ending(value)) == lower(other))
+    end
+end
+
+--- Cut a request off from nginx. Whatever would answer it sets r.refused instead.
+local function isolate(r)
+    local real = r.phase
+    local function refuse()
+        r.refused = true
+        return true
+    end
+    local query = match(real.get("request_uri"), "%?.*") or ""
+    local target = variables.encode(r.path, "[^!-~]") .. query
+    local own = { uri = r.path, document_uri = r.path, request_uri = target }
+    r.answer, r.redirect, r.restart = refuse, refuse, done
+    r.phase = setmetatable({
+        re = real.re, get = function(name) return own[name] or real.get(name) end,
+        ngx = {
+            req = INERT, header = {}, exit = refuse, print = nothing, log = nothing,
+            get_phase = nothing, escape_uri = real.ngx.escape_uri,
+        },
+    }, { __index = real })
+    if r.loose then
+        loosen(r, { [r.path] = true, [target] = true })
+    end
+end
+
+--- The zones that count a request.
+local function zones(r)
+    local set = {}
+    for _, scope in ipairs({ r.rules.scope, r.route.steps.rules.program.paths }) do
+        for _, list in ipairs({ scope.rates or NONE, scope.inFlight or NONE }) do
+            for _, limit in ipairs(list) do
+                set[r.route.made_by[2] .. " " .. limit.zone] = true
+            end
+        end
+    end
+    return set
+end
+
+--- Run the program.
+-- @tparam function route of flow.lua
+-- @tparam table r a request of filters.lua that is made for this; served: the real one
+-- @tparam boolean doubted as for claims.begin
+-- @treturn boolean true if the reading would be answered
+function _M.refuses(route, conf, r, doubted)
+    local served, path = r.served, r.path
+    isolate(r)
+    r.carried, r.removed = served.carried, served.removed
+    r.client_certificate = (served.route.steps or NONE).client_certificate
+        and (r.phase.get("ssl_client_verify") or "NONE") ~= "NONE"
+    r.rules = {
+        scope = conf.program.paths, values = {}, lists = {}, copied = 0, asked = r.path,
+        internal = served.carried ~= nil,
+    }
+    for name, value in pairs((served.carried or NONE).values or NONE) do
+        r.rules.values[name] = value
+    end
+    claims.begin(r, conf.program, doubted)
+    if not route(conf, r) and not access.check(conf, r) then
+        served.zones = served.zones or {}
+        for zone in pairs(zones(r)) do
+            served.zones[zone] = true
+        end
+    end
+    served.diverts = served.diverts or r.path ~= path
+    return r.refused == true
+end
+
+--- Would another reading have been rewritten, perhaps to a login page, or counted in a zone, while
+-- the request itself is not?
+function _M.evades(r)
+    if r.diverts and not (r.rules or NONE).internal then
+        return true
+    end
+    local own = r.rules and zones(r) or NONE
+    for zone in pairs(r.zones or NONE) do
+        if not own[zone] then
+            return true
+        end
+    end
+    return false
+end
+
+return _M

@@ -1,0 +1,135 @@
+--- Runs what snippets and the headgate.io annotations became (model.Rules). The parts are in
+-- ../rules. They share r.rules:
+--
+--   scope     whose headers and limits apply
+--   values    of variables, by name; groups: of the last regex; copied: bytes read of them
+--   claimed   the same as the client would have them: see claims.lua
+--   lists     of addresses, from locations and conditions; each must admit the client
+--   asked     the path before any rewrite
+--   moved     the path has changed since the last lookup; internal: it ever has
+--   page      the request fetches an error page, which gets status; diverted: from another route
+local access = require "headgate.filter.snippet.access"
+local actions = require "headgate.filter.snippet.actions"
+local checked_host = require "headgate.http.forwarded_host"
+local claims = require "headgate.filter.snippet.claims"
+local flow = require "headgate.filter.snippet.flow"
+local headers = require "headgate.filter.snippet.headers"
+local real_status = require("headgate.filter.errorpages.handler").real_status
+local rehearsal = require "headgate.filter.snippet.dry_run"
+local response = require "headgate.filter.snippet.response"
+local scopes = require "headgate.filter.snippet.scopes"
+local variables = require "headgate.filter.snippet.variables"
+
+local _M = {}
+
+local NONE = {}
+local UNAVAILABLE = 503
+
+--- The state of a request, with the variables of auth_request_set once auth-url has answered.
+local function state_of(conf, r)
+    local program = conf.program
+    local s = r.rules or r.carried
+        or { scope = program.paths, values = {}, lists = {}, copied = 0, asked = r.path }
+    r.rules = s
+    if r.auth and s.verdict ~= r.auth then
+        s.verdict = r.auth
+        for name, value in pairs(program.fromAuth or NONE) do
+            s.values[name] = value(r)
+        end
+    end
+    return s
+end
+
+local function build(conf, route)
+    scopes.prepare(conf.program)
+    local intercepts = conf.program.intercepts
+    conf.pages = next(intercepts) ~= nil
+    for status in ((route.steps.error_pages or NONE).statuses or ""):gmatch("%d+") do
+        intercepts[tonumber(status)] = true
+    end
+    -- The step auth replaces these; a rule must not bring back what the client sent.
+    conf.replaced = {}
+    for i, name in ipairs(((route.steps.auth or NONE).external or NONE).copied or NONE) do
+        conf.replaced[i] = headers.variable(name)
+    end
+end
+
+function _M.new(env)
+    local ngx, get, lead = env.ngx, env.get, flow.new(env)
+    local hooks = { build = build, access = access.check }
+    hooks.limit, hooks.log = access.limits(env)
+
+    function hooks.first(conf, r)
+        local s = state_of(conf, r)
+        for _, line in ipairs(r.explaining and conf.summary or NONE) do
+            r:note(line)
+        end
+        for name, read in pairs(conf.program.kept) do
+            s.values[name] = s.values[name] or read(r) or ""
+        end
+        if r.removed and not s.claimed then
+            claims.begin(r, conf.program, env.config.trusts_headers)
+        end
+        if conf.restricts then
+            checked_host.keep(env, r)
+        end
+        s.authorization = conf.pages and get("http_authorization") or nil
+        r.intercepts, r.is_page = conf.program.intercepts, s.page
+        if lead.route(conf, r) then
+            return true
+        end
+        headers.each(r, s.scope, "input", headers.input)
+    end
+
+    function hooks.refuses(conf, r)
+        return rehearsal.refuses(lead.route, conf, r, env.config.trusts_headers)
+    end
+
+    function hooks.choose(conf, r)
+        if conf.noBackend then
+            r:note("no rule answers the request, and the path has no backend")
+            return r:answer(UNAVAILABLE)
+        end
+    end
+
+    function hooks.send(conf, r)
+        local s, pool = state_of(conf, r), r.route.pool
+        for _, name in ipairs(conf.replaced) do
+            s.values[name] = nil
+        end
+        headers.each(r, s.scope, "send", headers.send)
+        local target = s.scope.target and s.scope.target(r) or ""
+        if target:sub(1, 1) == "/" and (not pool or pool:find("https", 1, true)) then
+            target = variables.encode(target, actions.UNSAFE)
+            ngx.var.hg_pool = get("hg_pool"):match("^[^/]*") .. target
+            if r.explaining then
+                ngx.var.headgate_target = target
+            end
+        end
+    end
+
+    function hooks.error(conf, r)
+        r.status = real_status(get, r.status)
+        for _, rule in ipairs(state_of(conf, r).scope.errorPages or NONE) do
+            if rule.statuses[r.status] then
+                return lead.page(conf, r, rule)
+            end
+        end
+    end
+
+    function hooks.received(conf, r)
+        response.received(r, state_of(conf, r).scope)
+    end
+
+    function hooks.header(conf, r)
+        local s = state_of(conf, r)
+        if s.status and (r.is_page and r.forwarded or s.diverted) and ngx.status < 300 then
+            ngx.status = s.status
+        end
+        response.filter(r, s.scope)
+    end
+
+    return hooks
+end
+
+return _M

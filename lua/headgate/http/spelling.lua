@@ -1,0 +1,129 @@
+--- Keeps the spelling of a request's path through a rewrite. nginx matches and rewrites the decoded
+-- path, where "%2F" is a "/" like any other and "%3B" a ";", and would send it so: to many peers
+-- that is another resource (RFC 3986 section 2.2).
+local router = require "headgate.route.router"
+
+local byte, char, find, format = string.byte, string.char, string.find, string.format
+local gsub, match, sub = string.gsub, string.match, string.sub
+local concat, ipairs, tonumber, type = table.concat, ipairs, tonumber, type
+
+local _M = {}
+
+-- What means something else when it is encoded; nginx encodes "#", "%" and "?" again by itself.
+local RESERVED = "[!$&'()*+,/:;=@%[%]]"
+-- Stands for an encoded "/" where a regex looks: nginx lets no path in that holds this byte.
+local SLASH = "\0"
+
+local function encode(c)
+    return format("%%%02X", byte(c))
+end
+
+--- Write decoded text as it stands in a path.
+local function escape(text)
+    return (gsub(text, "[^%w%-._~!$&'()*+,/:;=@%[%]]", encode))
+end
+_M.escape = escape
+
+--- Read a path as the client wrote it.
+-- @tparam string target $request_uri
+-- @tparam string path $uri: what nginx made of it
+-- @treturn table|nil how each byte of the decoded path was written; text: that path, with encoded
+--   slashes as SLASH. nil when nothing would be lost, or when nginx resolved more than this does
+local function read(target, path)
+    local raw = match(target, "^/[^?#]*")
+    if not raw then
+        return nil
+    end
+    local bytes, written, lost, i, n = {}, {}, false, 1, 0
+    while i <= #raw do
+        local c = sub(raw, i, i)
+        local as = escape(c)
+        if c == "%" then
+            local code = tonumber(sub(raw, i + 1, i + 2), 16)
+            if not code then
+                return nil
+            end
+            c, as, i = char(code), sub(raw, i, i + 2), i + 2
+            lost = lost or find(c, RESERVED) ~= nil
+            c = c == "/" and SLASH or c
+        end
+        i = i + 1
+        if c ~= "/" or bytes[n] ~= "/" then -- nginx merges slashes
+            n = n + 1
+            bytes[n], written[n] = c, as
+        end
+    end
+    written.text = concat(bytes)
+    local plain = gsub(written.text, "%z", "/")
+    if lost and gsub(plain, "//+", "/") == path then
+        return written
+    end
+end
+
+--- The groups that a rewrite names, as the client wrote them.
+-- @treturn table|nil nil when the regex does not match where an encoded "/" is none
+local function written_groups(parts, pattern, written, re_find)
+    if not re_find(written.text, pattern, router.REGEX_OPTIONS) then
+        return nil
+    end
+    local groups = {}
+    for _, part in ipairs(parts) do
+        if type(part) == "number" and not groups[part] then
+            local from, to = re_find(written.text, pattern, router.REGEX_OPTIONS, nil, part)
+            groups[part] = from and concat(written, "", from, to) or ""
+        end
+    end
+    return groups
+end
+
+--- Put a path together from literals and groups; a "?" in a literal ends it.
+local function join(parts, groups)
+    local path = {}
+    for i, part in ipairs(parts) do
+        if type(part) == "number" then
+            path[i] = groups[part] or ""
+        else
+            local literal = match(part, "^[^?]*")
+            path[i] = escape(literal)
+            if literal ~= part then
+                break
+            end
+        end
+    end
+    local result = concat(path)
+    return byte(result) == byte("/") and result or "/" .. result
+end
+
+--- The path that a rewrite makes, as it is to be sent.
+-- @tparam table parts literals, and numbers of groups
+-- @tparam table captures of the router
+-- @tparam string target $request_uri
+-- @tparam string path $uri
+-- @tparam function re_find ngx.re.find
+-- @treturn string|nil nil when nginx would write the same
+function _M.keep(parts, captures, target, path, re_find)
+    if not find(target, "%", 1, true) then
+        return nil
+    end
+    local written = read(target, path)
+    local groups = written
+        and written_groups(parts, captures[router.PATTERN], written, re_find)
+    return groups and join(parts, groups)
+end
+
+--- The same for a Location, which nginx does not write.
+function _M.write(parts, captures, target, path, re_find)
+    local kept = _M.keep(parts, captures, target, path, re_find)
+    if kept then
+        return kept
+    end
+    local groups = {}
+    for _, part in ipairs(parts) do
+        if type(part) == "number" then
+            groups[part] = escape(captures[part] or "")
+        end
+    end
+    return join(parts, groups)
+end
+
+return _M

@@ -1,0 +1,29 @@
+--- What nginx.conf passed to init_by_lua. One table for each load of the configuration.
+local _M = {
+    schema = 0, build = "", generation = "",
+    load = 0, -- its number: see load_number.lua
+    profiles = {}, -- a set
+    streaming = {}, -- the set of those that pass bodies on as they come
+    own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
+    authorities = {}, -- by host with a server of its own: see filter/clientcertificate/handler.lua
+    gateway_ports = {}, -- "address:port" of the servers that only Gateways have
+    listeners = 0, -- how many there are
+    metrics = false, -- requests are counted
+    tracing = nil, -- see tracing.lua
+    log_phase = false, -- the end of each request is seen
+    access_log = false, -- there is one
+    hsts = false, -- hosts with TLS get Strict-Transport-Security
+    loose_paths = false, -- guardLoosePaths: see route/protection/loose.lua
+    http3 = false, -- there are listeners of QUIC
+    request_rules = false, odd_headers = false, route_variables = false, -- see global_rules.lua
+    reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
+    forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
+    trusts_headers = false, -- there are such proxies
+    body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
+    error_queue = nil, -- see error_log.lua
+    passthrough = nil, -- the socket of the stream process: see passthrough.lua
+    calls_socket = nil, -- see calls.lua
+    retry_socket = nil, -- see spare_try.lua
+}
+
+return _M

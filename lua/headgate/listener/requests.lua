@@ -1,0 +1,86 @@
+--- Puts the listeners of Gateways in front of a router.
+local listeners = require "headgate.listener.listeners"
+
+local CLOSED, normal = listeners.CLOSED, listeners.normal
+local byte = string.byte
+
+local _M = {}
+
+-- nginx's status for closing the connection.
+local NO_ANSWER = 444
+local MISDIRECTED = 421
+local UNIX = byte("u")
+
+--- @tparam table o listeners; router; get, whole: see variable.lua; connection: see connection.lua;
+--   destination: see client_socket.lua;
+--   unverified: true for a router that only describes requests, and assumes a valid certificate
+-- @treturn table a router whose host() gives two more values where a listener decides: the status
+--   that refuses the request, or nil; and the listener or the reason, for explain
+function _M.router(o)
+    local all, router, get, whole, connection = o.listeners, o.router, o.get, o.whole, o.connection
+    local destination = o.destination
+
+    --- A connection that comes through a unix socket names its destination in a PROXY header.
+    local function find_port()
+        local address = get("server_addr") or ""
+        if byte(address) == UNIX then
+            return all:port(get("proxy_protocol_server_addr") or "",
+                whole("proxy_protocol_server_port") or 0)
+        end
+        return all:port(address, whole("server_port") or 0)
+    end
+
+    local function admits(listener)
+        return not listener or not listener.authorities or listener.optional or o.unverified
+            or get("ssl_client_verify") == "SUCCESS"
+            and (connection.authorities() == listener.authorities
+                or connection.verify_again(listener.authorities, all:authorities_of(listener)))
+    end
+
+    --- Does the handshake fit the listener of the request?
+    local function refusal(port, listener, name)
+        local sni = get("ssl_server_name")
+        if not sni and get("https") ~= "on" then
+            return NO_ANSWER, "the listeners of this port expect TLS"
+        end
+        local greeted = listener
+        if sni ~= name then
+            greeted = all:choose(port, normal(sni))
+        end
+        if not admits(greeted) then
+            return NO_ANSWER
+        elseif listener and listener.stream then
+            return MISDIRECTED, "listener " .. listener.id .. " gives connections to TLSRoutes"
+        elseif listener and listener ~= greeted then
+            return MISDIRECTED, "the server name of TLS does not lead to listener " .. listener.id
+        end
+    end
+
+    local function host(_, name, stamp)
+        local port = all:in_use(stamp) and all:port_at(destination(), find_port)
+        local listener = port and all:choose(port, name)
+        if not port or port.shared and not listener then
+            return router:host(name, stamp)
+        elseif port == CLOSED then
+            return nil, nil, NO_ANSWER, "no Gateway has a listener on this address and port"
+        elseif port.tls then
+            local status, why = refusal(port, listener, name)
+            if status then
+                return nil, nil, status, why
+            end
+        end
+        if not listener then
+            return nil, nil, nil, "no listener on this address and port has the host name"
+        elseif listener.closed then
+            return nil, nil, NO_ANSWER, "listener " .. listener.id .. " is not programmed"
+        end
+        local found, broken = router:host_on(listener.id, name, stamp)
+        return found, broken, nil, listener
+    end
+
+    return setmetatable({ host = host, match = router.match }, {
+        __index = router, __newindex = router,
+    })
+end
+
+return _M

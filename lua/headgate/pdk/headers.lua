@@ -1,0 +1,64 @@
+--- Reads and changes the headers that the peer of a request of filters.lua will get, whether they
+-- come from the client or from nginx.conf (model.HeaderEdit).
+local concat, gsub, lower = table.concat, string.gsub, string.lower
+
+local _M = {}
+
+-- model.HeaderVariable
+local VARIABLES = { host = "headgate_peer_host" }
+for _, name in ipairs({
+    "x-request-id", "x-real-ip", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port",
+    "x-forwarded-proto", "x-forwarded-scheme", "x-scheme", "x-original-forwarded-for",
+    "x-original-forwarded-host",
+}) do
+    VARIABLES[name] = "headgate_sent_" .. gsub(name, "-", "_")
+end
+
+--- Make one line of the values of a header.
+-- @tparam string key its name in lower case
+-- @tparam string|table|nil values
+function _M.joined(key, values)
+    if type(values) == "table" then
+        values = concat(values, key == "cookie" and "; " or ",")
+    end
+    return values
+end
+
+--- @treturn table the value, or a list of values, by name in lower case
+function _M.all(r)
+    local headers = setmetatable(r.phase.ngx.req.get_headers(0), nil)
+    for key, variable in pairs(VARIABLES) do
+        local value = r.phase.get(variable)
+        headers[key] = value ~= "" and value or nil
+    end
+    return headers
+end
+
+--- @tparam string action "set", "add" or "remove"
+function _M.change(r, action, name, value)
+    local ngx, key = r.phase.ngx, lower(name)
+    local variable = VARIABLES[key]
+    if action == "remove" then
+        value = nil
+    elseif action == "add" then
+        local before = variable and r.phase.get(variable)
+            or _M.joined(key, rawget(ngx.req.get_headers(0), key))
+        value = (before or "") == "" and value or _M.joined(key, { before, value })
+    end
+    if variable then
+        ngx.var[variable] = value or ""
+    else
+        ngx.req.set_header(name, value)
+    end
+end
+
+--- Apply the first n edits of the route, each only once.
+function _M.apply(r, n)
+    for i = (r.request_headers or 0) + 1, n do
+        local edit = r.route.steps.request_headers.edits[i]
+        _M.change(r, edit[1], edit[2], edit[3])
+        r.request_headers = i
+    end
+end
+
+return _M

@@ -1,0 +1,71 @@
+--- Fills a text with values of the request (model.Template).
+local concat, gmatch = table.concat, string.gmatch
+
+local _M = {}
+
+local function scheme(r) return r:scheme() end
+local function authority(r) return r:authority() end
+
+local function variable(name)
+    return function(r)
+        local value = r.phase.get(name)
+        return value
+    end
+end
+
+-- Those that nginx lacks, or has with another meaning than in ingress-nginx.
+local OWN = {
+    scheme = scheme, pass_access_scheme = scheme,
+    http_host = authority, best_http_host = authority,
+    req_id = variable("headgate_request_id"), request_id = variable("headgate_request_id"),
+    server_name = variable("host"),
+    escaped_request_uri = function(r)
+        local value = r.phase.ngx.escape_uri(r.phase.get("request_uri"))
+        return value
+    end,
+}
+
+for name, at in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
+    OWN[name] = function(r) return r.route.made_by[at] end
+end
+
+-- The handshake may have been for another host, with other authorities. Its certificate counts
+-- only where the route has checked it (filter/clientcertificate/handler.lua).
+for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
+    local read, without = variable("ssl_client_" .. part), part == "verify" and "NONE" or ""
+    OWN["ssl_client_" .. part] = function(r) return r.client_certificate and read(r) or without end
+end
+
+--- @treturn function function(r) gives the value of one variable, or nil
+function _M.reader(name)
+    return OWN[name] or variable(name)
+end
+
+--- @tparam string text
+-- @tparam table|nil more further variables: function(r) by name
+-- @tparam function|nil escape function(value, name) is applied to the value of each variable
+-- @treturn function function(r) gives the text for a request of filters.lua
+function _M.compile(text, more, escape)
+    local parts, names, readers = {}, {}, {}
+    for literal, name in gmatch(text .. "${}", "([^$]*)%${([%w_]*)}") do
+        parts[#parts + 1] = literal
+        if name ~= "" then
+            parts[#parts + 1], names[#names + 1] = "", name
+            readers[#names] = more and more[name] or _M.reader(name)
+        end
+    end
+    if #readers == 0 then
+        return function() return text end
+    end
+    -- Nothing in here yields, so all requests can use the same table.
+    return function(r)
+        for i = 1, #readers do
+            local value = readers[i](r) or ""
+            parts[2 * i] = escape and escape(value, names[i]) or value
+        end
+        local filled = concat(parts)
+        return filled
+    end
+end
+
+return _M

@@ -1,0 +1,45 @@
+--- Builds URLs and paths from templates and the request of filters.lua.
+local template = require "headgate.pdk.template"
+
+local byte, format, gsub, match = string.byte, string.format, string.gsub, string.match
+
+local _M = {}
+
+local SLASH = byte("/")
+-- nginx has decoded these variables; the others are as the client wrote them.
+local CAPTURES, DECODED = {}, { uri = true, remote_user = true }
+for group = 1, 9 do
+    DECODED[tostring(group)] = true
+    CAPTURES[tostring(group)] = function(r) return r.captures and r.captures[group] end
+end
+
+local function percent(c)
+    return format("%%%02X", byte(c))
+end
+
+local function escape(value, name)
+    if not DECODED[name] then
+        return value
+    end
+    return (gsub(value, "[^%w/._~!$&'()*+,;=:@-]", percent))
+end
+
+--- Like template.compile, with the groups of the route's regex, and with decoded values encoded.
+function _M.compile(text)
+    return template.compile(text, CAPTURES, escape)
+end
+
+--- Make a Location of a URL or a path.
+-- @tparam boolean relative a path stays without scheme and host
+function _M.location(r, target, relative)
+    if byte(target) ~= SLASH then
+        return target
+    end
+    local authority = not relative and match(r:authority(), "^[%w._:%[%]-]+$")
+    if authority then
+        return r:scheme() .. "://" .. authority .. target
+    end
+    return (gsub(target, "^[/\\%c]+", "/")) -- "//" would begin another host
+end
+
+return _M

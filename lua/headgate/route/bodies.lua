@@ -1,0 +1,162 @@
+--- Keeps the request bodies that nginx writes to disk within bounds. A request asks for room before
+-- its body is read, and gives it back when it ends. A host that has much leaves as much to others:
+-- it gets what is left once all that is taken was counted again.
+local ffi = require "ffi"
+
+local ceil, min = math.ceil, math.min
+
+local _M = {}
+local mt = { __index = _M }
+
+pcall(ffi.cdef, [[
+typedef struct {
+    unsigned long block, fragment, blocks, free, available, files[3], id, flags, name, spare[8];
+} headgate_disk;
+int statvfs(const char *path, headgate_disk *disk);
+]])
+
+local KIB = 1024
+--- Smaller bodies are not counted: there are at most as many as connections.
+_M.SMALL = 64 * KIB
+-- What is set aside for a body whose length nobody knows before its end. Most are small; a longer
+-- one is counted as it grows (growing_bodies.lua).
+local UNKNOWN = KIB * KIB
+local FREE_SHARE = 20
+local ALL = "bodies"
+
+--- How much may still be written to the disk of a folder before a twentieth of it is left.
+-- @treturn number bytes; huge where nobody can tell
+function _M.free(folder)
+    local disk = ffi.new("headgate_disk")
+    if ffi.C.statvfs(folder, disk) ~= 0 then
+        return math.huge
+    end
+    local unit = tonumber(disk.fragment)
+    return tonumber(disk.available) * unit - tonumber(disk.blocks) * unit / FREE_SHARE
+end
+
+--- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
+--   counters: see shared/counters.lua; free: function() bytes that may be written; place:
+--   function() names the request at hand; ends: leave() will be called for each request; watch:
+--   see growing_bodies.lua
+function _M.new(o)
+    return setmetatable({
+        most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
+        ends = o.ends, watch = o.watch,
+        -- By place, of the requests in flight: KiB, and the counters that count them.
+        sizes = {}, all = {}, hosts = {}, count = 0, outgrown = {},
+        -- KiB of this worker, by counter.
+        mine = {},
+    }, mt)
+end
+
+local function add(self, counter, n)
+    if counter then
+        self.mine[counter] = (self.mine[counter] or 0) + n
+        self.counters:set(counter, self.mine[counter])
+    end
+end
+
+local function sum(self, counter)
+    return counter and self.counters:sum(counter) or 0
+end
+
+--- Is a host beyond its share, now that a body of n KiB is counted?
+local function exceeds(self, all, own, n)
+    self.counters:fence()
+    return sum(self, own) > self.space - (sum(self, all) - n)
+end
+
+--- Count what has come of a body of unknown length.
+-- @treturn boolean false: there is no room for it
+local function grow(self, place, bytes, complete)
+    local n, before = ceil(bytes / KIB), self.sizes[place]
+    if bytes <= UNKNOWN then
+        return true
+    end
+    local fits = complete or self.free() > 0
+    if before then
+        local all, own = self.all[place], self.hosts[place]
+        add(self, all, n - before)
+        add(self, own, n - before)
+        fits = complete or fits and not exceeds(self, all, own, n)
+        if not fits then -- its file goes at once, and others need not be stopped for it
+            add(self, all, -n)
+            add(self, own, -n)
+        end
+        self.sizes[place], self.outgrown[place] = fits and n or 0, not fits or nil
+    end
+    return fits
+end
+
+local function watch(self)
+    local place = self.place()
+    self.watch(function(bytes, complete) return grow(self, place, bytes, complete) end)
+end
+
+--- Did the request at hand fail for want of room?
+function _M:lacked_room()
+    return self.outgrown[self.place()]
+end
+
+--- Ask for room.
+-- @tparam string host
+-- @tparam number length of the body; -1 when it is not known
+-- @tparam number|nil most that the path allows
+-- @tparam string|nil profile of the path; nil is the default one, which allows what most does not
+--   report
+-- @treturn boolean false: there is none
+function _M:enter(host, length, most, profile)
+    if not most and not profile and self.most > 0 then
+        most = self.most
+    end
+    if most and length > most then
+        return true -- nginx answers 413, and reads nothing of it
+    end
+    if length < 0 then
+        if self.watch and (not most or most > UNKNOWN) then
+            watch(self)
+        end
+        length = min(most or UNKNOWN, UNKNOWN)
+    end
+    if length <= _M.SMALL then
+        return true
+    end
+    if self.free() < length then
+        return false
+    end
+    local place = self.place()
+    if not self.ends or self.sizes[place] then
+        return true
+    end
+    local n = ceil(length / KIB)
+    local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
+    add(self, all, n)
+    add(self, own, n)
+    if exceeds(self, all, own, n) then
+        add(self, all, -n)
+        add(self, own, -n)
+        return false
+    end
+    self.sizes[place], self.all[place], self.hosts[place] = n, all, own
+    self.count = self.count + 1
+    return true
+end
+
+--- A request ended (log phase).
+function _M:leave()
+    if self.count == 0 then
+        return
+    end
+    local place = self.place()
+    local n = self.sizes[place]
+    if n then
+        add(self, self.all[place], -n)
+        add(self, self.hosts[place], -n)
+        self.sizes[place], self.all[place], self.hosts[place] = nil, nil, nil
+        self.outgrown[place] = nil
+        self.count = self.count - 1
+    end
+end
+
+return _M

@@ -1,0 +1,166 @@
+--- The administrator's rules for all hosts (model.GlobalRules). Each wraps the router's phase only
+-- while nginx.conf asks for it, so requests pay for nothing that is not configured.
+local clients = require "headgate.http.address_list"
+local explain = require "headgate.route.explain"
+local forwarding = require "headgate.http.forwarding"
+local template = require "headgate.pdk.template"
+
+local lower, match = string.lower, string.match
+
+local _M = {}
+
+local NONE = {}
+
+local function patterns(list)
+    if not list then
+        return nil
+    end
+    local built = { texts = {} }
+    for _, pattern in ipairs(list) do
+        local star, regex = match(pattern, "^~(%*?)(.*)$")
+        if regex then
+            built[#built + 1] = { regex, star == "" and "jo" or "ijo" }
+        else
+            built.texts[lower(pattern)] = true
+        end
+    end
+    return built
+end
+
+-- In a model.Format every name is a variable of nginx: the text is filled with get().
+local NATIVE = setmetatable({}, { __index = function(_, name)
+    return function(get) return get(name) or "" end
+end })
+
+--- The build function of state:kind("setting").
+function _M.build(decoded)
+    local headers = {}
+    for i, line in ipairs(decoded.setHeaders or NONE) do
+        local name, value = match(line, "^(.-): (.*)$")
+        local hsts = lower(name) == "strict-transport-security"
+        headers[i] = { name = name, fill = template.compile(value, NATIVE), hsts = hsts }
+    end
+    return {
+        admitted = decoded.admitted and clients.build(decoded.admitted),
+        user_agents = patterns(decoded.userAgents), referers = patterns(decoded.referers),
+        unlogged = patterns(decoded.unlogged),
+        headers = headers, hidden = decoded.hiddenHeaders or NONE,
+    }
+end
+
+local function with_request_rules(route, o, refused)
+    local ngx, get = o.ngx, o.get
+
+    --- A regex that cannot be evaluated counts as a match.
+    local function matches(list, variable)
+        if not list then
+            return false
+        end
+        local text = get(variable) or ""
+        for i = 1, text == "" and 0 or #list do -- as in nginx, no regex matches the empty text
+            local found, _, err = ngx.re.find(text, list[i][1], list[i][2])
+            if err and match(err, "compile") then
+                o.report:failed("setting/global", "regex: " .. err)
+            end
+            if found or err then
+                return true
+            end
+        end
+        return list.texts[lower(text)]
+    end
+
+    local function blocked(rules)
+        if rules.admitted and not clients.admits(rules.admitted, get("binary_remote_addr")) then
+            return "the client's address is blocked for all hosts (block.cidrs, block-cidrs)"
+        elseif matches(rules.user_agents, "http_user_agent") then
+            return "the User-Agent is blocked for all hosts (block.userAgents, block-user-agents)"
+        elseif matches(rules.referers, "http_referer") then
+            return "the Referer is blocked for all hosts (block.referers, block-referers)"
+        end
+    end
+
+    return function(scheme)
+        local rules = o.rules:get("global", o.state:stamp())
+        if not rules then
+            return ngx.exit(503)
+        end
+        if matches(rules.unlogged, "request_uri") then
+            ngx.var.headgate_log = "0"
+        end
+        local why = blocked(rules)
+        if not why then
+            return route(scheme)
+        end
+        if refused then
+            refused(why)
+        end
+        return ngx.exit(403)
+    end
+end
+
+local function with_route_variables(route, o)
+    local var, get, router = o.ngx.var, o.get, o.router
+    return function(scheme)
+        local host = router:host(get("host") or "", o.state:stamp())
+        local found = host and router:match(host, get("uri"))
+        local source = found and found.source
+        if source then
+            found.rule_path = found.rule_path or select(2, explain.rule(host, found)) or ""
+            var.headgate_route_namespace, var.headgate_route_name = source[2], source[3]
+            var.headgate_route_service, var.headgate_route_port = source[4], source[5]
+            var.headgate_route_path = found.rule_path == "" and "/" or found.rule_path
+        end
+        return route(scheme)
+    end
+end
+
+local function without_lookalikes(route, o)
+    local reserved = forwarding.reserved(o.config.forwarding)
+    return function(scheme)
+        forwarding.clear_lookalikes(o.ngx.req, reserved)
+        return route(scheme)
+    end
+end
+
+--- Put the rules in front of a request phase.
+-- @tparam function route function(scheme), see request.lua
+-- @tparam table o ngx, get, config, state, report; rules: the kind of build(); router: one over
+--   whole hosts (router.build_whole_host)
+-- @tparam function|nil refused function(why) hears of blocked requests
+-- @treturn function
+function _M.around(route, o, refused)
+    if o.config.request_rules then
+        route = with_request_rules(route, o, refused)
+    end
+    if o.config.route_variables then
+        route = with_route_variables(route, o)
+    end
+    return o.config.odd_headers and without_lookalikes(route, o) or route
+end
+
+--- Make the function that sets the headers of every response. The steps of a route run after it.
+-- @tparam table o as for around()
+function _M.header_filter(o)
+    local ngx, get = o.ngx, o.get
+    return function()
+        local rules = o.rules:get("global", o.state:stamp())
+        if not rules then
+            return
+        end
+        local from_peer = rules.hidden[1] and get("upstream_addr")
+        for _, name in ipairs(rules.hidden) do
+            if from_peer or lower(name) == "server" then
+                ngx.header[name] = nil
+            end
+        end
+        for _, header in ipairs(rules.headers) do
+            local value = header.fill(get)
+            ngx.header[header.name] = value ~= "" and value or nil
+            if header.hsts and get("headgate_secure") == "1" then
+                ngx.var.headgate_secure = "" -- or nginx would add a second one
+            end
+        end
+    end
+end
+
+return _M

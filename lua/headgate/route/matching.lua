@@ -1,0 +1,225 @@
+--- Finds the route of a request on a listener of a Gateway. Host names are tried from the most
+-- specific one to "any host", until one has a rule that matches. The daemon has put the rules of a
+-- host in their order of precedence: the first that matches wins.
+local regexes = require "headgate.route.regexes"
+local REGEX_OPTIONS = require("headgate.route.matching.conditions").REGEX_OPTIONS
+
+local byte, find, sub = string.byte, string.find, string.sub
+
+local _M = {}
+local mt = { __index = _M }
+
+local SLASH = byte("/")
+-- Clients choose the names, so what is remembered of them is bounded.
+local MAX_NAMES = 32768
+local MAX_NAME_BYTES = 253
+
+--- @tparam table o hosts: state:kind("host"); re_find: of ngx.re; get: see variable.lua; args:
+--   ngx.req.get_uri_args; random: as math.random; sessions: see upstream/affinity/sessions.lua
+function _M.new(o)
+    return setmetatable({
+        hosts = o.hosts, re_find = o.re_find, path_find = o.re_find, get = o.get, args = o.args,
+        random = o.random, sessions = o.sessions, names = {}, count = 0, stamp = 0,
+        -- Of the request at hand, for conditions.lua. Nobody else runs while it is matched.
+        header = false, value = false, query = false, failure = false,
+    }, mt)
+end
+
+--- The most specific wildcard whose suffix begins at or after a byte of the name, or any host.
+local function wildcard(self, listener, name, from)
+    local dot = find(name, ".", from, true)
+    while dot do
+        local host, broken = self.hosts:get("*" .. sub(name, dot) .. "/" .. listener, self.stamp)
+        if host or broken then
+            return host, broken
+        end
+        dot = find(name, ".", dot + 1, true)
+    end
+    return self.hosts:get("/" .. listener, self.stamp)
+end
+
+local function lookup(self, listener, name, stamp)
+    if self.stamp ~= stamp or self.count >= MAX_NAMES then
+        self.names, self.count, self.stamp = {}, 0, stamp
+    end
+    if #name > MAX_NAME_BYTES then
+        return wildcard(self, listener, name, #name - MAX_NAME_BYTES + 1)
+    end
+    local host, broken = self.hosts:get(name .. "/" .. listener, stamp)
+    if not host and not broken then
+        host, broken = wildcard(self, listener, name, 2)
+    end
+    if host then
+        local names = self.names[listener] or {}
+        self.names[listener], names[name], self.count = names, host, self.count + 1
+    end
+    return host, broken
+end
+
+--- Find the most specific host of a listener for a name.
+-- @return as router:host()
+function _M:host(listener, name, stamp)
+    local names = self.stamp == stamp and self.names[listener]
+    local host = names and names[name]
+    if host then
+        return host
+    end
+    return lookup(self, listener, name, stamp)
+end
+
+--- The next less specific host.
+local function wider(self, host)
+    if host.wider_at ~= self.stamp and host.name ~= "" then
+        local from = sub(host.name, 1, 1) == "*" and 3 or 2
+        host.wider, host.wider_broken = wildcard(self, host.listener, host.name, from)
+        host.wider_at = self.stamp
+    end
+    return host.wider, host.wider_broken
+end
+
+--- Of the rules that have one path, the place of the first whose conditions hold.
+local function first(self, host, place)
+    local holds = place and host[place].holds
+    if not holds or holds(self) then
+        return place
+    end
+    local same_path = host.same_path and host.same_path[place]
+    for i = 1, same_path and #same_path or 0 do
+        holds = host[same_path[i]].holds
+        if not holds or holds(self) then
+            return same_path[i]
+        end
+    end
+    return nil
+end
+
+local function by_prefix(self, host, path)
+    local length, lengths = #path, host.lengths
+    for i = 1, #lengths do
+        local n = lengths[i]
+        if n == length or n < length and byte(path, n + 1) == SLASH then
+            local place = first(self, host, host.prefix[sub(path, 1, n)])
+            if place then
+                return place
+            end
+        end
+    end
+    return nil
+end
+
+--- The place of the first regex that matches and goes before the best rule so far, or that rule's.
+local function by_regex(self, host, path, best)
+    local list, index = host.regex, host.index
+    local lists = index and regexes.begin(index, path)
+    for i = 1, #list do
+        local n = not index and i or regexes.next(lists, path, self.path_find, REGEX_OPTIONS)
+        local regex = n and list[n]
+        if not regex or best and regex[2] > best then
+            break
+        end
+        local found, _, err = self.path_find(path, regex[1], REGEX_OPTIONS)
+        self.failure = self.failure or err
+        local holds = host[regex[2]].holds
+        if err or found and (not holds or holds(self)) then
+            return regex[2]
+        end
+    end
+    return best
+end
+
+local function covers(rule, path)
+    local n = #rule.path
+    return sub(path, 1, n) == rule.path and (n == #path or rule.type == "beginning"
+        or rule.type == "prefix" and byte(path, n + 1) == SLASH)
+end
+
+--- Find a stand-in for a broken rule (model.Match.Vague) that may have been meant for the request.
+-- @tparam table|nil winner the rule that would serve it; it yields only to its own namespace
+-- @tparam number|nil place of the winner, if it is in this host
+local function stand_in(self, host, path, winner, place)
+    local vague = host.vague
+    for i = 1, #vague do
+        local rule = host[vague[i]]
+        if place and vague[i] > place then
+            break
+        end
+        if (not winner or winner.namespace == rule.namespace) and covers(rule, path)
+            and (not rule.holds or rule.holds(self)) then
+            return rule
+        end
+    end
+    return nil
+end
+
+local function find_rule(self, host, path)
+    local place = host.exact and first(self, host, host.exact[path])
+    if not place then
+        place = host.prefix and by_prefix(self, host, path) or first(self, host, host.root)
+        if host.regex then
+            place = by_regex(self, host, path, place)
+        end
+    end
+    local rule = place and host[place]
+    if not rule then
+        local other, broken = wider(self, host)
+        if broken then
+            self.failure = "the rules of a less specific host name cannot be read"
+        end
+        rule = other and find_rule(self, other, path)
+    end
+    return host.vague and stand_in(self, host, path, rule, place) or rule
+end
+
+--- Pick one of the variants of a rule by weight.
+local function pick(self, rule)
+    local variants, bounds = rule.variants, rule.bounds
+    local n = self.random() * bounds[#bounds]
+    if n < bounds[1] then -- the usual two need no loop, which LuaJIT would try to compile in vain
+        return variants[1]
+    end
+    for i = 2, #variants - 1 do
+        if n < bounds[i] then
+            return variants[i]
+        end
+    end
+    return variants[#variants]
+end
+
+--- Find the rule for a path of the request at hand.
+-- @return as router:rule()
+function _M:rule(host, path)
+    self.header, self.query, self.failure = false, false, false
+    local rule = find_rule(self, host, path)
+    -- After an error, any other rule could be one that was not meant for the request.
+    if self.failure then
+        return nil, self.failure
+    end
+    return rule
+end
+
+--- @return as router:chain()
+function _M:chain(host)
+    local chain, broken = {}, nil
+    while host do
+        chain[#chain + 1] = host
+        host, broken = wider(self, host)
+    end
+    return chain, broken
+end
+
+--- Find the route for the request at hand.
+-- @tparam table host of host()
+-- @return as router:match(), without captures
+function _M:match(host, path)
+    if host.only then
+        return host.only
+    end
+    local rule, err = _M.rule(self, host, path)
+    if not rule then
+        return nil, nil, err
+    end
+    return rule.route or rule.persistent and self.sessions.variant(rule.variants)
+        or pick(self, rule)
+end
+
+return _M

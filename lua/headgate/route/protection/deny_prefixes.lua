@@ -1,0 +1,94 @@
+--- Keeps a route from the requests that another rule protects (model.Closing). The daemon has
+-- decided which those are; here they are only matched.
+local conditions = require "headgate.route.matching.conditions"
+local loose = require "headgate.route.protection.loose"
+
+local byte, lower, sub = string.byte, string.lower, string.sub
+local ipairs, tonumber = ipairs, tonumber
+
+local _M = {}
+
+local NONE = {}
+local SLASH, STAR, UNIX = byte("/"), byte("*"), byte("u")
+-- As in router.lua. The regex of a route of Gateway API turns the "i" off.
+local REGEX_OPTIONS = "aijo"
+
+--- Prepare the closings of a pushed route.
+function _M.build(list)
+    for _, closing in ipairs(list) do
+        closing.holds = conditions.compile(closing)
+        for _, except in ipairs(closing.except) do
+            except.holds = conditions.compile(except)
+        end
+        closing.route = {
+            unavailable = true, protected = true, source = closing.source,
+            rule = {
+                type = closing.type, path = closing.path, when = conditions.describe(closing),
+            },
+        }
+    end
+    return list
+end
+
+local function matches(m, rule, path)
+    local n, found = #rule.path
+    if rule.type == "regex" then
+        local _, err
+        found, _, err = m.re_find(path, rule.path, REGEX_OPTIONS)
+        m.failure = m.failure or err
+    else
+        found = sub(path, 1, n) == rule.path and (n == #path or rule.type == "beginning"
+            or rule.type == "prefix" and byte(path, n + 1) == SLASH)
+    end
+    return found and (not rule.holds or rule.holds(m))
+end
+
+--- A connection that comes through a unix socket names its destination in a PROXY header.
+local function port_of(get)
+    local unix = byte(get("server_addr") or "") == UNIX
+    return tonumber(get(unix and "proxy_protocol_server_port" or "server_port") or "")
+end
+
+local function matches_loosely(m, rule, path)
+    local caseless = {
+        type = rule.type, holds = rule.holds,
+        path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
+    }
+    return matches(m, caseless, lower(path))
+        or matches(m, caseless, loose.other_ending(lower(path)))
+end
+
+local function has_name(wanted, name)
+    return name == wanted or byte(wanted) == STAR and sub(name, 1 - #wanted) == sub(wanted, 2)
+end
+
+local function applies(m, closing, path, reading)
+    local has = reading.loose and matches_loosely or matches
+    if closing.port and (port_of(m.get) or closing.port) ~= closing.port
+        or closing.host and not has_name(closing.host, reading.name or m.get("host") or "")
+        or not has(m, closing, path) then
+        return false
+    end
+    for _, except in ipairs(closing.except) do
+        if has(m, except, path) then
+            return false
+        end
+    end
+    return true
+end
+
+--- Find the closed route that takes the place of one with closings for the request at hand.
+-- @tparam table m the matcher of matching.lua
+-- @tparam table|nil reading of ambiguity.lua: name, in place of $host; loose
+-- @treturn table|nil
+function _M.find(m, route, path, reading)
+    m.header, m.query, m.failure = false, false, false
+    for _, closing in ipairs(route.closings) do
+        if applies(m, closing, path, reading or NONE) or m.failure then
+            return closing.route
+        end
+    end
+    return nil
+end
+
+return _M

@@ -1,0 +1,496 @@
+--- What happens to each request in the router's phase: it is answered here (404, 503, 413,
+-- redirect), or its upstream, pool and policy are handed over and it goes on into its profile.
+local ADMITTED = require("headgate.upstream.peers").ADMITTED
+local admits = require("headgate.http.address_list").admits
+local checked_host = require "headgate.http.forwarded_host"
+local for_large_body = require("headgate.route.matching.hosts").for_large_body
+local has_dot_segments = require("headgate.pdk.target").has_dot_segments
+local is_plain_name = require("headgate.route.protection.readings").is_plain_name
+local previous_load = require "headgate.route.previous_load"
+local label = require("headgate.telemetry.metrics").label
+local redirect = require "headgate.http.redirect"
+local rewrite = require "headgate.http.rewrite"
+local spelling = require "headgate.http.spelling"
+
+local byte, find, gsub = string.byte, string.find, string.gsub
+local lower, sub = string.lower, string.sub
+local floor = math.floor
+
+local _M = {}
+
+local UNDERSCORE = byte("_")
+-- "07_http"
+local SHARD_DIGITS = 2
+-- Seconds after which a client may try a large body again.
+local BODIES_RETRY = 5
+local BODIES = {
+    [400] = "400 Bad Request\n",
+    [403] = "403 Forbidden\n",
+    [404] = "default backend - 404",
+    [500] = "500 Internal Server Error\n",
+    [503] = "503 Service Temporarily Unavailable\n",
+    [507] = "507 Insufficient Storage: the gateway has no room for further large request bodies\n",
+    [508] = "508 Loop Detected: the backend of this host leads back to the gateway\n",
+}
+local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other access rules\n"
+
+--- Pick one of several backends by weight.
+-- @tparam table route
+-- @tparam function random as math.random
+-- @treturn string name of the upstream
+function _M.pick_backend(route, random)
+    local backends, weights = route.backends, route.weights
+    if not weights then
+        return backends[random(#backends)]
+    end
+    local total = 0
+    for _, w in ipairs(weights) do
+        total = total + w
+    end
+    local n = floor(random() * total)
+    for i, w in ipairs(weights) do
+        if n < w then
+            return backends[i]
+        end
+        n = n - w
+    end
+    return backends[#backends]
+end
+
+--- The keepalive pool of an upstream for a profile.
+-- @tparam table upstream of balancer.builder()
+-- @tparam string|nil own what model.Profile.Pool() gave: nil for the common ones, "_…" for others
+--   that are numbered as these are, or a whole name
+-- @treturn string
+function _M.pool(upstream, own)
+    if not own then
+        return upstream.pool
+    end
+    if byte(own) ~= UNDERSCORE then
+        return own
+    end
+    local pools = upstream.pools
+    if not pools then
+        pools = {}
+        upstream.pools = pools
+    end
+    local name = pools[own]
+    if not name then
+        name = sub(upstream.pool, 1, SHARD_DIGITS) .. own
+        pools[own] = name
+    end
+    return name
+end
+
+--- What proxy_pass gets: the target of the request may stand behind the pool.
+local function with(pool, target)
+    return target and pool .. target or pool
+end
+
+--- Is a Host header another spelling of the name that nginx routes by?
+local function same_host(name, header)
+    if not header then
+        return false
+    end
+    local plain = gsub(lower(header), ":%d*$", "")
+    return plain == name or gsub(plain, "%.$", "") == name
+end
+
+--- Make the function of the phase.
+-- @tparam table o ngx: nginx's table; state, router, upstreams, settings: of this worker; profiles:
+--   set of the profiles that nginx.conf holds; clients: lists of addresses; report; random;
+--   peers: see peers.lua, nil for requests that must not count; metrics: see metrics.lua, nil to
+--   count nothing; get: reads variables of nginx; handover: see handover.lua; identify: function()
+--   gives the request its ID; logged: the access log is on; hsts: hosts with TLS get
+--   Strict-Transport-Security; distrust: see forwarding.lua; body: see variable.lua; bodies: see
+--   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
+--   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
+--   steps: see filters.lua; note, ambiguous: see explain.lua, nil for requests of clients
+--   re: see regex_time.lua; trace: begin of tracing.lua, or nil; hang_up: function() closes the
+--   connection; path: see variable.lua; ambiguity: see ambiguity.lua; loose: guardLoosePaths
+-- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
+function _M.new(o)
+    local ngx, var = o.ngx, o.ngx.var
+    local get, handover, identify = o.get, o.handover, o.identify
+    local state, router, upstreams, hsts = o.state, o.router, o.upstreams, o.hsts
+    local misdirected = o.misdirected
+    local distrust, body_length, bodies = o.distrust, o.body, o.bodies
+    local trace, read_path, loose = o.trace, o.path, o.loose
+    local serve
+
+    --- nginx would ask a client that waits (Expect: 100-continue) for a body that nobody reads.
+    local function ask_for_no_body()
+        if get("http_expect") then
+            ngx.req.clear_header("Expect")
+        end
+    end
+
+    local function answer(status, retry_after, r, text)
+        local body = text or BODIES[status]
+        ask_for_no_body()
+        if retry_after then
+            ngx.header["Retry-After"] = retry_after
+        end
+        if not body or r and r.intercepts and r.intercepts[status] then
+            return ngx.exit(status) -- nginx's own page, or error_page
+        end
+        ngx.status = status
+        ngx.header["Content-Type"] = "text/plain; charset=utf-8"
+        ngx.header["Content-Length"] = #body
+        ngx.print(body)
+        return ngx.exit(ngx.HTTP_OK)
+    end
+
+    --- An absolute request target names the host (RFC 9112 section 3.2.2), not the header. Requests
+    -- of HTTP/1.0 may lack both: an address names the server then.
+    local function name_host(name, header)
+        if name == "" then
+            if (header or "") == "" then
+                var.headgate_host = get("headgate_server_addr")
+            end
+        elseif not same_host(name, header) then
+            var.headgate_host = name
+        end
+    end
+
+    local function redirected(rule, name, path, scheme, stamp)
+        if (scheme == "forwarded" and get("headgate_scheme") or scheme) ~= "http" then
+            return false
+        end
+        local settings = o.settings:get("global", stamp) or {}
+        if redirect.exempt(path, settings.noTLSRedirect) then
+            return false
+        end
+        local host = redirect.name(get("headgate_host") or "") or redirect.name(name)
+        if not host then
+            -- To serve in the clear what must be redirected would let any odd Host through.
+            answer(400)
+            return true
+        end
+        local location = redirect.location(rule, host, get("request_uri"), settings.redirectPort)
+        ngx.redirect(location, rule.status)
+        return true
+    end
+
+    --- Redirect the client to where the route is now.
+    local function elsewhere(route, captures, path)
+        local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
+        query = rewrite.join_query(query or "", get("args"))
+        local to = spelling.write(route.rewrite, captures, get("request_uri"), path, o.re_find)
+        ngx.redirect(route.origin .. to .. (query == "" and "" or "?" .. query), 302)
+    end
+
+    --- Answer where a route serves nobody, not this client, or at another place.
+    local function answered(route, captures, path, stamp)
+        if route.unavailable == true then
+            answer(route.invalid and 500 or 503)
+            return true
+        end
+        if route.clients then
+            local list = o.clients:get(route.clients, stamp)
+            if not list or not admits(list, get("binary_remote_addr")) then
+                answer(list and 403 or 503)
+                return true
+            end
+        end
+        if route.origin then
+            elsewhere(route, captures, path)
+            return true
+        end
+        return false
+    end
+
+    --- nginx sends the path that is set here, and writes it from the decoded one. Where that would
+    -- be another one, peers of HTTP/1 get what is given back, which goes with the name of the pool.
+    -- @treturn string|nil
+    local function rewritten(route, captures, path)
+        local to, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
+        local target = get("request_uri")
+        if query then
+            ngx.req.set_uri_args(rewrite.join_query(query, get("args")))
+        end
+        ngx.req.set_uri(to, false, true)
+        local pool = route.pool
+        if pool and not find(pool, "https", 1, true) then
+            return nil
+        end
+        local kept = spelling.keep(route.rewrite, captures, target, path, o.re_find)
+        if not kept then
+            return nil
+        end
+        local args = get("args") or ""
+        kept = kept .. (args == "" and "" or "?" .. args)
+        if o.sent then
+            o.sent(kept)
+        end
+        return kept
+    end
+
+    --- Count a request that leaves the cluster: it may come back.
+    -- @treturn boolean false when it has done so too often
+    local function count_round()
+        local rounds = get("hg_loop")
+        if rounds == "" then
+            return false
+        end
+        ngx.req.set_header("CDN-Loop", rounds)
+        return true
+    end
+
+    --- Wait until an upstream with limits lets the request in. Where a peer's X-Accel-Redirect
+    -- brought the request here again, its first part ends.
+    local function let_in(upstream)
+        if o.peers:counting() then
+            o.peers:finished(handover.upstream() or "", 0, get)
+            var.headgate_peer = ""
+        end
+        if not upstream.life.bounded then
+            return true
+        end
+        local ok, retry_after = upstream.life.admission:enter()
+        if ok then
+            var.headgate_peer = ADMITTED
+        end
+        return ok, retry_after
+    end
+
+    --- The Host for peers, in which that of the request may stand.
+    local function peer_host(text)
+        if not find(text, "$", 1, true) then
+            return text
+        end
+        return (gsub(text, "%$host", function() return get("host") end))
+    end
+
+    --- @tparam string|nil target of the request to the peer, where nginx would write another one
+    local function hand_over(route, upstream, id, target, r)
+        if o.metrics and not handover.upstream() then
+            o.metrics:opened()
+        end
+        handover.give(id)
+        if not r then
+            identify()
+        end
+        if o.logged then
+            var.headgate_upstream = id
+        end
+        if route.policy then
+            var.headgate_policy = route.policy
+            upstream.life.policies = true
+        end
+        if route.cookiePath then
+            var.headgate_cookie_path = route.cookiePath
+        end
+        if route.peerHost then
+            var.headgate_peer_host = peer_host(route.peerHost)
+        end
+        local profile = route.profile
+        if r or not profile then
+            var.hg_pool = with(_M.pool(upstream, route.pool), target)
+            return
+        end
+        -- A profile may be missing between a reload and the push that follows it: the default one
+        -- serves then, if it speaks the same protocol.
+        if not o.profiles[profile] then
+            if route.pool then
+                return answer(503)
+            end
+            var.hg_pool = with(upstream.pool, target)
+            return
+        end
+        var.hg_pool = with(_M.pool(upstream, route.pool), target)
+        return ngx.exec("@" .. profile)
+    end
+
+    --- Send a request on to a backend of its route.
+    -- @tparam table|nil r the request of filters.lua, which is in its profile already
+    local function forward(host, route, captures, path, scheme, stamp, r)
+        local length = body_length()
+        if length ~= 0 and route.inline and (length < 0 or length > route.inline) then
+            route = for_large_body(route)
+        end
+        if route.maxBody and length > route.maxBody then
+            -- nginx's own way: it asks for no body, and closes the connection behind its answer.
+            return ngx.exit(413)
+        end
+        local id = r and r.backend or route.backend or _M.pick_backend(route, o.random)
+        local upstream = upstreams:get(id, stamp)
+        -- A push may have given the route another backend, and deleted this one, since the match.
+        if not upstream and r then
+            upstream = not r.explaining and upstreams:last(id)
+        elseif not upstream then
+            state:refresh() -- a push tells the other workers only at its end
+            if state:stamp() ~= stamp then
+                return serve(scheme)
+            end
+        end
+        if not upstream or upstream.count == 0 then
+            return answer(503, nil, r)
+        end
+        if upstream.outside and not count_round() then
+            return answer(508, nil, r)
+        end
+        if length ~= 0 and bodies and not o.streaming[route.profile or ""]
+            and not bodies:enter(host.name, length, route.maxBody, route.profile) then
+            return answer(507, BODIES_RETRY, r)
+        end
+        if o.peers then
+            local ok, retry_after = let_in(upstream)
+            if not ok then
+                return answer(503, retry_after, r)
+            end
+        end
+        local target = route.rewrite and not (r and r.keeps_path)
+            and rewritten(route, captures, path) or nil
+        if not r then
+            distrust(scheme ~= "forwarded" and not o.own_headers[route.profile or ""])
+        end
+        return hand_over(route, upstream, id, target, r)
+    end
+
+    --- Send a request that ended in r.status to another upstream.
+    -- @treturn boolean false if that one cannot take it
+    local function divert(r, id, target)
+        local upstream = upstreams:get(id, state:stamp())
+        if not upstream or upstream.count == 0 or upstream.outside and not count_round() then
+            return false
+        end
+        if r.forwarded then
+            o.peers:finished(handover.upstream(), r.status, get)
+            var.headgate_peer = ""
+            handover.give(id)
+        end
+        if not let_in(upstream) then
+            return false
+        end
+        hand_over({}, upstream, id, target, r)
+        return true
+    end
+
+    --- Refuse a request that has passed the checks of its route, if a backend could take it for one
+    -- that needs others.
+    -- @tparam table r for which ambiguity.judge() has run, or that was rerouted
+    local function ambiguous(r)
+        local why = o.ambiguity.verdict(r)
+        if not why then
+            return false
+        elseif o.ambiguous then
+            o.ambiguous(why)
+        end
+        answer(400, nil, nil, AMBIGUOUS)
+        return true
+    end
+
+    local phase = {
+        divert = divert, re = o.re, ambiguous = ambiguous,
+        ngx = ngx, get = get, clients = o.clients, body = body_length, note = o.note,
+        answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
+    }
+
+    local function new_request(host, route, captures, path, scheme, stamp)
+        return {
+            host = host, route = route, captures = captures, path = path, listener = scheme,
+            stamp = stamp, phase = phase, explaining = o.note ~= nil,
+        }
+    end
+
+    --- Go on in the route's profile, which runs the steps. No other location may serve the route.
+    local function enter_steps(host, route, captures, path, scheme, stamp, doubtful)
+        local r = new_request(host, route, captures, path, scheme, stamp)
+        if not o.profiles[route.profile] or not o.steps.begin(r) then
+            return answer(503)
+        end
+        identify()
+        distrust(false, (doubtful or route.steps.rules) and r)
+        if doubtful then
+            o.ambiguity.judge(r) -- before a step changes the request
+        end
+        return ngx.exec("@" .. route.profile)
+    end
+
+    function serve(scheme)
+        local stamp = state:stamp()
+        local name, header = get("host") or "", get("headgate_host")
+        if header ~= name or name == "" then
+            name_host(name, header)
+        end
+        local host, broken, refusal = router:host(name, stamp)
+        if not host then
+            if trace then
+                trace(nil)
+            end
+            if refusal == 444 then
+                return o.hang_up()
+            elseif refusal then
+                return answer(refusal)
+            end
+            -- Before the first push, nobody knows the hosts. It may have come since the lookup.
+            return answer((broken or stamp == 0 or state:committed() == 0) and 503 or 404)
+        end
+        if misdirected and host.paths.passthrough and misdirected(get, name) then
+            return answer(421)
+        end
+        if hsts and scheme ~= "http" and host.paths.hsts then
+            var.headgate_secure = "1"
+        end
+        local path, plain = read_path()
+        local route, captures, err = router:match(host, path)
+        if host.before and route and route.profile then
+            route, captures = previous_load.route(o, host.before, path, route, captures)
+        end
+        if o.metrics then
+            handover.tell(route and route.label or label(host.name))
+        end
+        if trace then
+            trace(route)
+        end
+        if not route then
+            if err then
+                o.report:failed("host/" .. (host.id or host.name), "regex: " .. err)
+            end
+            return answer(err and 503 or 404)
+        end
+        -- A peer that resolves none would serve "/admin/../open" without the rule for "/admin".
+        if not plain and host.listener and not host.only
+            and has_dot_segments(get("request_uri"), path) then
+            ngx.req.set_uri(path, false, true)
+        end
+        local doubtful = host.name ~= name and not is_plain_name(name)
+            or (not plain or loose or route.capturing and find(path, "..", 1, true))
+            and o.ambiguity.possible(host, route)
+        if scheme == "forwarded" and get("http_x_forwarded_host") then
+            local claimed = checked_host.claimed(get)
+            if claimed and o.ambiguity.guards_name(claimed, host, route, stamp) then
+                checked_host.restore(get, var)
+            end
+        end
+        if route.noLog then
+            var.headgate_log = "0"
+        end
+        if route.redirect and scheme ~= "https"
+            and redirected(route.redirect, name, path, scheme, stamp) then
+            return
+        end
+        if route.unavailable then
+            if route.closings and router:closing(route, path) then
+                return answer(503)
+            elseif route.steps then
+                return enter_steps(host, route, captures, path, scheme, stamp, doubtful)
+            elseif answered(route, captures, path, stamp) then
+                return
+            end
+        end
+        if doubtful then
+            local r = new_request(host, route, captures, path, scheme, stamp)
+            distrust(false, r)
+            if ambiguous(o.ambiguity.judge(r)) then
+                return
+            end
+        end
+        return forward(host, route, captures, path, scheme, stamp)
+    end
+
+    return serve
+end
+
+return _M

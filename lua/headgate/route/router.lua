@@ -1,0 +1,459 @@
+--- Finds the route of a request: host exact, then one-label wildcard, then any host; path exact,
+-- then the longest prefix by element, then regexes in order. Beside regexes, paths may be elders,
+-- which keep what they have but for what a regex begins with more exactly. Everything from objects
+-- is data here: it is compared, or compiled as the one regex that it is.
+local checks = require "headgate.route.protection.checks"
+local closings = require "headgate.route.protection.deny_prefixes"
+local metrics = require "headgate.telemetry.metrics"
+local matching = require "headgate.route.matching"
+local regexes = require "headgate.route.regexes"
+
+local byte, find, lower, sub = string.byte, string.find, string.lower, string.sub
+local concat, max, sort = table.concat, math.max, table.sort
+local ipairs, pairs = ipairs, pairs
+
+local _M = {}
+local mt = { __index = _M }
+
+local NONE = {}
+local SLASH = byte("/")
+-- Names of requests are chosen by clients: what is remembered of them is bounded.
+local MAX_NAMES = 4096
+local MAX_NAME_BYTES = 253
+-- The fields of a pushed route that requests read, beside its backends and source.
+local FIELDS = {
+    "unavailable", "weights", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
+    "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
+    "capturing", "made_by", "invalid", "inline", "checks",
+    "traceOn", "traceOff", "traceTrust", "traceName", "closings",
+}
+-- anchored, case-insensitive, compiled by the JIT of PCRE, once.
+_M.REGEX_OPTIONS = "aijo"
+--- Where captures hold the regex that they are of: groups have the numbers from 0 on, or names.
+_M.PATTERN = -1
+
+--- A route that is not for everybody stands within one that is unavailable, which is all that older
+-- Lua reads. Here, too, unavailable is set, so that requests for other routes look at nothing more.
+local function opened(pushed)
+    local guarded = pushed.guarded or pushed.stepped
+    if not guarded then
+        pushed.capturing = pushed.rewrite and true
+        return pushed
+    end
+    guarded.source, guarded.unavailable = pushed.source, "guarded"
+    guarded.capturing = (guarded.rewrite or guarded.steps) and true
+    guarded.made_by = guarded.steps and pushed.source
+    if guarded.steps and guarded.redirect then
+        -- Some steps come before the redirect: filters.lua makes it.
+        guarded.to_https, guarded.redirect = guarded.redirect, nil
+    end
+    return guarded
+end
+
+--- A route with closings is not for every request, so it gets the mark of opened().
+local function with_closings(pushed)
+    local route = opened(pushed)
+    if pushed.closings then
+        route.closings = closings.build(pushed.closings)
+        route.unavailable = route.unavailable or "guarded"
+    end
+    route.checks = route.unavailable == "guarded" and checks.build(route) or nil
+    return route
+end
+
+--- What requests need of a route, and no more: a host of the middling kind has five.
+local function slim(name, decoded)
+    local backends = decoded.backends or NONE
+    local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
+    if #backends > 1 then
+        route.backend, route.backends = nil, backends
+    end
+    for _, field in ipairs(FIELDS) do
+        if decoded[field] ~= nil then
+            route[field] = decoded[field]
+        end
+    end
+    return route
+end
+
+--- Make what requests need of a pushed route.
+function _M.build_route(name, pushed)
+    return slim(name, with_closings(pushed))
+end
+
+--- Make a route that holds all that was pushed.
+function _M.build_whole_route(_, pushed)
+    local route = {}
+    for field, value in pairs(with_closings(pushed)) do
+        route[field] = value
+    end
+    if route.backends then
+        route.backend = #route.backends == 1 and route.backends[1] or nil
+    end
+    return route
+end
+
+local function equal(a, b)
+    if a.label ~= b.label or a.backend ~= b.backend or a.backends or b.backends then
+        return false
+    end
+    for i = 1, #FIELDS do
+        local field = FIELDS[i]
+        if a[field] ~= b[field] then
+            return false
+        end
+    end
+    return true
+end
+
+-- Only this many are looked through: a host may have thousands.
+local LOOKED_AT = 32
+
+--- @treturn number|nil where in a list an equal route stands
+local function find_equal(routes, route)
+    for i = #routes, max(1, #routes - LOOKED_AT + 1), -1 do
+        if equal(routes[i], route) then
+            return i
+        end
+    end
+end
+
+--- Put each of the different routes into a host once: paths of an Ingress mostly lead to one
+-- place. (Redirects and rewrites are tables: those are never equal.)
+-- @treturn table where each pushed route stands now, by its number
+local function add_routes(host, decoded)
+    local places = {}
+    for i, pushed in ipairs(decoded.routes) do
+        local route = _M.build_route(decoded.name, pushed)
+        local place = find_equal(host, route)
+        if not place then
+            place = #host + 1
+            host[place] = route
+        end
+        places[i] = place
+    end
+    return places
+end
+
+--- Replace the numbers of routes behind the paths of a decoded host.
+local function renumber(decoded, places)
+    local elder = decoded.elder or NONE
+    for _, paths in ipairs({
+        decoded.exact or NONE, decoded.prefix or NONE, elder.exact or NONE, elder.prefix or NONE,
+    }) do
+        for path, n in pairs(paths) do
+            paths[path] = places[n] or error("a path names a route that is missing")
+        end
+    end
+    for _, r in ipairs(decoded.regex or NONE) do
+        r[2] = places[r[2]] or error("a regex names a route that is missing")
+    end
+end
+
+--- What leads to the routes of a host, by their places; and hsts, which takes no memory here.
+local function paths_of(decoded)
+    return {
+        exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
+        regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
+        index = regexes.index(decoded.regex), passthrough = decoded.passthrough,
+    }
+end
+
+-- Paths that several hosts have: most have nothing but "/", and what is made from one template has
+-- the paths of the template.
+local known_paths = setmetatable({}, { __mode = "v" })
+-- More than these are not compared: nobody has them twice.
+local MOST_SHARED = 32
+
+--- The name of the paths of a host. It reports all of them, each with its length, so that no two
+-- have the same.
+-- @treturn string|nil nil: they are not to be shared
+local function name_of(decoded)
+    if decoded.regex or decoded.passthrough then
+        return nil
+    end
+    local parts = {}
+    for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
+        for path, place in pairs(paths) do
+            parts[#parts + 1] = kind .. place .. ":" .. #path .. ":" .. path
+            if #parts > MOST_SHARED then
+                return nil
+            end
+        end
+    end
+    sort(parts)
+    return (decoded.hsts and "S" or "") .. concat(decoded.lengths or NONE, ",") .. concat(parts)
+end
+
+local function shared_paths(decoded)
+    local name = name_of(decoded)
+    local paths = name and known_paths[name] or paths_of(decoded)
+    if name then
+        known_paths[name] = paths
+    end
+    return paths
+end
+
+--- Make the host that match reads from a decoded one: its routes in a list, its name, and paths.
+-- The build function of state:kind("host").
+function _M.build_host(decoded)
+    local host = { name = decoded.name, paths = NONE }
+    renumber(decoded, add_routes(host, decoded))
+    host.paths = shared_paths(decoded)
+    return host
+end
+
+--- Make a host in which each path has a route of its own that holds all that was pushed, for whom
+-- an answer is to be explained. The build function of state:kind("host") likewise.
+function _M.build_whole_host(decoded)
+    local places = {}
+    setmetatable(places, { __index = function(_, n)
+        local pushed = decoded.routes[n]
+        if not pushed then
+            return nil
+        end
+        decoded[#decoded + 1] = _M.build_whole_route(decoded.name, pushed)
+        return #decoded
+    end })
+    renumber(decoded, places)
+    decoded.paths = paths_of(decoded)
+    return decoded
+end
+
+--- @tparam table o hosts: state:kind("host", build_host); re_find, re_match: of ngx.re; and what
+--   matching.new() takes
+function _M.new(o)
+    return setmetatable({
+        hosts = o.hosts, re_find = o.re_find, re_match = o.re_match,
+        young = {}, old = {}, count = 0, rules = matching.new(o),
+    }, mt)
+end
+
+local function lookup(self, name, stamp)
+    local host, broken = self.hosts:get(name, stamp)
+    if host or broken or name == "" then
+        return host, broken
+    end
+    local dot = find(name, ".", 1, true)
+    if dot and dot > 1 then
+        host, broken = self.hosts:get("*" .. sub(name, dot), stamp)
+        if host or broken then
+            return host, broken
+        end
+    end
+    return self.hosts:get("", stamp)
+end
+
+local function remember(self, name, found)
+    if self.count >= MAX_NAMES then
+        self.old, self.young, self.count = self.young, {}, 0
+    end
+    if not self.young[name] then
+        self.count = self.count + 1
+    end
+    self.young[name] = found
+end
+
+--- Find the host that serves a name.
+-- @tparam string name lower case, without port and trailing dot ($host)
+-- @tparam number stamp of state:stamp()
+-- @return[1] table the host
+-- @return[2] nil, true when there is one that cannot be used
+-- @return[3] nil when there is none
+function _M:host(name, stamp)
+    if #name > MAX_NAME_BYTES or byte(name) == 42 then -- "*": no client's name is a wildcard
+        return self.hosts:get("", stamp)
+    end
+    -- The hosts hold their own names, however many there are; to remember these, too, would make a
+    -- table a request as soon as there are more of them than can be remembered.
+    local held = self.hosts:held(name, stamp)
+    if held then
+        return held
+    end
+    local found = self.young[name]
+    if found and found.stamp == stamp then
+        return found.host
+    end
+    found = self.old[name]
+    if found and found.stamp == stamp then
+        remember(self, name, found)
+        return found.host
+    end
+    local host, broken = lookup(self, name, stamp)
+    if host and host.name ~= name then
+        remember(self, name, { host = host, stamp = stamp })
+    end
+    return host, broken
+end
+
+--- Find the host that serves a name on a listener of a Gateway.
+-- @tparam string listener its ID
+-- @return as host()
+function _M:host_on(listener, name, stamp)
+    return self.rules:host(listener, name, stamp)
+end
+
+--- Find out whether the request at hand is among those that a route must not serve.
+-- @tparam table|nil reading see deny_prefixes.lua
+-- @treturn table|nil the closed route that takes its place
+function _M:closing(route, path, reading)
+    return route.closings and closings.find(self.rules, route, path, reading)
+end
+
+-- Loops of requests count: LuaJIT compiles what leaves such a loop in its first round, but nothing
+-- that runs an ipairs.
+-- @treturn number|nil place of the route
+-- @treturn number|nil length of the prefix
+local function match_prefix(paths, path)
+    local length, lengths = #path, paths.lengths
+    for i = 1, #lengths do
+        local n = lengths[i]
+        if n == length then
+            local place = paths.prefix[path]
+            if place then
+                return place, n
+            end
+        elseif n < length and byte(path, n + 1) == SLASH then
+            local place = paths.prefix[sub(path, 1, n)]
+            if place then
+                return place, n
+            end
+        end
+    end
+end
+
+--- Run one regex of a host.
+-- @return as match()
+local function run(self, host, regex, path)
+    local pattern, route = regex[1], host[regex[2]]
+    local found, err
+    if route.capturing then
+        found, err = self.re_match(path, pattern, _M.REGEX_OPTIONS)
+        if found then
+            found[_M.PATTERN] = pattern
+        end
+    else
+        local _
+        found, _, err = self.re_find(path, pattern, _M.REGEX_OPTIONS)
+    end
+    if found then
+        return route, found, nil, regex
+    end
+    return nil, nil, err
+end
+
+--- May a regex take a path from the elder prefix of that length? It must begin with more of it.
+-- @tparam string under a "/" at its end stands for the end of the path, too
+local function goes_before(under, length, path)
+    local n = #under
+    if byte(under, n) == SLASH then
+        n = n - 1
+    end
+    return n > length and sub(path, 1, #under) == under
+end
+
+--- Run the regexes of a host that may match, in their order.
+-- @tparam number|nil length of the elder prefix that has the path unless a regex goes before it
+-- @return as match()
+local function match_regex(self, host, path, length)
+    local paths, place = host.paths, 0
+    local index, count = paths.index, #paths.regex
+    local lists = index and regexes.begin(index, path)
+    local under = length and paths.elder.under
+    local compared = under and lower(path) .. "/"
+    while true do
+        if index then
+            place = regexes.next(lists, path, self.re_find, _M.REGEX_OPTIONS)
+        else
+            place = place < count and place + 1 or nil
+        end
+        if not place then
+            return nil
+        end
+        if not under or goes_before(under[place], length, compared) then
+            local route, found, err, regex = run(self, host, paths.regex[place], path)
+            -- After an error, going on could hand the request to a route that was not meant for it.
+            if route or err then
+                return route, found, err, regex
+            end
+        end
+    end
+end
+
+--- Match where older paths stand beside regexes that may not change them.
+local function match_elder(self, host, path)
+    local elder = host.paths.elder
+    local place, length = elder.exact and elder.exact[path], nil
+    if place then
+        return host[place]
+    end
+    if elder.lengths then
+        place, length = match_prefix(elder, path)
+    end
+    local route, found, err, regex = match_regex(self, host, path, length)
+    if route or err or not place then
+        return route, found, err, regex
+    end
+    return host[place]
+end
+
+--- Find the route for a path.
+-- @tparam table host of host()
+-- @tparam string path normalised and decoded ($uri)
+-- @treturn[1] table route
+-- @treturn[1] table captures of its regex, if the route rewrites or has steps
+-- @treturn[2] nil when there is none
+-- @treturn[3] nil, nil, string why a regex could not be run
+function _M:match(host, path)
+    local paths = host.paths
+    local place = paths.exact and paths.exact[path] or paths.lengths and match_prefix(paths, path)
+    if place then
+        return host[place]
+    end
+    if paths.rules then
+        return self.rules:match(host, path)
+    end
+    if paths.elder then
+        return match_elder(self, host, path)
+    end
+    if paths.regex then
+        return match_regex(self, host, path)
+    end
+end
+
+--- Find the rule for a path, without choosing among its backends.
+-- @treturn table|nil type: "exact", "prefix" or "regex"; regex: a list that begins with the
+--   pattern; route and captures, or variants
+-- @treturn string|nil why a regex could not be run
+function _M:rule(host, path)
+    local paths = host.paths
+    if paths.rules then
+        return self.rules:rule(host, path)
+    end
+    local route, captures, err, regex = self:match(host, path)
+    local exact = (paths.exact or NONE)[path] or ((paths.elder or NONE).exact or NONE)[path]
+    return route and {
+        type = regex and "regex" or exact and "exact" or "prefix",
+        regex = regex, route = route, captures = captures,
+    }, err
+end
+
+--- List the hosts whose rules may serve a request for a host, in their order.
+-- @treturn table
+-- @treturn boolean|nil true if a further one cannot be used
+function _M:chain(host)
+    if host.paths.rules then
+        return self.rules:chain(host)
+    end
+    return { host }
+end
+
+--- Make a router that runs the regexes of paths with other functions.
+function _M:with_regexes(re_find, re_match)
+    return setmetatable({
+        re_find = re_find, re_match = re_match,
+        rules = setmetatable({ path_find = re_find }, { __index = self.rules }),
+    }, { __index = self })
+end
+
+return _M

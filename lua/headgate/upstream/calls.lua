@@ -1,0 +1,65 @@
+--- Sends requests of the proxy's own to a backend (model.Callee). Cosockets speak neither HTTP/2
+-- nor TLS with a chosen authority, so such requests go through a server of nginx on a unix socket.
+local http_client = require "headgate.upstream.client"
+local pool = require("headgate.route.request").pool
+
+local _M = {}
+
+local KEEPALIVE = { size = 32, requests = 1000, seconds = 4 }
+local SECONDS = 10
+local MAX_ANSWER = 256 * 1024
+local OWN = { ["x-headgate-call"] = true }
+
+--- Make a request of upstream/client.lua.
+-- @tparam table to the pushed callee: upstream, and perhaps profile, http2 and tls
+-- @tparam table headers by name in lower case, with host
+-- @tparam string|nil socket config.calls_socket
+function _M.request(to, method, target, headers, socket)
+    local lines = http_client.passed_on(headers, OWN)
+    if to.profile then
+        lines[#lines + 1] = ("X-Headgate-Call: %s,%s,%s,%s"):format(to.profile,
+            to.http2 and "h2" or "", to.tls or "", to.upstream)
+        lines[#lines + 1] = "TE: trailers"
+    end
+    return {
+        method = method, target = target, host = headers.host or "", headers = lines,
+        timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile and socket,
+        max_answer = MAX_ANSWER,
+    }
+end
+
+--- Make the phases of the server.
+-- @tparam table o ngx, get, state, upstreams, peers, handover, supervision; profiles: a set
+-- @treturn function server_rewrite_by_lua
+-- @treturn function log_by_lua
+function _M.server(o)
+    local ngx, get, handover = o.ngx, o.get, o.handover
+
+    local function route()
+        handover.forget()
+        local profile, version, tls, id =
+            (get("http_x_headgate_call") or ""):match("^(.-),(.-),(.-),(.+)$")
+        local upstream = o.profiles[profile] and o.upstreams:get(id, o.state:stamp())
+        local name = upstream and (tls == "" and pool(upstream, "_grpc")
+            or o.supervision.secure(tls, upstream, version == "h2"))
+        if not name then
+            return ngx.exit(503)
+        end
+        ngx.req.clear_header("X-Headgate-Call")
+        handover.give(id)
+        ngx.var.hg_pool = name
+        return ngx.exec("@" .. profile)
+    end
+
+    local function log()
+        if handover.upstream() then
+            o.peers:finished(handover.upstream(), ngx.status, get)
+        end
+        o.supervision.finish()
+        handover.forget()
+    end
+
+    return route, log
+end
+
+return _M

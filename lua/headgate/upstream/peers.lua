@@ -1,0 +1,208 @@
+--- The lives of all upstreams of this worker (runtime.lua), and what they have in common: ejections
+-- and counts that the workers share, and what is due each second.
+local ejections = require "headgate.upstream.ejections"
+local base = require "headgate.upstream.runtime"
+require "headgate.upstream.runtime.describe"
+local find_counters = require("headgate.upstream.runtime.members").find_counters
+local requests = require "headgate.upstream.runtime.requests"
+
+local find = string.find
+local ipairs, pairs = ipairs, pairs
+
+local _M = {
+    ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
+    NO_HTTP = requests.NO_HTTP,
+}
+local mt = { __index = _M }
+local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
+local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
+
+-- Counters belong to those who ask for them at least every ten minutes (shared/counters.lua).
+local RENEW_SECONDS = 60
+-- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
+local RENEWED_A_TURN = 500
+
+--- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() seconds of a
+--   clock that never jumps; random: as math.random; log: function(...); semaphore: ngx.semaphore
+-- @treturn table
+function _M.new(o)
+    local self = {
+        dict = o.dict, counters = o.counters, now = o.now, random = o.random, log = o.log,
+        semaphore = o.semaphore, any_counted = false, lives = {}, renewed = o.now(), told = {},
+        ejections = ejections.new({
+            dict = o.dict, counters = o.counters, now = o.now, random = o.random,
+        }),
+    }
+    -- What all lives of this worker have, too, stands once: its registry.
+    local class = { registry = self }
+    for name, value in pairs(base.class) do
+        class[name] = value
+    end
+    self.life_mt = { __index = class }
+    --- The requests in flight to a peer, over all workers if they are counted.
+    function self.load(peer)
+        local counter = peer.counter
+        return counter and self.counters:sum(counter) or peer.mine
+    end
+    return setmetatable(self, mt)
+end
+
+--- Get the life of an upstream and take over what was pushed.
+-- @tparam string id
+-- @tparam table decoded the pushed upstream
+-- @treturn table with ready, draining: new lists of the tables of its peers
+function _M:life(id, decoded)
+    local l = self.lives[id]
+    local fresh = l == nil
+    if fresh then
+        -- The four that every upstream needs: a fifth would double the table.
+        l = setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.life_mt)
+        self.lives[id] = l
+    end
+    l:update(decoded, fresh)
+    return l
+end
+
+--- Is any request counted in this worker?
+function _M:counting()
+    return self.any_counted
+end
+
+--- Read again who is ejected.
+function _M:look_at_all()
+    for _, l in pairs(self.lives) do
+        for _, peers in ipairs({ l.ready, l.draining }) do
+            for _, p in ipairs(peers) do
+                local until_when = self.ejections:ejected(key_of(l, p))
+                if until_when ~= p.until_when then
+                    p.until_when = until_when
+                end
+            end
+        end
+        l:settle()
+    end
+end
+
+--- Take over what other workers learned.
+function _M:read_news()
+    local complete = self.ejections:news(function(key)
+        local id, address = ejections.split(key)
+        local l = self.lives[id]
+        local p = l and known_of(l)[address]
+        local until_when = p and self.ejections:ejected(key)
+        if until_when and until_when ~= p.until_when then
+            put_out(l, p, until_when)
+        end
+    end)
+    if not complete then
+        self:look_at_all()
+    end
+end
+
+--- A request ended (log phase).
+-- @tparam string id what stood in $headgate_upstream
+-- @tparam number status
+-- @tparam function get reads variables of nginx
+function _M:finished(id, status, get)
+    local l = self.lives[id]
+    if l and (l.attentive or status >= l.alarm or status == NO_HTTP) then
+        requests.finish(l, status, get)
+    end
+end
+
+--- Were there requests since this worker last reported so?
+local function used(self, l)
+    return l.requests ~= (self.told[l.id] or 0)
+end
+
+local function renew(self, ids, yield)
+    for i, id in ipairs(ids) do
+        local l = self.lives[id]
+        if l then
+            find_counters(l)
+        end
+        if l and used(self, l) then
+            self.told[id] = l.requests
+            self.dict:safe_set("used/" .. id, true, 2 * RENEW_SECONDS)
+        end
+        if i % RENEWED_A_TURN == 0 then
+            yield()
+        end
+    end
+end
+
+--- Bring all that is due to the present, used or not. Runs in a timer.
+-- @tparam function exists function(id) reports whether the upstream is still pushed; nil: unchanged
+-- @tparam function yield lets others run
+function _M:sweep(exists, yield)
+    if self.counters:events() ~= self.ejections.seen then
+        self:read_news()
+    end
+    local now = self.now()
+    local renewing = now - self.renewed >= RENEW_SECONDS
+    local ids = (exists or renewing) and {}
+    for id, l in pairs(self.lives) do
+        if l.busy then
+            l:tend()
+        end
+        if ids then
+            ids[#ids + 1] = id
+        end
+    end
+    if exists then
+        for i, id in ipairs(ids) do
+            local l = self.lives[id]
+            if l and not exists(id) and l:idle() then
+                self.lives[id], self.told[id] = nil, nil
+            end
+            if i % 1000 == 0 then
+                yield()
+            end
+        end
+    end
+    if renewing then
+        self.renewed = now
+        renew(self, ids, yield)
+    end
+end
+
+--- The ids of the upstreams that some worker used of late, sorted.
+function _M:used()
+    local ids, list = {}, {}
+    for id, l in pairs(self.lives) do
+        if used(self, l) then
+            ids[id] = true
+        end
+    end
+    for _, key in ipairs(self.dict:get_keys(0)) do
+        local _, slash = find(key, "^used/")
+        if slash then
+            ids[key:sub(slash + 1)] = true
+        end
+        _, slash = find(key, "^ejected/")
+        if slash and self.ejections:ejected(key:sub(slash + 1)) then
+            ids[ejections.split(key:sub(slash + 1)) or ""] = true
+        end
+    end
+    for id in pairs(ids) do
+        list[#list + 1] = id
+    end
+    table.sort(list)
+    return list
+end
+
+--- Hand on what this worker counted since the last call.
+-- @tparam function each function(id, counts), with retries, refused (retries that the budget did
+--   not allow), ejections, returns, broken (503 of the circuit breaker), overflowed (503 of the
+--   queue); all of them of this worker
+function _M:take_counts(each)
+    for id, l in pairs(self.lives) do
+        local counts = l.counts
+        if counts then
+            each(id, counts)
+            l.counts = nil
+        end
+    end
+end
+
+return _M

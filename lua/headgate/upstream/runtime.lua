@@ -1,0 +1,245 @@
+--- The peers of one upstream in this worker: who is out, who is new, who is full, and so who may be
+-- picked. A peer is one table for an upstream and an address, kept over pushes: {address, weight,
+-- blocked, share} for the algorithms (docs/internals/data-plane.md), the rest for this class. Files
+-- in life/ add to it what pushes change, what requests do and what is reported.
+local admission = require "headgate.upstream.admission"
+local ejections = require "headgate.upstream.ejections"
+
+local max = math.max
+local ipairs, setmetatable = ipairs, setmetatable
+
+local _M = {}
+local life = {}
+--- Fields and methods that the life of each upstream has.
+_M.class = life
+
+-- From here on nginx may have made the answer itself; lower statuses are answers of peers.
+local OWN_STATUS = 500
+-- 10,000 hosts bring 50,000 peers, and nearly nothing ever happens to most: what a table has only
+-- then stands here once, as long as it is so. spec/route/memory_spec.lua says what they may take.
+local NONE = {}
+local peer_mt = { __index = {
+    mine = 0, weight = 1, gone = false, down = false, full = false, failing = false,
+} }
+-- Where nothing is limited, all share one that lets in whoever comes.
+local OPEN = admission.new(nil, {})
+life.ready, life.draining = NONE, NONE
+life.out, life.slow, life.full, life.admission = NONE, NONE, NONE, OPEN
+life.failing, life.counted, life.open, life.alarm = 0, 0, 0, OWN_STATUS
+life.panic, life.limited, life.bounded, life.placed = false, false, false, false
+life.tracked, life.busy, life.attentive, life.policies = false, false, false, false
+life.reserve = false
+-- No retry was made yet, and the default holds: nothing but requests is counted.
+life.budget = false
+
+-- Slow start begins with this share: a peer without any requests would never show that it is well.
+local LEAST_SHARE = 0.1
+local SHARE_SECONDS = 0.05
+
+_M.NONE, _M.OPEN, _M.OWN_STATUS, _M.LEAST_SHARE = NONE, OPEN, OWN_STATUS, LEAST_SHARE
+
+--- Set a field, unless it is so already: a default that stands once must not become a field of
+-- each.
+function _M.set(holder, field, value)
+    if holder[field] ~= value then
+        holder[field] = value
+    end
+end
+
+--- What the peer is called where upstreams share names.
+function _M.key_of(self, p)
+    return ejections.key(self.id, p.address)
+end
+
+function _M.by_address(self)
+    local known = {}
+    for _, peers in ipairs({ self.ready, self.draining }) do
+        for _, p in ipairs(peers) do
+            known[p.address] = p
+        end
+    end
+    return known
+end
+
+--- The peers by address, with those that left and are still in flight. Made when it is needed.
+function _M.known_of(self)
+    local known = self.known
+    if not known then
+        known = _M.by_address(self)
+        self.known = known
+    end
+    return known
+end
+
+--- A peer of which nothing is known but its address.
+function _M.peer(address)
+    return setmetatable({ address = address, blocked = false }, peer_mt)
+end
+
+local set, key_of = _M.set, _M.key_of
+
+local function usable(peers)
+    local up = 0
+    for i = 1, #peers do
+        if not peers[i].down then
+            up = up + 1
+        end
+    end
+    return up
+end
+
+--- Never more than half of the peers are out: beyond that all are used, for it is then more likely
+-- that what they all need is ill, or the network, and the others would drown.
+-- @tparam boolean reserve there are others that can serve in place of all of these
+local function settle_list(peers, reserve)
+    local up, out = usable(peers), 0
+    for i = 1, #peers do
+        local p = peers[i]
+        if p.until_when and (up == 0 or not p.down) then
+            out = out + 1
+        end
+    end
+    local panic = not reserve and out * 2 > (up > 0 and up or #peers)
+    local open = 0
+    for i = 1, #peers do
+        local p = peers[i]
+        local away = p.until_when ~= nil and not panic or p.down and (up > 0 or reserve)
+        set(p, "blocked", away or p.full)
+        open = open + (away and 0 or 1)
+    end
+    return panic and out > 0, open
+end
+
+--- Decide again which peers are blocked, after something happened to one of them.
+function life:settle()
+    local panic, open = settle_list(self.ready, self.reserve)
+    local panic_draining, open_draining = settle_list(self.draining, false)
+    if #self.ready == 0 or self.reserve and open == 0 then
+        panic, open = panic_draining, open_draining
+    end
+    set(self, "panic", panic)
+    -- Only those who are let in ask for it.
+    if self.admission ~= OPEN then
+        self.open = open
+    end
+    self:list_busy()
+end
+
+--- List the peers that the clock or other workers will change.
+function life:list_busy()
+    local out, slow, full = {}, {}, {}
+    for _, peers in ipairs({ self.ready, self.draining }) do
+        for _, p in ipairs(peers) do
+            out[#out + 1] = p.until_when and p or nil
+            slow[#slow + 1] = p.slow_from and p or nil
+            full[#full + 1] = p.full and p or nil
+        end
+    end
+    local busy = #out + #slow + #full > 0
+    if busy or self.busy then
+        self.out, self.slow, self.full = out, slow, full
+    end
+    set(self, "busy", busy)
+    self:watch_ends()
+end
+
+--- May the log phase leave at once when a request succeeded?
+function life:watch_ends()
+    set(self, "attentive", self.tracked or self.counted > 0 or self.admission.running > 0
+        or self.failing > 0 or self.observer ~= nil)
+end
+
+local function come_back(self, p)
+    local registry, when = self.registry, p.until_when
+    p.until_when = nil
+    if self.slow_start then
+        p.slow_from, p.share = when, LEAST_SHARE
+    end
+    if registry.ejections:returned(key_of(self, p), when) then
+        self:note("returns")
+        registry.log("peer ", p.address, " of ", self.id, " is back after its ejection")
+    end
+end
+
+local function tend_out(self, now)
+    local changed = false
+    for _, p in ipairs(self.out) do
+        if p.until_when and now >= p.until_when then
+            come_back(self, p)
+            changed = true
+        end
+    end
+    return changed
+end
+
+local function tend_slow(self, now)
+    local changed = false
+    for i = 1, #self.slow do
+        local p = self.slow[i]
+        local passed = self.slow_start and (now - (p.slow_from or 0)) / self.slow_start or 1
+        if passed >= 1 then
+            p.share, p.slow_from, changed = nil, nil, true
+        else
+            p.share = max(LEAST_SHARE, passed)
+        end
+    end
+    return changed
+end
+
+local function tend_full(self)
+    local changed, load = false, self.registry.load
+    for i = 1, #self.full do
+        local p = self.full[i]
+        if not self.peer_limit or load(p) < self.peer_limit then
+            p.full, changed = false, true
+        end
+    end
+    return changed
+end
+
+--- Bring the peers to the present, in all that time and other workers change.
+function life:tend()
+    local now = self.registry.now()
+    local changed = tend_out(self, now)
+    if #self.slow > 0 and now - (self.shared_at or 0) >= SHARE_SECONDS then
+        self.shared_at = now
+        changed = tend_slow(self, now) or changed
+    end
+    changed = tend_full(self) or changed
+    if changed then
+        self:settle()
+    end
+end
+
+--- Before a pick: see what other workers learned. It costs one read where nothing happened.
+function life:look()
+    local registry = self.registry
+    if registry.counters:events() ~= registry.ejections.seen then
+        registry:read_news()
+    end
+    if self.busy then
+        self:tend()
+    end
+end
+
+--- Take a peer out until a time.
+function _M.put_out(self, p, until_when)
+    p.until_when = until_when
+    if p.failing then
+        p.failing, self.failing = false, self.failing - 1
+    end
+    self:settle()
+end
+
+--- Set the algorithm that wants to know how fast answers are, if it does.
+function life:observe_by(algorithm)
+    set(self, "observer", algorithm and algorithm.observe and algorithm or nil)
+    self:watch_ends()
+end
+
+--- Is nothing in flight?
+function life:idle()
+    return self.counted <= 0 and self.admission.running <= 0 and self.admission.queued <= 0
+end
+
+return _M

@@ -1,0 +1,203 @@
+--- What a push changes in the life of an upstream: its peers, their weights, the rules for them.
+local admission = require "headgate.upstream.admission"
+local budget = require "headgate.upstream.budget"
+local ejections = require "headgate.upstream.ejections"
+local base = require "headgate.upstream.runtime"
+
+local new_table = require "table.new"
+local ipairs, min, pairs = ipairs, math.min, pairs
+
+local _M = {}
+local life = base.class
+local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
+local LEAST_SHARE, NONE, OPEN = base.LEAST_SHARE, base.NONE, base.OPEN
+local OWN_STATUS = base.OWN_STATUS
+
+-- Ejection of gateway/model.
+local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
+-- Algorithms that ask for the requests in flight.
+local LOAD = { least_conn = true, p2c = true, ewma = true }
+
+local function read_ejection(pushed)
+    local statuses, alarm
+    for _, s in ipairs(pushed.statuses or {}) do
+        statuses = statuses or {}
+        statuses[s] = true
+        alarm = min(alarm or OWN_STATUS, s)
+    end
+    return {
+        off = pushed.off == true, failures = pushed.failures or DEFAULT_FAILURES,
+        base = (pushed.baseMs or DEFAULT_BASE_MS) / 1000,
+        max = (pushed.maxMs or DEFAULT_MAX_MS) / 1000, statuses = statuses,
+    }, alarm or OWN_STATUS
+end
+
+life.ejection = read_ejection({})
+
+local function ejection_of(pushed)
+    if not pushed then
+        return life.ejection, OWN_STATUS
+    end
+    return read_ejection(pushed)
+end
+
+--- A table for a peer: the one that there was, or a new one.
+local function peer_of(self, known, address, fresh)
+    local p = known[address]
+    if p and not p.gone then
+        return p
+    end
+    local registry = self.registry
+    if p then
+        p.gone, p.down, p.full = false, false, false
+    else
+        p = base.peer(address)
+        known[address] = p
+    end
+    -- No event: nobody was ever ejected.
+    local until_when = registry.counters:events() ~= 0
+        and registry.ejections:ejected(key_of(self, p)) or nil
+    if until_when then
+        p.until_when = until_when
+    end
+    if self.slow_start then
+        self:new_peer(p, fresh)
+    end
+    return p
+end
+
+--- The peers of a list that was pushed.
+-- @tparam table|nil addresses
+-- @tparam table|nil weights nil: all are 1
+-- @tparam table known by address: peers that there were, and from now on these
+-- @tparam table kept by address: gets these
+-- @tparam boolean fresh the whole upstream is new to this worker
+local function list_of(self, addresses, weights, known, kept, fresh)
+    if not addresses or #addresses == 0 then
+        return NONE
+    end
+    local list = new_table(#addresses, 0)
+    for i, address in ipairs(addresses) do
+        local p = peer_of(self, known, address, fresh)
+        set(p, "weight", weights and weights[i] or 1)
+        set(p, "down", false)
+        kept[address] = p
+        list[i] = p
+    end
+    return list
+end
+
+--- Let go of peers that left, as soon as nothing is in flight to them.
+local function forget(self, known, kept)
+    local left = false
+    for address, p in pairs(known) do
+        if not kept[address] then
+            p.gone, p.until_when, p.share, p.slow_from = true, nil, nil, nil
+            if p.failing then
+                p.failing, self.failing = false, self.failing - 1
+            end
+            if p.mine <= 0 then
+                known[address] = nil
+            else
+                left = true
+            end
+        end
+    end
+    return left
+end
+
+--- Find the counter of a holder of a count, or let go of it.
+local function place(counters, holder, key, count)
+    local counter = key and counters:find(key)
+    if counter ~= holder.counter then
+        if holder.counter then
+            counters:set(holder.counter, 0)
+        end
+        holder.counter = counter
+        if counter then
+            counters:set(counter, count)
+        end
+    end
+end
+
+--- Find the counters in which requests are counted for all workers.
+function _M.find_counters(self)
+    local counters, a = self.registry.counters, self.admission
+    if self.tracked or self.placed then
+        for _, p in pairs(known_of(self)) do
+            place(counters, p, self.tracked and key_of(self, p) or nil, p.mine)
+        end
+        self.placed = self.tracked
+    end
+    if a ~= OPEN then
+        place(counters, a, a.bounded and self.id or nil, a.running)
+        place(counters, a.line, a.places > 0 and ejections.key(self.id, "queue") or nil, a.queued)
+    end
+end
+
+--- The retry budget, made when it is needed: until then it would only count requests.
+function _M.budget_of(self)
+    if not self.budget then
+        self.budget = budget.new(self.registry, self.id, self.requests, self.since)
+    end
+    return self.budget
+end
+
+local function limit(self, limits)
+    if not limits and self.admission == OPEN then
+        return
+    end
+    limits = limits or NONE
+    if self.admission == OPEN then
+        self.admission = admission.new(self, self.registry)
+    end
+    self.admission:configure(limits)
+    self.peer_limit, self.limited = limits.peer, limits.peer ~= nil
+    self.bounded = self.admission.bounded
+end
+
+function life:update(decoded, fresh)
+    local known, kept = self.known or by_address(self), {}
+    if decoded.budget or self.budget then
+        _M.budget_of(self):configure(decoded.budget)
+    end
+    local ejection, alarm = ejection_of(decoded.ejection)
+    set(self, "ejection", ejection)
+    set(self, "alarm", alarm)
+    set(self, "slow_start", decoded.slowStartMs and decoded.slowStartMs / 1000)
+    set(self, "tracked", decoded.limits ~= nil or LOAD[decoded.algorithm] == true)
+    limit(self, decoded.limits)
+    -- Once so, always so: a request that is counted may last.
+    self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded
+    self.ready = list_of(self, decoded.peers, decoded.weights, known, kept, fresh)
+    set(self, "draining", list_of(self, decoded.draining, nil, known, kept, fresh))
+    set(self, "reserve", decoded.reserve == true and #self.draining > 0)
+    for _, address in ipairs(decoded.down or NONE) do
+        if kept[address] then
+            kept[address].down = true
+        end
+    end
+    local left = forget(self, known, kept)
+    if self.tracked or self.placed or left then
+        self.known = known
+    end
+    _M.find_counters(self)
+    set(self, "known", (self.tracked or left) and known or nil)
+    self:settle()
+end
+
+--- A peer that was not there begins with a small share. That it is new, and since when, one worker
+-- tells the others: each of them looks at the upstream when it first needs it.
+-- @tparam boolean fresh the whole upstream is new to this worker, which so knows nothing
+function life:new_peer(p, fresh)
+    local dict, name = self.registry.dict, "new/" .. key_of(self, p)
+    if not fresh then
+        dict:safe_add(name, self.registry.now(), self.slow_start)
+    end
+    local from = dict:get(name)
+    if from then
+        p.slow_from, p.share = from, LEAST_SHARE
+    end
+end
+
+return _M

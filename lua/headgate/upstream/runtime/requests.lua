@@ -1,0 +1,250 @@
+--- What requests do in the life of an upstream: they are counted, let in, retried and judged.
+local base = require "headgate.upstream.runtime"
+local budget_of = require("headgate.upstream.runtime.members").budget_of
+
+local byte, gmatch, sub = string.byte, string.gmatch, string.sub
+local ceil, tonumber = math.ceil, tonumber
+
+local _M = {}
+local life = base.class
+local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
+local OWN_STATUS = base.OWN_STATUS
+
+-- nginx hands on what is not HTTP as an answer of HTTP/0.9, which it logs with this status.
+local NO_HTTP = 9
+local PLUS, REFUSED = byte("+"), byte("-")
+--- The mark of a request that the upstream let in and no peer has yet.
+_M.ADMITTED = "+"
+--- What is put behind the mark when a retry was refused: the failure is counted already.
+_M.REFUSED = "-"
+--- What stands before it when the last try had timed out. nginx.conf looks for both.
+_M.TIMED_OUT = "t"
+--- nginx's status of what is not HTTP/1, which it takes for HTTP/0.9.
+_M.NO_HTTP = NO_HTTP
+
+--- Count a request to a peer, if it takes one.
+-- @treturn boolean false: the peer is full, and blocked now
+function life:enter(p)
+    if not self.tracked then
+        return true
+    end
+    local counters, counter = self.registry.counters, p.counter
+    p.mine, self.counted = p.mine + 1, self.counted + 1
+    if not counter then
+        if not self.peer_limit or p.mine <= self.peer_limit then
+            return true
+        end
+    else
+        counters:set(counter, p.mine)
+        if not self.peer_limit then
+            return true
+        end
+        counters:fence()
+        if counters:sum(counter) <= self.peer_limit then
+            return true
+        end
+    end
+    self:leave(p)
+    p.full = true
+    self:settle()
+    return false
+end
+
+--- A request to a peer ended.
+function life:leave(p)
+    p.mine, self.counted = p.mine - 1, self.counted - 1
+    if p.counter then
+        self.registry.counters:set(p.counter, p.mine)
+    end
+    if p.gone and p.mine <= 0 and self.known then
+        self.known[p.address] = nil
+    end
+end
+
+--- The first try of a request.
+-- @treturn boolean a retry is promised
+function life:began()
+    self.requests = self.requests + 1
+    local own = self.budget
+    return not own or own:began()
+end
+
+--- @treturn boolean one more retry is promised
+function life:may_retry()
+    local own = self.budget
+    return not own or own:promise()
+end
+
+--- Count something that happened, for the metrics.
+-- @tparam string what a name of metrics.OF_UPSTREAM
+function life:note(what)
+    local counts = self.counts
+    if not counts then
+        counts = {}
+        self.counts = counts
+    end
+    counts[what] = (counts[what] or 0) + 1
+end
+
+--- Pay for a retry.
+-- @tparam boolean free it costs nothing
+-- @treturn boolean false: it must not be made
+function life:retry(free)
+    if free or budget_of(self):spend() then
+        self:note("retries")
+        return true
+    end
+    self:note("refused")
+    return false
+end
+
+--- @tparam string|nil address
+-- @treturn boolean it is no longer a peer of the upstream
+function life:has_left(address)
+    local p = known_of(self)[address or ""]
+    return not p or p.gone == true
+end
+
+--- The last element of a variable of nginx's upstream ("0.001, - : ").
+local function last_of(list)
+    local last
+    for word in gmatch(list or "", "[^%s,]+") do
+        last = word ~= ":" and word or last
+    end
+    return last
+end
+
+--- Did the peer itself fail? An answer is a failure only by its status; where there was no head of
+-- an answer, nginx had no connection, or it waited in vain.
+local function is_failure(self, status, header_time)
+    local statuses = self.ejection.statuses
+    return statuses and statuses[status] or not tonumber(last_of(header_time) or "")
+end
+
+local function eject(self, p)
+    local registry = self.registry
+    local now = registry.now()
+    local until_when, times = registry.ejections:eject(key_of(self, p), self.ejection, now)
+    if times then
+        self:note("ejections")
+        registry.log("peer ", p.address, " of ", self.id, " failed ", self.ejection.failures,
+            " times in a row: ejected for ", ceil((until_when - now) * 1000), " ms (", times,
+            " of late)")
+    end
+    put_out(self, p, until_when)
+end
+
+local function count_failure(self, p)
+    if self.ejection.off or p.until_when then
+        return
+    end
+    if not p.failing then
+        p.failing, self.failing = true, self.failing + 1
+        self:watch_ends()
+    end
+    if self.registry.ejections:failure(key_of(self, p)) >= self.ejection.failures then
+        eject(self, p)
+    end
+end
+
+--- The mark of a request says what it is counted in: "" nothing, "+" the upstream, then the
+-- address of the peer; or that all that is done.
+local function read_mark(mark)
+    local admitted = byte(mark) == PLUS
+    return admitted, admitted and sub(mark, 2) or mark
+end
+
+--- The mark for a request that enter() let in.
+-- @tparam table p peer
+-- @tparam string mark that it has now
+-- @treturn string|nil nil: none is needed
+function life:mark(p, mark)
+    if not self.tracked then
+        return nil
+    end
+    if byte(mark) ~= PLUS then
+        return p.address
+    end
+    local marked = p.marked
+    if not marked then
+        marked = _M.ADMITTED .. p.address
+        p.marked = marked
+    end
+    return marked
+end
+
+--- A try failed, and nginx asks for another peer.
+-- @tparam string address
+-- @tparam number status of the try
+-- @tparam string header_time $upstream_header_time
+-- @tparam string mark of the request
+-- @treturn string its mark now
+function life:failed(address, status, header_time, mark)
+    local admitted, counted = read_mark(mark)
+    local known = known_of(self)
+    if known[counted] then
+        self:leave(known[counted])
+    end
+    local p = known[address or ""]
+    if p and is_failure(self, status, header_time) then
+        count_failure(self, p)
+        if self.observer then
+            self.observer:observe(p, 0, true)
+        end
+    end
+    return admitted and _M.ADMITTED or ""
+end
+
+local function count_success(self, p)
+    if p.failing then
+        p.failing, self.failing = false, self.failing - 1
+        self:watch_ends()
+        self.registry.ejections:success(key_of(self, p))
+    end
+end
+
+--- How a request of the proxy's own ended (upstream/client.lua): function(self, peer).
+life.unreachable, life.answered = count_failure, count_success
+
+--- See how the last try of a request ended.
+local function judge(self, p, status, get)
+    local answered = tonumber(last_of(get("upstream_header_time")) or "")
+    local statuses = self.ejection.statuses
+    local ill = statuses and statuses[status] or not answered and status >= OWN_STATUS
+        or status == NO_HTTP
+    if ill then
+        count_failure(self, p)
+    elseif answered then
+        count_success(self, p)
+    end
+    local observer = self.observer
+    local seconds = observer and tonumber(last_of(get("upstream_response_time")) or "")
+    if seconds then
+        -- An overloaded peer that answers 503 at once must not look fast.
+        observer:observe(p, seconds, ill or status >= OWN_STATUS)
+    end
+end
+
+--- A request ended (log phase).
+function _M.finish(self, status, get)
+    local mark = get("headgate_peer") or ""
+    local refused = byte(mark, -1) == REFUSED
+    local admitted, counted = read_mark(mark)
+    local known = known_of(self)
+    if known[counted] then
+        self:leave(known[counted])
+    end
+    -- After the peer: who is let in must find room there.
+    if admitted then
+        self.admission:leave()
+    end
+    local p = not refused and known[last_of(get("upstream_addr")) or ""]
+    if p then
+        judge(self, p, status, get)
+    end
+    if not self.tracked then
+        self:watch_ends()
+    end
+end
+
+return _M

@@ -1,0 +1,82 @@
+local bodies = require "headgate.route.bodies"
+local shared_counters = require "headgate.shared.counters"
+local peers_fixture = require "spec.support.peers_fixture"
+
+local MIB = 1024 * 1024
+
+describe("bodies", function()
+    local place, free, own
+
+    before_each(function()
+        place, free = 0, 1000 * MIB
+        local clock = peers_fixture.clock()
+        local shared = assert(shared_counters.open({
+            dict = peers_fixture.dict(clock), home = peers_fixture.dict(clock), now = clock.now,
+            random = math.random,
+        }))
+        assert.is_true(shared:claim(1, function() return true end))
+        own = bodies.new({
+            space = 100 * MIB, most = 0, counters = shared, free = function() return free end,
+            place = function() return place end, ends = true,
+        })
+    end)
+
+    --- A request with a body of so many MiB begins.
+    local function enter(host, size, most)
+        place = place + 1
+        return own:enter(host, size < 0 and size or size * MIB, most)
+    end
+
+    it("gives room until all is taken, and takes it back", function()
+        assert.is_true(enter("a", 60))
+        assert.is_false(enter("b", 60))
+        assert.is_true(enter("b", 0.01))
+        own:leave()
+        place = 1
+        own:leave()
+        own:leave()
+        assert.is_true(enter("b", 60))
+    end)
+
+    it("leaves room to other hosts", function()
+        local got = 0
+        while enter("a", 10) do
+            got = got + 1
+        end
+        assert.equal(5, got)
+        assert.is_true(enter("b", 10))
+    end)
+
+    it("sets little aside for a body of unknown length", function()
+        assert.is_true(enter("a", -1))
+        assert.is_true(enter("b", 99))
+        assert.is_false(enter("c", -1, 90 * MIB))
+        assert.is_true(enter("c", -1, 1024))
+    end)
+
+    it("leaves to nginx what is too large for its path", function()
+        assert.is_false(enter("a", 101))
+        assert.is_true(enter("a", 101, 50 * MIB))
+        own.most = MIB
+        assert.is_true(enter("a", 101))
+        assert.is_false(own:enter("a", 101 * MIB, nil, "large"))
+    end)
+
+    it("leaves the disk to others", function()
+        free = 5 * MIB
+        assert.is_true(enter("a", 4))
+        assert.is_false(enter("a", 6))
+    end)
+
+    it("counts nothing where nobody would tell of the end", function()
+        own.ends = false
+        assert.is_true(enter("a", 99))
+        assert.is_true(enter("a", 99))
+    end)
+
+    it("reads how much of a disk is free", function()
+        local n = bodies.free("/tmp")
+        assert.is_true(n > 0 and n < 1e18)
+        assert.equal(math.huge, bodies.free("/no/such/folder"))
+    end)
+end)
