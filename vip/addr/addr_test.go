@@ -429,12 +429,11 @@ func TestChangesOfOthersAreTold(t *testing.T) {
 	h := newHost(t, host4)
 	changed := h.watch()
 	h.apply(on(vip4), on(vip6))
-	for range 3 {
-		a := on(vip4)
-		a.Lifetime = time.Minute
-		h.apply(a)
-		h.apply(a, on(vip6))
-	}
+	longer := on(vip4)
+	longer.Lifetime = time.Minute
+	h.apply(longer, on(vip6))
+	// The address is not added again here: if its removal is read after that, it counts as a change, which costs one more Apply.
+	h.apply(longer)
 	// Marker: all events of before are read when this one is.
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
 	changed("a VIP deleted by hand")
