@@ -1,5 +1,5 @@
 # Configuration of headgate. It needs one thing: where to read from. 'headgate init' writes this file, too.
-# All keys: man headgate-run. What is wrong here: headgate check. After a change: systemctl reload headgate
+# All keys: headgate help keys. What is wrong here: headgate check. After a change: systemctl reload headgate
 
 # Credentials of the cluster to read (readable for the group headgate, mode 0640) ...
 #kubeconfig: /etc/headgate/kubeconfig
@@ -21,9 +21,9 @@
 # Export traces by OTLP/HTTP: a share of all requests, errors, and slow ones.
 #tracing: {endpoint: "http://127.0.0.1:4318", share: 1%, slow: 2s}
 
-# An address that several hosts share. Alone, a host needs no peers.
+# An address that several hosts share. Alone, a host needs no other members.
 #vip: {interface: eth0, addresses: [192.0.2.10]}
-#gossip: {peers: [192.0.2.11, 192.0.2.12]}
+#gossip: {members: [192.0.2.11, 192.0.2.12]}
 
 # Addresses for Services of type LoadBalancer with the class headgate.io/load-balancer.
 #loadBalancer: {pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}

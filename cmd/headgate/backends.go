@@ -11,31 +11,32 @@ import (
 	"headgate/sync/config"
 )
 
-func newPeers() *cobra.Command {
+func newBackends() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{
-		Use:   "peers [UPSTREAM]",
-		Short: "Show all upstreams, or the state of the peers of one",
-		Long: `peers asks the running daemon of this host, and through it the proxy. Without an argument it lists all upstreams with
-their counts. With one it shows each peer (usually a pod): address, weight, state, requests in flight, failures in a row, and the
-share of its weight that it gets (less than 100% during a slow start). States:
+		Use:     "backends [UPSTREAM]",
+		Aliases: []string{"peers"},
+		Short:   "List the upstreams, or show the endpoints of one",
+		Long: `backends lists the upstreams of this host: the Service ports that get requests. With an argument it shows each
+endpoint (usually a pod) of that upstream: address, weight, state, requests in flight, consecutive failures, and
+the share of its weight that is in effect (less than 100% during a slow start). States:
 
   up        gets requests
-  draining  its pod is terminating: it keeps sticky sessions, and gets new requests only if no other peer is left
-  down      its active health check fails: no requests while another peer is up
+  draining  its pod is terminating: it keeps sticky sessions, and gets new requests only if no other endpoint is left
+  down      its active health check fails: no requests while another endpoint is up
   ejected   too many requests to it failed: no requests for the time shown
 
 UPSTREAM is namespace/service/port. It ends with # and some letters if several Ingresses balance one Service
-differently. A unique beginning is enough, such as namespace/service.
+differently. A unique prefix is enough, such as namespace/service.
 
 Exit codes:
   0  shown
   1  there is no such upstream, or the proxy does not answer; it is printed
   2  the daemon does not answer, or this user has no access to it
   3  wrong usage or configuration`,
-		Example: `  headgate peers
-  headgate peers shop/web
-  headgate peers shop/web/80 -o json | jq '.peers[] | select(.ejectedMs > 0)'`,
+		Example: `  headgate backends
+  headgate backends shop/web
+  headgate backends shop/web/80 -o json | jq '.peers[] | select(.ejectedMs > 0)'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := loadConfig(cmd, config.NoSource)

@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -25,7 +28,7 @@ func keyFlags() []keyFlag {
 		{"standalone", "standalone", "read neither a cluster nor a folder: serve what 'headgate apply' stores"},
 		{"namespaces", "namespaces", "`namespaces` to read, separated by commas; no others are read"},
 		{"ingress-class", "ingressClass", "`name` of the class that is served"},
-		{"proxy-mode", "proxy.mode", "`who` runs nginx: external (systemd) or managed (this daemon)"},
+		{"proxy-mode", "proxy.mode", "`mode`: external (systemd runs nginx) or managed (this daemon does)"},
 		{"stop-proxy-with-daemon", "proxy.stopWithDaemon", "managed only: stop nginx when the daemon stops"},
 		{"state-dir", "stateDir", "`folder` of files that must survive a reboot"},
 		{"runtime-dir", "runtimeDir", "`folder` of sockets, nginx.conf and temporary files"},
@@ -50,7 +53,7 @@ func configFlags(cmd *cobra.Command, names ...string) {
 	flags.StringArray("set", nil, "set a key of the configuration: `key=value`, lists separated by commas; may be given several times")
 	for _, f := range keyFlags() {
 		switch {
-		case !within(names, f.name):
+		case !slices.Contains(names, f.name):
 		case f.name == "manifests":
 			flags.StringArray(f.name, nil, f.usage)
 		case f.name == "stop-proxy-with-daemon", f.name == "standalone":
@@ -61,13 +64,11 @@ func configFlags(cmd *cobra.Command, names ...string) {
 	}
 }
 
-func within(list []string, word string) bool {
-	for _, w := range list {
-		if w == word {
-			return true
-		}
-	}
-	return false
+// acceptFormerFlags keeps --peer and --cluster of release 0.2 working, without listing them in the help.
+func acceptFormerFlags(cmd *cobra.Command) {
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		return pflag.NormalizedName(cmp.Or(map[string]string{"peer": "member", "cluster": "group"}[name], name))
+	})
 }
 
 // configFile is the file that loadConfig reads; "" when the default one does not exist.

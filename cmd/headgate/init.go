@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -137,8 +138,8 @@ func (f *setupFlags) network(vips []string) error {
 type initFlags struct {
 	setupFlags
 	vips    []string
-	peers   []string
-	cluster string
+	members []string
+	group   string
 }
 
 func newInit() *cobra.Command {
@@ -163,14 +164,15 @@ Exit codes:
 		Example: `  headgate init
   headgate init --kubeconfig /etc/headgate/kubeconfig > rbac.yaml
   headgate init --api-server https://10.0.0.1:6443 --token-file /etc/headgate/token --ca /etc/headgate/ca.crt \
-      --interface eth0 --vip 192.0.2.10 --peer 192.0.2.12 > rbac.yaml`,
+      --interface eth0 --vip 192.0.2.10 --member 192.0.2.12 > rbac.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	f.add(cmd)
 	cmd.Flags().StringSliceVar(&f.vips, "vip", nil, "`address` that the hosts share, with or without /prefix; may be given several times")
-	cmd.Flags().StringSliceVar(&f.peers, "peer", nil, "`address` or name of another host; may be given several times")
-	cmd.Flags().StringVar(&f.cluster, "cluster", "", "`name` of the cluster of hosts (default headgate)")
+	cmd.Flags().StringSliceVar(&f.members, "member", nil, "`address` or name of another host of the group; may be given several times")
+	cmd.Flags().StringVar(&f.group, "group", "", "`name` of the group of hosts (default headgate)")
+	acceptFormerFlags(cmd)
 	return cmd
 }
 
@@ -191,7 +193,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 		return usageError(err)
 	}
 	answers := setup.Answers{
-		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.peers, Cluster: f.cluster,
+		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.members, Cluster: f.group,
 	}
 	answers.Standalone = f.standalone
 	if answers.Manifests, err = f.folders(); err != nil {
@@ -229,12 +231,12 @@ func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 	if err := f.askInterface(ctx, t, f.vips); err != nil {
 		return err
 	}
-	if cmd.Flags().Changed("peer") {
+	if cmd.Flags().Changed("member") {
 		return nil
 	}
 	_, err = t.Ask(ctx, "Addresses of the other hosts, or nothing to add them later", "", func(answer string) error {
-		f.peers = setup.Words(answer)
-		return setup.CheckHosts(f.vips, f.peers)
+		f.members = setup.Words(answer)
+		return setup.CheckHosts(f.vips, f.members)
 	})
 	return err
 }
@@ -280,7 +282,7 @@ func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips [
 		otherwise = ""
 	}
 	f.iface, err = t.Ask(ctx, "Interface that carries them", otherwise, func(answer string) error {
-		if !within(names, answer) {
+		if !slices.Contains(names, answer) {
 			return fmt.Errorf("write one of %s", strings.Join(names, ", "))
 		}
 		return nil

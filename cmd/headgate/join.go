@@ -28,7 +28,7 @@ func newJoin() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join [STRING | -]",
 		Short: "Write the configuration of another host, from a string that the first one printed",
-		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the cluster of hosts, their addresses,
+		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the group, their addresses,
 the VIPs, and their SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
 input, so that it does not appear in the list of processes or in the shell's history.
 
@@ -140,13 +140,13 @@ func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubec
 func (f *joinFlags) tell(cmd *cobra.Command, c config.Config, j setup.Join) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, `
-This host is set up for the cluster %s, with %s.
+This host is set up for the group %s, with %s.
 Next:
   1. look whether everything is well: headgate doctor --config %s
   2. start it: systemctl enable --now headgate && systemctl restart headgate-vip
 `, c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "), shell.Word(f.config))
 	if !slices.Contains(j.Peers, f.address) {
-		fmt.Fprintf(&b, "  3. add %s to gossip.peers on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)
+		fmt.Fprintf(&b, "  3. add %s to gossip.members on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
 		return &exitError{exitFailed, fmt.Errorf("print: %w", err)}
@@ -164,7 +164,7 @@ func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
 		return usageError(fmt.Errorf("configuration:\n%w", err))
 	}
 	if len(c.VIP.All()) == 0 || len(c.Gossip.Peers) == 0 {
-		return usageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.peers: there is nothing to join", f.config))
+		return usageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.config))
 	}
 	secret, err := secretInUse(cmd, c)
 	if err != nil {

@@ -68,6 +68,6 @@ Exit codes:
 	}
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &output)
-	cmd.Flags().StringVar(&which, "process", theDaemon, "`whose` level: daemon or vip")
+	cmd.Flags().StringVar(&which, "process", theDaemon, "`name` of the process: daemon or vip")
 	return cmd
 }

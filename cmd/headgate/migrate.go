@@ -5,12 +5,12 @@ import "github.com/spf13/cobra"
 func newMigrate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "migrate",
-		Short:   "Translate the configuration of what headgate replaces",
+		Short:   "Translate Ingresses, or the configuration of MetalLB or keepalived",
 		Long:    "migrate reads the configuration of another product, prints that of headgate, and says what will be different. It changes nothing.",
 		Example: "  headgate migrate metallb pools.yaml",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newMigrateIngress(), newMigrateMetalLB())
+	cmd.AddCommand(newMigrateIngress(), newMigrateMetalLB(), newMigrateKeepalived())
 	return cmd
 }

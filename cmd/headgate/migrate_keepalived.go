@@ -15,32 +15,32 @@ import (
 	"headgate/cmd/headgate/migrate/keepalived"
 )
 
-type vipImport struct {
+type keepalivedFlags struct {
 	out     string
 	include bool
 	id      string
-	peers   []string
+	members []string
 }
 
-func newVIPImport() *cobra.Command {
-	i := &vipImport{}
+func newMigrateKeepalived() *cobra.Command {
+	i := &keepalivedFlags{}
 	cmd := &cobra.Command{
-		Use:   "import FILE",
-		Short: "Translate a keepalived.conf into the sections gossip and vip",
-		Long: `import reads a keepalived.conf (- is standard input) and writes the sections gossip and vip of headgate.yaml to standard
+		Use:   "keepalived FILE",
+		Short: "Translate a keepalived.conf into headgate.yaml",
+		Long: `keepalived reads a keepalived.conf (- is standard input) and writes the sections gossip and vip of headgate.yaml to standard
 output. On standard error it reports every line that has no counterpart, or that means something else, with what to do
 instead. It changes nothing on this host, runs no script, and shows no password.
 
-An instance becomes a group named after its virtual_router_id (vrrp-51), because that is the same on all hosts;
-the instances of a vrrp_sync_group become one group. Import the file of each host on that host, because priorities differ.
+An instance becomes an entry of vip.groups, named after its virtual_router_id (vrrp-51), because that is the same on all hosts;
+the instances of a vrrp_sync_group become one entry. Translate the file of each host on that host, because priorities differ.
 
 Exit codes:
   0  translated; read the messages on standard error
   1  there is no VIP in the file, or it cannot be read or written
   3  wrong usage`,
-		Example: `  headgate vip import /etc/keepalived/keepalived.conf
-  headgate vip import /etc/keepalived/keepalived.conf --peer 10.0.0.11 --peer 10.0.0.12 --out vip.yaml
-  ssh edge2 cat /etc/keepalived/keepalived.conf | headgate vip import - --config-id edge2`,
+		Example: `  headgate migrate keepalived /etc/keepalived/keepalived.conf
+  headgate migrate keepalived /etc/keepalived/keepalived.conf --member 10.0.0.11 --member 10.0.0.12 --out vip.yaml
+  ssh edge2 cat /etc/keepalived/keepalived.conf | headgate migrate keepalived - --config-id edge2`,
 		Args: named("FILE"),
 		RunE: i.run,
 	}
@@ -48,11 +48,12 @@ Exit codes:
 	flags.StringVar(&i.out, "out", "", "new `file` to write to, instead of standard output")
 	flags.BoolVar(&i.include, "include", false, "read the files that are included, too")
 	flags.StringVar(&i.id, "config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
-	flags.StringArrayVar(&i.peers, "peer", nil, "`address` of a host, this one or another; may be given several times (default those that the file names)")
+	flags.StringArrayVar(&i.members, "member", nil, "`address` of a host, this one or another; may be given several times (default those that the file names)")
+	acceptFormerFlags(cmd)
 	return cmd
 }
 
-func (i *vipImport) run(cmd *cobra.Command, args []string) error {
+func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	options, err := i.options()
 	if err != nil {
 		return usageError(err)
@@ -84,7 +85,7 @@ func (i *vipImport) run(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-func (i *vipImport) options() (keepalived.Options, error) {
+func (i *keepalivedFlags) options() (keepalived.Options, error) {
 	o := keepalived.Options{ID: i.id}
 	if o.ID == "" {
 		// keepalived goes without an id, too, where the host has no name.
@@ -94,10 +95,10 @@ func (i *vipImport) options() (keepalived.Options, error) {
 	if i.include {
 		o.Include = includeFiles
 	}
-	for _, text := range i.peers {
+	for _, text := range i.members {
 		a, err := netip.ParseAddr(text)
 		if err != nil || a.Zone() != "" || a.Is4In6() || !a.IsGlobalUnicast() {
-			return o, fmt.Errorf("--peer %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
+			return o, fmt.Errorf("--member %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
 		}
 		o.Peers = append(o.Peers, a)
 	}

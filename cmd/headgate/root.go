@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 )
@@ -60,16 +62,16 @@ func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "headgate",
 		Short: "Edge gateway for Kubernetes, outside the cluster",
-		Long: `headgate reads Ingresses from a Kubernetes cluster (or from a folder of manifests) and serves them from a
-host at the edge, through nginx or OpenResty on that host. Changes are pushed into the running proxy; nginx is
-reloaded only when necessary.
+		Long: `headgate is an edge gateway for Kubernetes that runs outside the cluster, on your own hosts, next to nginx.
+It serves Ingresses, Gateway API routes and Services of type LoadBalancer, from a cluster or from manifests.
+The hosts of a group share virtual IP addresses (VIPs): if one fails, another takes over.
 
-The daemon is 'headgate run'. The other commands show its state, control it, or prepare a host.`,
-		Example: `  headgate run --manifests ./site              serve a folder
-  headgate run --config /etc/headgate/headgate.yaml
-  headgate render --manifests ./site --out /tmp/out
-  headgate status
-  headgate explain https://shop.example.com/cart`,
+Start with 'headgate init'. 'headgate help keys' lists the keys of the configuration.`,
+		Example: `  headgate init                                     write the first configuration
+  headgate doctor                                   find what is missing on this host
+  headgate status                                   see whether everything is served
+  headgate explain https://shop.example.com/cart    see how a request is routed
+  headgate run --manifests ./site                   serve a folder of manifests`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -77,7 +79,29 @@ The daemon is 'headgate run'. The other commands show its state, control it, or 
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
-	root.AddCommand(newInit(), newJoin(), newRun(), newRender(), newStatus(), newTop(), newExplain(), newPeers(), newReach(), newServices(), newGateways(), newAccept(), newCheck(), newDoctor(), newSupportBundle(), newDiff(), newRBAC(), newMigrate(), newReload(), newLogLevel(), newGossip(), newVIP(), newDrain(), newUndrain(), newProxy(), newStream(), newVersion(), newDev())
-	root.AddCommand(newDashboard(), newToken(), newApply(), newDelete(), newGet(), newRollback())
+	root.SetHelpFunc(printHelp)
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, cmd := range commands {
+			cmd.GroupID = title
+		}
+		root.AddCommand(commands...)
+	}
+	group("Set up", newInit(), newJoin(), newRBAC(), newCheck(), newDoctor(), newMigrate())
+	group("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newSupportBundle(), newVersion())
+	group("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newGossip(), newAccept(), newLogLevel(), newToken())
+	group("Manifests", newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender())
+	group("Run by systemd", newRun(), newProxy(), newStream())
+	root.AddCommand(newKeysTopic(), newDev())
 	return root
+}
+
+// printHelp prints the usage first. By default cobra prints it after the description.
+func printHelp(cmd *cobra.Command, _ []string) {
+	help := cmp.Or(cmd.Long, cmd.Short) + "\n"
+	if cmd.Runnable() || cmd.HasSubCommands() {
+		usage, rest, _ := strings.Cut(cmd.UsageString(), "\n\n")
+		help = usage + "\n\n" + help + "\n" + rest
+	}
+	_, _ = io.WriteString(cmd.OutOrStdout(), help) // cobra takes no error from a help function
 }

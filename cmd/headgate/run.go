@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -14,32 +13,19 @@ import (
 func newRun() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Run the gateway's daemon",
-		Long: `run reads a cluster (--kubeconfig) or folders of manifests (--manifests), keeps the proxy on this host up to
-date, and writes status and Events back to the cluster. It runs until SIGTERM or SIGINT.
+		Short: "Run the daemon",
+		Long: `run is the daemon. It reads a cluster or folders of manifests, keeps nginx on this host up to date, and writes
+status and Events to the cluster. nginx keeps serving while the daemon is stopped, restarted or upgraded.
 
-The configuration is ` + config.DefaultFile + `, then HEADGATE_… variables, then flags; the keys are listed below. If it has
-a mistake, the daemon does not start, and prints the line, the key and what to write instead.
+Flags override HEADGATE_… variables, which override ` + config.DefaultFile + `. 'headgate help keys' lists
+the keys. 'headgate reload' applies a change; SIGHUP does not, and stops the daemon only with --stop-proxy-with-daemon.
 
-The proxy is nginx with its Lua module, or OpenResty. With proxy.mode external, systemd runs it; with managed, this
-daemon starts it. In both cases it outlives the daemon: a stop, a crash or an upgrade drops no request, and the next
-daemon takes over the running proxy. --stop-proxy-with-daemon ends a managed proxy with the daemon instead.
-
-If root runs it, and runtimeDir or stateDir belongs to another user, it becomes that user, with the capability to listen on
-all ports. On a host with the package, that is the user headgate.
-
-'headgate reload' reads the configuration again. It refuses an invalid one and lists the keys that need a restart. SIGHUP
-is logged and changes nothing. With --stop-proxy-with-daemon it stops the daemon and the proxy, so that neither
-survives the terminal.
+Started as root, it switches to the user who owns runtimeDir or stateDir, and can still listen on all ports.
 
 Exit codes:
   0  stopped by a signal
-  1  something failed; it is printed
-  3  wrong usage or configuration
-
-Keys and their values. For example, proxy.mode is "proxy: {mode: …}" in the file, HEADGATE_PROXY_MODE in the environment, and
---set proxy.mode=… on the command line:
-` + keyList(),
+  1  something failed; the reason is printed
+  3  wrong usage or configuration`,
 		Example: `  headgate run --kubeconfig /etc/headgate/kubeconfig
   headgate run --manifests ./site --proxy-mode managed --stop-proxy-with-daemon \
       --set listeners.http=127.0.0.1:8080 --set listeners.https=127.0.0.1:8443 \
@@ -75,16 +61,14 @@ Keys and their values. For example, proxy.mode is "proxy: {mode: …}" in the fi
 	return cmd
 }
 
-// keyList gives a line for each key of the configuration.
-func keyList() string {
-	keys := config.Keys()
-	width := 0
-	for _, k := range keys {
-		width = max(width, len(k.Name))
+// newKeysTopic is 'headgate help keys'. cobra shows a command that cannot run as a help topic.
+func newKeysTopic() *cobra.Command {
+	help := `These are the keys of the configuration and their values. The key proxy.mode, for example, is "proxy: {mode: …}" in
+the file, HEADGATE_PROXY_MODE in the environment, and --set proxy.mode=… on the command line.
+/usr/share/doc/headgate/reference/configuration.md has their meanings and defaults.
+`
+	for _, k := range config.Keys() {
+		help += fmt.Sprintf("\n  %-43s  %s", k.Name, k.Values)
 	}
-	lines := make([]string, len(keys))
-	for i, k := range keys {
-		lines[i] = fmt.Sprintf("  %-*s  %s", width, k.Name, k.Values)
-	}
-	return strings.Join(lines, "\n")
+	return &cobra.Command{Use: "keys", Short: "The keys of the configuration", Long: help}
 }

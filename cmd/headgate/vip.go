@@ -26,14 +26,16 @@ asks the proxy on this host whether it can serve. The other commands talk to tha
 
 A VIP is configured in headgate.yaml:
 
-  gossip: {peers: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
+  gossip: {members: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
   vip: {interface: eth0, addresses: [192.0.2.10]}`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
 		},
 	}
-	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), newVIPImport())
+	formerImport := newMigrateKeepalived()
+	formerImport.Use, formerImport.Hidden = "import FILE", true // its name in release 0.2
+	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), formerImport)
 	return cmd
 }
 
@@ -41,7 +43,7 @@ func newVIPRun() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run the process that owns VIPs and keeps the routes to pods",
-		Long: `run shares the VIPs of the configuration with the hosts in gossip.peers, until SIGTERM or SIGINT. Then it hands
+		Long: `run shares the VIPs of the configuration with the hosts in gossip.members, until SIGTERM or SIGINT. Then it hands
 them over, without refusing a connection. Addresses that no other host could take stay in the kernel for a minute, for the next start.
 
 It also keeps the routes to pods that the daemon asks for, and so runs on hosts without a VIP, too. The routes stay when it stops.

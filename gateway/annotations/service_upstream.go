@@ -5,7 +5,7 @@ func serviceUpstream() Annotation {
 		Name: "service-upstream",
 		Doc: "Sends requests to the address and port of the Service (clusterIP) instead of its endpoints, so that the cluster picks " +
 			"the pod. If that address cannot be reached, as from most hosts outside the cluster, requests go to the endpoints, which " +
-			"headgate peers lists as draining.",
+			"headgate backends lists as draining.",
 		Values:  boolValues,
 		Default: "the setting upstreams.serviceUpstream (false)",
 		Example: "true",

@@ -151,7 +151,7 @@ func TestBadValues(t *testing.T) {
 		{"mode: managed", "F:1: mode: unknown key: write proxy.mode"},
 		{"proxy.mode: managed", "F:1: proxy.mode: unknown key: write proxy.mode"},
 		{"\nproxy:\n  mdoe: managed", "F:3: proxy.mdoe: unknown key: did you mean proxy.mode?"},
-		{"xyzzy: 1", "F:1: xyzzy: unknown key: 'headgate run --help' lists the keys"},
+		{"xyzzy: 1", "F:1: xyzzy: unknown key: 'headgate help keys' lists the keys"},
 		{"sslRedirect: true\nsslRedirect: false", "F:2: sslRedirect: written twice (first in line 1): keep one"},
 		{"a: b: c", "F:1: not YAML: mapping values are not allowed in this context"},
 		{"manifests: [m]\nproxy:\n\tmode: managed\n", "F:3: not YAML: found character that cannot start any token; indent with spaces, not tabs"},
@@ -297,7 +297,7 @@ func TestPlaces(t *testing.T) {
 		"entry of a list":  {env: "HEADGATE_TRUSTEDPROXIES", value: "10.0.0.0/8,x", want: `HEADGATE_TRUSTEDPROXIES: trustedProxies[1]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
 		"unknown variable": {env: "HEADGATE_PROXYMODE", value: "x", want: "environment: HEADGATE_PROXYMODE: unknown variable: did you mean HEADGATE_PROXY_MODE?"},
 		"flag":             {key: "log.level", value: "loud", want: `--set: log.level: "loud" is not known: write debug or info or warn or error`},
-		"unknown --set":    {key: "proxy", value: "x", want: "--set: proxy: unknown key: 'headgate run --help' lists the keys"},
+		"unknown --set":    {key: "proxy", value: "x", want: "--set: proxy: unknown key: 'headgate help keys' lists the keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var overrides []Override
@@ -359,7 +359,7 @@ func TestKeys(t *testing.T) {
 				walk(f.Type, name+".")
 				continue
 			}
-			if name != prefix+notAKey {
+			if name != prefix+notAKey && !strings.HasPrefix(f.Name, "Former") {
 				fields = append(fields, name)
 			}
 		}

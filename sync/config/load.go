@@ -55,11 +55,13 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	errs = append(errs, l.checkNames()...)
 	c := h.defaults()
 	errs = append(errs, unrelated(l.merge(text, &c), errs)...)
+	errs = append(errs, unrelated(l.moveRenamed(&c), errs)...)
 	later := slices.Concat(validate(&c), h.lacks(&c), c.snippetErrors())
 	if need == Source {
 		later = append(later, l.checkSource(&c)...)
 	}
 	for _, e := range later {
+		e.Key = l.asWritten(e.Key)
 		e.Place = l.place(e.Key)
 	}
 	if err := join(append(errs, unrelated(later, errs)...)); err != nil {
@@ -125,15 +127,17 @@ const testPrefix = EnvPrefix + "_TEST_"
 
 // checkNames refuses variables and --set keys that no key answers to: a misspelt one would be ignored silently.
 func (l *loading) checkNames() []*FieldError {
-	known := map[string]bool{}
-	variables := make([]string, 0, len(Keys()))
-	for _, k := range Keys() {
-		known[k.Name] = true
-		variables = append(variables, EnvName(k.Name))
+	known := keyNames()
+	for _, r := range renamed() {
+		known = append(known, r.former)
+	}
+	var variables []string
+	for _, key := range known {
+		variables = append(variables, EnvName(key))
 	}
 	var errs []*FieldError
 	for _, o := range l.overrides {
-		if !known[o.Key] {
+		if !contains(known, o.Key) {
 			errs = append(errs, &FieldError{Place: o.Flag, Key: o.Key, Message: "unknown key" + hint(o.Key, keyNames())})
 		}
 	}

@@ -26,7 +26,7 @@ func hint(word string, candidates []string) string {
 		}
 	}
 	if best == "" {
-		return ": 'headgate run --help' lists the keys"
+		return ": 'headgate help keys' lists the keys"
 	}
 	return ": did you mean " + best + "?"
 }

@@ -43,10 +43,13 @@ func (c Config) Chosen(key string) bool {
 	return slices.Contains(c.Written, key) || c.Text(key) != Default().Text(key)
 }
 
-// written lists the keys that the file, a variable or a flag sets.
+// written lists the keys that are given.
 func (l *loading) written() []string {
-	return slices.DeleteFunc(keyNames(), func(key string) bool {
-		_, variable := os.LookupEnv(EnvName(key))
-		return !variable && l.lines[strings.ToLower(key)] == 0 && !slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })
-	})
+	return slices.DeleteFunc(keyNames(), func(key string) bool { return !l.given(key) })
+}
+
+// given reports whether the file, a variable or a flag sets a key.
+func (l *loading) given(key string) bool {
+	_, variable := os.LookupEnv(EnvName(key))
+	return variable || l.lines[strings.ToLower(key)] > 0 || slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })
 }

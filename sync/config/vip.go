@@ -14,12 +14,16 @@ import (
 
 // Gossip says with whom this host shares VIPs.
 type Gossip struct {
-	Cluster string         `mapstructure:"cluster"`
+	Cluster string         `mapstructure:"group"`
 	Host    string         `mapstructure:"host"` // "": see Name
 	Listen  netip.AddrPort `mapstructure:"listen"`
-	Peers   []string       `mapstructure:"peers"`
+	Peers   []string       `mapstructure:"members"`
 	KeyFile string         `mapstructure:"keyFile"`
 	MTU     int            `mapstructure:"mtu"` // bytes
+
+	// The former names of two keys; see renamed. Load moves their values to the fields above.
+	FormerGroup   string   `mapstructure:"cluster"`
+	FormerMembers []string `mapstructure:"peers"`
 }
 
 // VIP says which addresses the hosts share, and how.
@@ -164,13 +168,13 @@ const (
 )
 
 func (v *checker) gossip(g *Gossip) {
-	v.match("gossip.cluster", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
+	v.match("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
 	if g.Host != "" {
 		v.match("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
 	}
 	v.port("gossip.listen", g.Listen, 7946)
 	for i, p := range g.Peers {
-		key := fmt.Sprintf("gossip.peers[%d]", i)
+		key := fmt.Sprintf("gossip.members[%d]", i)
 		host, port, err := net.SplitHostPort(p)
 		if n, numErr := strconv.Atoi(port); err == nil && (numErr != nil || n < 1 || n > 65535) {
 			v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", p, host)
@@ -247,7 +251,7 @@ func (v *checker) own(c *Config) {
 			host = strings.Trim(p, "[]")
 		}
 		if a, err := netip.ParseAddr(host); err == nil {
-			refuse(fmt.Sprintf("gossip.peers[%d]", i), a)
+			refuse(fmt.Sprintf("gossip.members[%d]", i), a)
 		}
 	}
 }

@@ -21,6 +21,8 @@ func TestGoodVIPs(t *testing.T) {
 				Peers: []string{"10.0.0.2", "10.0.0.3:7000", "[2001:db8::3]:7946", "2001:db8::4", "edge5.example.com"}, KeyFile: "/k", MTU: 1280,
 			}
 		}},
+		{`gossip: {group: edge, members: [a, b]}`, func(c *Config) { c.Gossip.Cluster, c.Gossip.Peers = "edge", []string{"a", "b"} }},
+		{`gossip: {members: [a, b], peers: [a, b]}`, func(c *Config) { c.Gossip.Peers = []string{"a", "b"} }},
 		{`vip: {interface: eth0, addresses: [192.0.2.10, 192.0.2.11/24, "2001:db8::10", 192.0.2.0/31, "2001:db8::/127", "2001:db8::ffff/112"]}`, func(c *Config) {
 			c.VIP.Interface, c.VIP.Addresses = "eth0", []string{
 				"192.0.2.10", "192.0.2.11/24", "2001:db8::10", "192.0.2.0/31", "2001:db8::/127", "2001:db8::ffff/112",
@@ -58,6 +60,9 @@ func TestBadVIPs(t *testing.T) {
 		{"gossip: {peers: [a, a]}", `F:1: gossip.peers[1]: "a" is listed twice: keep one`},
 		{"gossip: {keyFile: k}", `F:1: gossip.keyFile: "k" is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key`},
 		{"gossip: {mtu: 1000}", "F:1: gossip.mtu: 1000 is out of range: write a value from 1280 to 9216"},
+		{"gossip: {members: [a, a]}", `F:1: gossip.members[1]: "a" is listed twice: keep one`},
+		{"gossip:\n  members: [a]\n  peers: [b]", "F:3: gossip.peers: this is the former name of gossip.members, which has another value (F:2): keep one"},
+		{"gossip: {group: headgate, cluster: b}", "F:1: gossip.cluster: this is the former name of gossip.group, which has another value (F:1): keep one"},
 		{"gossip: {peer: [a]}", "F:1: gossip.peer: unknown key: did you mean gossip.peers?"},
 		{"vip: {addresses: [192.0.2.10]}", "F:1: vip.interface: no interface for vip.addresses[0]: write the one that clients reach, such as eth0"},
 		{"vip: {interface: a/b, addresses: [192.0.2.10]}", `F:1: vip.interface: "a/b" is not an interface: write one that 'ip link' shows, such as eth0`},
@@ -105,6 +110,17 @@ func TestBadVIPs(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "65 VIPs are too many, at most 64 have an owner of their own: write a group") {
 		t.Error(err)
 	}
+}
+
+func TestFormerKeysAsVariablesAndFlags(t *testing.T) {
+	t.Setenv("HEADGATE_GOSSIP_CLUSTER", "edge")
+	got, err := Load(write(t, ""), []Override{{Flag: "--set", Key: "gossip.peers", Value: "a,b"}}, NoSource)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := Default()
+	want.Gossip.Cluster, want.Gossip.Peers = "edge", []string{"a", "b"}
+	compare(t, want, got)
 }
 
 // A list is a group each, a group takes from vip what it leaves out, and a name is the same however it is written.

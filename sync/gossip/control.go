@@ -281,7 +281,7 @@ func (g *Gossip) reply(peer string, random []byte, e envelope) envelope {
 	switch {
 	case them.Cluster != g.cfg.Cluster:
 		us.Verdict = otherCluster
-		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its cluster is %q, and ours is %q: write the same gossip.cluster, or keep the clusters apart", them.Host, them.Cluster, g.cfg.Cluster))
+		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or keep the groups apart", them.Host, them.Cluster, g.cfg.Cluster))
 		return envelope{Greeting: us}
 	case retired:
 		us.Verdict, us.Retired = retiredKeyed, at.UTC().Format(time.RFC3339)

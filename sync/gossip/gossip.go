@@ -89,7 +89,7 @@ func (c Config) withDefaults() Config {
 func (c Config) check() error {
 	switch {
 	case !validName(c.Cluster):
-		return fmt.Errorf("cluster %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Cluster, maxName)
+		return fmt.Errorf("group %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Cluster, maxName)
 	case !validName(c.Host):
 		return fmt.Errorf("host %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Host, maxName)
 	case !c.Bind.IsValid():

@@ -199,7 +199,7 @@ func TestAPortThatIsTakenIsNamed(t *testing.T) {
 func TestConfigurationsThatAreRefused(t *testing.T) {
 	good := Config{Cluster: "c", Host: "a", Bind: netip.MustParseAddrPort("127.0.0.1:0"), Secrets: []Secret{NewSecret()}}
 	for want, spoil := range map[string]func(*Config){
-		`cluster "": write`:                   func(c *Config) { c.Cluster = "" },
+		`group "": write`:                     func(c *Config) { c.Cluster = "" },
 		`host "a/b": write`:                   func(c *Config) { c.Host = "a/b" },
 		"bind: write an address and a port":   func(c *Config) { c.Bind = netip.AddrPort{} },
 		"no secret: write one with 'headgate": func(c *Config) { c.Secrets = nil },
@@ -241,7 +241,7 @@ func TestStrangersAreToldOnBothSides(t *testing.T) {
 		there string
 	}{
 		{"wrong key", host{name: "b", secret: NewSecret()}, WrongKey, `host "b" says that its key is`, `host "a" says that its key is`},
-		{"other cluster", host{"b", s, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster, `host "b" says that its cluster is "elsewhere", and ours is "test"`, `host "a" says that its cluster is "test", and ours is "elsewhere"`},
+		{"other cluster", host{"b", s, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster, `host "b" says that its group is "elsewhere", and ours is "test"`, `host "a" says that its group is "test", and ours is "elsewhere"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a := start(t, host{name: "a", secret: s})
@@ -271,7 +271,7 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 		text  string
 	}{
 		{host{name: "b", secret: NewSecret()}, WrongKey, "cannot be decrypted"},
-		{host{"c", s, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster, `gossip of the cluster "elsewhere" comes to this one, which is "test"`},
+		{host{"c", s, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster, `gossip of the group "elsewhere" comes to this one, which is "test"`},
 	} {
 		b := start(t, c.other)
 		if _, err := b.list.Join([]string{a.Address().String()}); err == nil {

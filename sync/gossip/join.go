@@ -137,7 +137,7 @@ func (g *Gossip) heed(peer string, who greeting, a answer) bool {
 		}
 		return true
 	case otherCluster:
-		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its cluster is %q, and ours is %q: write the same gossip.cluster, or remove it from gossip.peers", who.Host, who.Cluster, g.cfg.Cluster))
+		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members", who.Host, who.Cluster, g.cfg.Cluster))
 	case retiredKeyed:
 		g.conditions.note(RetiredKey, peer, fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file", who.Host, ours.Secrets[0].ID(), who.Retired))
 	case unknownKey:

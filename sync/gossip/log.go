@@ -86,7 +86,7 @@ func (l *lines) condition(text string) bool {
 	peer := hostOf(m[1])
 	switch {
 	case decryptPattern.MatchString(text):
-		l.note(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another cluster")
+		l.note(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another group")
 		return true
 	case labelPattern.MatchString(text):
 		return true // reported by the transport, which sees every label

@@ -113,9 +113,9 @@ func (t *transport) ours(p *memberlist.Packet) bool {
 
 func (t *transport) otherLabel(label string) string {
 	if label == "" {
-		return "something comes to the gossip port that bears no name of a cluster: its sender is not headgate"
+		return "a packet without a group name arrived at the gossip port: its sender is not headgate"
 	}
-	return fmt.Sprintf("gossip of the cluster %q comes to this one, which is %q: write the same gossip.cluster, or keep the clusters apart", label, t.label)
+	return fmt.Sprintf("gossip of the group %q comes to this one, which is %q: write the same gossip.group, or keep the groups apart", label, t.label)
 }
 
 func (t *transport) passStreams() {

@@ -191,7 +191,7 @@ func TestTracing(t *testing.T) {
 			g.wants("http://shop.test/cart", "200 echo")
 			out, err := exec.Command(binary, "top", "-o", "json", "--config", file).Output()
 			return err == nil && json.Unmarshal(out, &o) == nil &&
-				slices.ContainsFunc(o.Attention, func(a overview.Attention) bool { return a.Remedy == "headgate peers default/empty/80" }) &&
+				slices.ContainsFunc(o.Attention, func(a overview.Attention) bool { return a.Remedy == "headgate backends default/empty/80" }) &&
 				slices.ContainsFunc(o.Traffic.Busiest, func(r traffic.RouteFigures) bool {
 					return r.Object == "default/shop" && r.ErrorShare == 0 && r.P99Ms > 0 && r.SentBytesPerSecond > r.ReceivedBytesPerSecond
 				})

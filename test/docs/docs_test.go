@@ -188,7 +188,8 @@ func (c *commands) of(words []string) string {
 	}
 	text := string(out)
 	// The help of an unknown sub-command is that of the command above it.
-	if err != nil || !strings.Contains(text, "\n  headgate "+key+" [") && !strings.Contains(text, "\n  headgate "+key+"\n") &&
+	alias := regexp.MustCompile(`\nAliases:\n.*, ` + regexp.QuoteMeta(key) + `\n`).MatchString(text)
+	if err != nil || !alias && !strings.Contains(text, "\n  headgate "+key+" [") && !strings.Contains(text, "\n  headgate "+key+"\n") &&
 		!regexp.MustCompile(`\n  headgate `+regexp.QuoteMeta(key)+` [A-Z]`).MatchString(text) {
 		text = ""
 	}

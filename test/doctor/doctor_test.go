@@ -213,7 +213,7 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 	edge1, edge2, _ := network(t)
 	edge2.shares(t)
 	edge1.configure(t, ", cluster: elsewhere", vip4)
-	says(t, edge1.doctor(t, "gossip"), `fail 10.9.0.12 says that it is host "h10-9-0-12" of the cluster "headgate", and ours is "elsewhere" -> write the same gossip.cluster`)
+	says(t, edge1.doctor(t, "gossip"), `fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
 
 	edge1.configure(t, "", vip4)
 	key := filepath.Join(edge1.dir, "gossip.key")

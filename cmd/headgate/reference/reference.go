@@ -38,12 +38,14 @@ func commandLine(root *cobra.Command) string {
 	var b strings.Builder
 	b.WriteString("# Command line\n\n" + strings.TrimSpace(root.Long) + "\n")
 	for _, cmd := range root.Commands() {
-		if cmd.Hidden || cmd.Name() == "help" || cmd.Name() == "completion" {
+		if !cmd.IsAvailableCommand() {
 			continue
 		}
 		command(&b, cmd)
 		for _, sub := range cmd.Commands() {
-			command(&b, sub)
+			if sub.IsAvailableCommand() {
+				command(&b, sub)
+			}
 		}
 	}
 	return b.String()

@@ -17,10 +17,10 @@ import (
 	"headgate/sync/gossip"
 )
 
-// Join is what a further host must know of the cluster of hosts. It holds their secret.
+// Join is what a further host must know of the group. It holds their secret.
 type Join struct {
 	Cluster string
-	// Peers are the addresses of the hosts, as in gossip.peers.
+	// Peers are the addresses of the hosts, as in gossip.members.
 	Peers []string
 	// Addresses and Groups are the VIPs; groups have no interface: each host has its own.
 	Addresses []string

@@ -28,7 +28,7 @@ type Answers struct {
 	// Own is the address by which the other hosts reach this one, Peers are theirs.
 	Own   string
 	Peers []string
-	// Cluster is the name of the cluster of hosts; "" is the default.
+	// Cluster is the name of the group; "" is the default.
 	Cluster string
 	// KeyFile is where the secret of the hosts lies; needed with VIPs.
 	KeyFile string
@@ -77,7 +77,7 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 		return c, errors.New("no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
 	if len(c.VIP.All()) == 0 && len(a.Peers) > 0 {
-		return c, errors.New("there are peers and no VIP to share with them: give --vip ADDRESS")
+		return c, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
 	}
 	c.Publish.Addresses = published(c.VIP)
 	return c, explain(c.Check())
@@ -127,7 +127,7 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 func Text(c config.Config) []byte {
 	usual := config.Default()
 	var b bytes.Buffer
-	b.WriteString(`# headgate's configuration. Every key, its default and its range: man headgate-run, or
+	b.WriteString(`# headgate's configuration. Every key, its default and its range: 'headgate help keys', and
 # /usr/share/doc/headgate/reference/configuration.md.
 # 'headgate check' looks at a change, 'headgate reload' brings it into force and says what needs a restart.
 
@@ -145,12 +145,13 @@ func Text(c config.Config) []byte {
 `)
 	if len(c.VIP.All()) == 0 {
 		b.WriteString(`
-# To share an address with other hosts: 'headgate init --force' with --vip, --interface and --peer.
+# To share an address with other hosts: 'headgate init --force' with --vip, --interface and --member.
 `)
 		return b.Bytes()
 	}
 	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n", list(c.Publish.Addresses))
 	b.WriteString("\n# The hosts that share addresses; this one is among them, so that the list is the same everywhere.\ngossip:\n")
+	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
 	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", quote(c.Gossip.Cluster), list(c.Gossip.Peers))
 	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n", quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != usual.Gossip.Listen {

@@ -66,12 +66,12 @@ func TestWhatIsWrittenIsReadBack(t *testing.T) {
 
 func TestAnswersThatAreRefused(t *testing.T) {
 	for want, a := range map[string]Answers{
-		"no source of objects: give --kubeconfig":    {},
-		"peers and no VIP":                           {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
-		"vip.interface: no interface for":            {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
-		`vip.addresses[0]: "edge" is not an address`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
-		`gossip.cluster: "two words"`:                {Kubeconfig: "/k", KeyFile: "/g", Cluster: "two words"},
-		`gossip.peers[0]: "a b" is neither an addr`:  {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"192.0.2.10"}, Peers: []string{"a b"}},
+		"no source of objects: give --kubeconfig":     {},
+		"members and no VIP":                          {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
+		"vip.interface: no interface for":             {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
+		`vip.addresses[0]: "edge" is not an address`:  {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
+		`gossip.group: "two words"`:                   {Kubeconfig: "/k", KeyFile: "/g", Cluster: "two words"},
+		`gossip.members[0]: "a b" is neither an addr`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"192.0.2.10"}, Peers: []string{"a b"}},
 	} {
 		if _, err := a.Compose(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

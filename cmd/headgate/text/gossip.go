@@ -21,7 +21,7 @@ func GossipStatus(w io.Writer, s gossip.Status) error {
 	for _, c := range s.Conditions {
 		line("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
 	}
-	line("host", "%s at %s, cluster %s", s.Host, s.Address, s.Cluster)
+	line("host", "%s at %s, group %s", s.Host, s.Address, s.Cluster)
 	for _, m := range s.Members {
 		line("member", "%s at %s", m.Name, m.Address)
 	}

@@ -67,7 +67,7 @@ func (r *run) hostPorts() string {
 // hostOpenings are the same on all edge hosts, so they include this one as a client.
 func (r *run) hostOpenings(ctx context.Context) (openings []firewall.Opening) {
 	var hosts []netip.Addr
-	status, _ := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket) // without a process, gossip.peers are all
+	status, _ := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket) // without a process, gossip.members are all
 	for _, m := range status.Members {
 		hosts = append(hosts, m.Address.Addr())
 	}

@@ -18,7 +18,7 @@ import (
 	"headgate/sync/gossip"
 )
 
-// peer is a host of gossip.peers.
+// peer is a host of gossip.members.
 type peer struct {
 	name string // as written
 	at   netip.AddrPort
@@ -58,7 +58,7 @@ func (r *run) gossip(ctx context.Context) {
 	}
 	peers, unresolved := r.peers(ctx)
 	for name, err := range unresolved {
-		r.fail("write the address of "+name+" into gossip.peers, or its name into /etc/hosts", "%s has no address: %v", name, err)
+		r.fail("write the address of "+name+" into gossip.members, or its name into /etc/hosts", "%s has no address: %v", name, err)
 	}
 	r.greet(ctx, peers, secret)
 }
@@ -101,7 +101,7 @@ func (r *run) members(ctx context.Context, s gossip.Status) {
 		}
 	}
 	if len(s.Members) <= 1 && len(s.Conditions) == 0 {
-		r.warn("start headgate-vip on the other hosts", "no other host is a member of the cluster %s", s.Cluster)
+		r.warn("start headgate-vip on the other hosts", "no other host is a member of the group %s", s.Cluster)
 	}
 }
 
@@ -110,15 +110,15 @@ func (r *run) adviceOnGossip(ctx context.Context, k gossip.Kind, peer string) st
 	case gossip.Unreachable:
 		return "systemctl start headgate-vip on " + peer + "; if it runs, " + r.openElsewhere(ctx)
 	case gossip.Unresolved:
-		return "write the address into gossip.peers"
+		return "write the address into gossip.members"
 	case gossip.WrongKey:
 		return "copy gossip.keyFile of one host to all others (chmod 0640), or headgate join --force there; then restart headgate-vip"
 	case gossip.RetiredKey:
-		return "copy gossip.keyring from the stateDir of a host that is in the cluster, as gossip.keyFile"
+		return "copy gossip.keyring from the stateDir of a member, as gossip.keyFile"
 	case gossip.BehindKey:
 		return "headgate gossip rotate-key --finish, once it has the key"
 	case gossip.OtherCluster:
-		return "write the same gossip.cluster on all hosts"
+		return "write the same gossip.group on all hosts"
 	case gossip.NameClash:
 		return "write another gossip.host on one of them"
 	case gossip.UDPBlocked:
@@ -213,7 +213,7 @@ func (r *run) greet(ctx context.Context, peers []peer, secret gossip.Secret) {
 		case f.heartErr != nil:
 			r.fail(r.openElsewhere(ctx), "%s has our key, and the port of its heartbeats is closed: %v", p, f.heartErr)
 		default:
-			r.ok("%s is host %s of the cluster %s, with our key", p, f.agreement.Host, f.agreement.Cluster)
+			r.ok("%s is host %s of the group %s, with our key", p, f.agreement.Host, f.agreement.Cluster)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (r *run) greet(ctx context.Context, peers []peer, secret gossip.Secret) {
 func disagreement(p peer, a gossip.Agreement, cluster string, secret gossip.Secret) string {
 	switch a.Kind {
 	case gossip.OtherCluster:
-		return fmt.Sprintf("%s says that it is host %q of the cluster %q, and ours is %q", p, a.Host, a.Cluster, cluster)
+		return fmt.Sprintf("%s says that it is host %q of the group %q, and ours is %q", p, a.Host, a.Cluster, cluster)
 	case gossip.RetiredKey:
 		return fmt.Sprintf("%s says that our key %s was retired by a rotation", p, secret.ID())
 	case gossip.WrongKey:

@@ -222,7 +222,7 @@ func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr,
 			return
 		}
 	}
-	l.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.peers", ip, mac, link.Name)
+	l.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.members", ip, mac, link.Name)
 }
 
 // peerWith finds the other host with the hardware address in the kernel's table of neighbours.

@@ -53,7 +53,7 @@ func attention(f Facts) (items []Attention, more int) {
 	a.degraded("vip", f.Group.Degraded, vipAdvice())
 	for _, id := range f.Status.Health.AllDown {
 		a.add(Critical, "service", func() (string, string, string) {
-			return id, "all pods of " + id + " fail their health check", "headgate peers " + shell.Word(id)
+			return id, "all pods of " + id + " fail their health check", "headgate backends " + shell.Word(id)
 		})
 	}
 	a.failing(f.Traffic.Failing)
@@ -130,7 +130,7 @@ func (a *agenda) failing(routes []traffic.RouteFigures) {
 			namespace, _, _ := strings.Cut(r.Object, "/")
 			namespace, service := model.Source{Namespace: namespace, Service: r.Service}.ServiceName()
 			return r.Host, fmt.Sprintf("%.0f%% of the requests for %s to the Service %s/%s end with a status of 500 or above",
-				100*r.ErrorShare, cmp.Or(r.Host, "any host"), namespace, service), "headgate peers " + shell.Word(namespace+"/"+service+"/"+r.Port)
+				100*r.ErrorShare, cmp.Or(r.Host, "any host"), namespace, service), "headgate backends " + shell.Word(namespace+"/"+service+"/"+r.Port)
 		})
 	}
 }

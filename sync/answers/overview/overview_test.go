@@ -70,7 +70,7 @@ func TestRemedies(t *testing.T) {
 		"headgate reach":                   func(f *Facts) { f.Status.Reach.Frozen = "most nodes are lost" },
 		"headgate doctor":                  func(f *Facts) { f.Status.Source.Healthy = false },
 		"journalctl -u headgate -n 50":     func(f *Facts) { f.Status.Error = "no reload" },
-		"headgate peers 'a/b/80#1'":        func(f *Facts) { f.Status.Health.AllDown = []string{"a/b/80#1"} },
+		"headgate backends 'a/b/80#1'":     func(f *Facts) { f.Status.Health.AllDown = []string{"a/b/80#1"} },
 	} {
 		f := healthy()
 		fault(&f)

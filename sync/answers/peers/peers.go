@@ -1,5 +1,5 @@
 // Package peers says how the proxy sees the peers of an upstream: who is up, draining, down by its health check or ejected,
-// and for how long. The daemon knows which upstreams there are, the proxy the rest; nothing is changed. `headgate peers`
+// and for how long. The daemon knows which upstreams there are, the proxy the rest; nothing is changed. `headgate backends`
 // prints it.
 package peers
 
@@ -128,7 +128,7 @@ func find(known []*model.Upstream, name string) (string, error) {
 	slices.Sort(matches)
 	switch len(matches) {
 	case 0:
-		return "", fmt.Errorf("%w: %q; write one of those that `headgate peers` lists, such as namespace/service/port", ErrUnknown, name)
+		return "", fmt.Errorf("%w: %q; write one of those that `headgate backends` lists, such as namespace/service/port", ErrUnknown, name)
 	case 1:
 		return matches[0], nil
 	}

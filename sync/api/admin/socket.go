@@ -70,7 +70,7 @@ type Answers struct {
 	Effective http.Handler
 	// Applied answers GET /v1/applied: what `headgate diff` compares with; nil: nothing is compared.
 	Applied http.Handler
-	// Peers answers GET /v1/peers: what `headgate peers` shows; nil: nothing is shown.
+	// Peers answers GET /v1/peers: what `headgate backends` shows; nil: nothing is shown.
 	Peers http.Handler
 	// Reach answers GET /v1/reach: what `headgate reach` shows; nil: nothing is shown.
 	Reach http.Handler

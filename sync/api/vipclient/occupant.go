@@ -17,7 +17,7 @@ func (s Status) EdgeHostAt(hardware string) string {
 	return ""
 }
 
-// MissesHosts reports that this host may not hear all hosts in gossip.peers.
+// MissesHosts reports that this host may not hear all hosts in gossip.members.
 func (s Status) MissesHosts() bool {
 	dead := func(m speaker.MemberStatus) bool { return !m.Alive }
 	return s.Gossip != nil && (len(s.Gossip.Conditions) > 0 || len(s.Members) == 0 || slices.ContainsFunc(s.Members, dead))

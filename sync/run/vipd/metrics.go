@@ -103,7 +103,7 @@ func detectorMetrics() []metric {
 				}
 			}
 		}},
-		{"headgate_gossip_members", "Hosts of the cluster that gossip knows, including this one.", gauge, nil, single(func(s vipclient.Status) float64 {
+		{"headgate_gossip_members", "Members of the group that gossip knows, including this one.", gauge, nil, single(func(s vipclient.Status) float64 {
 			if s.Gossip == nil {
 				return 1
 			}

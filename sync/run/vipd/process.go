@@ -289,7 +289,7 @@ func (p *Process) openSpeaker() error {
 	return err
 }
 
-// expected is how many other hosts gossip.peers names. This host's own addresses do not count.
+// expected is how many other hosts gossip.members names. This host's own addresses do not count.
 func (p *Process) expected() int {
 	own := map[string]bool{p.host: true}
 	if addresses, err := net.InterfaceAddrs(); err == nil {

@@ -252,7 +252,7 @@ func TestTwoHostsAreSetUpByAnswers(t *testing.T) {
 	j.types(filepath.Join(home, "edge.kubeconfig") + "\n")
 	j.hears("Interface that carries them [eth0]: ")
 	j.types("\n")
-	j.hears("This host is set up for the cluster headgate")
+	j.hears("This host is set up for the group headgate")
 	j.ends(0)
 	contains(t, second, `  addresses: ["192.0.2.10"]`, `  interface: "eth0"`)
 

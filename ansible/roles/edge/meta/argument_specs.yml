@@ -83,7 +83,7 @@ argument_specs:
         default: ""
         no_log: true
       edge_peers:
-        description: Addresses of all hosts (C(gossip.peers)). Empty takes ansible_host, or the name, of each host of the group.
+        description: Addresses of all hosts (C(gossip.members)). Empty takes ansible_host, or the name, of each host of the group.
         type: list
         elements: str
         default: []

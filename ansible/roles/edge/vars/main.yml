@@ -19,7 +19,9 @@ edge_settings_source: "{{ {'kubeconfig': edge_directory ~ '/kubeconfig'} if edge
 edge_settings_vip: "{{ {'vip': {'interface': edge_interface, 'addresses': edge_vips, 'priority': edge_priority}} if edge_vips else {} }}"
 edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority}} if edge_pools else {} }}"
 edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_config.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
-edge_settings_gossip: "{{ {'gossip': {'peers': edge_peers or edge_addresses}} if (edge_vips or edge_pooled) and edge_gossip_key else {} }}"
+# Release 0.2 only knows gossip.peers, the former name of gossip.members. The two must not differ, so edge_config decides.
+edge_members_key: "{{ 'members' if edge_config.gossip.members is defined else 'peers' }}"
+edge_settings_gossip: "{{ {'gossip': {edge_members_key: edge_peers or edge_addresses}} if (edge_vips or edge_pooled) and edge_gossip_key else {} }}"
 edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_dashboard_tokens}} if edge_dashboard_tokens else {} }}"
 # The whole of headgate.yaml.
 edge_settings: >-

@@ -287,7 +287,7 @@ func (t *translator) gossip(c *config.Config) {
 	fours := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is6)
 	sixes := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is4)
 	if len(fours) > 0 && len(sixes) > 0 {
-		t.findings.add(Differs, Place{}, "gossip.peers names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
+		t.findings.add(Differs, Place{}, "gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
 	}
 	hosts, six := fours, len(sixes) > len(fours)
 	if six {
@@ -304,7 +304,7 @@ func (t *translator) gossip(c *config.Config) {
 		if t.told {
 			break
 		}
-		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: give --peer for each host, or write gossip.peers; a host without peers is alone")
+		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: give --member for each host, or write gossip.members; a host without peers is alone")
 	}
 }
 
@@ -317,7 +317,7 @@ func (t *translator) isVIP(c *config.Config, host netip.Addr) bool {
 		})
 	})
 	if shared {
-		t.findings.add(LeftOut, Place{}, "unicast_peer or unicast_src_ip %s: it is a VIP: write an address that one host has all the time into gossip.peers", host)
+		t.findings.add(LeftOut, Place{}, "unicast_peer or unicast_src_ip %s: it is a VIP: write an address that one host has all the time into gossip.members", host)
 	}
 	return shared
 }

@@ -205,11 +205,11 @@ func (t *translator) host(i *instance, at Place, text string) {
 	}
 	a, err := netip.ParseAddr(first)
 	if err != nil || a.Zone() != "" || a.Is4In6() || !a.IsGlobalUnicast() {
-		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.peers", i, shown(text), whyNoHost(first))
+		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members", i, shown(text), whyNoHost(first))
 		return
 	}
 	if ranged {
-		t.findings.add(LeftOut, at, "%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.peers", i, shown(text))
+		t.findings.add(LeftOut, at, "%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.members", i, shown(text))
 	}
 	if slices.Contains(t.hosts, a) {
 		return

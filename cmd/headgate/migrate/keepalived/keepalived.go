@@ -1,6 +1,6 @@
 // Package keepalived turns a keepalived.conf (keepalived.conf(5) of version 2.2.7) into the sections gossip and vip of a
 // headgate.yaml, and reports everything that has no counterpart there or means something else. It reads no file, asks no
-// kernel and runs no script: `headgate vip import` hands it the text, and a reader of included files if it may follow them.
+// kernel and runs no script: `headgate migrate keepalived` hands it the text, and a reader of included files if it may follow them.
 // Every value is read as a type before it is written; no text of the file gets into the result as it stands.
 package keepalived
 

@@ -15,13 +15,13 @@ import (
 func text(c config.Config, origins []string) []byte {
 	var b bytes.Buffer
 	usual := config.Default()
-	b.WriteString("# Imported from keepalived by 'headgate vip import': the sections gossip and vip of headgate.yaml.\n\ngossip:\n")
+	b.WriteString("# Imported from keepalived by 'headgate migrate keepalived': the sections gossip and vip of headgate.yaml.\n\ngossip:\n")
 	if len(c.Gossip.Peers) == 0 {
 		b.WriteString("  # Write the addresses of the hosts, this one among them: without them it is alone.\n")
 	} else {
 		b.WriteString("  # The hosts, this one among them, so that the list is the same everywhere.\n")
 	}
-	fmt.Fprintf(&b, "  peers: %s\n", list(c.Gossip.Peers))
+	fmt.Fprintf(&b, "  # peers is the former name of members, which release 0.2 can read, too.\n  peers: %s\n", list(c.Gossip.Peers))
 	fmt.Fprintf(&b, "  # In place of auth_pass: 'headgate gossip genkey --out %s', the same file on all hosts.\n  keyFile: %s\n", c.Gossip.KeyFile, quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != usual.Gossip.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", quote(c.Gossip.Listen.String()))
