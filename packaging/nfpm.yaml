@@ -67,7 +67,7 @@ contents:
   - {src: "docs/images/*", dst: /usr/share/doc/headgate/images/, file_info: *file}
   - {src: "docs/start/*.md", dst: /usr/share/doc/headgate/start/, file_info: *file}
   - {src: "docs/howto/*.md", dst: /usr/share/doc/headgate/howto/, file_info: *file}
-  - {src: "docs/operations/*.md", dst: /usr/share/doc/headgate/operations/, file_info: *file}
+  - {src: "docs/operations/*", dst: /usr/share/doc/headgate/operations/, file_info: *file}
   - {src: "docs/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
   - {src: "docs/internals/*.md", dst: /usr/share/doc/headgate/internals/, file_info: *file}
   - {src: "docs/design/*.md", dst: /usr/share/doc/headgate/design/, file_info: *file}

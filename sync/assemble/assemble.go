@@ -26,7 +26,7 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// Paths are the files of one daemon and its proxy (docs/internals/interfaces.md, Directories).
+// Paths are the files of one daemon and its proxy (docs/reference/files.md).
 type Paths struct {
 	StateLog string // pushed state; holds keys
 	Applied  string // which nginx.conf was applied last

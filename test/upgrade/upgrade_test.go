@@ -61,7 +61,7 @@ func TestStoredVersionsAndAgesCount(t *testing.T) {
 	h.servesSample(t)
 }
 
-// What a daemon stores for the same manifests has the modes that docs/security.md promises.
+// What a daemon stores for the same manifests has the modes that docs/reference/files.md promises.
 func TestModesOfStoredSecrets(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")

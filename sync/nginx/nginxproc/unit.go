@@ -15,7 +15,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// What follows is for the commands of a unit of systemd that runs nginx (docs/design/0006): each is a short-lived
+// What follows is for the commands of a unit of systemd that runs nginx (docs/internals/proxy-unit.md): each is a short-lived
 // process of nginx's user, or of root, and nginx detaches itself ("daemon on"). They need Config.PIDFile.
 
 // Install writes c as the configuration, once nginx has checked it, and reloads nothing. The error is a

@@ -1,0 +1,96 @@
+# Alerting rules for Prometheus. Scrape ports 9790 and 9791 of each edge host, and name this file under rule_files.
+# Alert on up == 0 for these targets, too: a process that has stopped reports nothing.
+groups:
+  - name: headgate
+    rules:
+      - alert: HeadgateVIPWithoutOwner
+        expr: headgate_vip_owned == 0
+        labels: {severity: critical}
+        annotations: {summary: "This host knows no owner of {{ $labels.vip }}. Run headgate vip status."}
+      - alert: HeadgateVIPNotOnOneHost
+        expr: sum by (vip) (headgate_vip_active) != 1
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} hosts own {{ $labels.vip }}. Run headgate vip status on each host."}
+      - alert: HeadgateProxyNotReady
+        expr: headgate_vip_proxy_ready == 0
+        labels: {severity: critical}
+        annotations: {summary: "The proxy cannot serve. Run systemctl status headgate-proxy."}
+      - alert: HeadgateProxyNotReporting
+        expr: headgate_proxy_up == 0
+        labels: {severity: critical}
+        annotations: {summary: "The proxy does not report its metrics. Run headgate status."}
+      - alert: HeadgateStateIncomplete
+        expr: headgate_reconcile_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "The proxy has not received a complete state. Run headgate status."}
+      - alert: HeadgateMostNodesLost
+        expr: headgate_reach_frozen == 1
+        labels: {severity: critical}
+        annotations: {summary: "This host has lost more than half of the nodes. Run headgate reach."}
+      - alert: HeadgateServicePortFailed
+        expr: headgate_service_states{state="failed"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "This host cannot serve a TCP or UDP port. Run headgate services."}
+      - alert: HeadgateManyErrors
+        expr: sum by (instance) (rate(headgate_proxy_requests_total{status=~"5.."}[5m])) / sum by (instance) (rate(headgate_proxy_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "More than 5 % of the requests fail. Run headgate top."}
+      - alert: HeadgateDegraded
+        expr: headgate_reconcile_degraded == 1 or headgate_vip_degraded == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Run headgate status and headgate vip status."}
+      - alert: HeadgateSourceUnreadable
+        expr: headgate_source_healthy == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The source cannot be read, so the served state becomes outdated. Run headgate check."}
+      - alert: HeadgateDeletionHeld
+        expr: headgate_lossguard_held > 0
+        labels: {severity: warning}
+        annotations: {summary: "The source suddenly lists far fewer {{ $labels.what }}; the old ones are still served. Run headgate status."}
+      - alert: HeadgatePodsNotReached
+        expr: headgate_reach_nodes{way="none"} > 0 or headgate_reach_routes{state="missing"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The pods of a node are not reached. Run headgate reach."}
+      - alert: HeadgateOutOfAddresses
+        expr: headgate_service_states{state="pending"} > 0 or headgate_service_pool_addresses{state="free"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A load balancer waits for an address, or the next one will. Run headgate services."}
+      - alert: HeadgateObjectsWithProblems
+        expr: headgate_build_problems > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Objects have the problem {{ $labels.reason }}. Run headgate status."}
+      - alert: HeadgateCertificateExpiresSoon
+        expr: headgate_build_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.certificate }} expires within a week. Run headgate status."}
+      - alert: HeadgateManyReloads
+        expr: increase(headgate_nginxproc_reloads_total[1h]) > 10
+        labels: {severity: warning}
+        annotations: {summary: "nginx reloads often for {{ $labels.reason }}, and old workers stay each time. Run headgate dashboard and open Changes."}
+      - alert: HeadgateUpstreamUnhealthy
+        expr: headgate_health_all_down > 0 or headgate_proxy_upstream_panic == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Most endpoints of an upstream are unhealthy, so all are used. Run headgate backends."}
+      - alert: HeadgateRetryBudgetUsedUp
+        expr: increase(headgate_proxy_retries_denied_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.upstream }} is overloaded. Run headgate backends."}
+      - alert: HeadgateMemberNotHeard
+        expr: headgate_vip_peer_alive == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The member {{ $labels.peer }} is not heard. Run headgate vip status."}
+      - alert: HeadgateSpansDropped
+        expr: increase(headgate_tracing_dropped_total[1h]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Spans are dropped at the stage {{ $labels.stage }}. Run headgate top."}
