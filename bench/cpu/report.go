@@ -43,10 +43,8 @@ type latencyRatios struct {
 // budgets are the upper limits of the median.
 func budgets() map[string]float64 {
 	return map[string]float64{
-		"static_1": 1.15, "metrics_1": 1.20, "static_1000": 0.96, "static_10000": 1.00, "upstreams_250": 1.00,
-		"tls_handshake": 1 / 0.94, // ≥ 0.94 of the handshakes a core
-		"tracing":       1.02,
-		"httproute_1":   1.03, "httproute_5000": 1.03,
+		"static_1": 1.05, "metrics_1": 1.10, "static_1000": 0.92, "static_10000": 0.92, "upstreams_250": 1.00,
+		"tls_handshake": 1.05, "tracing": 1.02, "httproute_1": 1.03, "httproute_5000": 1.03,
 	}
 }
 

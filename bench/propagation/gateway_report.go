@@ -35,10 +35,10 @@ func reportGateway(ctx context.Context, out io.Writer, p plan, all []layoutFigur
 	}
 	r := gatewayResult{Routes: p.gateway.routes, Churned: p.gateway.churned, Changed: map[string]percentiles{}, API: map[string]percentiles{}}
 	var table figure.Table
-	table.Row("routes", "changed route", "min ms", "p50", "p99", "max", "budget p50/p99", "API answer p50", "events", "errors")
+	table.Row("routes", "changed route", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	var lines string
 	for _, f := range all {
-		table.Row(row(r.Routes, f.what, f.changed, budget{5000, 10, 50})...)
+		table.Row(row(r.Routes, f.what, f.changed)...)
 		r.Changed[f.key], r.API[f.key] = of(f.changed.served), of(f.changed.api)
 		r.Requests, r.Reloads, r.Errors = r.Requests+f.requests, r.Reloads+f.reloads, r.Errors+f.changed.errors+int(f.failed)
 		lines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",

@@ -80,11 +80,12 @@ func TestResultKeys(t *testing.T) {
 
 func TestRowTellsAMissedBudget(t *testing.T) {
 	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, errors: 1}
-	line := strings.Join(row(10000, "endpoint change", s, budget{10000, 20, 100}), "|")
-	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|20 / 100 MISSED|1.0|2|1"; line != want {
+	line := strings.Join(row(10000, "endpoint change", s), "|")
+	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|1.0|20.0 / 20.0|8 / 50 MISSED|2|1"; line != want {
 		t.Errorf("%s, want %s", line, want)
 	}
-	if cells := row(3000, "endpoint change", s, budget{10000, 20, 100}); cells[6] != "–" {
-		t.Errorf("a budget of another size: %q", cells[6])
+	s.api[0] = 13 * time.Millisecond
+	if cells := row(10000, "endpoint change", s); cells[8] != "8 / 50" {
+		t.Errorf("the API server's own time counts against the budget: %q", cells[8])
 	}
 }

@@ -30,11 +30,8 @@ func of(times []time.Duration) percentiles {
 	return percentiles{figure.Milliseconds(figure.Percentile(times, 0.5)), figure.Milliseconds(figure.Percentile(times, 0.99))}
 }
 
-// budget is DESIGN's upper limit, in milliseconds, at the size that it is stated for.
-type budget struct {
-	routes   int
-	p50, p99 float64
-}
+// The budget holds from the API server's answer on, in milliseconds, with up to 10,000 routes.
+const budgetP50, budgetP99 = 8, 50
 
 func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 	heading := figure.Heading{
@@ -49,11 +46,11 @@ func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 		return err
 	}
 	var table figure.Table
-	table.Row("routes", "event", "min ms", "p50", "p99", "max", "budget p50/p99", "API answer p50", "events", "errors")
+	table.Row("routes", "event", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	r := result{}
 	for _, f := range all {
-		table.Row(row(f.routes, "endpoint change", f.endpoint, budget{10000, 20, 100})...)
-		table.Row(row(f.routes, "new Ingress", f.ingress, budget{3000, 30, 100})...)
+		table.Row(row(f.routes, "endpoint change", f.endpoint)...)
+		table.Row(row(f.routes, "new Ingress", f.ingress)...)
 		r.Routes, r.Endpoint, r.Ingress = f.routes, of(f.endpoint.served), of(f.ingress.served)
 		r.Reloads += f.reloads
 		r.Errors += f.errors()
@@ -76,18 +73,20 @@ func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 	return figure.Result(out, r)
 }
 
-func row(routes int, kind string, s series, b budget) []string {
-	limit := "–"
-	p := of(s.served)
-	if routes == b.routes {
-		limit = fmt.Sprintf("%.0f / %.0f", b.p50, b.p99)
-		if p.P50 > b.p50 || p.P99 > b.p99 {
-			limit += " MISSED"
-		}
+func row(routes int, kind string, s series) []string {
+	afterAnswer := make([]time.Duration, len(s.served))
+	for i := range s.served {
+		afterAnswer[i] = s.served[i] - s.api[i]
+	}
+	p, after := of(s.served), of(afterAnswer)
+	limit := fmt.Sprintf("%d / %d", budgetP50, budgetP99)
+	if after.P50 > budgetP50 || after.P99 > budgetP99 {
+		limit += " MISSED"
 	}
 	number := func(ms float64) string { return fmt.Sprintf("%.1f", ms) }
 	return []string{
 		fmt.Sprint(routes), kind, number(figure.Milliseconds(figure.Percentile(s.served, 0))), number(p.P50), number(p.P99),
-		number(figure.Milliseconds(figure.Percentile(s.served, 1))), limit, number(of(s.api).P50), fmt.Sprint(len(s.served) + s.errors), fmt.Sprint(s.errors),
+		number(figure.Milliseconds(figure.Percentile(s.served, 1))), number(of(s.api).P50), number(after.P50) + " / " + number(after.P99), limit,
+		fmt.Sprint(len(s.served) + s.errors), fmt.Sprint(s.errors),
 	}
 }

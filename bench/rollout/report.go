@@ -22,7 +22,7 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("%.0f GET a second while a Deployment of %d pods is rolled out again and again; no preStop hook: a pod refuses connections as soon as it gets SIGTERM", p.rate, p.replicas),
-			"budget: one error in 1,000,000 requests",
+			"budget: 0 errors",
 		},
 	}
 	if err := heading.Write(out); err != nil {

@@ -47,7 +47,7 @@ func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 			"build: the first of a restarted daemon; change: CPU time of the daemon for one changed Ingress, its own and that of client-go",
 			fmt.Sprintf("stall: most computing of the worker between two turns of its event loop (and how late one was) in %s with %d changed upstreams a second", stallTime, changesPerSecond),
 			"cold start: daemon and proxy killed, API server stopped; from the start of the daemon to the first answer",
-			"budgets at 50,000 routes: daemon 250 MiB, shared 64, worker 45, build 1,000 ms, change 20 ms, cold start 2,000 ms, stall 20 ms",
+			"budgets at 50,000 routes: daemon 200 MiB, shared 64, worker 45, build 700 ms, change 20 ms, cold start 1,000 ms, stall 20 ms",
 		},
 	}
 	if err := heading.Write(out); err != nil {
