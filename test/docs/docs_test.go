@@ -1,5 +1,6 @@
 // Package docs tests what the pages promise: each headgate command in them exists with its flags, each headgate.yaml in
-// them is accepted by the binary, each link leads to a page and to a heading in it, and the index lists every page.
+// them is accepted by the binary, each link leads to a page and to a heading in it, an index lists every page, and the
+// alerts and the Grafana dashboard use metrics that exist.
 package docs
 
 import (
@@ -140,7 +141,7 @@ func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 	known := &commands{t: t, help: map[string]string{}}
 	count := 0
 	for _, p := range pages(t) {
-		if generated(p.path) {
+		if strings.HasPrefix(p.text, "<!-- Generated") {
 			continue // made of the commands themselves
 		}
 		blocks, rest := split(p.text)
@@ -166,8 +167,6 @@ func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 		t.Errorf("only %d commands were found: is the pattern still right?", count)
 	}
 }
-
-func generated(name string) bool { return strings.HasPrefix(name, "docs/reference/") }
 
 // commands asks the binary for its help, once for each command.
 type commands struct {
@@ -325,12 +324,41 @@ func TestAnchors(t *testing.T) {
 	}
 }
 
-func TestTheIndexListsEveryPage(t *testing.T) {
-	all := pages(t)
-	index := all[slices.IndexFunc(all, func(p page) bool { return p.path == "docs/README.md" })].text
-	for _, p := range all {
-		if name, below := strings.CutPrefix(p.path, "docs/"); below && name != "README.md" && !strings.Contains(index, "("+name+")") {
-			t.Errorf("docs/README.md does not name %s", name)
+// A page is listed by the README.md of its folder or, without one, by that of docs.
+func TestAnIndexListsEveryPage(t *testing.T) {
+	all := map[string]string{}
+	for _, p := range pages(t) {
+		all[p.path] = p.text
+	}
+	for name := range all {
+		if !strings.HasPrefix(name, "docs/") || name == "docs/README.md" {
+			continue
+		}
+		index := path.Join(path.Dir(name), "README.md")
+		if all[index] == "" || index == name {
+			index = "docs/README.md"
+		}
+		if !strings.Contains(all[index], "("+strings.TrimPrefix(name, path.Dir(index)+"/")+")") {
+			t.Errorf("%s does not name %s", index, name)
+		}
+	}
+}
+
+func TestAlertsAndGrafanaUseMetricsThatExist(t *testing.T) {
+	product.LookAt(t, "docs")
+	read := func(name string) string {
+		text, err := fs.ReadFile(os.DirFS("../../docs"), name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	reference := read("reference/metrics.md")
+	for _, name := range []string{"operations/alerts.yaml", "operations/grafana.json"} {
+		for _, metric := range regexp.MustCompile(`headgate_\w+`).FindAllString(read(name), -1) {
+			if !strings.Contains(reference, "| `"+strings.TrimSuffix(metric, "_bucket")+"` |") {
+				t.Errorf("%s: there is no metric %s", name, metric)
+			}
 		}
 	}
 }
