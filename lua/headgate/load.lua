@@ -4,6 +4,7 @@
 local cjson = require "cjson.safe"
 
 local boot = require "headgate.init.boot"
+local compiler = require "headgate.init.compiler"
 local config = require "headgate.init.config"
 local load_number = require "headgate.init.load_number"
 local metrics = require "headgate.telemetry.metrics"
@@ -54,8 +55,7 @@ return function(o)
         outbox.prepare(ngx.shared.headgate_traces)
     end
     config.load = load_number.number(ngx.shared.headgate_meta)
-    -- One trace covers a whole phase. The default limits cut it off in some workers.
-    require("jit.opt").start("maxrecord=16000", "maxirconst=2000", "maxsnap=2000")
+    compiler.configure()
     -- LuaJIT compiles the read of a global, but not the require that each phase would begin with
     -- (require alone was 2 % of a request).
     _G.headgate = require "headgate.init.worker"

@@ -1,0 +1,36 @@
+local ffi = require "ffi"
+
+local compiler = require "headgate.init.compiler"
+
+-- getpid ignores its arguments. The last two go onto the stack, so they need registers.
+ffi.cdef [[int spec_call(int, int, int, int, int, int, int, int) asm("getpid");]]
+local C = ffi.C
+
+-- Ten values and the constants of the call take all registers at the comparison.
+local function is_below(from, to, bounds, at, value)
+    local a, b, c, d, e = from[0], from[1], from[2], from[3], from[4]
+    local f, g, h, i, j = from[5], from[6], from[7], from[8], from[9]
+    to[10] = 1
+    if bounds[at] <= value then
+        return false
+    end
+    to[0], to[1], to[2], to[3], to[4] = a, b, c, d, e
+    to[5], to[6], to[7], to[8], to[9] = f, g, h, i, j
+    C.spec_call(1, 2, 3, 4, 5, 6, 0, 0)
+    return true
+end
+
+describe("the compiler", function()
+    it("compares numbers correctly when registers are scarce", function()
+        compiler.configure()
+        local from, to, wrong = ffi.new("int[10]"), ffi.new("int[11]"), 0
+        local function repeat_it()
+            for _ = 1, 300 do
+                wrong = wrong + (is_below(from, to, { 10, 20 }, 2, 15) and 0 or 1)
+            end
+        end
+        jit.off(repeat_it) -- the trace must begin in is_below
+        repeat_it()
+        assert.are.equal(0, wrong)
+    end)
+end)
