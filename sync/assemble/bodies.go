@@ -3,13 +3,13 @@ package assemble
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/nginxconf"
+	"headgate/internal/statefile"
 )
 
 // PlaceBodies has nginx write bodies and answers that are too large for memory to the disk: nginx.conf names folders in the runtime
@@ -40,7 +40,7 @@ func PlaceBodies(p Paths, worker Account) error {
 			continue
 		}
 		// Files in it have no name: nginx holds them open.
-		if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := statefile.Remove(link); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
 		}
 		if err := os.Symlink(target, link); err != nil {

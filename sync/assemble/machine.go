@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/renameio/v2"
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/statefile"
 	"headgate/lua"
 	"headgate/sync/config"
 	"headgate/sync/host/account"
@@ -189,7 +189,7 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 	if err := lua.Write(p.Lua); err != nil {
 		return m, err
 	}
-	if err := renameio.WriteFile(p.Binary, []byte(found.Binary+"\n"), 0o644, renameio.WithTempDir(c.RuntimeDir)); err != nil {
+	if err := statefile.Write(p.Binary, []byte(found.Binary+"\n"), 0o644); err != nil {
 		return m, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
 	}
 	m.Features, m.Modules, m.LuaPath, m.LuaCPath = found.Features, found.Modules, found.LuaPath, found.LuaCPath

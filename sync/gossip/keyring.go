@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/renameio/v2"
+	"headgate/internal/statefile"
 )
 
 const (
@@ -165,10 +165,7 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 	k, err := parseKeyring(string(b))
 	switch {
 	case err != nil:
-		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "aside", path+".refused", "err", err)
-		if err := os.Rename(path, path+".refused"); err != nil {
-			return keyring{}, fmt.Errorf("put the keyring aside: %w", err)
-		}
+		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "err", statefile.SetAside(path, err))
 		return fresh, writeKeyring(path, fresh)
 	case k.Seed == fresh.Seed:
 		return k, nil
@@ -187,7 +184,7 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 }
 
 func writeKeyring(path string, k keyring) error {
-	if err := renameio.WriteFile(path, []byte(k.text()), 0o600); err != nil {
+	if err := statefile.Write(path, []byte(k.text()), 0o600); err != nil {
 		return fmt.Errorf("write the keyring: %w", err)
 	}
 	return nil

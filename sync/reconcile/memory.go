@@ -1,16 +1,11 @@
 package reconcile
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-
-	"github.com/google/renameio/v2"
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
+	"headgate/internal/statefile"
 )
 
 // memory is what must be known of the applied configuration after a restart of the daemon, so that a
@@ -70,28 +65,11 @@ func (m memory) config() nginxconf.Config {
 	}
 }
 
-// readMemory gives the zero memory when there is none. What cannot be read costs a reload, no more.
-func readMemory(path string) (memory, error) {
-	b, err := os.ReadFile(path) //nolint:gosec // the administrator's own path
-	if errors.Is(err, os.ErrNotExist) {
-		return memory{}, nil
-	}
-	if err != nil {
-		return memory{}, fmt.Errorf("read the applied configuration: %w", err)
-	}
-	var m memory
-	if err := json.Unmarshal(b, &m); err != nil {
-		return memory{}, fmt.Errorf("read the applied configuration %s: %w", path, err)
-	}
-	return m, nil
-}
+// readMemory returns the zero memory if there is no file. It changes nothing, so other processes may call it.
+func readMemory(path string) (memory, error) { return statefile.Read(path, statefile.JSON[memory]) }
 
 func (m memory) write(path string) error {
-	b, err := json.Marshal(m)
-	if err != nil {
-		return fmt.Errorf("encode the applied configuration: %w", err)
-	}
-	if err := renameio.WriteFile(path, b, 0o640, renameio.WithTempDir(filepath.Dir(path))); err != nil {
+	if err := statefile.Save(path, m, 0o640); err != nil {
 		return fmt.Errorf("remember the applied configuration: %w", err)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 )
@@ -28,7 +29,7 @@ const maxBuilds = 16
 // state log knows what was served, one is started with that, before any source is read.
 func (l *Loop) begin(ctx context.Context) {
 	var err error
-	if l.memory, err = readMemory(l.cfg.MemoryFile); err != nil {
+	if l.memory, err = statefile.Load(l.cfg.MemoryFile, statefile.JSON[memory]); err != nil {
 		l.log.Warn("applied configuration not remembered: the proxy will be reloaded once", "err", err)
 	}
 	running := l.cfg.Proxy.Adopt(ctx)

@@ -56,7 +56,7 @@ var libraries = map[string]string{
 	"github.com/coreos/go-systemd":     "cmd sync/run sync/nginx/nginxproc",
 	"github.com/go-viper/mapstructure": "sync/config",
 	"github.com/google/nftables":       "vip/flows vip/nat",
-	"github.com/google/renameio":       "cmd sync vip",
+	"github.com/google/renameio":       "internal/statefile",
 	"github.com/hashicorp/memberlist":  "sync/gossip",
 	"github.com/mdlayher":              "sync/backend vip",
 	"github.com/miekg/dns":             "sync/answers/check sync/backend/externalname",

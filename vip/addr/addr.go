@@ -20,6 +20,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/statefile"
 )
 
 // ErrNoLink says that this host has no interface of the name.
@@ -642,7 +644,7 @@ func Cleanup(stateFile string) error {
 	if err := errors.Join(removeAll(bulk, old, func() {})...); err != nil {
 		return err
 	}
-	return forget(stateFile)
+	return statefile.Remove(stateFile)
 }
 
 // removeAll gives an error for each, nil where it is gone.

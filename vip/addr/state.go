@@ -4,14 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"net/netip"
-	"os"
 	"slices"
 
-	"github.com/google/renameio/v2"
+	"headgate/internal/statefile"
 )
 
 // schema is that of the state file.
@@ -19,9 +17,6 @@ const schema = 1
 
 // stateFileMode lets everybody read it: it holds no secret.
 const stateFileMode = 0o644
-
-// refusedSuffix is put behind the name of a state file that is none.
-const refusedSuffix = ".refused"
 
 // entry names an address of ours.
 type entry struct {
@@ -116,28 +111,25 @@ var errState = errors.New("not a state file of VIP addresses")
 
 // load reads the state file; without one nothing is ours.
 func load(path string) (ledger, error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return ledger{}, nil
+	owned, err := statefile.Read(path, parse)
+	if owned == nil {
+		owned = ledger{}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return parse(path, text)
+	return owned, err
 }
 
-func parse(path string, text []byte) (ledger, error) {
+func parse(text []byte) (ledger, error) {
 	var f stateFile
 	if err := json.Unmarshal(text, &f); err != nil {
-		return nil, fmt.Errorf("%s: %w: %w", path, errState, err)
+		return nil, fmt.Errorf("%w: %w", errState, err)
 	}
 	if f.Schema != schema {
-		return nil, fmt.Errorf("%s: %w: schema %d, want %d", path, errState, f.Schema, schema)
+		return nil, fmt.Errorf("%w: schema %d, want %d", errState, f.Schema, schema)
 	}
 	owned := ledger{}
 	for _, e := range f.Addresses {
 		if !e.valid() {
-			return nil, fmt.Errorf("%s: %w: address %s/%d on %q", path, errState, e.IP, e.Bits, e.Interface)
+			return nil, fmt.Errorf("%w: address %s/%d on %q", errState, e.IP, e.Bits, e.Interface)
 		}
 		owned.add(e)
 	}
@@ -146,14 +138,11 @@ func parse(path string, text []byte) (ledger, error) {
 
 func loadOrRefuse(path string, log *slog.Logger) (ledger, error) {
 	owned, err := load(path)
-	if !errors.Is(err, errState) {
-		return owned, err
+	if errors.Is(err, errState) {
+		log.Warn("the state file cannot be used", "file", path, "err", statefile.SetAside(path, err))
+		return owned, nil
 	}
-	log.Warn("moved a state file aside that cannot be used", "file", path, "to", path+refusedSuffix, "err", err)
-	if err := os.Rename(path, path+refusedSuffix); err != nil {
-		return nil, err
-	}
-	return ledger{}, nil
+	return owned, err
 }
 
 // store replaces the state file: fsync, then rename, so that a crash leaves the old one or the new one.
@@ -162,12 +151,5 @@ func store(path string, owned ledger) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(path, append(text, '\n'), stateFileMode)
-}
-
-func forget(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return statefile.Write(path, append(text, '\n'), stateFileMode)
 }

@@ -14,7 +14,7 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"2001:db8::1","bits":64},{"interface":"a","index":1,"ip":"2001:db8::1","bits":64}]}`))
 	f.Add([]byte(`[]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		owned, err := parse("state", text)
+		owned, err := parse(text)
 		if err != nil {
 			return
 		}

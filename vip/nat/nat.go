@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
+	"headgate/internal/statefile"
 	"headgate/vip/flows"
 	"headgate/vip/nfnetlink"
 )
@@ -51,7 +52,7 @@ type Rules struct {
 // Open changes nothing yet. The file remembers which settings were changed, and must not outlive a reboot. rest is called between small
 // pieces of work that may be many. The caller closes the Rules.
 func Open(file string, rest func()) (*Rules, error) {
-	c, err := loadChanges(file)
+	c, err := statefile.Read(file, statefile.JSON[changes])
 	if err != nil {
 		return nil, err
 	}

@@ -1,18 +1,15 @@
 package nat
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/google/nftables"
-	"github.com/google/renameio/v2"
+
+	"headgate/internal/statefile"
 )
 
 // guard says where the host forwards only because of us.
@@ -32,25 +29,7 @@ type changes struct {
 // liberalKey lets packets pass whose sequence numbers have moved on while another host carried the connection.
 const liberalKey = "netfilter/nf_conntrack_tcp_be_liberal"
 
-func loadChanges(path string) (changes, error) {
-	var c changes
-	text, err := os.ReadFile(path)
-	if err == nil {
-		err = json.Unmarshal(text, &c)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return c, fmt.Errorf("read %s: %w", path, err)
-	}
-	return c, nil
-}
-
-func (c changes) store(path string) error {
-	text, err := json.Marshal(c)
-	if err != nil {
-		return err
-	}
-	return renameio.WriteFile(path, text, 0o640, renameio.WithTempDir(filepath.Dir(path)))
-}
+func (c changes) store(path string) error { return statefile.Save(path, c, 0o640) }
 
 // sysctl returns a setting below net, or "" if the kernel has none.
 func sysctl(key string) string {

@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/google/renameio/v2"
 	"go.yaml.in/yaml/v3"
 
+	"headgate/internal/statefile"
 	"headgate/sync/gossip"
 )
 
@@ -72,7 +72,7 @@ func WriteConfig(path string, text []byte) (backup string, err error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("read what is there: %w", err)
 	}
-	if err := renameio.WriteFile(path, text, openMode, renameio.IgnoreUmask()); err != nil {
+	if err := statefile.WriteExact(path, text, openMode); err != nil {
 		return backup, fmt.Errorf("write the configuration: %w", err)
 	}
 	return backup, nil
@@ -121,7 +121,7 @@ func WriteSecret(path string, text []byte, how Writing) (backup string, err erro
 	case !errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("read what is there: %w", err)
 	}
-	if err := renameio.WriteFile(path, text, secretMode, renameio.IgnoreUmask()); err != nil {
+	if err := statefile.WriteExact(path, text, secretMode); err != nil {
 		return backup, fmt.Errorf("write %s: %w", path, err)
 	}
 	return backup, openToGroup(path)

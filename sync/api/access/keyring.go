@@ -8,19 +8,15 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/google/renameio/v2"
-
+	"headgate/internal/statefile"
 	"headgate/sync/api"
 )
 
@@ -83,13 +79,9 @@ type Keyring struct {
 // Open reads the credentials in stateDir. A file that cannot be used is reported and set aside, and lets nobody in.
 func Open(stateDir string, log *slog.Logger) *Keyring {
 	k := &Keyring{file: filepath.Join(stateDir, "credentials.json"), log: log}
-	text, err := os.ReadFile(k.file)
-	if err == nil {
-		err = json.Unmarshal(text, &k.issued)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.issued = nil
-		log.Warn("tokens and sessions are lost: create them again", "file", k.file, "err", errors.Join(err, os.Rename(k.file, k.file+".refused")))
+	var err error
+	if k.issued, err = statefile.Load(k.file, statefile.JSON[[]entry]); err != nil {
+		log.Warn("tokens and sessions are lost: create them again", "file", k.file, "err", err)
 	}
 	return k
 }
@@ -140,7 +132,7 @@ func (k *Keyring) valid() []entry { return slices.DeleteFunc(slices.Clone(k.issu
 func (k *Keyring) save(entries []entry) error {
 	text, err := json.MarshalIndent(entries, "", " ")
 	if err == nil {
-		err = renameio.WriteFile(k.file, text, 0o600, renameio.WithStaticPermissions(0o600), renameio.WithTempDir(filepath.Dir(k.file)))
+		err = statefile.WriteExact(k.file, text, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("save the credentials: %w", err)

@@ -3,32 +3,18 @@ package noderoutes
 import (
 	"bytes"
 	"context"
-	"errors"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/reach"
+	"headgate/internal/statefile"
 )
 
 // load returns the stored routes. A damaged file is reported and moved aside.
 func (k *Keeper) load() []reach.Route {
-	text, err := os.ReadFile(k.config.File)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	var d reach.Desired
-	if err == nil {
-		d, err = readDesired(bytes.NewReader(text), k.config.Rest)
-	}
+	d, err := statefile.Load(k.config.File, func(text []byte) (reach.Desired, error) { return readDesired(bytes.NewReader(text), k.config.Rest) })
 	if err != nil {
-		err = errors.Join(err, os.Rename(k.config.File, k.config.File+".refused"))
 		k.config.Log.Warn("cannot read the stored routes; the daemon will send them again", "file", k.config.File, "err", err)
-		return nil
 	}
 	return d.Routes
 }
@@ -66,5 +52,5 @@ func (k *Keeper) save(routes []reach.Route) error {
 	if err := writeDesired(&text, reach.Desired{Routes: routes}, k.config.Rest); err != nil {
 		return err
 	}
-	return renameio.WriteFile(k.config.File, text.Bytes(), 0o600, renameio.WithTempDir(filepath.Dir(k.config.File)))
+	return statefile.Write(k.config.File, text.Bytes(), 0o600)
 }

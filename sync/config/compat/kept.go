@@ -1,18 +1,12 @@
 package compat
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
 	"headgate/sync/config"
 )
 
@@ -36,29 +30,13 @@ func Load(c config.Config) (Kept, error) {
 	if len(c.ConfigMaps()) == 0 {
 		return Kept{}, nil
 	}
-	var k Kept
-	text, err := os.ReadFile(File(c.StateDir))
-	if err == nil {
-		err = json.Unmarshal(text, &k)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return Kept{}, fmt.Errorf("read %s: %w", File(c.StateDir), err)
-	}
+	k, err := statefile.Read(File(c.StateDir), statefile.JSON[Kept])
 	k.Ports = slices.DeleteFunc(k.Ports, func(o *snapshot.ConfigMap) bool { return o == nil })
-	return k, nil
+	return k, err
 }
 
 // Save replaces the file.
-func (k Kept) Save(stateDir string) error {
-	text, err := json.Marshal(k)
-	if err == nil {
-		err = renameio.WriteFile(File(stateDir), text, 0o640, renameio.WithTempDir(stateDir))
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", File(stateDir), err)
-	}
-	return nil
-}
+func (k Kept) Save(stateDir string) error { return statefile.Save(File(stateDir), k, 0o640) }
 
 // Complete returns s with the kept ConfigMaps of ports in place of those that cannot be read.
 func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {

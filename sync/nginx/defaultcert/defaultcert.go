@@ -5,6 +5,7 @@
 package defaultcert
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -18,10 +19,9 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
-	"github.com/google/renameio/v2"
+	"headgate/internal/statefile"
 )
 
 // CommonName is what the generated certificate says about itself.
@@ -38,9 +38,6 @@ type Files struct {
 	Refused error
 }
 
-// refusedSuffix ends the names of files that were set aside.
-const refusedSuffix = ".refused"
-
 // Ensure gives the pair in stateDir and makes it when there is none. Of one that is damaged, does not fit together
 // or lacks a half, what is there is set aside: it may be somebody's own, and without a certificate the proxy could
 // not start. An expired one of ours is made again. now is the time of the call.
@@ -49,12 +46,15 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)
 	switch {
 	case err != nil:
-		aside, asideErr := setAside(files.Certificate, files.Key)
-		if asideErr != nil {
-			return Files{}, fmt.Errorf("read the default certificate: %w; %w: remove %s and %s to get a new pair", err, asideErr, files.Certificate, files.Key)
-		}
-		if len(aside) > 0 {
-			files.Refused = fmt.Errorf("read the default certificate: %w; set aside: %s", err, strings.Join(aside, ", "))
+		cause := fmt.Errorf("read the default certificate: %w", err)
+		for _, path := range []string{files.Certificate, files.Key} {
+			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+				continue
+			}
+			files.Refused = statefile.SetAside(path, cmp.Or(files.Refused, cause))
+			if errors.Is(files.Refused, statefile.ErrStillThere) {
+				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.Refused, files.Certificate, files.Key)
+			}
 		}
 		return generate(files, now)
 	case now.After(pair.Leaf.NotAfter) && pair.Leaf.Subject.CommonName == CommonName:
@@ -62,22 +62,6 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 	}
 	files.NotAfter = pair.Leaf.NotAfter
 	return files, nil
-}
-
-// setAside gives the new names of those files that there were.
-func setAside(paths ...string) ([]string, error) {
-	var aside []string
-	for _, path := range paths {
-		err := os.Rename(path, path+refusedSuffix)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return aside, fmt.Errorf("set aside: %w", err)
-		}
-		aside = append(aside, path+refusedSuffix)
-	}
-	return aside, nil
 }
 
 // generate writes the key first: a certificate without its key is then never seen as a whole pair.
@@ -122,7 +106,7 @@ func generate(files Files, now time.Time) (Files, error) {
 
 func writePEM(path, kind string, der []byte, mode fs.FileMode) error {
 	text := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
-	if err := renameio.WriteFile(path, text, mode, renameio.IgnoreUmask(), renameio.WithTempDir(filepath.Dir(path))); err != nil {
+	if err := statefile.WriteExact(path, text, mode); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	if err := os.Chmod(path, mode); err != nil {

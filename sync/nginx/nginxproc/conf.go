@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"headgate/internal/statefile"
 )
 
 // Conf is one rendered nginx.conf.
@@ -56,7 +58,7 @@ func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	err := p.writeCandidate(ctx, c)
-	return errors.Join(err, removeIfThere(p.candidate()), p.pruneFiles())
+	return errors.Join(err, statefile.Remove(p.candidate()), p.pruneFiles())
 }
 
 // writeCandidate writes c beside the configuration, synced, and has nginx check it. On an error no
@@ -66,10 +68,10 @@ func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 		return err
 	}
 	if err := writeSynced(p.candidate(), c.Text); err != nil {
-		return errors.Join(err, removeIfThere(p.candidate()))
+		return errors.Join(err, statefile.Remove(p.candidate()))
 	}
 	if err := p.test(ctx, p.candidate()); err != nil {
-		return errors.Join(err, removeIfThere(p.candidate()))
+		return errors.Join(err, statefile.Remove(p.candidate()))
 	}
 	return nil
 }
@@ -82,7 +84,7 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 		// nginx -t makes the file. Each process has one of its own: nobody may write that of another user.
 		pid := p.cfg.PIDFile + testPIDSuffix + strconv.Itoa(os.Getpid())
 		more = append(more, pidArgument(pid)...)
-		defer func() { _ = removeIfThere(pid) }() // an empty file more is no reason to refuse a configuration
+		defer func() { _ = statefile.Remove(pid) }() // an empty file more is no reason to refuse a configuration
 	}
 	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(path, more...)...) //nolint:gosec // the administrator's own binary
 	cmd.Env = environment()
@@ -135,7 +137,7 @@ func cutLast(s, sep string) (before, after string, found bool) {
 
 // install makes the candidate the configuration and keeps the one before as the last good one.
 func (p *Proxy) install() error {
-	if err := removeIfThere(p.lastGood()); err != nil {
+	if err := statefile.Remove(p.lastGood()); err != nil {
 		return err
 	}
 	if err := os.Link(p.cfg.Conf, p.lastGood()); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -144,7 +146,7 @@ func (p *Proxy) install() error {
 	if err := os.Rename(p.candidate(), p.cfg.Conf); err != nil {
 		return fmt.Errorf("put the configuration in place: %w", err)
 	}
-	return syncFolder(filepath.Dir(p.cfg.Conf))
+	return statefile.SyncFolder(filepath.Dir(p.cfg.Conf))
 }
 
 // restore brings the last good configuration back. ok is false when there is none: then the new one
@@ -152,12 +154,12 @@ func (p *Proxy) install() error {
 func (p *Proxy) restore() (ok bool, err error) {
 	err = os.Rename(p.lastGood(), p.cfg.Conf)
 	if errors.Is(err, os.ErrNotExist) {
-		return false, removeIfThere(p.cfg.Conf)
+		return false, statefile.Remove(p.cfg.Conf)
 	}
 	if err != nil {
 		return false, fmt.Errorf("bring the last good configuration back: %w", err)
 	}
-	return true, syncFolder(filepath.Dir(p.cfg.Conf))
+	return true, statefile.SyncFolder(filepath.Dir(p.cfg.Conf))
 }
 
 func writeSynced(path string, text []byte) error {
@@ -171,24 +173,6 @@ func writeSynced(path string, text []byte) error {
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("write the configuration: %w", err)
-	}
-	return nil
-}
-
-func syncFolder(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("open %s: %w", dir, err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("fsync %s: %w", dir, err)
-	}
-	return nil
-}
-
-func removeIfThere(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("remove %s: %w", path, err)
 	}
 	return nil
 }

@@ -9,8 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/google/renameio/v2"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/statefile"
 )
 
 // File is what a configuration names and nginx reads with it, such as a certificate with its key. It lies in
@@ -43,11 +44,11 @@ func (p *Proxy) writeFiles(files []File) error {
 		if err == nil && bytes.Equal(have, f.Content) {
 			continue
 		}
-		if err := renameio.WriteFile(f.Path, f.Content, confMode, renameio.WithTempDir(p.cfg.FilesDir), renameio.WithStaticPermissions(confMode)); err != nil {
+		if err := statefile.WriteExact(f.Path, f.Content, confMode); err != nil {
 			return fmt.Errorf("write a certificate for peers: %w", err)
 		}
 	}
-	return syncFolder(p.cfg.FilesDir)
+	return statefile.SyncFolder(p.cfg.FilesDir)
 }
 
 // tidy removes, once, what a process left that was killed while it made a configuration: the candidate, files with keys that
@@ -57,7 +58,7 @@ func (p *Proxy) tidy() {
 		return
 	}
 	p.tidied = true
-	if err := errors.Join(removeIfThere(p.candidate()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
+	if err := errors.Join(statefile.Remove(p.candidate()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
 		p.cfg.Log.Warn("cannot clean up after a killed process", "err", err)
 	}
 }
@@ -75,7 +76,7 @@ func (p *Proxy) removeTestPIDs() error {
 	for _, path := range found {
 		pid, err := strconv.Atoi(strings.TrimPrefix(path, p.cfg.PIDFile+testPIDSuffix))
 		if err == nil && pid > 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
-			errs = append(errs, removeIfThere(path))
+			errs = append(errs, statefile.Remove(path))
 		}
 	}
 	return errors.Join(errs...)
@@ -113,7 +114,7 @@ func (p *Proxy) pruneFiles() error {
 	for _, e := range entries {
 		path := filepath.Join(p.cfg.FilesDir, e.Name())
 		if !bytes.Contains(texts, []byte(`"`+path+`"`)) {
-			errs = append(errs, removeIfThere(path))
+			errs = append(errs, statefile.Remove(path))
 		}
 	}
 	return errors.Join(errs...)

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/statefile"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -257,7 +258,7 @@ func removeDeadSocket(ctx context.Context, path string) error {
 	if err == nil {
 		return errors.Join(fmt.Errorf("another process listens on %s: stop it, or choose another runtimeDir", path), conn.Close())
 	}
-	return removeIfThere(path)
+	return statefile.Remove(path)
 }
 
 // stop ends the master gracefully, then less so, and removes what is left of it.
@@ -272,7 +273,7 @@ func (p *Proxy) stop(ctx context.Context) error {
 	}
 	errs = append(errs, p.endOrphans(ctx))
 	for _, f := range p.files() {
-		errs = append(errs, removeIfThere(f))
+		errs = append(errs, statefile.Remove(f))
 	}
 	return errors.Join(errs...)
 }

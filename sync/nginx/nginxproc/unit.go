@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/statefile"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -73,7 +74,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := removeIfThere(p.cfg.PIDFile); err != nil {
+	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
 	logs := &tails{binds: p.binds()}

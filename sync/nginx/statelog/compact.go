@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
 
 	"headgate/gateway/luastate"
+	"headgate/internal/statefile"
 )
 
 // syncPeriod is the least time between two fsyncs, and between attempts to get a broken disk back.
@@ -134,20 +136,13 @@ func (l *Log) compact() error {
 		l.mu.Lock()
 		l.tail = nil
 		l.mu.Unlock()
-		return errors.Join(err, removeIfThere(path))
+		return errors.Join(err, statefile.Remove(path))
 	}
 	if err := l.takeOver(f, path, places, size); err != nil {
-		return errors.Join(err, f.Close(), removeIfThere(path))
+		return errors.Join(err, f.Close(), statefile.Remove(path))
 	}
-	if err := syncFolder(l.cfg.Path); err != nil {
+	if err := statefile.SyncFolder(filepath.Dir(l.cfg.Path)); err != nil {
 		return err
-	}
-	return nil
-}
-
-func removeIfThere(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("remove %s: %w", path, err)
 	}
 	return nil
 }

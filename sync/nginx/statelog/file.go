@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 )
@@ -57,16 +56,4 @@ func (l *Log) takeLock() error {
 	}
 	l.lock = f
 	return nil
-}
-
-// syncFolder makes a rename in the folder of path durable.
-func syncFolder(path string) error {
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return fmt.Errorf("open the folder of the state log: %w", err)
-	}
-	if err := d.Sync(); err != nil {
-		return errors.Join(fmt.Errorf("fsync the folder of the state log: %w", err), d.Close())
-	}
-	return d.Close()
 }

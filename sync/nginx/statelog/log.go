@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	"headgate/gateway/luastate"
+	"headgate/internal/statefile"
 )
 
 // Config says where the log lies.
@@ -76,9 +77,8 @@ type Recovery struct {
 	Revision uint64
 	// CutBytes is the length of the tail that was not a whole push and was cut off.
 	CutBytes int64
-	// Refused says why a file was not understood; it was moved to RefusedPath and a fresh log begun.
-	Refused     error
-	RefusedPath string
+	// Refused says why a file was not understood; it was set aside and a fresh log begun.
+	Refused error
 }
 
 // Open reads the log at cfg.Path and takes it over for writing. It always gives a usable Log: where
@@ -140,15 +140,14 @@ func (l *Log) recover() (Recovery, error) {
 	return rec, l.cut(c)
 }
 
-// refuse moves a foreign file aside and begins a fresh one.
+// refuse sets a foreign file aside and begins a fresh one.
 func (l *Log) refuse(foreign *ForeignError) (Recovery, error) {
-	rec := Recovery{Refused: foreign, RefusedPath: l.cfg.Path + ".refused"}
-	if err := os.Rename(l.cfg.Path, rec.RefusedPath); err != nil {
-		rec.RefusedPath = ""
-		return rec, fmt.Errorf("move the refused state log aside: %w", err)
+	err := statefile.SetAside(l.cfg.Path, foreign)
+	if errors.Is(err, statefile.ErrStillThere) {
+		return Recovery{Refused: foreign}, err
 	}
-	l.cfg.Log.Warn("state log refused and moved aside", "err", foreign, "path", rec.RefusedPath)
-	return rec, l.begin()
+	l.cfg.Log.Warn("state log refused and moved aside", "err", err)
+	return Recovery{Refused: foreign}, l.begin()
 }
 
 // cut removes what follows the last whole push.

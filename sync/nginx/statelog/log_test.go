@@ -232,7 +232,7 @@ func TestForeignFilesAreMovedAside(t *testing.T) {
 			if rec.Refused == nil || !strings.Contains(rec.Refused.Error(), tc.want) {
 				t.Errorf("refused: %v", rec.Refused)
 			}
-			if b, err := os.ReadFile(rec.RefusedPath); err != nil || string(b) != tc.file {
+			if b, err := os.ReadFile(path + ".refused"); err != nil || string(b) != tc.file {
 				t.Errorf("moved aside: %q, %v", b, err)
 			}
 			if l.Condition() != nil {

@@ -4,8 +4,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
-
+	"headgate/internal/statefile"
 	"headgate/sync/config"
 )
 
@@ -23,7 +22,7 @@ func (d *daemon) keepAccepted() {
 	}
 	text, err := os.ReadFile(d.file)
 	if err == nil {
-		err = renameio.WriteFile(AcceptedFile(d.config.StateDir), text, acceptedMode, renameio.WithTempDir(d.config.StateDir))
+		err = statefile.Write(AcceptedFile(d.config.StateDir), text, acceptedMode)
 	}
 	if err != nil {
 		d.log.Warn("cannot save a copy of the configuration: if it has a mistake at the next boot, the proxy will not serve", "err", err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/internal/statefile"
 	"headgate/sync/answers/apply"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
@@ -266,7 +266,7 @@ func (d *daemon) checks() reconcile.Checker {
 // believe what it reads.
 func (d *daemon) guardFile() string {
 	if d.stateLog.Revision() == 0 {
-		if err := os.Remove(d.paths.Guard); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := statefile.Remove(d.paths.Guard); err != nil {
 			d.log.Warn("cannot reset the loss guard, although the state log is empty", "err", err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"headgate/internal/statefile"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/vip/addr"
@@ -82,8 +83,8 @@ func (k *kernel) mark(lifetime time.Duration) {
 	var err error
 	if keep {
 		err = os.WriteFile(k.keep, nil, 0o640) //nolint:gosec // it says nothing
-	} else if err = os.Remove(k.keep); errors.Is(err, fs.ErrNotExist) {
-		err = nil
+	} else {
+		err = statefile.Remove(k.keep)
 	}
 	if err != nil {
 		k.log.Warn("a cleanup after a crash may do the wrong thing", "file", k.keep, "err", err)

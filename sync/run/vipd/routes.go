@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 
+	"headgate/internal/statefile"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
@@ -96,7 +97,7 @@ func RemoveAll(c config.Config) (string, error) {
 	if err = errors.Join(err, removeServices(p)); err != nil {
 		return "", err
 	}
-	if err := os.Remove(p.Routes); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := statefile.Remove(p.Routes); err != nil {
 		return "", fmt.Errorf("forget the routes: %w", err)
 	}
 	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are off\nroutes to pods removed: %d", count), nil

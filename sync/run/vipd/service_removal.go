@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 
+	"headgate/internal/statefile"
 	"headgate/sync/api/vipclient"
 	"headgate/vip/addr"
 	"headgate/vip/conntrack"
@@ -48,12 +49,8 @@ func removeServices(p vipclient.Paths) error {
 	}
 	defer table.Close()
 	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}), table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
-	for _, file := range []string{p.Services, p.Settings} {
-		if err == nil {
-			if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
-				err = nil
-			}
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	return errors.Join(statefile.Remove(p.Services), statefile.Remove(p.Settings))
 }

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"net/http/pprof"
 	"os"
 	"strings"
 	"time"
 
+	"headgate/internal/statefile"
 	"headgate/sync/api/audit"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
@@ -189,7 +189,7 @@ func ownedVIPs(s vipclient.Status) []string {
 }
 
 func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error) {
-	if err := os.Remove(p.paths.Drained); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := statefile.Remove(p.paths.Drained); err != nil {
 		return "", fmt.Errorf("note that the host is not drained: %w", err)
 	}
 	if err := p.speaker.Undrain(ctx); err != nil {

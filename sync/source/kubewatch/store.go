@@ -2,10 +2,7 @@ package kubewatch
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -13,9 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
 )
 
 const (
@@ -64,15 +60,11 @@ func (st *store) load(host string, wanted func(kind string) bool) knowledge {
 		if st.dir == "" || !kind.ForGateways() || !wanted(kind.Name) {
 			continue
 		}
-		var file storedKind
-		text, err := os.ReadFile(st.path(kind))
-		if err == nil {
-			err = json.Unmarshal(text, &file)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		file, err := statefile.Load(st.path(kind), statefile.JSON[*storedKind])
+		if err != nil {
 			st.log.Warn("stored objects of Gateway API cannot be read", "file", st.path(kind), "err", err)
 		}
-		if err == nil && file.APIServer == host && slices.Equal(file.Namespaces, st.namespaces) {
+		if file != nil && file.APIServer == host && slices.Equal(file.Namespaces, st.namespaces) {
 			copyKind(kind, k.lists, &file.Objects)
 			k.known[kind.Name] = true
 		}
@@ -139,12 +131,8 @@ func (st *store) save(s *session) error {
 func (st *store) write(kind snapshot.Kind, host string, lists *snapshot.Snapshot) error {
 	file := storedKind{APIServer: host, Namespaces: st.namespaces}
 	copyKind(kind, &file.Objects, lists)
-	text, err := json.Marshal(file)
-	if err != nil {
-		return err
-	}
 	if err := os.MkdirAll(st.dir, 0o750); err != nil {
 		return err
 	}
-	return renameio.WriteFile(st.path(kind), text, 0o640, renameio.WithTempDir(st.dir))
+	return statefile.Save(st.path(kind), file, 0o640)
 }

@@ -6,18 +6,12 @@ package lastgood
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/compose"
+	"headgate/internal/statefile"
 )
 
 // Keeper writes the newest that it was given.
@@ -40,31 +34,19 @@ func New(path string, log *slog.Logger) *Keeper {
 // Load reads what was kept. A file that cannot be read is set aside, reported, and counts as none: it only matters for
 // objects that are broken.
 func (k *Keeper) Load() compose.Kept {
-	kept, err := Read(k.path)
+	kept, err := statefile.Load(k.path, parse)
 	if err != nil {
-		aside := k.path + ".refused"
-		if asideErr := os.Rename(k.path, aside); asideErr != nil {
-			aside, err = "", errors.Join(err, asideErr)
-		}
-		k.log.Warn("last good versions not read: what is broken now is not served", "err", err, "setAside", aside)
+		k.log.Warn("last good versions not read: what is broken now is not served", "err", err)
 	}
 	k.last = kept
 	return kept
 }
 
 // Read gives what a Keeper wrote to the file, and changes nothing. No file means none.
-func Read(path string) (compose.Kept, error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return compose.Kept{}, nil
-	}
-	if err != nil {
-		return compose.Kept{}, fmt.Errorf("read last good versions: %w", err)
-	}
-	var kept compose.Kept
-	if err := json.Unmarshal(text, &kept); err != nil {
-		return compose.Kept{}, fmt.Errorf("read last good versions from %s: %w", path, err)
-	}
+func Read(path string) (compose.Kept, error) { return statefile.Read(path, parse) }
+
+func parse(text []byte) (compose.Kept, error) {
+	kept, err := statefile.JSON[compose.Kept](text)
 	kept.Ingresses = without(kept.Ingresses)
 	kept.HTTPRoutes = without(kept.HTTPRoutes)
 	kept.GRPCRoutes = without(kept.GRPCRoutes)
@@ -74,7 +56,7 @@ func Read(path string) (compose.Kept, error) {
 	kept.Services = without(kept.Services)
 	kept.PeerSecrets = without(kept.PeerSecrets)
 	kept.Certificates = without(kept.Certificates)
-	return kept, nil
+	return kept, err
 }
 
 // without leaves nulls out.
@@ -114,11 +96,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 func (k *Keeper) write(kept compose.Kept) {
-	text, err := json.Marshal(kept)
-	if err == nil {
-		err = renameio.WriteFile(k.path, text, 0o640, renameio.WithTempDir(filepath.Dir(k.path)))
-	}
-	if err != nil {
+	if err := statefile.Save(k.path, kept, 0o640); err != nil {
 		k.log.Warn("last good versions not kept", "err", fmt.Errorf("write %s: %w", k.path, err))
 	}
 }

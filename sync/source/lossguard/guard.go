@@ -11,17 +11,12 @@ package lossguard
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"sync"
 	"time"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
 )
 
 // Source is what is guarded.
@@ -80,9 +75,9 @@ type Guard struct {
 	toldAt   time.Time
 
 	// These belong to Run.
-	saved    record
-	savedAt  time.Time
-	unsaveds bool // that it could not be saved was reported
+	saved      record
+	savedAt    time.Time
+	saveFailed bool // the failure to save has been logged
 }
 
 // record is the content of the file.
@@ -99,7 +94,7 @@ func New(config Config) *Guard {
 		g.log = slog.New(slog.DiscardHandler)
 	}
 	var err error
-	if g.saved, err = read(config.File); err != nil {
+	if g.saved, err = statefile.Load(config.File, statefile.JSON[record]); err != nil {
 		g.log.Warn("what was served before is not remembered: a loss during the restart would not be seen", "err", err)
 	}
 	if g.saved.Source != config.Identity {
@@ -109,24 +104,6 @@ func New(config Config) *Guard {
 	}
 	g.filter = NewFilter(config.Limits, g.saved.Sizes)
 	return g
-}
-
-func read(file string) (record, error) {
-	if file == "" {
-		return record{}, nil
-	}
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return record{}, nil
-	}
-	if err != nil {
-		return record{}, err
-	}
-	var r record
-	if err := json.Unmarshal(text, &r); err != nil {
-		return record{}, fmt.Errorf("read %s: %w", file, err)
-	}
-	return r, nil
 }
 
 // Changed gets a value after Snapshot began to return something else.
@@ -320,16 +297,16 @@ func (g *Guard) save() {
 	g.savedAt = time.Now()
 	text, err := json.Marshal(next)
 	if err == nil {
-		err = renameio.WriteFile(g.config.File, append(text, '\n'), fileMode)
+		err = statefile.Write(g.config.File, append(text, '\n'), fileMode)
 	}
 	if err != nil {
-		if !g.unsaveds {
-			g.unsaveds = true
+		if !g.saveFailed {
+			g.saveFailed = true
 			g.log.Warn("what is served is not remembered over a restart", "err", err)
 		}
 		return
 	}
-	g.saved, g.unsaveds = next, false
+	g.saved, g.saveFailed = next, false
 }
 
 func signal(c chan struct{}) {

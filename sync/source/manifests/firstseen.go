@@ -1,20 +1,17 @@
 package manifests
 
 import (
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
 )
 
 // firstSeenFile lies in Config.StateDir. It holds names and times, nothing secret.
@@ -49,46 +46,34 @@ type storedEntry struct {
 	Seen      time.Time `json:"seen"`
 }
 
-// resumeFirstSeen is loadFirstSeen for who serves: a file that cannot be used is set aside and reported, and every object
-// counts as new. Which of two that conflict is the older may then turn over; to serve nothing would be worse.
+// resumeFirstSeen is loadFirstSeen for the daemon. It sets a damaged file aside, and every object then counts as new. That may
+// change the winner of a conflict, which is better than serving nothing.
 func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	f, err := loadFirstSeen(stateDir)
-	if err == nil {
-		return f
+	if err != nil {
+		log.Warn("first-seen times are lost: every object counts as new, and of two that conflict another one may win", "err", statefile.SetAside(f.path, err))
 	}
-	f = &firstSeen{path: filepath.Join(stateDir, firstSeenFile), entries: map[identity]seenEntry{}}
-	aside := f.path + ".refused"
-	if asideErr := os.Rename(f.path, aside); asideErr != nil {
-		aside, err = "", errors.Join(err, asideErr)
-	}
-	log.Warn("first-seen times are lost: every object counts as new, and of two that conflict another one may win", "err", err, "setAside", aside)
 	return f
 }
 
+// loadFirstSeen returns an empty firstSeen with an error.
 func loadFirstSeen(stateDir string) (*firstSeen, error) {
 	f := &firstSeen{entries: map[identity]seenEntry{}}
 	if stateDir == "" {
 		return f, nil
 	}
 	f.path = filepath.Join(stateDir, firstSeenFile)
-	raw, err := os.ReadFile(f.path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return f, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("reading first-seen times: %w", err)
-	}
-	var stored storedSeen
-	if err := json.Unmarshal(raw, &stored); err != nil {
-		return nil, fmt.Errorf("reading first-seen times from %s: %w", f.path, err)
-	}
-	if stored.Version != 1 {
-		return nil, fmt.Errorf("reading first-seen times from %s: version %d is unknown to this headgate", f.path, stored.Version)
-	}
+	stored, err := statefile.Read(f.path, func(text []byte) (storedSeen, error) {
+		stored, err := statefile.JSON[storedSeen](text)
+		if err == nil && stored.Version != 1 {
+			err = fmt.Errorf("version %d is unknown to this headgate", stored.Version)
+		}
+		return stored, err
+	})
 	for _, e := range stored.Objects {
 		f.entries[identity{e.Kind, snapshot.Key{Namespace: e.Namespace, Name: e.Name}}] = seenEntry{seen: e.Seen}
 	}
-	return f, nil
+	return f, err
 }
 
 // time gives the first time an object was seen, in whole seconds as the API server's creationTimestamp.
@@ -136,7 +121,7 @@ func (f *firstSeen) save() error {
 	if err != nil {
 		return fmt.Errorf("encoding first-seen times: %w", err)
 	}
-	if err := renameio.WriteFile(f.path, append(raw, '\n'), 0o640, renameio.WithStaticPermissions(0o640), renameio.WithTempDir(filepath.Dir(f.path))); err != nil {
+	if err := statefile.WriteExact(f.path, append(raw, '\n'), 0o640); err != nil {
 		return fmt.Errorf("writing first-seen times: %w", err)
 	}
 	f.dirty = false
@@ -144,11 +129,5 @@ func (f *firstSeen) save() error {
 }
 
 func compareIdentity(a, b identity) int {
-	if a.kind != b.kind {
-		if a.kind < b.kind {
-			return -1
-		}
-		return 1
-	}
-	return a.key.Compare(b.key)
+	return cmp.Or(cmp.Compare(a.kind, b.kind), a.key.Compare(b.key))
 }

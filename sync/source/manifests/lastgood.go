@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"headgate/internal/statefile"
 )
 
 // lastGoodFolder lies in Config.StateDir. Manifests may be Secrets: nobody else may read it.
@@ -108,7 +110,7 @@ func (l *lastGood) save(folders []*folder) {
 	}
 	gone := l.gone(folders)
 	for _, name := range gone {
-		if err := os.Remove(filepath.Join(l.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := statefile.Remove(filepath.Join(l.dir, name)); err != nil {
 			faults = append(faults, err)
 			continue
 		}

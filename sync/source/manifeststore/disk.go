@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/renameio/v2"
+	"headgate/internal/statefile"
 )
 
 // disk is the folder with the files NAME/VERSION.json. The highest number is the current version, so one rename commits a change.
@@ -84,31 +84,19 @@ func (d disk) read(name string, version int) (record, error) {
 
 // write returns once the version would survive a loss of power. After an error it is not there.
 func (d disk) write(r record) error {
-	text, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
 	folder, file := d.folder(r.Name), d.file(r.Name, r.Version.Version)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return err
 	}
-	if err := renameio.WriteFile(file, text, 0o600, renameio.WithTempDir(folder)); err != nil {
+	if err := statefile.Save(file, r, 0o600); err != nil {
 		return err
 	}
 	for _, parent := range []string{folder, string(d), filepath.Dir(string(d))} {
-		if err := syncFolder(parent); err != nil {
+		if err := statefile.SyncFolder(parent); err != nil {
 			return errors.Join(err, os.Remove(file))
 		}
 	}
 	return nil
-}
-
-func syncFolder(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // prune keeps the newest versions. It removes the oldest first, so that a crash never makes an old one current.

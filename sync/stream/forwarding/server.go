@@ -4,19 +4,14 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net/http"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/forward"
+	"headgate/internal/statefile"
 )
 
 // Kernel is what a Server hands the services to.
@@ -41,21 +36,17 @@ type Server struct {
 
 // Stored returns the services of the last run, or nil if they are unknown. A damaged file is reported and moved aside.
 func (s *Server) Stored() *forward.Desired {
-	text, err := os.ReadFile(s.File)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	var lines []line
-	if err == nil {
-		lines, err = readLines(bytes.NewReader(text), s.Rest)
-	}
+	d, err := statefile.Load(s.File, func(text []byte) (*forward.Desired, error) {
+		lines, err := readLines(bytes.NewReader(text), s.Rest)
+		if err != nil {
+			return nil, err
+		}
+		return new(patched(forward.Desired{}, lines)), nil
+	})
 	if err != nil {
-		err = errors.Join(err, os.Rename(s.File, s.File+".refused"))
 		s.Log.Warn("cannot read the stored services; the daemon will send them again", "file", s.File, "err", err)
-		return nil
 	}
-	d := patched(forward.Desired{}, lines)
-	return &d
+	return d
 }
 
 // ServeHTTP answers a GET with the figures. A PUT replaces what is desired, and a PATCH changes it; both wait for the kernel.
@@ -141,14 +132,11 @@ func (s *Server) Run(ctx context.Context) error {
 
 func (s *Server) save(d forward.Desired) error {
 	if d.Empty() {
-		if err := os.Remove(s.File); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return statefile.Remove(s.File)
 	}
 	var text bytes.Buffer
 	if err := writeLines(&text, difference(forward.Desired{}, d), s.Rest); err != nil {
 		return err
 	}
-	return renameio.WriteFile(s.File, text.Bytes(), 0o600, renameio.WithTempDir(filepath.Dir(s.File)))
+	return statefile.Write(s.File, text.Bytes(), 0o600)
 }

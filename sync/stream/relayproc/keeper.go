@@ -11,17 +11,15 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/google/renameio/v2"
-
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
 	"headgate/sync/stream/relay"
 )
 
@@ -83,9 +81,8 @@ func desire(t relay.Table) *desired {
 // New returns a Keeper that wants the stored table until Apply is called.
 func New(c Config) *Keeper {
 	k := &Keeper{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
-	var t relay.Table
-	if stored, err := os.ReadFile(c.File); err == nil && json.Unmarshal(stored, &t) == nil {
-		k.want = desire(t)
+	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
+		k.want = desire(*t)
 		k.stored, k.want.fromDisk = k.want, true
 	}
 	return k
@@ -193,7 +190,7 @@ func (k *Keeper) store(want *desired) {
 	}
 	var err error
 	if !want.Empty() {
-		err = renameio.WriteFile(k.cfg.File, want.encoded, 0o640, renameio.WithTempDir(filepath.Dir(k.cfg.File)))
+		err = statefile.Write(k.cfg.File, want.encoded, 0o640)
 	} else if _, missing := os.Lstat(k.cfg.File); !errors.Is(missing, os.ErrNotExist) {
 		err = os.Remove(k.cfg.File)
 	}

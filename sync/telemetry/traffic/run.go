@@ -4,10 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"os"
 	"time"
 
-	"github.com/google/renameio/v2"
+	"headgate/internal/statefile"
 )
 
 const readInterval = 2 * time.Second
@@ -50,13 +49,13 @@ func (m *Meter) save(file string) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(file, text, 0o640)
+	return statefile.Write(file, text, 0o640)
 }
 
 // load begins with an empty hour if the file is missing or damaged.
 func (m *Meter) load(file string, now time.Time) {
-	var steps []step
-	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &steps) != nil {
+	steps, _ := statefile.Load(file, statefile.JSON[[]step]) // statistics are not worth a warning
+	if steps == nil {
 		return
 	}
 	m.mu.Lock()

@@ -1,0 +1,54 @@
+package statefile
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestAMissingFileIsAnEmptyState(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "state")
+	if got, err := Load(path, JSON[[]int]); got != nil || err != nil {
+		t.Errorf("Load: %v, %v", got, err)
+	}
+	if err := Remove(path); err != nil {
+		t.Errorf("Remove: %v", err)
+	}
+}
+
+func TestOnlyLoadSetsADamagedFileAside(t *testing.T) {
+	const damaged = `[1, "two"]` // its first element decodes
+	path := filepath.Join(t.TempDir(), "state")
+	if err := Write(path, []byte(damaged), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := Read(path, JSON[[]int]); got != nil || err == nil || !strings.Contains(err.Error(), path) {
+		t.Errorf("Read: %v, %v", got, err)
+	}
+	if got, err := Load(path, JSON[[]int]); got != nil || err == nil || !strings.Contains(err.Error(), path+".refused") {
+		t.Errorf("Load: %v, %v", got, err)
+	}
+	if text, err := os.ReadFile(path + ".refused"); string(text) != damaged {
+		t.Errorf("set aside: %q, %v", text, err)
+	}
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the damaged file is still there: %v", err)
+	}
+}
+
+func TestModes(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o077))
+	plain, exact := filepath.Join(t.TempDir(), "plain"), filepath.Join(t.TempDir(), "exact")
+	if err := errors.Join(Save(plain, 1, 0o640), WriteExact(exact, nil, 0o640), Save(exact, 1, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]fs.FileMode{plain: 0o600, exact: 0o640} {
+		if info, err := os.Stat(path); err != nil || info.Mode() != want {
+			t.Errorf("%s: %v, %v, want mode %v", path, info, err, want)
+		}
+	}
+}
