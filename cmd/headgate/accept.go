@@ -1,6 +1,8 @@
 package main
 
 import (
+	"net/http"
+
 	"github.com/spf13/cobra"
 
 	"headgate/sync/api/admin"
@@ -33,8 +35,8 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			a, err := admin.AskAccept(cmd.Context(), c.RuntimeDir)
-			if err != nil {
+			var a admin.Acceptance
+			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &a); err != nil {
 				return asked(err)
 			}
 			text := sentence("there is no loss to accept: everything that the source lists is served, and nothing else")

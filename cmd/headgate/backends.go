@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -53,11 +54,7 @@ Exit codes:
 			if args[0] == "" {
 				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
 			}
-			upstream, err := peers.AskUpstream(cmd.Context(), c.RuntimeDir, args[0])
-			if err != nil {
-				return asked(err)
-			}
-			return printAnswer(cmd.OutOrStdout(), output, upstream, text.Peers)
+			return printCall(cmd, output, admin.Request{Path: "/peers/" + url.PathEscape(args[0])}, text.Peers)
 		},
 	}
 	configFlags(cmd, "runtime-dir")

@@ -83,11 +83,12 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err := f.question.Check(); err != nil {
 		return usageError(err)
 	}
-	ask := func(q explain.Question) (explain.Explanation, error) {
+	ask := func(q explain.Question) (e explain.Explanation, err error) {
 		if cmd.Flags().Changed("manifests") {
 			return daemon.ExplainManifests(cmd.Context(), c, version, q)
 		}
-		return explain.Ask(cmd.Context(), c.RuntimeDir, q)
+		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: q}, &e)
+		return e, err
 	}
 	e, err := explain.Resolving(f.question, ask, func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -42,12 +43,7 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			socket := admin.SocketPath(c.RuntimeDir)
-			switch which {
-			case theDaemon:
-			case theVIP:
-				socket = vipclient.PathsOf(c).Socket
-			default:
+			if which != theDaemon && which != theVIP {
 				return usageError(fmt.Errorf("--process %q: write daemon or vip", which))
 			}
 			var wanted config.LogLevel
@@ -56,14 +52,22 @@ Exit codes:
 					return usageError(err)
 				}
 			}
-			level, err := loglevel.Ask(cmd.Context(), socket, wanted)
+			var a loglevel.Answer
+			switch {
+			case which == theVIP:
+				a.Level, err = loglevel.Ask(cmd.Context(), vipclient.PathsOf(c).Socket, wanted)
+			case wanted == "":
+				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/log-level"}, &a)
+			default:
+				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPut, Path: "/log-level", Body: loglevel.Answer{Level: wanted}}, &a)
+			}
 			switch {
 			case errors.Is(err, loglevel.ErrRefused):
 				return &exitError{exitFailed, err}
 			case err != nil:
-				return &exitError{exitUnreachable, err}
+				return asked(err)
 			}
-			return printAs(cmd.OutOrStdout(), output, loglevel.Answer{Level: level}, sentence("%s", level))
+			return printAs(cmd.OutOrStdout(), output, a, sentence("%s", a.Level))
 		},
 	}
 	configFlags(cmd, "runtime-dir")

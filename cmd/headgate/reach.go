@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/headgate/text"
+	"headgate/gateway/reach"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
@@ -46,8 +47,8 @@ Exit codes:
 			if len(args) == 1 && args[0] == "" {
 				return usageError(errors.New("the name is empty: write a node, namespace/service, or nothing"))
 			}
-			report, err := admin.AskReach(cmd.Context(), c.RuntimeDir)
-			if err != nil {
+			var report reach.Report
+			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/reach"}, &report); err != nil {
 				return asked(err)
 			}
 			if len(args) == 1 {

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -36,20 +38,16 @@ Exit codes:
   headgate reload -o json | jq -r '.restart[]'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			dir, err := runtimeDir(cmd)
-			if err != nil {
-				return err
-			}
-			ask := admin.AskReload
+			// nginx has half a minute to test a configuration and as long to start with it, and may have to go back.
+			request := admin.Request{Method: http.MethodPost, Path: "/reload", Timeout: 5 * time.Minute}
 			if dry {
-				ask = admin.AskCompare
+				request.Method = http.MethodGet
 			}
-			r, err := ask(cmd.Context(), dir)
-			switch {
-			case errors.Is(err, admin.ErrNotReloaded):
-				return &exitError{exitFailed, err}
-			case err != nil:
-				return &exitError{exitUnreachable, err}
+			r, err := callAPI[admin.Reconfiguration](cmd, request)
+			if errors.Is(err, admin.ErrRefused) {
+				return &exitError{exitFailed, fmt.Errorf("nothing is changed, the configuration in force stays: %w", err)}
+			} else if err != nil {
+				return err
 			}
 			return printAs(cmd.OutOrStdout(), output, r, func(w io.Writer) error { return writeReload(w, r) })
 		},

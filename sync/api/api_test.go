@@ -116,3 +116,24 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 		}
 	})
 }
+
+func TestAnAliasAnswersErrorsAsText(t *testing.T) {
+	move := Steer("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
+		if in.Body.Host == "" {
+			return "", Errorf(409, "no\nhost")
+		}
+		return in.Body.Host, nil
+	})
+	trail := audit.New(slog.New(slog.DiscardHandler), nil)
+	alias := NewServer(nil, NewEvents(), trail).Alias(move)
+	for body, want := range map[string]string{`{"Host":"a"}`: "200 \"a\"\n", "": "409 no\nhost\n"} {
+		w := httptest.NewRecorder()
+		alias.ServeHTTP(w, httptest.NewRequest("POST", "/v1/move", strings.NewReader(body)))
+		if got := fmt.Sprint(w.Code, " ", w.Body); got != want {
+			t.Errorf("%q: got %q, want %q", body, got, want)
+		}
+	}
+	if entries := trail.Latest(); len(entries) != 2 {
+		t.Errorf("audit trail: %v", entries)
+	}
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 	"slices"
+
+	"headgate/sync/host/socket"
 )
 
 // Role says what a caller may do. Each includes those before it.
@@ -29,6 +31,9 @@ type Caller struct {
 	// Revoked reports whether the credential has become invalid since; nil if it cannot.
 	Revoked func() bool `json:"-"`
 }
+
+// LocalCaller is the caller on the admin socket. Whoever can open the socket may do everything.
+func LocalCaller(r *http.Request) Caller { return Caller{Name: socket.Caller(r), Role: Local} }
 
 // Exchange is the HTTP side of a call, for the few handlers that need it.
 type Exchange struct {

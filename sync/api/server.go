@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/sync/api/audit"
+	"headgate/sync/host/socket"
 )
 
 // steerTime bounds an operation that changes something.
@@ -26,7 +27,13 @@ func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
 	s := &Server{mux: http.NewServeMux(), trail: trail}
 	for _, o := range table {
 		if !o.IsEvent() {
-			s.mux.HandleFunc(o.Method+" "+Prefix+o.Path, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, o) })
+			s.mux.HandleFunc(o.Method+" "+Prefix+o.Path, func(w http.ResponseWriter, r *http.Request) {
+				if out, err := s.perform(w, r, o); err != nil {
+					WriteError(w, err)
+				} else {
+					writeJSON(w, http.StatusOK, out)
+				}
+			})
 		}
 	}
 	s.mux.Handle("GET "+Prefix+Stream().Path, newStreams(table, events))
@@ -37,10 +44,26 @@ func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
 // Serve answers a request of a caller.
 func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
 	w.Header().Set("Cache-Control", "no-store")
-	s.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), exchangeKey{}, Exchange{Caller: c, Request: r, Header: w.Header()})))
+	s.mux.ServeHTTP(w, withCaller(w, r, c))
 }
 
-func (s *Server) answer(w http.ResponseWriter, r *http.Request, o Operation) {
+// Alias serves an operation as release 0.1 did under /v1 on the admin socket: errors are plain text.
+func (s *Server) Alias(o Operation) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if out, err := s.perform(w, withCaller(w, r, LocalCaller(r)), o); err != nil {
+			http.Error(w, err.Error(), asError(err).Status)
+		} else {
+			socket.WriteJSON(w, http.StatusOK, out)
+		}
+	})
+}
+
+func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), exchangeKey{}, Exchange{Caller: c, Request: r, Header: w.Header()}))
+}
+
+// perform runs an operation and records it in the audit trail.
+func (s *Server) perform(w http.ResponseWriter, r *http.Request, o Operation) (any, error) {
 	caller := ExchangeOf(r.Context()).Caller
 	in := reflect.New(o.Input.whole).Elem()
 	out, err := o.run(w, r, caller, in)
@@ -53,11 +76,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, o Operation) {
 		}
 		s.trail.Record(r.Context(), e)
 	}
-	if err != nil {
-		WriteError(w, err)
-		return
-	}
-	writeJSON(w, http.StatusOK, out)
+	return out, err
 }
 
 func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in reflect.Value) (any, error) {

@@ -134,8 +134,8 @@ func absurdLoss(w *world) {
 	})
 	w.serves(target{"http://doubtful-0.test/", "b"})
 	w.serves(target{"http://" + w.changeHost() + "/", "b"}) // what is new is served anyway
-	accepted, err := admin.AskAccept(w.t.Context(), w.runtimeDir)
-	if err != nil {
+	var accepted admin.Acceptance
+	if err := admin.Call(w.t.Context(), w.runtimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Logf("let go: %+v", accepted.Held) // null on a machine so slow that a second reading has confirmed the loss

@@ -153,18 +153,12 @@ func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, 
 	}
 	_, port, _ := net.SplitHostPort(address)
 	var e explain.Explanation
-	question, err := json.Marshal(explain.Question{
+	question := explain.Question{
 		URL: scheme + "://" + r.sni + ":" + port, Method: r.method, Target: r.target, Client: "127.0.0.1",
 		Header: append(r.header, "Connection: close"),
-	})
-	if err != nil {
-		return e, err
 	}
-	body, err := admin.AskExplain(ctx, g.RuntimeDir, question)
-	if err != nil {
-		return e, err
-	}
-	return e, json.Unmarshal(body, &e)
+	err := admin.Call(ctx, g.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: question}, &e)
+	return e, err
 }
 
 // received is what a backend got.

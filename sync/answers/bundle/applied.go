@@ -15,7 +15,7 @@ import (
 
 // state redacts the daemon's objects once more: its hashes would confirm a guess, and it may be of a release that hides less.
 func state(ctx context.Context, g *gathering) ([]byte, error) {
-	text, err := admin.AskState(ctx, g.Config.RuntimeDir)
+	text, err := admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
 	if err != nil {
 		return nil, err
 	}

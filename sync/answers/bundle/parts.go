@@ -3,6 +3,7 @@ package bundle
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/answers/gateways"
+	"headgate/sync/answers/peers"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
@@ -42,20 +44,16 @@ func parts() []part {
 		{"doctor.json", func(ctx context.Context, g *gathering) ([]byte, error) { return g.Doctor(ctx) }, (*scrubber).text},
 		{"status.json", status, (*scrubber).text},
 		{"problems.json", problems, (*scrubber).text},
-		{"reload.json", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return indented(admin.AskCompare(ctx, g.Config.RuntimeDir))
-		}, (*scrubber).text},
+		{"reload.json", operation("/reload"), (*scrubber).text},
 		{"applied.json", applied, (*scrubber).text},
 		{"state.json", state, (*scrubber).text},
 		{"peers.json", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return admin.AskPeers(ctx, g.Config.RuntimeDir, "")
+			return indented(peers.AskList(ctx, g.Config.RuntimeDir))
 		}, (*scrubber).text},
-		{"reach.json", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return indented(admin.AskReach(ctx, g.Config.RuntimeDir))
-		}, (*scrubber).text},
+		{"reach.json", operation("/reach"), (*scrubber).text},
 		{"gateways.json", gatewayList, (*scrubber).text},
 		{"goroutines.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return admin.AskGoroutines(ctx, g.Config.RuntimeDir)
+			return admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
 		}, (*scrubber).text},
 		{"metrics.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
 			return metrics(ctx, g.Config.Metrics.Listen)
@@ -80,6 +78,15 @@ func parts() []part {
 			}
 			return g.ours(func() ([]byte, error) { return tail(assemble.PathsOf(g.Config).Output) })
 		}, (*scrubber).log},
+	}
+}
+
+// operation gathers the answer of an operation of the API.
+func operation(path string) func(context.Context, *gathering) ([]byte, error) {
+	return func(ctx context.Context, g *gathering) ([]byte, error) {
+		var answer json.RawMessage
+		err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Path: path}, &answer)
+		return indented(answer, err)
 	}
 }
 

@@ -67,9 +67,10 @@ func (r *run) readableConfig() {
 
 // changes asks the daemon, which knows the flags and variables that it was started with, what of its file it does not know.
 func (r *run) changes(ctx context.Context, status admin.Status) {
-	changed, err := admin.AskCompare(ctx, r.Config.RuntimeDir)
+	var changed admin.Reconfiguration
+	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload"}, &changed)
 	switch {
-	case errors.Is(err, admin.ErrNotReloaded):
+	case errors.Is(err, admin.ErrRefused):
 		r.warn(byRestart, "the running daemon (PID %d) cannot read its configuration again: %v", status.PID, err)
 		return
 	case err != nil:

@@ -20,7 +20,8 @@ import (
 
 // ways reports what the running daemon has found out about the nodes. It returns false if there is no such answer.
 func (r *run) ways(ctx context.Context) bool {
-	report, err := admin.AskReach(ctx, r.Config.RuntimeDir)
+	var report reach.Report
+	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reach"}, &report)
 	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
 		return false
 	}

@@ -52,10 +52,7 @@ func (f Foresee) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func foreseeBy(runtimeDir string) Foresee {
 	return func(ctx context.Context, inputs *snapshot.Snapshot) (e Effective, err error) {
-		body, err := json.Marshal(inputs)
-		if err == nil {
-			body, err = admin.AskEffective(ctx, runtimeDir, body)
-		}
+		body, err := admin.Send(ctx, runtimeDir, admin.Request{Method: http.MethodPost, Path: "/v1/applied", Body: inputs})
 		if err == nil {
 			err = json.Unmarshal(body, &e)
 		}

@@ -213,7 +213,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-func TestAskExplain(t *testing.T) {
+func TestCall(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	socket, err := Open(t.Context(), dir)
 	if err != nil {
@@ -223,29 +223,36 @@ func TestAskExplain(t *testing.T) {
 	ended := make(chan error, 1)
 	explain := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
-		if err != nil || string(body) == "bad" {
+		if err != nil || string(body) == `"bad"` {
 			http.Error(w, "no\nquestion", http.StatusBadRequest)
 			return
 		}
-		_, _ = w.Write(append([]byte("answer to "), body...))
+		_, _ = w.Write(body)
 	})
-	go func() { ended <- socket.Serve(ctx, Answers{Status: healthy, Explain: explain}) }()
-	if got, err := AskExplain(t.Context(), dir, []byte("good")); err != nil || string(got) != "answer to good" {
+	go func() {
+		ended <- socket.Serve(ctx, Answers{Status: healthy, Routes: map[string]http.Handler{"POST /v1/explain": explain}})
+	}()
+	// This daemon has only the old path, like one of release 0.1.
+	ask := func(dir, question string) (answer string, err error) {
+		err = Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/explain", Body: question}, &answer)
+		return answer, err
+	}
+	if got, err := ask(dir, "good"); err != nil || got != "good" {
 		t.Errorf("%q, %v", got, err)
 	}
-	if _, err := AskExplain(t.Context(), dir, []byte("bad")); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
+	if _, err := ask(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
 		t.Error(err)
 	}
 	cancel()
 	if err := errors.Join(<-ended, socket.Close()); err != nil {
 		t.Error(err)
 	}
-	if _, err := AskExplain(t.Context(), dir, nil); !errors.Is(err, ErrUnreachable) {
+	if _, err := ask(dir, ""); !errors.Is(err, ErrUnreachable) {
 		t.Error(err)
 	}
 	older := filepath.Join(t.TempDir(), "older")
 	open(t, older, healthy)
-	if _, err := AskExplain(t.Context(), older, nil); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "explains nothing") {
+	if _, err := ask(older, ""); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
 		t.Error(err)
 	}
 }
@@ -441,13 +448,13 @@ func TestAskApplied(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- socket.Serve(ctx, Answers{Status: healthy, Applied: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ended <- socket.Serve(ctx, Answers{Status: healthy, Routes: map[string]http.Handler{"GET /v1/applied": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if pointer := r.URL.Query().Get("pointer"); pointer == "host/a b&c" {
 				http.Error(w, "busy\nindeed", http.StatusServiceUnavailable)
 				return
 			}
 			_, _ = w.Write([]byte(r.URL.String()))
-		})})
+		})}})
 	}()
 	t.Cleanup(func() {
 		cancel()
@@ -455,7 +462,7 @@ func TestAskApplied(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if body, err := AskApplied(t.Context(), dir, ""); err != nil || string(body) != "/v1/applied" {
+	if body, err := AskApplied(t.Context(), dir, ""); err != nil || string(body) != "/v1/applied?pointer=" {
 		t.Errorf("%s, %v", body, err)
 	}
 	if _, err := AskApplied(t.Context(), dir, "host/a b&c"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "busy; indeed") {

@@ -1,5 +1,5 @@
-// Package loglevel shows and sets the log level of a running process over its admin socket: Handler answers there, Ask is
-// the client. Both the daemon and the VIP process mount it; what is set lasts until they read their configuration again.
+// Package loglevel shows and sets the log level of a running process. The daemon has operations in its API for that. The VIP process
+// serves Handler, and Ask is the client of that.
 package loglevel
 
 import (
@@ -7,14 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
 	"net/http"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"headgate/sync/config"
 	"headgate/sync/host/socket"
@@ -122,38 +118,18 @@ func Ask(ctx context.Context, path string, wanted config.LogLevel) (config.LogLe
 	if wanted != "" {
 		method, body = http.MethodPut, `{"level":"`+string(wanted)+`"}`
 	}
-	request, err := http.NewRequestWithContext(ctx, method, "http://admin"+Path, strings.NewReader(body))
-	if err != nil {
-		return "", fmt.Errorf("make request: %w", err)
-	}
-	socket.Introduce(request)
-	res, err := socket.Client(path, timeout).Do(request)
-	if err != nil {
-		return "", fmt.Errorf("%w on %s: %s", ErrUnreachable, path, advice(err))
-	}
-	defer func() { _ = res.Body.Close() }() // read as far as we need
-	text, err := io.ReadAll(io.LimitReader(res.Body, maxBody))
+	status, text, err := socket.Ask(ctx, socket.Question{Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBody})
 	var a Answer
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%w on %s: %w", ErrUnreachable, path, err)
-	case res.StatusCode == http.StatusNotFound:
+		return "", fmt.Errorf("%w on %s: %s", ErrUnreachable, path, socket.Reason(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)"))
+	case status == http.StatusNotFound:
 		return "", fmt.Errorf("%w: the process is of a version whose level is fixed; restart it with this one", ErrRefused)
-	case res.StatusCode != http.StatusOK:
+	case status != http.StatusOK:
 		return "", fmt.Errorf("%w: %s", ErrRefused, strings.TrimSpace(string(text)))
 	}
 	if err := json.Unmarshal(text, &a); err != nil {
 		return "", fmt.Errorf("%w on %s: no answer of ours: %w", ErrUnreachable, path, err)
 	}
 	return a.Level, nil
-}
-
-func advice(err error) string {
-	switch {
-	case errors.Is(err, fs.ErrPermission):
-		return "permission denied: run this as root or as a member of the folder's group"
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ECONNREFUSED):
-		return "it does not run, or it has another runtimeDir (give --config or --runtime-dir)"
-	}
-	return err.Error()
 }

@@ -6,10 +6,12 @@ import (
 	"net/http"
 	"slices"
 
+	"headgate/sync/answers/difference"
+	"headgate/sync/answers/peers"
 	"headgate/sync/api"
+	"headgate/sync/api/admin"
 	"headgate/sync/api/audit"
 	"headgate/sync/api/spec"
-	"headgate/sync/host/socket"
 )
 
 // Operations returns the table of the API, to be described. Its handlers have no daemon and cannot be called.
@@ -49,7 +51,19 @@ func (d *daemon) buildAPI() {
 	d.site.API, d.site.Trail = d.api, d.trail
 }
 
-// localAPI answers on the admin socket. Whoever can open it may do everything.
-func (d *daemon) localAPI(w http.ResponseWriter, r *http.Request) {
-	d.api.Serve(w, r, api.Caller{Name: socket.Caller(r), Role: api.Local})
+// adminRoutes are what the admin socket serves beside the status.
+func (d *daemon) adminRoutes() map[string]http.Handler {
+	routes := map[string]http.Handler{
+		"/api/":                        http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.api.Serve(w, r, api.LocalCaller(r)) }),
+		"GET /v1/applied":              difference.Handler(d.applied),
+		"POST /v1/applied":             difference.Foresee(d.effective),
+		"POST " + admin.ProgrammedPath: d.programmed,
+		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
+	}
+	for _, o := range d.operations() {
+		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
+			routes[o.Method+" /v1"+o.Path] = d.api.Alias(o)
+		}
+	}
+	return routes
 }

@@ -23,7 +23,7 @@ type gatewaysPage struct {
 func (d *daemon) listGateways(_ context.Context, in gatewaysQuery) (gatewaysPage, error) {
 	result := d.loop.Status().Result
 	if result == nil {
-		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; Gateways are served as they were: see headgate status")
+		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; Gateways are served as they were: see headgate status")
 	}
 	page := api.Narrow(in.Narrowing, gateways.Of(result, in.Query).Gateways, func(g gateways.Gateway) string {
 		return g.Name + " " + g.Class + " " + string(g.State)

@@ -3,8 +3,6 @@ package daemon
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"net/http"
 	"time"
 
 	"headgate/gateway/model"
@@ -42,24 +40,4 @@ func (s *explainService) answer(ctx context.Context, q explain.Question) (explai
 	return explain.Explain(ctx, q, s, explain.Knowledge{
 		Listeners: o.Listeners, Opened: now.Opened, Settings: o.Settings, Result: now.Result, Snapshot: now.Objects, Now: time.Now(), Observe: s.observe,
 	})
-}
-
-// ServeHTTP implements http.Handler: a question as JSON, an explanation as JSON.
-func (s *explainService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	const mostBytes = 1 << 20
-	var q explain.Question
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, mostBytes)).Decode(&q); err != nil {
-		http.Error(w, "decode the question: "+err.Error(), http.StatusBadRequest)
-		return
-	}
-	e, err := s.answer(r.Context(), q)
-	switch {
-	case errors.Is(err, explain.ErrQuestion):
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	case err != nil:
-		http.Error(w, "ask the proxy: "+err.Error(), http.StatusBadGateway)
-	default:
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(e) // a client that left needs no answer
-	}
 }

@@ -14,7 +14,7 @@ import (
 	"headgate/sync/reconcile"
 )
 
-// Compare implements admin.Reloader.
+// Compare says what a reload would do, and changes nothing.
 func (d *daemon) Compare() (admin.Reconfiguration, error) {
 	next, err := d.loadNext()
 	if err != nil {
@@ -40,7 +40,7 @@ func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
 	return r
 }
 
-// Reload implements admin.Reloader. The loop goes first: it is the only one that can refuse.
+// Reload reads the configuration again. After an error nothing has changed: the loop goes first, because only it can refuse.
 func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	d.reloading.Lock()
 	defer d.reloading.Unlock()

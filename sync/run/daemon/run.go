@@ -7,15 +7,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/http"
 
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/model"
-	"headgate/sync/answers/difference"
-	"headgate/sync/answers/peers"
 	"headgate/sync/api/admin"
-	"headgate/sync/api/loglevel"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/host/stages"
@@ -95,13 +91,7 @@ func (d *daemon) notifySystemd(ctx context.Context) error {
 
 func (d *daemon) serveAdmin(ctx context.Context) error {
 	context.AfterFunc(ctx, d.events.Close)
-	return d.socket.Serve(ctx, admin.Answers{
-		Status: func() admin.Status { return d.status(ctx) }, Await: d.awaitStatus,
-		Explain: d.explain, Applied: difference.Handler(d.applied), Effective: difference.Foresee(d.effective),
-		Peers: peers.Handler(d.control, d.upstreams), Reach: admin.ReachHandler(d.reachReport), Accept: d.trail.Handler("accept", admin.AcceptHandler(d.accept)),
-		Reload: d.trail.Handler("reload", admin.ReloadHandler(d)), LogLevel: d.trail.Handler("setLogLevel", loglevel.Handler(d.level, d.log)),
-		API: http.HandlerFunc(d.localAPI), Programmed: d.programmed,
-	})
+	return d.socket.Serve(ctx, admin.Answers{Status: func() admin.Status { return d.status(ctx) }, Await: d.awaitStatus, Routes: d.adminRoutes()})
 }
 
 func (d *daemon) serveMetrics(ctx context.Context) error {

@@ -47,7 +47,7 @@ func (d *daemon) services(ctx context.Context) (services.List, error) {
 	now := d.loop.Status()
 	result := now.Result
 	if result == nil {
-		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "it has not read the source yet; services stay as they were: see headgate status")
+		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
 	list := services.Of(result, d.observeStreams(ctx, result.Model))
 	if s := now.Objects; s != nil {

@@ -98,8 +98,8 @@ func (e *Edge) Headgate(arguments ...string) (string, error) {
 func (e *Edge) AwaitReport(check func(reach.Report) error) {
 	e.lab.t.Helper()
 	e.lab.Await(func() error {
-		report, err := admin.AskReach(e.lab.t.Context(), filepath.Join(e.lab.dir, e.Name, "run"))
-		if err != nil {
+		var report reach.Report
+		if err := admin.Call(e.lab.t.Context(), filepath.Join(e.lab.dir, e.Name, "run"), admin.Request{Path: "/reach"}, &report); err != nil {
 			return err
 		}
 		return check(report)
