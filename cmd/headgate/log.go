@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 
 	slogjournal "github.com/systemd/slog-journal"
@@ -34,9 +35,19 @@ func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) 
 	default:
 		handler = slog.NewTextHandler(w, options)
 	}
-	log := slog.New(handler)
+	log := slog.New(withRoom{handler})
 	kubewatch.RouteKlog(log)
 	return log, level, nil
+}
+
+// withRoom repeats the key "component" as "room", its name in releases 0.1 and 0.2.
+type withRoom struct{ slog.Handler }
+
+func (h withRoom) WithAttrs(attrs []slog.Attr) slog.Handler {
+	if i := slices.IndexFunc(attrs, func(a slog.Attr) bool { return a.Key == "component" }); i >= 0 {
+		attrs = append(slices.Clip(attrs), slog.Attr{Key: "room", Value: attrs[i].Value})
+	}
+	return withRoom{h.Handler.WithAttrs(attrs)}
 }
 
 // journalKey makes a key that the journal accepts: upper case, digits and '_'.

@@ -95,7 +95,7 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 	if err != nil {
 		return nil, &exitError{exitFailed, err}
 	}
-	u := &unitProxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("room", "nginxproc")}
+	u := &unitProxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("component", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
 	u.proxy = nginxproc.New(nginxproc.Config{
 		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Candidate: u.paths.Conf + ".boot",

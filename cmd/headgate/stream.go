@@ -68,7 +68,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	const maxLoops = 16
 	paths := assemble.PathsOf(c)
 	config := relay.Config{
-		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxLoops), MaxConnections: relay.Capacity(), Log: log.With("room", "relay"),
+		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxLoops), MaxConnections: relay.Capacity(), Log: log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, Version: version,
 		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports if it hears nothing
 	}

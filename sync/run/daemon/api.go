@@ -46,7 +46,7 @@ func (d *daemon) ownOperations() []api.Operation {
 }
 
 func (d *daemon) buildAPI() {
-	d.trail = audit.New(room(d.log, "audit"), func(e audit.Entry) { d.events.Publish("audit", e) })
+	d.trail = audit.New(d.log.With("component", "audit"), func(e audit.Entry) { d.events.Publish("audit", e) })
 	d.api = api.NewServer(d.operations(), d.events, d.trail)
 	d.site.API, d.site.Trail = d.api, d.trail
 }

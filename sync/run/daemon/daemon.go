@@ -100,7 +100,7 @@ type daemon struct {
 func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 	return &daemon{
 		config: c, paths: assemble.PathsOf(c), log: log, base: assemble.Base(version, os.Getpid(), time.Now()),
-		problems: kubestatus.NewProblemLog(room(log, "build")),
+		problems: kubestatus.NewProblemLog(log.With("component", "build")),
 		level:    new(slog.LevelVar), load: func() (config.Config, error) { return c, nil },
 		loaded: make(chan struct{}, 1),
 		events: api.NewEvents(), programmed: newProgrammed(c),
@@ -131,8 +131,8 @@ func (d *daemon) build(ctx context.Context) error {
 	if d.source, err = newSource(d.config, d.base.Version, d.programmed, d.log); err != nil {
 		return err
 	}
-	d.checker = health.New(health.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: room(d.log, "health")})
-	d.resolver = externalname.New(externalname.Config{Servers: d.config.DNS.Servers, Logger: room(d.log, "externalname")})
+	d.checker = health.New(health.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: d.log.With("component", "health")})
+	d.resolver = externalname.New(externalname.Config{Servers: d.config.DNS.Servers, Logger: d.log.With("component", "externalname")})
 	d.control = luapush.New(luapush.Config{Socket: d.paths.ControlSocket})
 	d.metrics.Follow(d.control.Metrics)
 	d.openTracing()
@@ -141,14 +141,12 @@ func (d *daemon) build(ctx context.Context) error {
 	if err := d.openManifests(); err != nil {
 		return err
 	}
-	d.lastGood = lastgood.New(d.paths.LastGood, room(d.log, "lastgood"))
+	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.openDashboard(ctx)
 	d.buildLoop(binary)
 	d.buildAPI()
 	return nil
 }
-
-func room(log *slog.Logger, name string) *slog.Logger { return log.With("room", name) }
 
 // prepareMachine finds nginx and puts on disk what it needs before it can start.
 func (d *daemon) prepareMachine(ctx context.Context) (assemble.Machine, string, error) {
@@ -196,7 +194,7 @@ func (d *daemon) openStateLog() {
 		return state
 	})
 	var found statelog.Recovery
-	d.stateLog, found = statelog.Open(statelog.Config{Path: d.paths.StateLog, Log: room(d.log, "statelog")})
+	d.stateLog, found = statelog.Open(statelog.Config{Path: d.paths.StateLog, Log: d.log.With("component", "statelog")})
 	d.log.Debug("state log opened", "revision", found.Revision, "cutBytes", found.CutBytes)
 }
 
@@ -217,12 +215,12 @@ func (d *daemon) buildLoop(binary string) {
 	c := reconcile.Config{
 		Source: d.overlay, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
 		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
-		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: room(d.log, "reconcile"),
+		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
 	}
 	d.ways = podreach.New(podreach.Config{
-		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: room(d.log, "reach"),
+		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: d.log.With("component", "reach"),
 	})
-	d.kernel = forwarding.NewClient(builder.edge.socket, room(d.log, "forwarding"))
+	d.kernel = forwarding.NewClient(builder.edge.socket, d.log.With("component", "forwarding"))
 	if !d.private { // a daemon that only explains leaves the network alone
 		c.Forward = d.forward
 		c.Ways, builder.ways = d.ways, d.ways
@@ -238,7 +236,7 @@ func (d *daemon) buildLoop(binary string) {
 func (d *daemon) processConfig(binary string, sockets []string) nginxproc.Config {
 	c := nginxproc.Config{
 		Binary: binary, Prefix: d.config.RuntimeDir, Conf: d.paths.Conf, FilesDir: d.paths.TLS, Sockets: sockets,
-		Output: d.paths.Output, As: d.nginxAs, Observer: d.control, Log: room(d.log, "nginxproc"),
+		Output: d.paths.Output, As: d.nginxAs, Observer: d.control, Log: d.log.With("component", "nginxproc"),
 	}
 	if d.paths.ErrorLog != "stderr" {
 		c.ErrorLog = d.paths.ErrorLog

@@ -14,7 +14,7 @@ import (
 )
 
 func (d *daemon) openDashboard(ctx context.Context) {
-	log := room(d.log, "dashboard")
+	log := d.log.With("component", "dashboard")
 	d.site = dashboard.Site{
 		Listener: listenForDashboard(ctx, d.config, log), Keyring: access.Open(d.config.StateDir, log),
 		Files:     web.Files(),

@@ -13,7 +13,7 @@ import (
 
 // newRelay makes the keeper of the stream process.
 func (d *daemon) newRelay() *relayproc.Keeper {
-	c := relayproc.Config{Dir: d.paths.ProxyDir, File: d.paths.Streams, AccessLog: d.streamLog, Log: room(d.log, "relayproc")}
+	c := relayproc.Config{Dir: d.paths.ProxyDir, File: d.paths.Streams, AccessLog: d.streamLog, Log: d.log.With("component", "relayproc")}
 	if d.config.Proxy.Mode == config.Managed {
 		c.Managed = &relayproc.Managed{
 			Args:   []string{"stream", "run", "--config", os.DevNull, "--runtime-dir", d.config.RuntimeDir, "--state-dir", d.config.StateDir, "--wait-for-daemon"},

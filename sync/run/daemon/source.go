@@ -51,7 +51,7 @@ type source struct {
 func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	return lossguard.New(lossguard.Config{
 		Source: s.objects, Signs: s.signs, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
-		File: file, Identity: assemble.Identity(c), Logger: room(log, "lossguard"),
+		File: file, Identity: assemble.Identity(c), Logger: log.With("component", "lossguard"),
 	})
 }
 
@@ -68,7 +68,7 @@ func newSource(c config.Config, version string, host *programmed.Host, log *slog
 // newFolders reads manifests. They are unhealthy while a folder cannot be read as a whole; what is wrong with a file is
 // a problem of its own.
 func newFolders(c config.Config, log *slog.Logger) (source, error) {
-	folders, err := manifests.New(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir, Logger: room(log, "manifests")})
+	folders, err := manifests.New(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir, Logger: log.With("component", "manifests")})
 	if err != nil {
 		return source{}, err
 	}
@@ -105,7 +105,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		return source{}, err
 	}
 	read := kubewatch.Config{
-		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: room(log, "kubewatch"),
+		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: log.With("component", "kubewatch"),
 		Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames, GatewayDir: assemble.PathsOf(c).Gateways,
 	}
 	var writer *kubestatus.Writer
@@ -136,7 +136,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	writer, err = kubestatus.New(kubestatus.Config{
 		Observed: cluster.Observed, Programmed: host.Ask,
 		Client: cluster.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
-		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: room(log, "kubestatus"),
+		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),
 	})
 	if err != nil {
 		return source{}, err

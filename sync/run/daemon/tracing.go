@@ -17,7 +17,7 @@ func (d *daemon) openTracing() {
 		return t
 	}
 	d.traces = tracing.New(tracing.Config{
-		Settings: settings, Take: d.control.TakeTraces, Host: d.hostName(), Version: d.base.Version, Log: room(d.log, "tracing"),
+		Settings: settings, Take: d.control.TakeTraces, Host: d.hostName(), Version: d.base.Version, Log: d.log.With("component", "tracing"),
 		Model: func() *model.Model {
 			if r := d.loop.Status().Result; r != nil {
 				return r.Model

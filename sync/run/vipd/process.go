@@ -112,14 +112,14 @@ func (p *Process) open(ctx context.Context) error {
 		}
 	}
 	p.faults = p.checkSettings(p.config.VIP.Interfaces())
-	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("room", "addr"), Rest: p.rest.take}); err != nil {
+	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Rest: p.rest.take}); err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
-	p.wire = newWire(p.log.With("room", "wire"), p.rest.take)
+	p.wire = newWire(p.log.With("component", "wire"), p.rest.take)
 	p.wire.prepare(p.config.VIP.All())
-	p.proxy = newProxyCheck(p.config, p.log.With("room", "proxy"))
-	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("room", "notify"))
-	p.flows = newKeeper(p.config, p.host, p.paths.Flows, p.log.With("room", "flows"), p.rest.take)
+	p.proxy = newProxyCheck(p.config, p.log.With("component", "proxy"))
+	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
+	p.flows = newKeeper(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.rest.take)
 	p.kernel = newKernel(p.addresses, p.paths.Keep, p.config.VIP.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
 		return err
@@ -172,7 +172,7 @@ func (p *Process) openMembers() error {
 	p.proxy.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Cluster: g.Cluster, Host: p.host, Bind: g.Listen, Peers: g.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
-		MTU: g.MTU, JoinInterval: time.Second, OnKeys: keys.set, Log: p.log.With("room", "gossip"),
+		MTU: g.MTU, JoinInterval: time.Second, OnKeys: keys.set, Log: p.log.With("component", "gossip"),
 	})
 	if err != nil {
 		return err
@@ -189,7 +189,7 @@ func (p *Process) openMembers() error {
 	}
 	p.detector, err = detect.New(detect.Config{
 		Host: p.host, Keys: keys.labelled(heartbeatLabel), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
-		Log: p.log.With("room", "detect"),
+		Log: p.log.With("component", "detect"),
 	})
 	if err != nil {
 		return err
@@ -197,7 +197,7 @@ func (p *Process) openMembers() error {
 	keys.follow(p.detector, p.log)
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own, regrouped: p.flows.regrouped,
-		log: p.log.With("room", "members"), known: map[string]member{},
+		log: p.log.With("component", "members"), known: map[string]member{},
 	}
 	p.flows.at = p.members.addresses
 	p.members.tell()
@@ -282,7 +282,7 @@ func (p *Process) openSpeaker() error {
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: election.Host(p.host), VIPs: vips, Groups: p.services.spoken.groups, Impeded: p.services.impeded.Load().vips,
 		Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
-		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("room", "speaker"), Observe: p.observe,
+		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})

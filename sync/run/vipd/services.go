@@ -67,7 +67,7 @@ type served struct {
 
 // openServices brings the stored services into the kernel: their rules must be there before the speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
-	s := &services{p: p, log: p.log.With("room", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
+	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.rest.take, Log: s.log}
 	s.spoken = newPlacement(p.config, site{}, nil)
 	s.served.Store(&served{placement: s.spoken})
@@ -75,7 +75,7 @@ func (p *Process) openServices(ctx context.Context) {
 	s.passage.Store(new(passage))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.copier = flowsync.New(flowsync.Config{
-			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.rest.take, Log: p.log.With("room", "flowsync"),
+			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.rest.take, Log: p.log.With("component", "flowsync"),
 		})
 	}
 	p.services = s

@@ -10,7 +10,7 @@ import (
 // RouteKlog makes client-go, which logs through the process-wide klog, log to log: its errors as warnings (we report on
 // them again in our own words where they matter), everything else as debug output. It is called once, by main.
 func RouteKlog(log *slog.Logger) {
-	klog.SetSlogLogger(slog.New(quieter{log.With("room", "client-go").Handler()}))
+	klog.SetSlogLogger(slog.New(quieter{log.With("component", "client-go").Handler()}))
 }
 
 // quieter lowers the level of what client-go says: "Info" there is what we call debug.

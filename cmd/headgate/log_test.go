@@ -1,0 +1,15 @@
+package main
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+)
+
+func TestLogsKeepTheReleasedKeyOfTheComponent(t *testing.T) {
+	var out strings.Builder
+	slog.New(withRoom{slog.NewTextHandler(&out, nil)}).With("vip", "web").With("component", "speaker").Info("started")
+	if want := "msg=started vip=web component=speaker room=speaker\n"; !strings.HasSuffix(out.String(), want) {
+		t.Errorf("got %q, want it to end in %q", out.String(), want)
+	}
+}
