@@ -94,7 +94,7 @@ func measureSize(ctx context.Context, s *stage.Stage, p plan, site *bed, name st
 		return f, err //nolint:wrapcheck // it says what it did
 	}
 	f.firstLoad = time.Since(start)
-	if f.push, err = longest(ctx, "headgate_luapush_duration_seconds"); err != nil {
+	if f.push, err = longest(ctx, "headgate_nginx_push_duration_seconds"); err != nil {
 		return f, err
 	}
 	steps := []func(context.Context, *edge.Gateway, *bed, plan, *figures) error{

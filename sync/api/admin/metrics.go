@@ -22,38 +22,39 @@ const maxCertificates = 200
 
 // The histograms; everything else is in metricList.
 const (
-	buildDuration = "headgate_build_duration_seconds"
-	buildHelp     = "Time from a snapshot to the model and the objects to push."
-	pushDuration  = "headgate_luapush_duration_seconds"
-	pushHelp      = "Time from the first byte of a push to its acknowledgement."
+	buildDuration      = "headgate_build_duration_seconds"
+	buildHelp          = "Time from a snapshot to the model and the objects to push."
+	pushDuration       = "headgate_nginx_push_duration_seconds"
+	pushHelp           = "Time from the first byte of a push to its acknowledgement."
+	formerPushDuration = "headgate_luapush_duration_seconds"
+	aliasHelp          = "Former name of "
 )
 
 // Metrics are the numbers of one daemon. All but the histograms are read from a Status when they are asked
 // for, so that there is one account and no second one to keep in step.
 type Metrics struct {
-	registry *prometheus.Registry
-	build    prometheus.Histogram
-	push     prometheus.Histogram
-	ask      func(context.Context) ([]byte, error) // see Follow; nil: nobody is asked
-	included []func(context.Context) Collector
+	registry   *prometheus.Registry
+	build      prometheus.Histogram
+	push       prometheus.Histogram
+	formerPush prometheus.Histogram
+	ask        func(context.Context) ([]byte, error) // see Follow; nil: nobody is asked
+	included   []func(context.Context) Collector
 
 	exemplars Exemplars
 }
 
 // NewMetrics makes a registry of its own. status is called for each scrape.
 func NewMetrics(status func() Status) *Metrics {
-	m := &Metrics{
-		registry: prometheus.NewRegistry(),
-		build: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: buildDuration, Help: buildHelp,
-			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),
-		}),
-		push: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: pushDuration, Help: pushHelp,
-			Buckets: prometheus.ExponentialBuckets(0.0002, 2, 14),
-		}),
+	histogram := func(name, help string, first float64, buckets int) prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, buckets)})
 	}
-	m.registry.MustRegister(m.build, m.push, &statusCollector{status},
+	m := &Metrics{
+		registry:   prometheus.NewRegistry(),
+		build:      histogram(buildDuration, buildHelp, 0.0005, 13),
+		push:       histogram(pushDuration, pushHelp, 0.0002, 14),
+		formerPush: histogram(formerPushDuration, aliasHelp+pushDuration+".", 0.0002, 14),
+	}
+	m.registry.MustRegister(m.build, m.push, m.formerPush, &statusCollector{status},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -62,7 +63,10 @@ func NewMetrics(status func() Status) *Metrics {
 func (m *Metrics) ObserveBuild(d time.Duration) { m.build.Observe(d.Seconds()) }
 
 // ObservePush notes how long one acknowledged push took.
-func (m *Metrics) ObservePush(d time.Duration) { m.push.Observe(d.Seconds()) }
+func (m *Metrics) ObservePush(d time.Duration) {
+	m.push.Observe(d.Seconds())
+	m.formerPush.Observe(d.Seconds())
+}
 
 // Gatherer gives the registry to read.
 func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
@@ -91,7 +95,26 @@ func single(value func(Status) float64) func(Status, func(string, float64)) {
 // truth is 1 or 0.
 func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
 
-func metricList() []metric { return slices.Concat(daemonMetrics(), tracingMetrics()) }
+func metricList() []metric {
+	list := slices.Concat(daemonMetrics(), tracingMetrics())
+	for _, m := range list {
+		if former := formerName(m.name); former != "" {
+			list = append(list, metric{former, aliasHelp + m.name + ".", m.kind, m.label, m.read})
+		}
+	}
+	return list
+}
+
+// formerName is the name that a metric had in releases 0.1 and 0.2, and still has as an alias; "" if it was not renamed.
+func formerName(name string) string {
+	switch rest := strings.TrimPrefix(name, "headgate_nginx_"); rest {
+	case "reloads_total", "workers", "restarts_total", "reachable":
+		return "headgate_nginxproc_" + rest
+	case "pushes_total", "dict_capacity_bytes", "dict_free_bytes":
+		return "headgate_luapush_" + rest
+	}
+	return ""
+}
 
 func daemonMetrics() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
@@ -121,17 +144,17 @@ func daemonMetrics() []metric {
 		{"headgate_reconcile_applied_revision", "Revision that the proxy acknowledged.", gauge, "", single(func(s Status) float64 { return float64(s.Revision.Applied) })},
 		{"headgate_reconcile_passes_total", "Sync runs, in which the daemon compares the desired state with that of the proxy.", counter, "", single(func(s Status) float64 { return float64(s.Passes) })},
 		{"headgate_reconcile_failures_total", "Sync runs that ended in an error and were retried.", counter, "", single(func(s Status) float64 { return float64(s.Failures) })},
-		{"headgate_nginxproc_reloads_total", "Reloads of nginx by reason; a reload with two reasons counts under both.", counter, "reason", func(s Status, set func(string, float64)) {
+		{"headgate_nginx_reloads_total", "Reloads of nginx by reason; a reload with two reasons counts under both.", counter, "reason", func(s Status, set func(string, float64)) {
 			for reason, n := range s.Reloads {
 				set(reason, float64(n))
 			}
 		}},
-		{"headgate_nginxproc_workers", "nginx workers that report.", gauge, "", single(func(s Status) float64 { return float64(len(s.Proxy.Workers)) })},
-		{"headgate_nginxproc_restarts_total", "Restarts of a managed nginx that had died.", counter, "", single(func(s Status) float64 { return float64(s.Proxy.Restarts) })},
-		{"headgate_nginxproc_reachable", "1 while the proxy's control socket answers.", gauge, "", single(func(s Status) float64 { return truth(s.Proxy.Reachable) })},
-		{"headgate_luapush_pushes_total", "Pushes that the proxy acknowledged.", counter, "", single(func(s Status) float64 { return float64(s.Pushes) })},
-		{"headgate_luapush_dict_capacity_bytes", "Size of the shared memory for pushed state.", gauge, "", single(func(s Status) float64 { return float64(s.Proxy.DictCapacityBytes) })},
-		{"headgate_luapush_dict_free_bytes", "Free pages of the shared memory for pushed state.", gauge, "", single(func(s Status) float64 { return float64(s.Proxy.DictFreeBytes) })},
+		{"headgate_nginx_workers", "nginx workers that report.", gauge, "", single(func(s Status) float64 { return float64(len(s.Proxy.Workers)) })},
+		{"headgate_nginx_restarts_total", "Restarts of a managed nginx that had died.", counter, "", single(func(s Status) float64 { return float64(s.Proxy.Restarts) })},
+		{"headgate_nginx_reachable", "1 while the proxy's control socket answers.", gauge, "", single(func(s Status) float64 { return truth(s.Proxy.Reachable) })},
+		{"headgate_nginx_pushes_total", "Pushes that the proxy acknowledged.", counter, "", single(func(s Status) float64 { return float64(s.Pushes) })},
+		{"headgate_nginx_dict_capacity_bytes", "Size of the shared memory for pushed state.", gauge, "", single(func(s Status) float64 { return float64(s.Proxy.DictCapacityBytes) })},
+		{"headgate_nginx_dict_free_bytes", "Free pages of the shared memory for pushed state.", gauge, "", single(func(s Status) float64 { return float64(s.Proxy.DictFreeBytes) })},
 		{"headgate_statelog_size_bytes", "Size of the state log.", gauge, "", single(func(s Status) float64 { return float64(s.StateLog.SizeBytes) })},
 		{"headgate_statelog_healthy", "0 while the state log cannot be written; traffic is not affected.", gauge, "", single(func(s Status) float64 { return truth(s.StateLog.Error == "") })},
 		{"headgate_health_peers", "Peers with an active health check, by result: up, down, unknown (treated as up).", gauge, "state", func(s Status, set func(string, float64)) {
@@ -205,6 +228,7 @@ func MetricDocs() []MetricDoc {
 	docs := []MetricDoc{
 		{buildDuration, "histogram", "", buildHelp},
 		{pushDuration, "histogram", "", pushHelp},
+		{formerPushDuration, "histogram", "", aliasHelp + pushDuration + "."},
 		{proxyUp, "gauge", "", proxyUpHelp},
 	}
 	for _, m := range metricList() {
