@@ -12,8 +12,10 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// markMatch matches conntrack.Mark for iptables.
-const markMatch = "-m connmark --mark 0x10000000/0x10000000"
+// MarkMatch matches conntrack.Mark in the syntax of nft.
+func MarkMatch() string { return fmt.Sprintf("ct mark and %#x != 0", conntrack.Mark) }
+
+func iptablesMarkMatch() string { return fmt.Sprintf("-m connmark --mark %#x/%#[1]x", conntrack.Mark) }
 
 // Opening is a port that should be open.
 type Opening struct {
@@ -141,13 +143,13 @@ func (all Chains) Admit() string {
 	for _, c := range all {
 		switch c.table.program {
 		case ufw: // after the rules of 'ufw route', so that they keep their say
-			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules", strings.TrimPrefix(c.table.family, ipv4), markMatch)
+			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules", strings.TrimPrefix(c.table.family, ipv4), iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")
 		case firewalld: // nobody else may write to its table, and with this setting no zone or policy sees translated connections
 			s.add("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
 			s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
 		case nft, iptables, legacy:
-			s.insert(c, fmt.Sprintf("ct mark and %#x != 0", conntrack.Mark), markMatch)
+			s.insert(c, MarkMatch(), iptablesMarkMatch())
 		}
 	}
 	return s.String()

@@ -14,7 +14,7 @@ import (
 func TestCommands(t *testing.T) {
 	const (
 		chain = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
-		admit = "-I FORWARD " + markMatch + " -j ACCEPT"
+		admit = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
 	)
 	everybody, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
 	openings := []Opening{{From: everybody, Protocol: "tcp", Port: 81}, {From: everybody, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946}}

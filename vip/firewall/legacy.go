@@ -44,6 +44,6 @@ func parseArguments(words []string) rule {
 	}
 	return rule{
 		drops: has("-j DROP", "-j REJECT"), accepts: has("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
-		ports: has("--dport", "--dports"), addresses: has("-s", "-d", "--match-set"), ours: has(markMatch),
+		ports: has("--dport", "--dports"), addresses: has("-s", "-d", "--match-set"), ours: has(iptablesMarkMatch()),
 	}
 }

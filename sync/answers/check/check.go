@@ -96,6 +96,7 @@ type run struct {
 	tried     vipclient.Trial         // zero without a VIP process
 	chains    *firewall.Chains        // see firewalls
 	chainsErr error
+	openings  []firewall.Opening // see hostOpenings
 	area      string
 	lines     []Line
 }

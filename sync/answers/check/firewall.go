@@ -64,8 +64,12 @@ func (r *run) hostPorts() string {
 	return text + " between the hosts"
 }
 
-// hostOpenings are the same on all edge hosts, so they include this one as a client.
-func (r *run) hostOpenings(ctx context.Context) (openings []firewall.Opening) {
+// hostOpenings are the same on all edge hosts, so they include this one as a client. They are looked up once.
+func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
+	if r.openings != nil {
+		return r.openings
+	}
+	r.openings = []firewall.Opening{}
 	var hosts []netip.Addr
 	status, _ := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket) // without a process, gossip.members are all
 	for _, m := range status.Members {
@@ -85,7 +89,7 @@ func (r *run) hostOpenings(ctx context.Context) (openings []firewall.Opening) {
 	}
 	for _, host := range hosts {
 		add := func(protocol string, port uint16) {
-			openings = append(openings, firewall.Opening{From: host.WithZone(""), Protocol: protocol, Port: port, Interface: iface})
+			r.openings = append(r.openings, firewall.Opening{From: host.WithZone(""), Protocol: protocol, Port: port, Interface: iface})
 		}
 		for _, port := range []uint16{r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port()} {
 			add("tcp", port)
@@ -95,7 +99,7 @@ func (r *run) hostOpenings(ctx context.Context) (openings []firewall.Opening) {
 			add("tcp", uint16(port))
 		}
 	}
-	return openings
+	return r.openings
 }
 
 // openElsewhere is the remedy for the ports of another host. Its firewall is not known, but edge hosts are mostly alike.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"headgate/sync/api/vipclient"
 	"headgate/vip/firewall"
@@ -44,7 +43,7 @@ func (r *run) forwarding(ctx context.Context) {
 	}
 	if !r.Config.SharesAddresses() { // otherwise they are listed with the VIPs
 		for _, problem := range s.Problems {
-			if !r.explained(status, problem) {
+			if !r.explained(s, problem) {
 				r.warn("headgate vip status", "%s", problem)
 			}
 		}
@@ -67,7 +66,7 @@ func (r *run) forwardHook(ctx context.Context) {
 		suspects := chains.Suspects(firewall.Forward, d.Family)
 		fix := suspects.Admit()
 		if fix == "" {
-			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept 'ct mark and 0x10000000 != 0' before it"
+			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept '" + firewall.MarkMatch() + "' before it"
 		}
 		dropped := dead.where(func(a vipclient.Attempt) bool {
 			return everybody(a.Address.Addr()) == d.Family && d.Last.After(r.tried.Began)
@@ -107,8 +106,8 @@ func (r *run) stoppedPorts(ctx context.Context) {
 	}
 }
 
-// explained reports whether forwarding lists a problem of the status, with its remedy.
-func (r *run) explained(status vipclient.Status, problem string) bool {
-	return slices.ContainsFunc(r.tried.Drops, func(d nat.Drops) bool { return strings.HasPrefix(problem, d.String()) }) ||
-		status.Services != nil && slices.ContainsFunc(status.Services.Obstacles, func(o nat.Obstacle) bool { return o.Message == problem })
+// explained reports whether a problem is of a kind that forwarding reports itself, with its remedy.
+func (r *run) explained(s *vipclient.Services, problem string) bool {
+	return s != nil && (len(r.tried.Drops) > 0 && slices.Contains(s.Firewalled, problem) ||
+		slices.ContainsFunc(s.Obstacles, func(o nat.Obstacle) bool { return o.Message == problem }))
 }

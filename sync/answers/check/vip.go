@@ -39,7 +39,7 @@ func (r *run) vips(ctx context.Context) {
 			r.fail("systemctl restart headgate-vip", "the VIP process was started before a VIP was configured")
 		}
 		for _, what := range status.Degraded {
-			if !r.explained(status, what) {
+			if !r.explained(status.Services, what) {
 				r.warn("headgate vip status", "%s", what)
 			}
 		}

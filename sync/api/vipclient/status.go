@@ -75,6 +75,8 @@ type Services struct {
 	Unserved []string `json:"unserved,omitempty"`
 	// Obstacles are those of the problems that a setting of this host causes, each with its remedy.
 	Obstacles []nat.Obstacle `json:"obstacles,omitempty"`
+	// Firewalled are those of the problems that a forward chain of this host causes.
+	Firewalled []string `json:"firewalled,omitempty"`
 	// OffLink is the first service address that lies in no network of this host, while neither vip.routed nor its pool says how it is reached.
 	OffLink string `json:"offLink,omitempty"`
 }

@@ -46,7 +46,9 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		unserved(group.OccupiedText(hardware, occupied[hardware]...))
 	}
 	for _, d := range passage.walled {
-		unserved(d.String() + seeDoctor)
+		text := d.String() + seeDoctor
+		unserved(text)
+		status.Firewalled = append(status.Firewalled, text)
 	}
 	if s.copier == nil || status.InKernel == 0 {
 		return status

@@ -70,8 +70,10 @@ func roleOf(kind string) draftRole {
 	case policyKind:
 		return encrypts
 	}
-	if strings.Contains(kind, ".") && kind != snapshot.BlockAffinityV3 { // see snapshot.Kind.Foreign
-		return targets
+	if strings.Contains(kind, ".") { // this spares each EndpointSlice the look-up
+		if k, _ := snapshot.KindNamed(kind); k.Foreign() {
+			return targets
+		}
 	}
 	return harmless
 }
