@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.certificate }} expires within a week. Run headgate status."}
       - alert: HeadgateManyReloads
-        expr: increase(headgate_nginxproc_reloads_total[1h]) > 10
+        expr: increase(headgate_nginx_reloads_total[1h]) > 10
         labels: {severity: warning}
         annotations: {summary: "nginx reloads often for {{ $labels.reason }}, and old workers stay each time. Run headgate dashboard and open Changes."}
       - alert: HeadgateUpstreamUnhealthy

@@ -56,7 +56,7 @@ export interface Operations {
     path: "/vips";
     query: {};
     body: undefined;
-    response: VipdStatus;
+    response: ProcessStatus;
   };
   /** The members of the group, as `headgate gossip status`. */
   getGossip: {
@@ -87,7 +87,7 @@ export interface Operations {
     path: "/drain";
     query: {};
     body: undefined;
-    response: VipdDone;
+    response: ProcessDone;
   };
   /** Let this host take VIPs again. */
   undrain: {
@@ -95,7 +95,7 @@ export interface Operations {
     path: "/undrain";
     query: {};
     body: undefined;
-    response: VipdDone;
+    response: ProcessDone;
   };
   /** Move a VIP to a host. */
   moveVIP: {
@@ -105,7 +105,7 @@ export interface Operations {
     body: {
       host?: string;
     };
-    response: VipdDone;
+    response: ProcessDone;
   };
   /** Give a VIP up on this host. */
   releaseVIP: {
@@ -113,7 +113,7 @@ export interface Operations {
     path: "/vips/{vip}/release";
     query: {};
     body: undefined;
-    response: VipdDone;
+    response: ProcessDone;
   };
   /** Accept a loss that the loss guard holds back. */
   accept: {
@@ -1230,6 +1230,76 @@ export interface PeersUpstreamPage {
   next?: number;
 }
 
+export interface ProcessCount {
+  vip: string;
+  state: string;
+  reason: string;
+  count: number;
+}
+
+export interface ProcessDone {
+  message?: string;
+  error?: string;
+}
+
+export interface ProcessFlow {
+  vip: string;
+  role: string;
+  to?: string;
+  until: string;
+}
+
+export interface ProcessRoutes {
+  installed: number;
+  failed: number;
+}
+
+export interface ProcessServices {
+  inKernel: number;
+  addresses: number;
+  flushes: number;
+  copies: FlowsyncStatus;
+  problems?: string[];
+  unserved?: string[];
+  obstacles?: NatObstacle[];
+  firewalled?: string[];
+  offLink?: string;
+  unprotected: number;
+  uncopied: number;
+  blocked: number;
+  passed: number;
+}
+
+export interface ProcessStatus {
+  version: string;
+  pid: number;
+  started: string;
+  time: string;
+  scheduler: string;
+  degraded: string[] | null;
+  detectors: DetectMemberStatus[] | null;
+  strangers: DetectStranger[] | null;
+  gossip?: GossipStatus;
+  flows: ProcessFlow[] | null;
+  detectorStalls: number;
+  counts: ProcessCount[] | null;
+  routes?: ProcessRoutes;
+  services?: ProcessServices;
+  routesOnly?: boolean;
+  host: string;
+  ready: boolean;
+  health: string;
+  draining: boolean;
+  stopping: boolean;
+  lowered?: string;
+  lasting: boolean;
+  stalls: number;
+  vips: SpeakerVIPStatus[] | null;
+  peers: SpeakerMemberStatus[] | null;
+  recent: SpeakerTransition[] | null;
+  ownerChanges?: SpeakerOwnerChange[];
+}
+
 export interface ReachAttempt {
   target: string;
   outcome: string;
@@ -1505,73 +1575,4 @@ export interface TrafficTraffic {
   hour: TrafficSeries;
   busiest: TrafficRouteFigures[] | null;
   failing: TrafficRouteFigures[] | null;
-}
-
-export interface VipdCount {
-  vip: string;
-  state: string;
-  reason: string;
-  count: number;
-}
-
-export interface VipdDone {
-  message?: string;
-  error?: string;
-}
-
-export interface VipdFlow {
-  vip: string;
-  role: string;
-  to?: string;
-  until: string;
-}
-
-export interface VipdRoutes {
-  installed: number;
-  failed: number;
-}
-
-export interface VipdServices {
-  inKernel: number;
-  addresses: number;
-  flushes: number;
-  copies: FlowsyncStatus;
-  problems?: string[];
-  unserved?: string[];
-  obstacles?: NatObstacle[];
-  offLink?: string;
-  unprotected: number;
-  uncopied: number;
-  blocked: number;
-  passed: number;
-}
-
-export interface VipdStatus {
-  version: string;
-  pid: number;
-  started: string;
-  time: string;
-  scheduler: string;
-  degraded: string[] | null;
-  detectors: DetectMemberStatus[] | null;
-  strangers: DetectStranger[] | null;
-  gossip?: GossipStatus;
-  flows: VipdFlow[] | null;
-  detectorStalls: number;
-  counts: VipdCount[] | null;
-  routes?: VipdRoutes;
-  services?: VipdServices;
-  routesOnly?: boolean;
-  host: string;
-  ready: boolean;
-  health: string;
-  draining: boolean;
-  stopping: boolean;
-  lowered?: string;
-  lasting: boolean;
-  stalls: number;
-  vips: SpeakerVIPStatus[] | null;
-  peers: SpeakerMemberStatus[] | null;
-  recent: SpeakerTransition[] | null;
-  ownerChanges?: SpeakerOwnerChange[];
 }
