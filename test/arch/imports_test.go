@@ -63,6 +63,7 @@ var libraries = map[string]string{
 	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/api/admin",
 	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
 	"github.com/spf13/cobra":           "cmd",
+	"github.com/spf13/pflag":           "cmd",
 	"github.com/spf13/viper":           "sync/config",
 	"github.com/systemd/slog-journal":  "cmd",
 	"github.com/vishvananda/netlink":   "sync/answers sync/backend sync/nginx/nginxproc vip",
