@@ -1,10 +1,11 @@
 ---
 - name: Apply or delete the manifests
   ansible.builtin.command:
-    argv: "{{ [edge_binary] + edge_verb + [item.name, '--config', edge_config_file, '-o', 'json'] + (['--dry-run', '--force'] if ansible_check_mode else []) }}"
+    argv: "{{ [edge_binary, edge_verb, item.name, '--config', edge_config_file, '-o', 'json', edge_dry_run] | flatten }}"
     stdin: "{{ item.content | default('', true) }}"
   vars:
     edge_verb: "{{ ['delete', '--ignore-not-found'] if item.state | default('present') == 'absent' else ['apply', '-f', '-'] }}"
+    edge_dry_run: "{{ ['--dry-run', '--force'] if ansible_check_mode else [] }}"
   loop: "{{ edge_manifests }}"
   register: edge_applied
   # A dry run is forced, because a manifest may need one that the run has only pretended to apply.
