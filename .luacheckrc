@@ -3,3 +3,7 @@ std = "ngx_lua"
 max_line_length = 100
 files["lua/spec"] = { std = "luajit+busted" }
 files["lua/headgate/filter/*/_spec.lua"] = { std = "luajit+busted" }
+-- A dry run of a snippet executes these, and must not change the real request.
+files["lua/headgate/filter/snippet/{actions,claims,dry_run,scopes,variables}.lua"] =
+    { std = "luajit", read_globals = { ngx = { fields = { "escape_uri" } } } }
+files["lua/spec/support/filter.lua"] = { read_globals = { "ngx" } }

@@ -66,4 +66,13 @@ function _M.add(name, value)
     write(add_header, name, value)
 end
 
+--- Apply a list of model.HeaderEdit.
+function _M.edit(edits)
+    for i = 1, #edits do
+        local action, name, value = edits[i][1], edits[i][2], edits[i][3]
+        write(action == "add" and add_header or set_header, name,
+            (action == "add" or action == "set") and value or nil)
+    end
+end
+
 return _M

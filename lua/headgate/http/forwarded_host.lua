@@ -1,6 +1,7 @@
 --- Keeps a check and the backend behind it on the host that the request was routed by. A trusted
 -- proxy may name another one in X-Forwarded-Host, but many proxies pass on what the client wrote.
 local host_name = require("headgate.http.redirect").name
+local server_name = require("headgate.http.text").server_name
 
 local _M = {}
 
@@ -25,7 +26,7 @@ function _M.claimed(get)
         return nil
     end
     local name = host_name(claimed)
-    return not name or name ~= get("host") and (name:lower():gsub("%.$", ""))
+    return not name or name ~= get("host") and server_name(name)
 end
 
 --- Give the backend the routed host in place of the claimed one.
@@ -48,12 +49,11 @@ end
 
 --- Behind a check, restore the host if X-Forwarded-Host names another one that is served here.
 -- Any other name passes: a CDN that replaces Host says there what the client asked for.
--- @tparam table env of filters.lua
--- @tparam table r the request of filters.lua
-function _M.keep(env, r)
-    local name = r.listener == "forwarded" and _M.claimed(env.get)
-    if name and served(env.router, r, name) then
-        _M.restore(env.get, env.ngx.var)
+-- @tparam table r the request of a filter
+function _M.pin(r, router, var)
+    local name = r.listener == "forwarded" and _M.claimed(r.get)
+    if name and served(router, r, name) then
+        _M.restore(r.get, var)
     end
 end
 

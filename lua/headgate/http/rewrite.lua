@@ -3,6 +3,11 @@ local concat, find, sub, type = table.concat, string.find, string.sub, type
 
 local _M = {}
 
+--- For the regexes of Ingress paths: anchored, case-insensitive, JIT-compiled, cached.
+_M.REGEX_OPTIONS = "aijo"
+--- The key under which captures hold their regex. Groups have numbers from 0 on, or names.
+_M.PATTERN = -1
+
 --- Put a rewrite together. The first "?" of a literal starts the query; a "?" in a capture is data.
 -- @tparam table parts literals, and numbers of groups
 -- @tparam table captures of the route's regex; a group that took no part is "" (or false)

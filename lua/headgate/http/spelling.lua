@@ -1,9 +1,10 @@
 --- Keeps the spelling of a request's path through a rewrite. nginx matches and rewrites the decoded
 -- path, where "%2F" is a "/" like any other and "%3B" a ";", and would send it so: to many peers
 -- that is another resource (RFC 3986 section 2.2).
-local router = require "headgate.route.router"
+local encode = require("headgate.http.text").encode
+local rewrite = require "headgate.http.rewrite"
 
-local byte, char, find, format = string.byte, string.char, string.find, string.format
+local byte, char, find = string.byte, string.char, string.find
 local gsub, match, sub = string.gsub, string.match, string.sub
 local concat, ipairs, tonumber, type = table.concat, ipairs, tonumber, type
 
@@ -14,13 +15,9 @@ local RESERVED = "[!$&'()*+,/:;=@%[%]]"
 -- Stands for an encoded "/" where a regex looks: nginx lets no path in that holds this byte.
 local SLASH = "\0"
 
-local function encode(c)
-    return format("%%%02X", byte(c))
-end
-
 --- Write decoded text as it stands in a path.
 local function escape(text)
-    return (gsub(text, "[^%w%-._~!$&'()*+,/:;=@%[%]]", encode))
+    return encode(text, "[^%w%-._~!$&'()*+,/:;=@%[%]]")
 end
 _M.escape = escape
 
@@ -63,13 +60,13 @@ end
 --- The groups that a rewrite names, as the client wrote them.
 -- @treturn table|nil nil when the regex does not match where an encoded "/" is none
 local function written_groups(parts, pattern, written, re_find)
-    if not re_find(written.text, pattern, router.REGEX_OPTIONS) then
+    if not re_find(written.text, pattern, rewrite.REGEX_OPTIONS) then
         return nil
     end
     local groups = {}
     for _, part in ipairs(parts) do
         if type(part) == "number" and not groups[part] then
-            local from, to = re_find(written.text, pattern, router.REGEX_OPTIONS, nil, part)
+            local from, to = re_find(written.text, pattern, rewrite.REGEX_OPTIONS, nil, part)
             groups[part] = from and concat(written, "", from, to) or ""
         end
     end
@@ -107,7 +104,7 @@ function _M.keep(parts, captures, target, path, re_find)
     end
     local written = read(target, path)
     local groups = written
-        and written_groups(parts, captures[router.PATTERN], written, re_find)
+        and written_groups(parts, captures[rewrite.PATTERN], written, re_find)
     return groups and join(parts, groups)
 end
 

@@ -21,9 +21,12 @@ local clients = require "headgate.http.address_list"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local control = require "headgate.control.api"
+local cookie = require "headgate.upstream.affinity.cookie"
 local delivery = require "headgate.upstream.policy"
 local errors = require "headgate.init.error_log"
 local explain = require "headgate.route.explain"
+local filter_request = require "headgate.pdk.request"
+local filters = require "headgate.route.filters"
 local forwarding = require "headgate.http.forwarding"
 local framing = require "headgate.upstream.framing"
 local growing_bodies = require "headgate.ffi.growing_bodies"
@@ -40,7 +43,9 @@ local listeners = require "headgate.listener.listeners"
 local load_number = require "headgate.init.load_number"
 local lru_cache = require "headgate.listener.lru_cache"
 local metrics = require "headgate.telemetry.metrics"
+local own_route = require "headgate.route.own_route"
 local passthrough = require "headgate.listener.passthrough"
+local pdk = require "headgate.pdk.services"
 local peers = require "headgate.upstream.peers"
 local previous_load = require "headgate.route.previous_load"
 local quic = require "headgate.listener.quic"
@@ -50,6 +55,7 @@ local report = require "headgate.control.report"
 local request = require "headgate.route.request"
 local request_id = require "headgate.telemetry.request_id"
 local reserved = require "headgate.route.protection.reserved"
+local response_lines = require "headgate.ffi.response_lines"
 local router = require "headgate.route.router"
 local rule_hosts = require "headgate.route.matching.hosts"
 local shared_counters = require "headgate.shared.counters"
@@ -57,7 +63,6 @@ local siblings = require "headgate.control.siblings"
 local spare_try = require "headgate.upstream.spare_try"
 local stall = require "headgate.control.stall"
 local state = require "headgate.shared.state"
-local steps = require "headgate.route.filters"
 local traceparent = require "headgate.telemetry.traceparent"
 local tracing = require "headgate.telemetry.tracing"
 local traffic = require "headgate.telemetry.traffic"
@@ -239,16 +244,21 @@ local own_bodies = config.body_space and bodies.new({
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
-local own_steps = steps.new({
+local for_pdk = {
+    ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
+    random = math.random, config = config, state = view, counters = own_counters, handover = handed,
+    router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
+}
+for_pdk.builtin = {
+    tries = supervision, sessions = sessions, backend_tls = backend_tls,
+    upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
+    own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
+    authorities = config.authorities, session_name = connection.session_name,
+    cookie_mark = cookie.mark_of,
+}
+local own_filters = filters.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
-    kinds = steps.load({
-        sessions = sessions, backend_tls = backend_tls, supervision = supervision,
-        router = own_router, place = handed.place, bodies = own_bodies, re = re,
-        ngx = ngx, get = get, state = view, settings = settings, upstreams = upstreams,
-        clients = client_lists, peers = own_peers, counters = own_counters, config = config,
-        report = own_report, now = steady, random = math.random, handover = handed,
-        session_name = connection.session_name,
-    }),
+    kinds = filters.load(pdk.new(for_pdk)), metatable = filter_request.metatable(for_pdk),
 })
 
 local function has_host(name)
@@ -287,11 +297,11 @@ local function new_route(o)
         misdirected = config.passthrough and passthrough.misdirected,
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
-        own_headers = config.own_headers, sent = o.sent, steps = own_steps, note = o.note,
-        trace = o.trace, hang_up = o.hang_up, re = re,
+        own_headers = config.own_headers, sent = o.sent, filters = own_filters, note = o.note,
+        trace = o.trace, hang_up = o.hang_up,
         path = variables.path, loose = config.loose_paths, ambiguous = o.ambiguous,
         ambiguity = ambiguity.new({
-            router = o.unwatched or o.router, steps = own_steps, loose = config.loose_paths,
+            router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
         }),
     })
     return re.timed(global_rules.around(route, for_rules, o.refused))
@@ -364,7 +374,8 @@ function _M.log()
 end
 
 --- rewrite_by_lua and header_filter_by_lua of routes with steps, and their log_by_lua in explain.
-_M.run_steps, _M.filter_steps, _M.end_steps = own_steps.run, own_steps.header, own_steps.log
+_M.run_steps, _M.filter_steps, _M.end_steps =
+    own_filters.run, own_filters.header, own_filters.log
 
 --- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
 _M.call, _M.end_call = calls.server({
@@ -373,7 +384,7 @@ _M.call, _M.end_call = calls.server({
 })
 
 --- rewrite_by_lua of error pages: function(status).
-_M.error_page = own_steps.error
+_M.error_page = own_filters.error
 
 --- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.
 function _M.failed()
@@ -385,7 +396,7 @@ function _M.log_steps()
     if config.log_phase then
         _M.log()
     end
-    own_steps.log()
+    own_filters.log()
 end
 
 --- header_filter_by_lua, where it is asked for.
@@ -430,7 +441,10 @@ _M.pass_through = config.passthrough and handshakes.hello(
 _M.choose_certificate = handshakes.certificate(certificate_of_host)
 
 --- content_by_lua for clients whose certificate nginx has refused.
-_M.refuse_certificate = client_certificate.refusal({ ngx = ngx, router = own_router, state = view })
+_M.refuse_certificate = client_certificate.refusal(function(name, path)
+    local host = own_router:host(name, view:stamp())
+    return host and own_router:match(host, path)
+end)
 
 --- content_by_lua of the control socket.
 _M.control = control.new({

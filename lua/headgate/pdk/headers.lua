@@ -1,8 +1,10 @@
 --- Reads and changes the headers that the peer of a request of filters.lua will get, whether they
 -- come from the client or from nginx.conf (model.HeaderEdit).
+local forwarding = require "headgate.http.forwarding"
+
 local concat, gsub, lower = table.concat, string.gsub, string.lower
 
-local _M = {}
+local _M = { reserved = forwarding.reserved, clear_lookalikes = forwarding.clear_lookalikes }
 
 -- model.HeaderVariable
 local VARIABLES = { host = "headgate_peer_host" }
@@ -28,7 +30,7 @@ end
 function _M.all(r)
     local headers = setmetatable(r.phase.ngx.req.get_headers(0), nil)
     for key, variable in pairs(VARIABLES) do
-        local value = r.phase.get(variable)
+        local value = r.get(variable)
         headers[key] = value ~= "" and value or nil
     end
     return headers
@@ -41,7 +43,7 @@ function _M.change(r, action, name, value)
     if action == "remove" then
         value = nil
     elseif action == "add" then
-        local before = variable and r.phase.get(variable)
+        local before = variable and r.get(variable)
             or _M.joined(key, rawget(ngx.req.get_headers(0), key))
         value = (before or "") == "" and value or _M.joined(key, { before, value })
     end

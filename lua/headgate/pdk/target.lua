@@ -74,7 +74,7 @@ end
 --- @tparam table|nil change nil only resolves dot segments
 -- @treturn string path and query
 function _M.of(r, change)
-    local get = r.phase.get
+    local get = r.get
     local path, query = _M.path(change or WHOLE, get("request_uri"), r.path), get("args") or ""
     return query == "" and path or path .. "?" .. query
 end
@@ -89,7 +89,7 @@ function _M.send(r, target)
     elseif r.explaining then
         ngx.var.headgate_target = target
     else
-        ngx.var.hg_pool = match(r.phase.get("hg_pool"), "^[^/]*") .. target
+        ngx.var.hg_pool = match(r.get("hg_pool"), "^[^/]*") .. target
     end
 end
 

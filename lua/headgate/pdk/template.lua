@@ -8,7 +8,7 @@ local function authority(r) return r:authority() end
 
 local function variable(name)
     return function(r)
-        local value = r.phase.get(name)
+        local value = r.get(name)
         return value
     end
 end
@@ -20,7 +20,7 @@ local OWN = {
     req_id = variable("headgate_request_id"), request_id = variable("headgate_request_id"),
     server_name = variable("host"),
     escaped_request_uri = function(r)
-        local value = r.phase.ngx.escape_uri(r.phase.get("request_uri"))
+        local value = r.phase.ngx.escape_uri(r.get("request_uri"))
         return value
     end,
 }

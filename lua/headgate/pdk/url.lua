@@ -1,7 +1,8 @@
 --- Builds URLs and paths from templates and the request of filters.lua.
+local encode = require("headgate.http.text").encode
 local template = require "headgate.pdk.template"
 
-local byte, format, gsub, match = string.byte, string.format, string.gsub, string.match
+local byte, gsub, match = string.byte, string.gsub, string.match
 
 local _M = {}
 
@@ -13,15 +14,8 @@ for group = 1, 9 do
     CAPTURES[tostring(group)] = function(r) return r.captures and r.captures[group] end
 end
 
-local function percent(c)
-    return format("%%%02X", byte(c))
-end
-
 local function escape(value, name)
-    if not DECODED[name] then
-        return value
-    end
-    return (gsub(value, "[^%w/._~!$&'()*+,;=:@-]", percent))
+    return DECODED[name] and encode(value, "[^%w/._~!$&'()*+,;=:@-]") or value
 end
 
 --- Like template.compile, with the groups of the route's regex, and with decoded values encoded.

@@ -1,30 +1,7 @@
---- Runs the optional steps of a route, such as CORS or authentication. The router sends requests of
--- such routes into a location with three more phases; other requests never come here.
---
--- A kind of step is a module in steps/ whose new(env) returns any of these hooks:
---
---   build(conf, route)  prepares the pushed settings in place, before their first use
---   first(conf, r)      before the redirect to https
---   limit(conf, r)      before the list of client addresses, which is skipped if a conf has
---                       judges_clients
---   access(conf, r)     after that list
---   choose(conf, r)     may set r.backend to the ID of an upstream
---   send(conf, r)       when the request is about to go to a peer
---   error(conf, r)      when nginx looks for an error page for r.status; true if there is one
---   received(conf, r)   for the response of a peer, before any header hook
---   header(conf, r)     for every response, including those of the gateway
---   log(conf, r)        at the end of every request
---   refuses(conf, r)    for checks that depend on the path: would they refuse r, which is another
---                       reading of the request r.served? It must change nothing.
---
--- r is the request: host, route, path, captures, stamp, explaining, forwarded (once it has a
--- backend), removed (see forwarding.lua), and the methods below. A step keeps its state in r[kind].
--- Hooks from first to send may yield, unless r.explaining is set, and end the request by returning
--- true.
--- A step may set keeps_path (the route's rewrite is skipped), is_page (limits are skipped) and
--- address_allowed (counts for "satisfy any"), and rerouted (a rewritten path that led to the same
--- route again, whose readings are judged).
-local admits = require("headgate.http.address_list").admits
+--- Runs the filters of a route, such as CORS or authentication; on the wire they are its "steps".
+-- The router sends requests of such routes into a location with three more phases. Other requests
+-- never come here. docs/internals/pdk.md describes the hooks.
+local filter_list = require "headgate.route.filter_list"
 
 local _M = {}
 
@@ -32,79 +9,14 @@ local HOOKS = {
     "first", "limit", "access", "choose", "send", "error", "received", "header", "log", "refuses",
 }
 
-local request = {}
-local request_mt = { __index = request }
-
---- Answer with an error status, or with the route's error page for it.
--- @treturn true
-function request:answer(status, retry_after)
-    self.phase.answer(status, retry_after, self)
-    return true
-end
-
---- Answer with a redirect. Unlike ngx.redirect, this takes any status.
--- @treturn true
-function request:redirect(location, status)
-    local ngx = self.phase.ngx
-    ngx.header["Location"] = location
-    ngx.exit(status)
-    return true
-end
-
---- Have the router look up another path. The steps of the new route find carried in r.carried.
--- @treturn true
-function request:restart(path, carried)
-    self.runner.leave(carried, self.removed)
-    self.phase.ngx.exec(path, self.phase.get("args"))
-    return true
-end
-
---- The scheme that the client used: "http" or "https".
-function request:scheme()
-    if self.listener ~= "forwarded" then
-        return self.listener
-    end
-    return self.phase.get("headgate_scheme") == "https" and "https" or "http"
-end
-
---- The host that the request was routed by, with the port that the client wrote behind it. It is
--- never that of X-Forwarded-Host: checks decide by it.
-function request:authority()
-    local name, written = self.phase.get("host") or "", self.phase.get("headgate_host") or ""
-    if name == written or name == "" then
-        return written
-    end
-    return name .. (written:match(":%d+$") or "")
-end
-
---- Check the client against the route's list of addresses.
--- @treturn boolean|nil true if there is no list; nil if the list is missing from the state
-function request:admitted()
-    local name, phase = self.route.clients, self.phase
-    if not name then
-        return true
-    end
-    local list = phase.clients:get(name, self.stamp)
-    if not list then
-        return nil
-    end
-    return admits(list, phase.get("binary_remote_addr"))
-end
-
---- Add a sentence to the output of `headgate explain`.
-function request:note(text)
-    if self.explaining then
-        self.phase.note(text)
-    end
-end
-
---- Load the modules of filter/order.lua.
--- @tparam table env is passed to each of them
--- @treturn table list of { name, hooks }
-function _M.load(env)
+--- Make the hooks of all filters.
+-- @tparam table pdk see pdk/services.lua
+-- @treturn table list of { name, part, hooks }
+function _M.load(pdk)
     local kinds = {}
-    for i, kind in ipairs(require "headgate.filter.order") do
-        kinds[i] = { name = kind.name, hooks = require("headgate.filter." .. kind.module).new(env) }
+    for i, filter in ipairs(filter_list) do
+        local handler = filter.handler
+        kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
     end
     return kinds
 end
@@ -123,7 +35,7 @@ local function make_plan(kinds, route)
     local plan, known = {}, {}
     for _, kind in ipairs(kinds) do
         local conf, hooks = route.steps[kind.name], kind.hooks
-        if conf then
+        if conf and (not kind.part or conf[kind.part]) then
             known[kind.name] = true
             conf = hooks.build and hooks.build(conf, route) or conf
             plan.judges_clients = plan.judges_clients or conf.judges_clients
@@ -145,10 +57,10 @@ local function refused(r, plan)
     local phase, route = r.phase, r.route
     if plan.first and plan.first(r)
         or route.to_https and r.listener ~= "https"
-        and phase.redirected(route.to_https, phase.get("host"), r.path, r.listener, r.stamp) then
+        and phase.redirected(route.to_https, r.get("host"), r.path, r.listener, r.stamp) then
         return true
     end
-    if route.maxBody and phase.body() > route.maxBody then
+    if route.maxBody and r.body_length() > route.maxBody then
         return r:answer(413)
     end
     if plan.limit and not r.is_page and plan.limit(r) then
@@ -163,10 +75,11 @@ local function refused(r, plan)
     return plan.access and plan.access(r)
 end
 
---- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit
+--- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
+--   metatable: of pdk/request.lua
 -- @treturn table begin(r), for the router; and the phases run(), error(status), header() and log()
 function _M.new(o)
-    local place = o.place
+    local place, request_mt = o.place, o.metatable
     -- Not ngx.ctx, which ngx.exec and error_page clear.
     local requests, carried = {}, {}
     local self = {}
@@ -216,7 +129,7 @@ function _M.new(o)
         if not hook then
             return o.exit(status)
         end
-        r.status = status
+        r.status = r:real_status(status)
         if not hook(r) then
             return o.exit(r.status)
         end

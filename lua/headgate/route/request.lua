@@ -2,25 +2,23 @@
 -- redirect), or its upstream, pool and policy are handed over and it goes on into its profile.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local admits = require("headgate.http.address_list").admits
-local checked_host = require "headgate.http.forwarded_host"
+local forwarded_host = require "headgate.http.forwarded_host"
 local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local is_plain_name = require("headgate.route.protection.readings").is_plain_name
+local pool_for = require("headgate.upstream.balancer").pool
 local previous_load = require "headgate.route.previous_load"
 local label = require("headgate.telemetry.metrics").label
 local redirect = require "headgate.http.redirect"
+local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
 
-local byte, find, gsub = string.byte, string.find, string.gsub
-local lower, sub = string.lower, string.sub
+local find, gsub, lower = string.find, string.gsub, string.lower
 local floor = math.floor
 
 local _M = {}
 
-local UNDERSCORE = byte("_")
--- "07_http"
-local SHARD_DIGITS = 2
 -- Seconds after which a client may try a large body again.
 local BODIES_RETRY = 5
 local BODIES = {
@@ -57,31 +55,6 @@ function _M.pick_backend(route, random)
     return backends[#backends]
 end
 
---- The keepalive pool of an upstream for a profile.
--- @tparam table upstream of balancer.builder()
--- @tparam string|nil own what model.Profile.Pool() gave: nil for the common ones, "_…" for others
---   that are numbered as these are, or a whole name
--- @treturn string
-function _M.pool(upstream, own)
-    if not own then
-        return upstream.pool
-    end
-    if byte(own) ~= UNDERSCORE then
-        return own
-    end
-    local pools = upstream.pools
-    if not pools then
-        pools = {}
-        upstream.pools = pools
-    end
-    local name = pools[own]
-    if not name then
-        name = sub(upstream.pool, 1, SHARD_DIGITS) .. own
-        pools[own] = name
-    end
-    return name
-end
-
 --- What proxy_pass gets: the target of the request may stand behind the pool.
 local function with(pool, target)
     return target and pool .. target or pool
@@ -105,8 +78,8 @@ end
 --   Strict-Transport-Security; distrust: see forwarding.lua; body: see variable.lua; bodies: see
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
---   steps: see filters.lua; note, ambiguous: see explain.lua, nil for requests of clients
---   re: see regex_time.lua; trace: begin of tracing.lua, or nil; hang_up: function() closes the
+--   filters: see filters.lua; note, ambiguous: see explain.lua, nil for requests of clients;
+--   trace: begin of tracing.lua, or nil; hang_up: function() closes the
 --   connection; path: see variable.lua; ambiguity: see ambiguity.lua; loose: guardLoosePaths
 -- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
 function _M.new(o)
@@ -134,11 +107,7 @@ function _M.new(o)
         if not body or r and r.intercepts and r.intercepts[status] then
             return ngx.exit(status) -- nginx's own page, or error_page
         end
-        ngx.status = status
-        ngx.header["Content-Type"] = "text/plain; charset=utf-8"
-        ngx.header["Content-Length"] = #body
-        ngx.print(body)
-        return ngx.exit(ngx.HTTP_OK)
+        return respond(ngx, status, body, "text/plain; charset=utf-8")
     end
 
     --- An absolute request target names the host (RFC 9112 section 3.2.2), not the header. Requests
@@ -286,7 +255,7 @@ function _M.new(o)
         end
         local profile = route.profile
         if r or not profile then
-            var.hg_pool = with(_M.pool(upstream, route.pool), target)
+            var.hg_pool = with(pool_for(upstream, route.pool), target)
             return
         end
         -- A profile may be missing between a reload and the push that follows it: the default one
@@ -298,7 +267,7 @@ function _M.new(o)
             var.hg_pool = with(upstream.pool, target)
             return
         end
-        var.hg_pool = with(_M.pool(upstream, route.pool), target)
+        var.hg_pool = with(pool_for(upstream, route.pool), target)
         return ngx.exec("@" .. profile)
     end
 
@@ -382,9 +351,9 @@ function _M.new(o)
     end
 
     local phase = {
-        divert = divert, re = o.re, ambiguous = ambiguous,
-        ngx = ngx, get = get, clients = o.clients, body = body_length, note = o.note,
+        ngx = ngx, get = get, clients = o.clients, note = o.note, ambiguous = ambiguous,
         answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
+        divert = divert,
     }
 
     local function new_request(host, route, captures, path, scheme, stamp)
@@ -395,9 +364,9 @@ function _M.new(o)
     end
 
     --- Go on in the route's profile, which runs the steps. No other location may serve the route.
-    local function enter_steps(host, route, captures, path, scheme, stamp, doubtful)
+    local function enter_filters(host, route, captures, path, scheme, stamp, doubtful)
         local r = new_request(host, route, captures, path, scheme, stamp)
-        if not o.profiles[route.profile] or not o.steps.begin(r) then
+        if not o.profiles[route.profile] or not o.filters.begin(r) then
             return answer(503)
         end
         identify()
@@ -459,9 +428,9 @@ function _M.new(o)
             or (not plain or loose or route.capturing and find(path, "..", 1, true))
             and o.ambiguity.possible(host, route)
         if scheme == "forwarded" and get("http_x_forwarded_host") then
-            local claimed = checked_host.claimed(get)
+            local claimed = forwarded_host.claimed(get)
             if claimed and o.ambiguity.guards_name(claimed, host, route, stamp) then
-                checked_host.restore(get, var)
+                forwarded_host.restore(get, var)
             end
         end
         if route.noLog then
@@ -475,7 +444,7 @@ function _M.new(o)
             if route.closings and router:closing(route, path) then
                 return answer(503)
             elseif route.steps then
-                return enter_steps(host, route, captures, path, scheme, stamp, doubtful)
+                return enter_filters(host, route, captures, path, scheme, stamp, doubtful)
             elseif answered(route, captures, path, stamp) then
                 return
             end

@@ -7,6 +7,7 @@ local closings = require "headgate.route.protection.deny_prefixes"
 local metrics = require "headgate.telemetry.metrics"
 local matching = require "headgate.route.matching"
 local regexes = require "headgate.route.regexes"
+local rewrite = require "headgate.http.rewrite"
 
 local byte, find, lower, sub = string.byte, string.find, string.lower, string.sub
 local concat, max, sort = table.concat, math.max, table.sort
@@ -27,10 +28,7 @@ local FIELDS = {
     "capturing", "made_by", "invalid", "inline", "checks",
     "traceOn", "traceOff", "traceTrust", "traceName", "closings",
 }
--- anchored, case-insensitive, compiled by the JIT of PCRE, once.
-_M.REGEX_OPTIONS = "aijo"
---- Where captures hold the regex that they are of: groups have the numbers from 0 on, or names.
-_M.PATTERN = -1
+local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
 --- A route that is not for everybody stands within one that is unavailable, which is all that older
 -- Lua reads. Here, too, unavailable is set, so that requests for other routes look at nothing more.
@@ -328,13 +326,13 @@ local function run(self, host, regex, path)
     local pattern, route = regex[1], host[regex[2]]
     local found, err
     if route.capturing then
-        found, err = self.re_match(path, pattern, _M.REGEX_OPTIONS)
+        found, err = self.re_match(path, pattern, REGEX_OPTIONS)
         if found then
-            found[_M.PATTERN] = pattern
+            found[PATTERN] = pattern
         end
     else
         local _
-        found, _, err = self.re_find(path, pattern, _M.REGEX_OPTIONS)
+        found, _, err = self.re_find(path, pattern, REGEX_OPTIONS)
     end
     if found then
         return route, found, nil, regex
@@ -363,7 +361,7 @@ local function match_regex(self, host, path, length)
     local compared = under and lower(path) .. "/"
     while true do
         if index then
-            place = regexes.next(lists, path, self.re_find, _M.REGEX_OPTIONS)
+            place = regexes.next(lists, path, self.re_find, REGEX_OPTIONS)
         else
             place = place < count and place + 1 or nil
         end

@@ -10,7 +10,8 @@ local round_robin = require "headgate.upstream.algorithm.round_robin"
 local REFUSED = require("headgate.upstream.peers").REFUSED
 local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT
 
-local format, gmatch, rep = string.format, string.gmatch, string.rep
+local byte, format, gmatch = string.byte, string.format, string.gmatch
+local rep, sub = string.rep, string.sub
 local huge, max, min, tonumber = math.huge, math.max, math.min, tonumber
 
 local _M = {}
@@ -22,6 +23,9 @@ local ALGORITHMS = {
 -- nginxconf.Pools, and what makes their names differ in length (nginxconf.poolName).
 local POOLS = 64
 local LENGTHS = 8
+-- Of a name such as "07_http".
+local SHARD_DIGITS, UNDERSCORE = 2, byte("_")
+local LATE = TIMED_OUT .. REFUSED
 local DEFAULT_POLICY = { tries = 3 }
 -- ngx_core.h; ngx has no name for it.
 local BUSY = -3
@@ -53,6 +57,37 @@ end
 -- first ones first, and each serves as many upstreams as the next.
 local function pool_of(number)
     return format("%02d_http", number) .. rep("_", number % LENGTHS)
+end
+
+--- The keepalive pool of an upstream for a profile.
+-- @tparam table upstream of builder()
+-- @tparam string|nil own what model.Profile.Pool() gave: nil for the common ones, "_…" for others
+--   that are numbered as these are, or a whole name
+-- @treturn string
+function _M.pool(upstream, own)
+    if not own then
+        return upstream.pool
+    end
+    if byte(own) ~= UNDERSCORE then
+        return own
+    end
+    local pools = upstream.pools
+    if not pools then
+        pools = {}
+        upstream.pools = pools
+    end
+    local name = pools[own]
+    if not name then
+        name = sub(upstream.pool, 1, SHARD_DIGITS) .. own
+        pools[own] = name
+    end
+    return name
+end
+
+--- nginx reports 502 whenever the balancer refuses a retry, even after a timeout. Correct that.
+function _M.real_status(get, status)
+    local late = status == BAD_GATEWAY and sub(get("headgate_peer"), -#LATE) == LATE
+    return late and GATEWAY_TIMEOUT or status
 end
 
 local function make(algorithm, peers, previous, opts)

@@ -1,7 +1,7 @@
 --- Sends requests of the proxy's own to a backend (model.Callee). Cosockets speak neither HTTP/2
 -- nor TLS with a chosen authority, so such requests go through a server of nginx on a unix socket.
 local http_client = require "headgate.upstream.client"
-local pool = require("headgate.route.request").pool
+local pool = require("headgate.upstream.balancer").pool
 
 local _M = {}
 
@@ -13,8 +13,7 @@ local OWN = { ["x-headgate-call"] = true }
 --- Make a request of upstream/client.lua.
 -- @tparam table to the pushed callee: upstream, and perhaps profile, http2 and tls
 -- @tparam table headers by name in lower case, with host
--- @tparam string|nil socket config.calls_socket
-function _M.request(to, method, target, headers, socket)
+function _M.request(to, method, target, headers)
     local lines = http_client.passed_on(headers, OWN)
     if to.profile then
         lines[#lines + 1] = ("X-Headgate-Call: %s,%s,%s,%s"):format(to.profile,
@@ -23,7 +22,7 @@ function _M.request(to, method, target, headers, socket)
     end
     return {
         method = method, target = target, host = headers.host or "", headers = lines,
-        timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile and socket,
+        timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile ~= nil,
         max_answer = MAX_ANSWER,
     }
 end

@@ -1,11 +1,12 @@
 --- Sends a request of the proxy's own to a peer of an upstream, and reads the head of the answer.
 -- It speaks HTTP/1.1 over a cosocket, so the worker serves others while it waits. It connects only
 -- to pushed peers, which have passed the deny-list, and never resolves a name.
+local encode = require("headgate.http.text").encode
 local http_body = require "headgate.upstream.client_body"
 local pick = require("headgate.upstream.balancer").pick
 
-local byte, find, format = string.byte, string.find, string.format
-local gsub, lower, match, sub = string.gsub, string.lower, string.match, string.sub
+local find, format = string.find, string.format
+local lower, match, sub = string.lower, string.match, string.sub
 local concat, max = table.concat, math.max
 
 local _M = {}
@@ -25,17 +26,13 @@ local NOT_PASSED = {
 _M.NOT_PASSED = NOT_PASSED
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
 
-local function percent(c)
-    return format("%%%02X", byte(c))
-end
-
 --- Write a header. No value can begin another line.
 -- @tparam string name
 -- @tparam string value
 -- @treturn string
 function _M.line(name, value)
     if find(value, "\n", 1, true) or find(value, "\r", 1, true) or find(value, "\0", 1, true) then
-        value = gsub(value, "[%z\r\n]", percent)
+        value = encode(value, "[%z\r\n]")
     end
     return name .. ": " .. value
 end
@@ -58,7 +55,7 @@ function _M.passed_on(headers, dropped)
 end
 
 local function head_of(request)
-    local target = gsub(request.target, "[%c #]", percent)
+    local target = encode(request.target, "[%c #]")
     local lines = {
         request.method .. (sub(target, 1, 1) == "/" and " " or " /") .. target .. " HTTP/1.1",
         _M.line("Host", request.host),
@@ -215,11 +212,11 @@ end
 
 --- Leave the choice of the peer to a server of this nginx. Upstreams share no connection to it, so
 -- that stray bytes of one cannot pass for the answer of another.
-local function through(tcp, id, request, wait)
+local function through(o, id, request, wait)
     while true do
-        local socket = tcp()
+        local socket = o.tcp()
         socket:settimeout(CONNECT_MS)
-        local ok, err = socket:connect(request.through, { pool = "through " .. id })
+        local ok, err = socket:connect(o.socket, { pool = "through " .. id })
         if not ok then
             return nil, err
         end
@@ -232,7 +229,7 @@ local function through(tcp, id, request, wait)
 end
 
 --- Make the client.
--- @tparam table o tcp: ngx.socket.tcp; now: function() seconds
+-- @tparam table o tcp: ngx.socket.tcp; now: function() seconds; socket: config.calls_socket
 -- @treturn function function(upstream, request) gives {status, headers = {[lower name] = {value}}},
 --   or nil and an error. request has method, target, host, timeout (seconds for the whole exchange;
 --   each connect may take 5 s), and optionally headers (lines), tls, keepalive {size, requests,
@@ -248,7 +245,7 @@ function _M.new(o)
             return left > 0
         end
         if request.through then
-            return through(o.tcp, life.id, request, wait)
+            return through(o, life.id, request, wait)
         end
         local tries, err = 0, "it has no endpoints"
         while tries < TRIES and o.now() < deadline do

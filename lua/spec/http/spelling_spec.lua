@@ -1,4 +1,4 @@
-local router = require "headgate.route.router"
+local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
 
 --- A stand-in for ngx.re.find that knows the two regexes of the cases.
@@ -23,7 +23,7 @@ end
 
 describe("the path of a rewrite", function()
     local function keep(target, path, parts)
-        local captures = { [router.PATTERN] = "/mq(/|$)(.*)" }
+        local captures = { [rewrite.PATTERN] = "/mq(/|$)(.*)" }
         return spelling.keep(parts or { "/", 2 }, captures, target, path, re_find)
     end
 
@@ -59,7 +59,7 @@ describe("the path of a rewrite", function()
 
     it("is written for a Location, too", function()
         local function write(target, path)
-            local captures = { [router.PATTERN] = "/(.*)", path:sub(2) }
+            local captures = { [rewrite.PATTERN] = "/(.*)", path:sub(2) }
             return spelling.write({ "/", 1 }, captures, target, path, re_find)
         end
         assert.equal("/x", write("/x", "/x"))

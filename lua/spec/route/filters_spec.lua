@@ -1,5 +1,6 @@
+local filters = require "headgate.route.filters"
 local redirect = require "headgate.http.redirect"
-local steps = require "headgate.route.filters"
+local request = require "headgate.pdk.request"
 
 --- Run a request through the steps "a" and "b"; a step ends it in the hook that conf.stop names.
 -- @treturn string what was called, in order
@@ -15,7 +16,8 @@ local function run(route)
             end
         end
     end
-    local runner = steps.new({
+    local runner = filters.new({
+        metatable = request.metatable({}),
         kinds = kinds, place = function() return 1 end, state = { stamp = function() end },
         report = { failed = function(_, _, why) note(why) end },
     })
@@ -30,7 +32,7 @@ local function run(route)
     return table.concat(calls, " ")
 end
 
-describe("steps", function()
+describe("filters", function()
     it("calls each hook once, in order", function()
         assert.equal("b.first b.limit b.access b.choose forward b.send b.log",
             run({ steps = { b = {} } }))

@@ -1,3 +1,4 @@
+local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local request = require "headgate.route.request"
 
@@ -126,7 +127,7 @@ describe("request", function()
     end)
 
     it("chooses the pool by the protocol of the profile", function()
-        local function pool(own) return request.pool(UP, own) end
+        local function pool(own) return balancer.pool(UP, own) end
         assert.equal("07_http", pool(nil))
         assert.equal("07_grpc", pool("_grpc"))
         assert.equal("07_grpc", pool("_grpc"))

@@ -1,9 +1,8 @@
 local basic = require "headgate.filter.basicauth.basic"
-local cache = require "headgate.filter.forwardauth.cache"
 local crypt = require "headgate.filter.basicauth.crypt"
 local digest = require "headgate.filter.basicauth.digest"
 local hasher = require "headgate.filter.basicauth.hasher"
-local own_route = require "headgate.route.own_route"
+local run = require "spec.support.filter"
 
 describe("the queue of password checks", function()
     local queue, work, checked
@@ -84,54 +83,28 @@ describe("a digest header", function()
     end)
 end)
 
-describe("a cached answer", function()
-    it("lives as long as both the rule and the server allow", function()
-        local function lifetime(status, control)
-            local answer = { status = status, headers = { ["cache-control"] = { control } } }
-            return cache.lifetime({ { 200, 60000 }, { 0, 5000 } }, answer)
-        end
-        assert.same({ 60, 5, 10, 60, 0 }, {
-            lifetime(200), lifetime(403), lifetime(200, "max-age=10"), lifetime(200, "max-age=99"),
-            lifetime(200, "Private"),
+describe("basicauth", function()
+    local function ask(password, users)
+        local hash = crypt.hash
+        finally(function() crypt.hash = hash end)
+        crypt.hash = function(text) return "{PLAIN}" .. text end
+        return run({ auth = { password = { users = users, realm = "r" } } }, {
+            var = { http_authorization = "Basic ann:" .. password }, sent = { authorization = "x" },
+            objects = { staff = { ann = "{PLAIN}right" } },
         })
-    end)
-end)
-
-describe("a URL that leads to the gateway", function()
-    local function certified(authority)
-        return { steps = { client_certificate = { authority = authority, subjects = {} } } }
     end
 
-    local function find(route, host, target)
-        local function same(text) return text end
-        local request = { target = target or "/auth?a=1" }
-        route.backend = "server"
-        return own_route.find({
-            ngx = { escape_uri = same, unescape_uri = same }, get = same,
-            clients = { get = function() return { ipv4 = {}, ipv6 = {} } end },
-            router = {
-                host = function() return { name = host or "auth.test" } end,
-                match = function() return route, { "x" } end,
-            },
-        }, "auth.test", request, { route = certified("ours") }), request
-    end
-
-    it("is sent as its route would send it", function()
-        assert.same({ "server", { target = "/v1/x?a=1", host = "auth.test.inner", tls = true } },
-            { find({ rewrite = { "/v1/", 1 }, peerHost = "$host.inner", pool = "_https" }) })
-        assert.equal("server", (find(certified("ours"))))
-        assert.equal("server", (find({ steps = { inspection = {}, error_pages = {} } })))
+    it("admits the right password, and keeps it from the backend", function()
+        local seen = ask("right", "staff")
+        assert.same({ "main", {} }, { seen.backend, seen.sent })
     end)
 
-    it("passes no guard, and reaches no catch-all", function()
-        for _, route in ipairs({
-            { unavailable = true }, { clients = "nobody" }, { pool = "headgate_https_1" },
-            { steps = { auth = {} } }, { steps = { unknown = {} } }, certified("theirs"),
-            { steps = { error_pages = { missing = true } } },
-        }) do
-            assert.is_nil((find(route)))
-        end
-        assert.is_nil((find({}, "")))
-        assert.is_nil((find({}, nil, "/auth/%2e/../open")))
+    it("challenges a wrong one", function()
+        local seen = ask("wrong", "staff")
+        assert.same({ 401, 'Basic realm="r"' }, { seen.status, seen.header["WWW-Authenticate"] })
+    end)
+
+    it("admits nobody if the users are missing", function()
+        assert.equal(503, ask("right", "gone").status)
     end)
 end)

@@ -1,8 +1,6 @@
 --- Sends some requests of a route to canaries (model.Canaries): by sticky session, then by header
 -- and cookie, then by weight. Only the upstream changes, so all other steps of the route apply.
-local label = require("headgate.telemetry.metrics").label
-local mark_of = require("headgate.upstream.affinity.cookie").mark_of
-local variable = require "headgate.ffi.variable"
+local header_variable = require("headgate.pdk.text").header_variable
 
 local format, max = string.format, math.max
 
@@ -16,7 +14,7 @@ local function build(conf)
         canary.from = sum
         sum = sum + canary.weight / canary.total
         canary.to = sum
-        canary.header_variable = canary.header and "http_" .. canary.header:lower():gsub("-", "_")
+        canary.header_variable = canary.header and header_variable(canary.header)
         canary.cookie_variable = canary.cookie and "cookie_" .. canary.cookie
         canary.session_variable = canary.session and "cookie_" .. canary.session
     end
@@ -33,24 +31,23 @@ local function explain(conf, r, chosen, reason)
     end
 end
 
---- @tparam table env ngx, re, upstreams, random, config, handover
-function _M.new(env)
-    -- Not env.get, which remembers every name for ever.
-    local get, re_find = variable.reader(env.ngx.var), env.re.find
+function _M.new(pdk)
+    local var, mark_of = ngx.var, pdk.builtin.cookie_mark
 
-    local function has_peers(id, r)
-        local upstream = env.upstreams:get(id, r.stamp)
-        return upstream and upstream.count > 0
+    -- Not pdk.get, which caches every name for ever.
+    local function get(name)
+        local value = var[name]
+        return value
     end
 
     --- @treturn boolean|nil true selects the canary, false excludes it, nil leaves it to the weight
     -- @treturn string|nil what decided
-    local function asked_for(canary)
+    local function asked_for(canary, r)
         local header = canary.header_variable and get(canary.header_variable)
         if header then
             if canary.value or canary.pattern then
                 if header == canary.value
-                    or canary.pattern and re_find(header, canary.pattern, "jo") then
+                    or canary.pattern and r.re.find(header, canary.pattern, "jo") then
                     return true, "header"
                 end
             elseif WORDS[header] ~= nil then
@@ -65,22 +62,22 @@ function _M.new(env)
 
     local function stays_on_main(conf, r)
         local session = conf.session_variable and get(conf.session_variable) or ""
-        return session ~= "" and not mark_of(session) and has_peers(r.route.backend or "", r)
+        return session ~= "" and not mark_of(session) and r:upstream(r.route.backend or "")
     end
 
     local function pick(conf, r)
         if stays_on_main(conf, r) then
             return nil
         end
-        local list, lot = conf.list, env.random() * conf.range
+        local list, lot = conf.list, pdk.random() * conf.range
         local asked, reason, drawn
         for i = 1, #list do
             local canary = list[i]
-            if has_peers(canary.upstream, r) then
+            if r:upstream(canary.upstream) then
                 if canary.mark and mark_of(get(canary.session_variable) or "") == canary.mark then
                     return canary, "its sticky session"
                 end
-                local wanted, by = asked_for(canary)
+                local wanted, by = asked_for(canary, r)
                 if wanted and not asked then
                     asked, reason = canary, by
                 elseif wanted == nil and lot >= canary.from and lot < canary.to then
@@ -95,9 +92,8 @@ function _M.new(env)
         local canary, reason = pick(conf, r)
         if r.explaining then
             explain(conf, r, canary, reason)
-        elseif canary and env.config.metrics then
-            canary.label = canary.label or label(r.host.name, canary.source)
-            env.handover.tell(canary.label)
+        elseif canary then
+            r:count_as(canary)
         end
         if canary then
             r.backend = canary.upstream

@@ -6,10 +6,12 @@ describe("a verified client certificate", function()
             https = "on", host = "a.shop.test", ssl_server_name = sni,
             ssl_client_verify = "SUCCESS", ssl_session_reused = resumed_from ~= nil and "r" or ".",
         }
+        _G.ngx = { req = { set_header = function() end } }
         local step = client_certificate.new({
-            ngx = { req = { set_header = function() end } }, config = { authorities = authorities },
             get = function(name) return variables[name] end,
-            session_name = function() return resumed_from or nil end,
+            builtin = {
+                authorities = authorities, session_name = function() return resumed_from or nil end,
+            },
         })
         local r = { note = function() end, answer = function(_, code) return code end }
         return step.first({ authority = "1", verify = "on", subjects = {} }, r) or 200

@@ -1,7 +1,9 @@
 --- Checks the client certificate of a request (model.ClientCertificate). nginx has verified it in
 -- the handshake, with the authorities of the server that the SNI selected. That result counts only
 -- if that SNI is the host of the request, and this worker's server has the route's authority.
-local gsub, lower, match = string.gsub, string.lower, string.match
+local normal = require("headgate.pdk.text").server_name
+
+local concat, match = table.concat, string.match
 
 local _M = {}
 
@@ -15,12 +17,18 @@ local function required(conf)
 end
 
 local function names(server_name, host)
-    return server_name == host or gsub(lower(server_name), "%.$", "") == host
+    return server_name == host or normal(server_name) == host
 end
 
---- @tparam table env ngx, get, config, session_name
-function _M.new(env)
-    local ngx, get, authorities = env.ngx, env.get, env.config.authorities
+--- Has the client's own request passed the same check?
+function _M.skippable(conf, passed)
+    return passed and not passed.cleartext and conf.authority == passed.authority
+        and conf.verify == passed.verify
+        and concat(conf.subjects, "\n") == concat(passed.subjects, "\n")
+end
+
+function _M.new(pdk)
+    local ngx, get, authorities = ngx, pdk.get, pdk.builtin.authorities
 
     --- Find the authority as nginx finds the server: by the exact name, then by wildcard.
     local function authority_of(name)
@@ -55,7 +63,7 @@ function _M.new(env)
         end
         for i = 1, #conf.subjects do
             local subject = result ~= "NONE" and get("ssl_client_s_dn")
-            if not subject or not env.re.find(subject, conf.subjects[i], "jo") then
+            if not subject or not r.re.find(subject, conf.subjects[i], "jo") then
                 r:note("the path requires a client certificate that matches auth-tls-match-cn")
                 return r:answer(403)
             end
@@ -78,7 +86,8 @@ function _M.new(env)
         end
         -- Newer nginx resumes a session on every server whose authorities have the same subjects.
         local resumed = get("ssl_session_reused") == "r"
-        if not names(sni, host) or resumed and not names(env.session_name() or "", host) then
+        if not names(sni, host)
+            or resumed and not names(pdk.builtin.session_name() or "", host) then
             r:note("a host with client certificates must also be the name in the TLS handshake")
             return r:answer(MISDIRECTED)
         end
@@ -97,13 +106,11 @@ end
 
 --- Make the handler for certificates that nginx refuses before the router runs, such as expired
 -- or revoked ones. It looks up the route only for its error page.
--- @tparam table o ngx, router, state
+-- @tparam function find_route function(host name, path)
 -- @treturn function
-function _M.refusal(o)
-    local ngx = o.ngx
+function _M.refusal(find_route)
     return function()
-        local host = o.router:host(ngx.var.host or "", o.state:stamp())
-        local route = host and o.router:match(host, ngx.var.uri)
+        local route = find_route(ngx.var.host or "", ngx.var.uri)
         local conf = route and route.steps and route.steps.client_certificate
         if conf and conf.errorPage then
             return ngx.redirect(conf.errorPage, 302)

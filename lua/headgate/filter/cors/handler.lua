@@ -56,8 +56,8 @@ local function vary(header)
     end
 end
 
-function _M.new(env)
-    local ngx, get = env.ngx, env.get
+function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     local hooks = {}
 
     function hooks.build(conf)

@@ -11,12 +11,13 @@ local function seconds(ms)
     return ms and ms / 1000
 end
 
-function _M.new(env)
-    local ngx, supervision, sessions = env.ngx, env.supervision, env.sessions
+function _M.new(pdk)
+    local ngx, builtin = ngx, pdk.builtin
+    local tries, sessions, backend_tls = builtin.tries, builtin.sessions, builtin.backend_tls
     local hooks = {}
 
     local function explain(conf, r)
-        local tls = conf.tls and env.backend_tls:get(conf.tls, r.stamp)
+        local tls = conf.tls and backend_tls:get(conf.tls, r.stamp)
         if tls then
             r:note("TLS to the backend, whose certificate "
                 .. (tls.names and "must have one of the names " .. tls.names or "is not verified"))
@@ -39,8 +40,8 @@ function _M.new(env)
     end
 
     local function streamed(r)
-        local length = r.phase.body()
-        if length == 0 or not env.config.streaming[r.route.profile] then
+        local length = r.body_length()
+        if length == 0 or not r:streams() then
             return false
         end
         if length < 0 or length > KEPT_BODY then
@@ -57,7 +58,7 @@ function _M.new(env)
     function hooks.first(conf, r)
         -- A push may replace the TLS settings while another step waits.
         r.delivery = {
-            began = env.now(), tls = conf.tls and env.backend_tls:get(conf.tls, r.stamp),
+            began = pdk.now(), tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
             try = seconds(conf.tryMs), retries = conf.attempts, codes = conf.dropped,
             backoff = seconds(conf.backoffMs or 0), session = conf.session,
             bound = conf.session and sessions.read(conf.session),
@@ -69,22 +70,21 @@ function _M.new(env)
             return explain(conf, r)
         end
         local d = r.delivery
-        d.total = conf.requestMs and seconds(conf.requestMs) - (env.now() - d.began)
+        d.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - d.began)
         if d.total and d.total <= 0 then
-            return supervision.fail(GATEWAY_TIMEOUT)
+            return tries.fail(GATEWAY_TIMEOUT)
         end
         d.streamed = conf.attempts and streamed(r)
         if not conf.tls then
-            return supervision.begin(d)
+            return tries.begin(d)
         end
-        local upstream = env.upstreams:get(env.handover.upstream(), env.state:stamp())
         local http2 = r.route.pool == "headgate_grpcs_unkept"
-        local pool = supervision.secure(conf.tls, upstream, http2, d)
+        local pool = tries.secure(conf.tls, builtin.upstream(), http2, d)
         if not pool then
             return r:answer(503)
         end
         -- The target of the request may stand behind the pool.
-        ngx.var.hg_pool = pool .. match(env.get("hg_pool"), "^[%w_]*(.*)$")
+        ngx.var.hg_pool = pool .. match(pdk.get("hg_pool"), "^[%w_]*(.*)$")
     end
 
     function hooks.header(conf, r)
@@ -96,11 +96,11 @@ function _M.new(env)
             sessions.begin(conf.session, d.new_peer, r:scheme())
         end
         if (d.total or d.try) and ngx.status == SWITCHING_PROTOCOLS then
-            supervision.lift_deadline()
+            tries.lift_deadline()
         end
     end
 
-    hooks.log = supervision and supervision.finish
+    hooks.log = tries.finish
 
     return hooks
 end

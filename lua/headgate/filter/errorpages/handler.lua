@@ -1,28 +1,12 @@
 --- Has another upstream answer in place of errors, and of a backend without peers
 -- (model.ErrorPages). The headers that it gets are those of ingress-nginx.
-local peers = require "headgate.upstream.peers"
-
-local sub = string.sub
-
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, GATEWAY_TIMEOUT = 502, 503, 504
-local TIMED_OUT = peers.TIMED_OUT .. peers.REFUSED
 
---- nginx says 502 whenever the balancer refuses a retry, even after a time-out.
-function _M.real_status(get, status)
-    local late = status == BAD_GATEWAY and sub(get("headgate_peer"), -#TIMED_OUT) == TIMED_OUT
-    return late and GATEWAY_TIMEOUT or status
-end
-
-function _M.new(env)
-    local ngx, get = env.ngx, env.get
+function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     local hooks = {}
-
-    local function has_peers(id, stamp)
-        local upstream = id and env.upstreams:get(id, stamp)
-        return upstream ~= nil and upstream.count > 0
-    end
 
     local function describe(r, status)
         local set, source = ngx.req.set_header, r.route.made_by
@@ -52,8 +36,8 @@ function _M.new(env)
 
     function hooks.choose(conf, r)
         local id = r.backend or r.route.backend
-        if conf.standby and id and (conf.missing or not has_peers(id, r.stamp))
-            and has_peers(conf.upstream, r.stamp) then
+        if conf.standby and id and (conf.missing or not r:upstream(id))
+            and conf.upstream and r:upstream(conf.upstream) then
             r.backend = conf.upstream
             describe(r, UNAVAILABLE)
             r:note("the Service has no endpoints, so default-backend answers")
@@ -61,7 +45,6 @@ function _M.new(env)
     end
 
     function hooks.error(conf, r)
-        r.status = _M.real_status(get, r.status)
         if not conf.upstream or not conf.intercepts[r.status]
             or conf.guarded and not r.forwarded then
             return false
@@ -72,12 +55,12 @@ function _M.new(env)
         end
         describe(r, r.status)
         local args = get("args") or ""
-        return r.phase.divert(r, conf.upstream, args == "" and "/" or "/?" .. args)
+        return r:divert(conf.upstream, args == "" and "/" or "/?" .. args)
     end
 
     -- For profiles that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
-    function hooks.header()
-        if ngx.status == BAD_GATEWAY and _M.real_status(get, BAD_GATEWAY) == GATEWAY_TIMEOUT then
+    function hooks.header(_, r)
+        if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) == GATEWAY_TIMEOUT then
             ngx.status = GATEWAY_TIMEOUT
         end
     end

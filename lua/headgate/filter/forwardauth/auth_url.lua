@@ -1,13 +1,11 @@
 --- Asks an authentication server about a request, as nginx's auth_request does in ingress-nginx
 -- (model.ExternalAuth).
 local cache = require "headgate.filter.forwardauth.cache"
-local checked_host = require "headgate.http.forwarded_host"
-local http_client = require "headgate.upstream.client"
-local own_route = require "headgate.route.own_route"
+local encode = require("headgate.pdk.text").encode
+local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
 
-local byte, format, gsub, lower = string.byte, string.format, string.gsub, string.lower
-local concat = table.concat
+local concat, gsub, lower = table.concat, string.gsub, string.lower
 
 local _M = {}
 
@@ -26,7 +24,7 @@ local STANDARD = {
     { "If-Match", "" }, { "If-None-Match", "" }, { "If-Modified-Since", "" },
     { "If-Unmodified-Since", "" }, { "If-Range", "" }, { "Range", "" },
 }
-for _, name in ipairs(checked_host.DESCRIBING) do
+for _, name in ipairs(http.DESCRIBING) do
     table.insert(STANDARD, 1, { name, "" })
 end
 -- Variables that hold a piece of a URL already.
@@ -35,16 +33,12 @@ local ENCODED = {
     is_args = true, query_string = true, request_uri = true,
 }
 
-local function percent(c)
-    return format("%%%02X", byte(c))
-end
-
 --- Keep a value that the client chose from adding parameters to a URL.
 local function in_url(value, name)
     if ENCODED[name] then
         return value
     end
-    return (gsub(value, name == "uri" and "[^%w/._~-]" or "[%c #&;?]", percent))
+    return encode(value, name == "uri" and "[^%w/._~-]" or "[%c #&;?]")
 end
 
 local function from_vouch(i)
@@ -124,18 +118,15 @@ local function verdict_of(rule, answer)
     return verdict
 end
 
---- @tparam table env of filters.lua
--- @tparam function sign function(text) gives a keyed hash
--- @treturn table check(rule, r) gives the verdict: status (200, 401, 403 or 500), and perhaps
+--- @treturn table check(rule, r) gives the verdict: status (200, 401, 403 or 500), and perhaps
 --   copied, cookies and challenges. locate(rule, r) gives the upstream of the server, or nil, error
-function _M.new(env, sign)
-    local ngx, get, dict = env.ngx, env.get, env.ngx.shared.headgate_verdicts
-    local send = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
+function _M.new(pdk)
+    local ngx, get, dict = ngx, pdk.get, ngx.shared.headgate_verdicts
 
     --- @return[1] the upstream, and the request without its headers
     -- @return[2] nil and an error
     local function locate(rule, r)
-        r.stamp = env.state:stamp() -- the check of a password may have waited
+        r:refresh() -- the check of a password may have waited
         local name = rule.host or get("host")
         local request = {
             method = rule.method, target = rule.fill_target(r), tls = rule.tls,
@@ -144,10 +135,10 @@ function _M.new(env, sign)
         }
         local id, err = rule.upstream, nil
         if not id then
-            id, err = own_route.find(env, name, request, r)
+            id, err = pdk.builtin.own_route(name, request, r)
         end
-        local upstream = id and env.upstreams:get(id, r.stamp)
-        if not upstream or upstream.count == 0 then
+        local upstream = id and r:upstream(id)
+        if not upstream then
             return nil, err or id .. " has no endpoints"
         end
         return upstream, request
@@ -161,15 +152,15 @@ function _M.new(env, sign)
         if not upstream then
             return nil, request
         end
-        local lines = http_client.passed_on(ngx.req.get_headers(0, true), rule.sent.replaced)
+        local lines = http.passed_on(ngx.req.get_headers(0, true), rule.sent.replaced)
         for _, header in ipairs(rule.sent) do
             local value = header.fill(r)
             if value ~= "" then
-                lines[#lines + 1] = http_client.line(header.name, value)
+                lines[#lines + 1] = http.line(header.name, value)
             end
         end
         request.headers = lines
-        local answer, err = send(upstream, request)
+        local answer, err = pdk.call(upstream, request)
         if answer and answer.status >= 300 and answer.status ~= 401 and answer.status ~= 403 then
             return nil, "it answered " .. answer.status .. " instead of 2xx, 401 or 403"
         end
@@ -178,7 +169,7 @@ function _M.new(env, sign)
 
     local function check(rule, r)
         local key = rule.read_key and rule.read_key(r)
-        key = key and sign(concat({ rule.cache.scope, rule.fill_target(r), key }, "\n"))
+        key = key and pdk.sign(concat({ rule.cache.scope, rule.fill_target(r), key }, "\n"))
         local verdict = key and cache.get(dict, key)
         if verdict then
             return verdict

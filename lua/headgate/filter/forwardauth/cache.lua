@@ -40,9 +40,9 @@ end
 local circumstances = template.compile("${scheme}${http_host}${request_method}${args}"
     .. "${remote_addr}${ssl_client_verify}${ssl_client_fingerprint}", nil, delimited)
 
-local function headers_of(r)
+local function headers_of()
     local lines = {}
-    for name, values in pairs((r.phase.ngx.req.get_headers(0))) do
+    for name, values in pairs((ngx.req.get_headers(0))) do
         if not INCIDENTAL[name] then
             values = type(values) == "table" and concat(values, "\n") or values
             lines[#lines + 1] = delimited(name) .. delimited(values)
@@ -79,7 +79,7 @@ function _M.key_reader(text)
     return function(r)
         identified = anonymous
         local key = fill(r)
-        return identified and key .. circumstances(r) .. headers_of(r) or nil
+        return identified and key .. circumstances(r) .. headers_of() or nil
     end
 end
 

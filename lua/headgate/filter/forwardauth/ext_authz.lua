@@ -6,16 +6,11 @@
 --                             those for the server
 --   verdict(check, answer)    raises an error, or gives response (edits of headers), and either
 --                             admitted, request (edits) and query, or status and body
-local calls = require "headgate.upstream.calls"
-local checked_host = require "headgate.http.forwarded_host"
-local forwarding = require "headgate.http.forwarding"
-local grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
-local header_edits = require "headgate.pdk.headers"
-local http = require "headgate.filter.forwardauth.ext_authz_http"
-local http_client = require "headgate.upstream.client"
+local over_grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
+local headers = require "headgate.pdk.headers"
+local over_http = require "headgate.filter.forwardauth.ext_authz_http"
+local http = require "headgate.pdk.http"
 local target = require "headgate.pdk.target"
-
-local edit_response = require("headgate.filter.headers.response").edit
 
 local _M = {}
 
@@ -31,7 +26,7 @@ end
 --- A server may not change how a message is framed, nor where it goes.
 local function allowed(edit)
     local key = edit[2]:lower()
-    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http_client.NOT_PASSED[key]
+    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.NOT_PASSED[key]
         and key ~= "cdn-loop"
 end
 
@@ -48,9 +43,9 @@ end
 
 --- The headers of a request, which only the gateway and the route's filters may describe.
 local function described(check, r)
-    local all, get = header_edits.all(r), r.phase.get
+    local all, get = headers.all(r), r.get
     local own = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
-    for _, name in ipairs(checked_host.DESCRIBING) do
+    for _, name in ipairs(http.DESCRIBING) do
         own[name] = false
     end
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
@@ -83,8 +78,8 @@ end
 
 --- @tparam table changes new values by name; false removes a parameter
 local function change_query(r, changes)
-    local ngx, kept = r.phase.ngx, {}
-    for pair in (r.phase.get("args") or ""):gmatch("[^&]+") do
+    local kept = {}
+    for pair in (r.get("args") or ""):gmatch("[^&]+") do
         if changes[ngx.unescape_uri(pair:match("^[^=]*"))] == nil then
             kept[#kept + 1] = pair
         end
@@ -95,19 +90,26 @@ local function change_query(r, changes)
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
 
---- @tparam table env ngx, get, now, state, upstreams, config, bodies, router
-function _M.new(env)
-    local ngx, get = env.ngx, env.get
-    local exchange = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
+--- Each server is a check. It sees the headers that were set before it is asked.
+function _M.checks(conf, route, describe)
+    local texts = {}
+    for i, check in ipairs(conf.checks) do
+        local edits = check.after > 0 and route.steps.request_headers or NONE
+        texts[i] = describe(check) .. (edits.id or "")
+    end
+    return unpack(texts)
+end
+
+function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     local hooks = {}
 
     --- @treturn string|nil the body, or nil and the status that refuses it
     local function read_body(r, most)
-        local length, route = r.phase.body(), r.route
+        local length = r.body_length()
         if length > most then
             return nil, 413
-        elseif env.bodies and length < 0
-            and not env.bodies:enter(r.host.name, length, route.maxBody, route.profile) then
+        elseif length < 0 and not r:reserve_body(length) then
             return nil, 507
         end
         -- lua-nginx-module 0.10.26 refuses all requests of HTTP/2 that have no Content-Length.
@@ -124,21 +126,20 @@ function _M.new(env)
     end
 
     local function ask(check, r, body)
-        local upstream = env.upstreams:get(check.to.upstream, env.state:stamp())
-        must(upstream and upstream.count > 0, "it has no endpoints")
+        r:refresh() -- an earlier check may have waited
+        local upstream = must(r:upstream(check.to.upstream), "it has no endpoints")
         must(get("hg_loop") ~= "", "it leads back to the gateway")
-        local protocol = check.grpc and grpc or http
+        local protocol = check.grpc and over_grpc or over_http
         local asked = protocol.request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for(check, r),
         })
         asked.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
-        local request = calls.request(check.to, asked.method, asked.target, asked.headers,
-            env.config.calls_socket)
+        local request = http.request(check.to, asked.method, asked.target, asked.headers)
         request.body, request.repeatable = asked.body, true
-        local answer = must(exchange(upstream, request))
+        local answer = must(pdk.call(upstream, request))
         if request.through and answer.status == 502 then -- nginx repeats no POST by itself
-            answer = must(exchange(upstream, request))
+            answer = must(pdk.call(upstream, request))
         end
         local verdict = protocol.verdict(check, answer)
         vet(verdict.request or NONE, r.ext_authz)
@@ -147,16 +148,16 @@ function _M.new(env)
     end
 
     local function admit(r, verdict)
-        if env.config.odd_headers then
+        if pdk.odd_headers then
             local dashed = {}
             for i, edit in ipairs(verdict.request) do
                 dashed[i] = edit[2]:lower():gsub("_", "-")
             end
-            forwarding.clear_lookalikes(ngx.req, forwarding.reserved(dashed))
+            headers.clear_lookalikes(ngx.req, headers.reserved(dashed))
         end
         for _, edit in ipairs(verdict.request) do
             if allowed(edit) then
-                header_edits.change(r, edit[1], edit[2], edit[3])
+                headers.change(r, edit[1], edit[2], edit[3])
             end
         end
         if verdict.query then
@@ -164,19 +165,9 @@ function _M.new(env)
         end
     end
 
-    local function refuse(verdict)
-        local body = verdict.body or ""
-        ngx.req.clear_header("Expect")
-        ngx.status = verdict.status
-        ngx.header["Content-Length"] = #body
-        ngx.print(body)
-        ngx.exit(ngx.HTTP_OK)
-        return true
-    end
-
     --- @treturn boolean|nil true if the request was answered
     local function run(check, r)
-        header_edits.apply(r, check.after)
+        headers.apply(r, check.after)
         local body, status
         if check.maxBody then
             body, status = read_body(r, check.maxBody)
@@ -193,14 +184,14 @@ function _M.new(env)
             r.ext_authz[#r.ext_authz + 1] = allowed(edit) and edit or nil
         end
         if not verdict.admitted then
-            return refuse(verdict)
+            return r:respond(verdict.status, verdict.body or "")
         end
         admit(r, verdict)
     end
 
     function hooks.access(conf, r)
         r.ext_authz = { edits = 0, bytes = 0 } -- and the list of edits for the response
-        checked_host.keep(env, r)
+        r:pin_host()
         for _, check in ipairs(conf.checks) do
             if r.explaining then
                 r:note("the authentication server " .. check.to.upstream
@@ -220,7 +211,7 @@ function _M.new(env)
     end
 
     function hooks.header(_, r)
-        edit_response(r.ext_authz or NONE)
+        r.response.edit(r.ext_authz or NONE)
     end
 
     return hooks

@@ -17,7 +17,7 @@ local function frame(message)
         .. message
 end
 
-local function is_utf8(ngx, text)
+local function is_utf8(text)
     return not text:find("[\128-\255]") or ngx.re.find(text, "^", "ou") ~= nil
 end
 
@@ -28,19 +28,19 @@ end
 
 --- AttributeContext.HttpRequest
 local function http_request(r, asked)
-    local ngx, get = r.phase.ngx, r.phase.get
+    local get = r.get
     -- Servers refuse strings that are not UTF-8. Envoy writes "!" as well.
     local function text(number, value)
-        return field(number, is_utf8(ngx, value) and value or value:gsub("[\128-\255]", "!"))
+        return field(number, is_utf8(value) and value or value:gsub("[\128-\255]", "!"))
     end
     local headers, host, body = asked.headers, asked.headers.host or "", asked.body
     headers.host, headers[":authority"], headers[":scheme"] = nil, host, r:scheme()
     headers[":method"], headers[":path"] = asked.method, asked.target
     local parts = {
         text(1, get("headgate_request_id")), field(2, asked.method), text(4, asked.target),
-        text(5, host), field(6, r:scheme()), field(9, r.phase.body()),
+        text(5, host), field(6, r:scheme()), field(9, r.body_length()),
         field(10, (get("server_protocol"):gsub("([23])%.0", "%1"))),
-        field(11, body and is_utf8(ngx, body) and body), field(12, body),
+        field(11, body and is_utf8(body) and body), field(12, body),
     }
     for name, values in pairs(headers) do
         parts[#parts + 1] = field(3, text(1, name) .. text(2, joined(name, values)))
@@ -49,7 +49,7 @@ local function http_request(r, asked)
 end
 
 function _M.request(check, r, asked)
-    local get, began = r.phase.get, r.phase.ngx.req.start_time()
+    local get, began = r.get, ngx.req.start_time()
     local time = field(1, floor(began)) .. field(2, floor(began % 1 * 1000) * 1e6)
     local attributes = field(1, peer(get("remote_addr"), get("remote_port")))
         .. field(2, peer(get("server_addr"), get("server_port")))

@@ -1,11 +1,11 @@
 --- Sets headers of the request to the peer (model.RequestHeaders).
-local header_edits = require "headgate.pdk.headers"
+local headers = require "headgate.pdk.headers"
 local url = require "headgate.pdk.url"
 
 local _M = {}
 
-function _M.new(env)
-    local ngx, get = env.ngx, env.get
+function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     local hooks = {}
 
     function hooks.build(conf)
@@ -23,7 +23,7 @@ function _M.new(env)
             end
         end
         if conf.edits then
-            header_edits.apply(r, #conf.edits)
+            headers.apply(r, #conf.edits)
             if r.explaining then
                 r:note("request headers: " .. conf.summary)
             end

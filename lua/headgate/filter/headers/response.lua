@@ -1,22 +1,7 @@
 --- Sets headers of every response (model.ResponseHeaders).
-local response_lines = require "headgate.ffi.response_lines"
-
 local _M = {}
 
---- Apply a list of model.HeaderEdit to the response.
-function _M.edit(edits)
-    for i = 1, #edits do
-        local action, name, value = edits[i][1], edits[i][2], edits[i][3]
-        if action == "add" then
-            response_lines.add(name, value)
-        else
-            response_lines.set(name, action == "set" and value or nil)
-        end
-    end
-end
-
-function _M.new(env)
-    local ngx = env.ngx
+function _M.new()
     local hooks = {}
 
     function hooks.build(conf)
@@ -34,15 +19,15 @@ function _M.new(env)
         r:note(conf.note)
     end
 
-    function hooks.header(conf)
+    function hooks.header(conf, r)
         if conf.edits then
-            _M.edit(conf.edits)
+            r.response.edit(conf.edits)
         end
         for i = 1, #conf.set do
             ngx.header[conf.set[i][1]] = conf.set[i].value
         end
-        if conf.hsts and env.get("headgate_secure") == "1" then
-            ngx.var.headgate_secure = "" -- or nginx would add a second one
+        if conf.hsts then
+            r:replace_hsts()
         end
     end
 

@@ -1,12 +1,11 @@
 --- Sends a copy of each request to another server (model.Mirror). A timer sends it, not a
 -- subrequest, so neither the request nor the next one on its connection waits for the mirror.
-local calls = require "headgate.upstream.calls"
-local header_edits = require "headgate.pdk.headers"
-local http_client = require "headgate.upstream.client"
+local headers = require "headgate.pdk.headers"
+local http = require "headgate.pdk.http"
 local target = require "headgate.pdk.target"
 local template = require "headgate.pdk.template"
 
-local line = http_client.line
+local line = http.line
 
 local _M = {}
 
@@ -50,10 +49,8 @@ local function new_budget()
     return take, function(namespace, bytes) add(namespace, -1, -bytes) end
 end
 
---- @tparam table env ngx, get, upstreams, now, random, config
-function _M.new(env)
-    local ngx, get = env.ngx, env.get
-    local exchange = http_client.new({ tcp = ngx.socket.tcp, now = env.now })
+function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     local take, release = new_budget()
 
     --- End a copy. err says why it was lost.
@@ -65,22 +62,22 @@ function _M.new(env)
             return
         end
         conf.lost = conf.lost + 1
-        if env.now() >= conf.next_log then
+        if pdk.now() >= conf.next_log then
             ngx.log(ngx.WARN, "mirror ", conf.upstream, ": ", conf.lost, " copies lost: ", err)
-            conf.lost, conf.next_log = 0, env.now() + LOG_SECONDS
+            conf.lost, conf.next_log = 0, pdk.now() + LOG_SECONDS
         end
     end
 
     local function deliver(_, conf, upstream, copy)
-        local ok, answer, err = pcall(exchange, upstream, copy)
+        local ok, answer, err = pcall(pdk.call, upstream, copy)
         release(conf.namespace, copy.length or 0)
         finish(conf, copy, ok and err or not ok and answer
             or copy.through and answer.status == 502 and "nginx cannot pass them on")
     end
 
     local function start(conf, r, copy)
-        local upstream = env.upstreams:get(conf.upstream, r.stamp)
-        if not upstream or upstream.count == 0 then
+        local upstream = r:upstream(conf.upstream)
+        if not upstream then
             return finish(conf, copy, "it has no endpoints")
         end
         if not take(conf.namespace, copy.length or 0) then
@@ -110,7 +107,7 @@ function _M.new(env)
     end
 
     local function headers_of(r)
-        local lines = http_client.passed_on(ngx.req.get_headers(0, true), REPLACED)
+        local lines = http.passed_on(ngx.req.get_headers(0, true), REPLACED)
         local n, client = #lines, get("remote_addr")
         lines[n + 1], lines[n + 2] = line("X-Real-IP", client), line("X-Forwarded-For", client)
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
@@ -129,11 +126,10 @@ function _M.new(env)
                 headers = headers_of(r), timeout = SECONDS, keepalive = KEEPALIVE,
             }
         end
-        header_edits.apply(r, conf.after)
-        local headers = header_edits.all(r)
-        headers["cdn-loop"] = get("hg_loop")
-        return calls.request(conf.to, method, target.of(r, conf.path), headers,
-            env.config.calls_socket)
+        headers.apply(r, conf.after)
+        local all = headers.all(r)
+        all["cdn-loop"] = get("hg_loop")
+        return http.request(conf.to, method, target.of(r, conf.path), all)
     end
 
     --- @treturn boolean|nil true if the copy waits for a body that is streamed
@@ -141,10 +137,9 @@ function _M.new(env)
         if get("hg_loop") == "" then
             return finish(conf, {}, "it leads back to the gateway")
         end
-        local copy, length = copy_for(conf, r), conf.body and r.phase.body() or 0
+        local copy, length = copy_for(conf, r), conf.body and r.body_length() or 0
         -- The client of a stream may wait for an answer before it ends its body.
-        copy.streamed = env.config.streaming[r.route.profile]
-            and (length < 0 or length > READ_AHEAD)
+        copy.streamed = r:streams() and (length < 0 or length > READ_AHEAD)
         if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
             if not ok then
@@ -166,7 +161,7 @@ function _M.new(env)
             if r.explaining then
                 r:note("a copy of the request goes to " .. each.upstream .. " ("
                     .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
-            elseif not share or env.random() * share[2] < share[1] then
+            elseif not share or pdk.random() * share[2] < share[1] then
                 waits = send_to(each, r) or waits
             end
         end
@@ -182,7 +177,7 @@ function _M.new(env)
         r.mirror = nil
         for conf, copy in pairs(waiting) do
             if copy.streamed then
-                copy.body, copy.length = get("request_body") or "", r.phase.body()
+                copy.body, copy.length = get("request_body") or "", r.body_length()
             end
             if not get("upstream_addr") then
                 finish(conf, copy)

@@ -1,18 +1,14 @@
 --- Removes the client's trace context (model.NewTrace), before an auth server or a peer sees it.
-local covers = require("headgate.telemetry.tracing").covers
-
 local _M = {}
 
---- @tparam table env ngx, config
-function _M.new(env)
+function _M.new(pdk)
     return {
         first = function(_, r)
-            local settings = env.config.tracing
-            if settings and covers(settings, r.route) then
+            if pdk.traces(r.route) then
                 return -- tracing.lua has replaced it
             end
-            env.ngx.req.clear_header("traceparent")
-            env.ngx.req.clear_header("tracestate")
+            ngx.req.clear_header("traceparent")
+            ngx.req.clear_header("tracestate")
         end,
     }
 end

@@ -1,7 +1,5 @@
 --- Limits what one client address may ask for: requests in a period, requests in flight, and the
 -- speed of each response (model.ClientLimits).
-local admits = require("headgate.http.address_list").admits
-local in_flight = require "headgate.pdk.in_flight"
 local rate = require "headgate.pdk.rate"
 
 local _M = {}
@@ -33,15 +31,13 @@ local function explain(conf, r)
     note(conf.inFlight, "in flight (limit-connections)")
 end
 
-function _M.new(env)
-    local ngx, get, dict = env.ngx, env.get, env.ngx.shared.headgate_limits
-    local running = in_flight.new({
-        dict = dict, counters = env.counters, place = env.place, now = env.now,
-    })
+function _M.new(pdk)
+    local ngx, get, dict = ngx, pdk.get, ngx.shared.headgate_limits
+    local running = pdk.in_flight()
 
     --- A request that one bucket refuses does not count in the other.
     local function within_rates(conf, client)
-        local second, minute, now = conf.second, conf.minute, env.now()
+        local second, minute, now = conf.second, conf.minute, pdk.now()
         if second and not rate.take(dict, second.prefix .. client, second, now) then
             return false
         end
@@ -59,14 +55,13 @@ function _M.new(env)
             ngx.var.limit_rate = conf.bytesPerSecond
             ngx.var.headgate_rate_after = conf.afterBytes or 0
         end
-        local client = get("binary_remote_addr")
-        local exempt = conf.exempt and env.clients:get(conf.exempt, r.stamp)
-        if exempt and admits(exempt, client) then
+        if conf.exempt and r:client_in(conf.exempt) then
             return false
         end
         if r.explaining then
             return explain(conf, r)
         end
+        local client = get("binary_remote_addr")
         if not within_rates(conf, client) then
             return r:answer(conf.rateStatus or 503)
         end

@@ -1,17 +1,16 @@
 --- Answers every request with a redirect (model.Redirect).
-local host_name = require("headgate.http.redirect").name
 local target = require "headgate.pdk.target"
-local without_slash = require("headgate.http.redirect").without_slash
+local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
 
-local match = string.match
+local host_name, match, without_slash = text.host_name, string.match, text.without_slash
 
 local _M = {}
 
 local PORTS = { http = "80", https = "443" }
 
-function _M.new(env)
-    local get = env.get
+function _M.new(pdk)
+    local get = pdk.get
     local hooks = {}
 
     function hooks.build(conf)

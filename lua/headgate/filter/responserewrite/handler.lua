@@ -59,7 +59,7 @@ local function rewrite_redirects(conf, r, header)
     end
 end
 
-function _M.new(env)
+function _M.new()
     local hooks = {}
 
     function hooks.build(conf)
@@ -74,10 +74,10 @@ function _M.new(env)
             return
         end
         if conf.domain or conf.path then
-            rewrite_cookies(conf, r, env.ngx.header)
+            rewrite_cookies(conf, r, ngx.header)
         end
         if conf.location then
-            rewrite_redirects(conf, r, env.ngx.header)
+            rewrite_redirects(conf, r, ngx.header)
         end
     end
 

@@ -1,7 +1,6 @@
 --- Checks the address lists and the limits of a model.Program.
 local by_address = require("headgate.filter.snippet.variables").by_address
 local claims = require "headgate.filter.snippet.claims"
-local in_flight = require "headgate.pdk.in_flight"
 local rate = require "headgate.pdk.rate"
 
 local concat, max, min = table.concat, math.max, math.min
@@ -16,21 +15,21 @@ local LONGEST_WAIT = 60
 
 --- The list of limit_except, if that applies to the request.
 function _M.for_method(r, scope)
-    return scope.methods and not scope.methods[r.phase.get("request_method")]
+    return scope.methods and not scope.methods[r.get("request_method")]
         and scope.otherMethods or nil
 end
 
 --- @treturn boolean|nil true if the list denies the client, who then got 403
 function _M.refused(r, list)
     if list and by_address(r, list) == "deny" then
-        r:note("a rule denies client " .. r.phase.get("remote_addr"))
+        r:note("a rule denies client " .. r.get("remote_addr"))
         return r:answer(FORBIDDEN)
     end
 end
 
 --- The hook access. With "satisfy any", the list of the paths only decides who need not sign in.
 function _M.check(conf, r)
-    for _, list in ipairs(r.rules.lists) do
+    for _, list in ipairs(r.snippet.lists) do
         if _M.refused(r, list) then
             return true
         end
@@ -46,19 +45,16 @@ end
 
 --- @treturn function the hook limit
 -- @treturn function the hook log
-function _M.limits(env)
-    local ngx, dict, counters = env.ngx, env.ngx.shared.headgate_limits, {}
+function _M.limits(pdk)
+    local ngx, dict, counters = ngx, ngx.shared.headgate_limits, {}
     for i = 1, COUNTERS do
-        counters[i] = in_flight.new({
-            dict = dict, counters = env.counters, place = env.place, now = env.now,
-            name = "in flight by rule " .. i,
-        })
+        counters[i] = pdk.in_flight("in flight by rule " .. i)
     end
 
     --- nil if the request is not counted, or already was in this zone.
     local function key_of(r, limit, seen)
         local value = not seen[limit.zone] and limit.key(r) or ""
-        if value == "" and r.rules.claimed and not seen[limit.zone] then
+        if value == "" and r.snippet.claimed and not seen[limit.zone] then
             value = claims.call(r, limit.key)
         end
         seen[limit.zone] = true
@@ -71,12 +67,12 @@ function _M.limits(env)
         local most = limit.undelayed + LONGEST_WAIT * limit.requests / limit.seconds
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, most))
-        local fits, ahead = rate.take(dict, key, limit.bucket, env.now())
+        local fits, ahead = rate.take(dict, key, limit.bucket, pdk.now())
         return fits and (ahead - limit.undelayed) * limit.seconds / limit.requests or nil
     end
 
     local function refused(r, scope, seen)
-        local s, wait = r.rules, 0
+        local s, wait = r.snippet, 0
         for _, limit in ipairs(scope.rates or NONE) do
             local key = key_of(r, limit, seen)
             local seconds = not key and 0 or take(key, limit)
@@ -87,7 +83,7 @@ function _M.limits(env)
         end
         if wait >= 0.001 then
             ngx.sleep(wait)
-            r.stamp = env.state:stamp()
+            r:refresh()
         end
         for _, limit in ipairs(scope.inFlight or NONE) do
             local key = key_of(r, limit, seen)
@@ -99,7 +95,7 @@ function _M.limits(env)
     end
 
     local function limit(conf, r)
-        local scope = r.rules.scope
+        local scope = r.snippet.scope
         if (scope.rates or scope.inFlight) and not r.explaining then
             local seen = {}
             return refused(r, scope, seen) or refused(r, conf.program.paths, seen)
@@ -107,7 +103,7 @@ function _M.limits(env)
     end
 
     local function log(_, r)
-        for i = 1, r.rules and r.rules.counted or 0 do
+        for i = 1, r.snippet and r.snippet.counted or 0 do
             counters[i]:leave()
         end
     end

@@ -1,10 +1,11 @@
 --- Runs set, if, return and rewrite (model.Action), as nginx's rewrite module does.
 local claims = require "headgate.filter.snippet.claims"
-local join_query = require("headgate.http.rewrite").join_query
+local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
 local variables = require "headgate.filter.snippet.variables"
 
-local encode, lower, match, sub = variables.encode, string.lower, string.match, string.sub
+local encode, join_query = text.encode, text.join_query
+local lower, match, sub = string.lower, string.match, string.sub
 
 local _M = {}
 
@@ -28,8 +29,8 @@ end
 local function holds(r, action, value)
     local result
     if action.pattern then
-        r.rules.groups = variables.match(r, value, action.pattern)
-        result = r.rules.groups ~= nil
+        r.snippet.groups = variables.match(r, value, action.pattern)
+        result = r.snippet.groups ~= nil
     elseif action.equals then
         local other = action.equals(r)
         result = value == other or r.alike and r.alike(value, other) or false
@@ -40,7 +41,7 @@ local function holds(r, action, value)
 end
 
 local function holds_normalized(r, action, raw)
-    local path = r.rules.asked
+    local path = r.snippet.asked
     return holds(r, action, path .. (match(raw, "%?.*") or ""))
         or action.pattern and not action.negated and holds(r, action, path)
 end
@@ -50,16 +51,16 @@ local verbs = {}
 local function test(r, action)
     local value = action.value(r)
     return holds(r, action, value) or action.normalized and holds_normalized(r, action, value)
-        or action.bans_host and holds(r, action, r.phase.get("host")) or false
+        or action.bans_host and holds(r, action, r.get("host")) or false
 end
 
 local function assign(r, action)
     local value = action.value(r)
-    r.rules.values[action.name] = action.escape and r.phase.ngx.escape_uri(value) or value
+    r.snippet.values[action.name] = action.escape and ngx.escape_uri(value) or value
 end
 
 local function enter(r, scope)
-    local s = r.rules
+    local s = r.snippet
     s.scope, s.lists[#s.lists + 1] = scope, scope.own_access
     return _M.run(r, scope)
 end
@@ -76,7 +77,7 @@ end
 
 --- Run an "if" that holds only with the headers that the client claims, or only without them.
 local function disputed(r, scope, claimed_holds)
-    local s, claimed, does = r.rules, r.rules.claimed, effect(scope)
+    local s, claimed, does = r.snippet, r.snippet.claimed, effect(scope)
     if does == "steers" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
         return r:answer(FORBIDDEN)
@@ -100,9 +101,9 @@ local function disputed(r, scope, claimed_holds)
 end
 
 verbs["if"] = function(r, action)
-    local claimed_holds = r.rules.claimed and claims.call(r, test, action)
+    local claimed_holds = r.snippet.claimed and claims.call(r, test, action)
     local result = test(r, action)
-    if r.rules.claimed and claimed_holds ~= result then
+    if r.snippet.claimed and claimed_holds ~= result then
         return disputed(r, action.scope, claimed_holds)
     elseif result then
         return enter(r, action.scope)
@@ -112,10 +113,10 @@ end
 verbs["break"] = function() return "break" end
 
 function verbs.set(r, action)
-    local s = r.rules
+    local s = r.snippet
     assign(r, action)
     if action.name == "args" then
-        r.phase.ngx.req.set_uri_args(encode(s.values.args, _M.UNSAFE))
+        r:set_query(encode(s.values.args, _M.UNSAFE))
         s.values.args = nil
     elseif s.claimed then
         claims.call(r, assign, action)
@@ -127,40 +128,34 @@ function verbs.redirect(r, action)
 end
 
 function verbs.answer(r, action)
-    local ngx, s, status, text = r.phase.ngx, r.rules, action.status, action.value(r)
-    if status == CLOSE and text == "" and r.explaining then
+    local s, status, body = r.snippet, action.status, action.value(r)
+    if status == CLOSE and body == "" and r.explaining then
         r:note("a rule closes the connection without an answer (444)")
         return r:answer(FORBIDDEN)
     end
     r:note("a rule answers " .. status)
-    if status >= 400 and text == "" or status == NO_CONTENT or status == NOT_MODIFIED then
+    if status >= 400 and body == "" or status == NO_CONTENT or status == NOT_MODIFIED then
         return r:answer(status)
     end
-    ngx.req.clear_header("Expect")
-    ngx.status = s.status or status
-    ngx.header["Content-Type"] = TYPES[lower(match(r.path, "%.(%w+)$") or "")]
-        or s.scope.contentType or "text/html"
-    ngx.header["Content-Length"] = #text
-    ngx.print(text)
-    ngx.exit(ngx.HTTP_OK)
-    return true
+    return r:respond(s.status or status, body,
+        TYPES[lower(match(r.path, "%.(%w+)$") or "")] or s.scope.contentType or "text/html")
 end
 
 function verbs.rewrite(r, action)
-    local req, s = r.phase.ngx.req, r.rules
+    local s = r.snippet
     s.groups = variables.match(r, r.path, action.pattern)
     if not s.groups then
         return nil
     end
     local path = action.value(r)
     local query = join_query(action.query and encode(action.query(r), _M.UNSAFE) or "",
-        not action.dropQuery and r.phase.get("args"))
+        not action.dropQuery and r.get("args"))
     if action.status then
         return _M.redirect(r, query == "" and path or path .. "?" .. query, action.status)
     end
-    r.path, s.moved, s.internal = sub(path, 1, 1) == "/" and path or "/" .. path, true, true
-    req.set_uri(r.path, false, true)
-    req.set_uri_args(query)
+    s.moved, s.internal = true, true
+    r:set_path(sub(path, 1, 1) == "/" and path or "/" .. path)
+    r:set_query(query)
     return action.stop
 end
 

@@ -1,6 +1,8 @@
 --- What a client claims in the headers that forwarding.lua has removed. Bans see it; whatever goes
 -- to a backend, to an authentication server or into an answer does not. So a request that has such
--- a header has its variables twice: r.rules.claimed holds them as the client would have them.
+-- a header has its variables twice: r.snippet.claimed holds them as the client would have them.
+local header_variable = require("headgate.pdk.text").header_variable
+
 local _M = {}
 
 local NONE = {}
@@ -9,9 +11,9 @@ local NONE = {}
 -- @tparam table program of scopes.prepare
 -- @tparam boolean doubted other clients are trusted with these headers, so this one's admit nobody
 function _M.begin(r, program, doubted)
-    local s, values = r.rules, nil
+    local s, values = r.snippet, nil
     for header, value in pairs(r.removed or NONE) do
-        local name = "http_" .. header:gsub("-", "_")
+        local name = header_variable(header)
         -- That step writes these headers itself.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
         if program.kept[name] and not replaced then
@@ -29,7 +31,7 @@ end
 
 --- Call f(r, argument) with the variables that the client claims.
 function _M.call(r, f, argument)
-    local s, claimed = r.rules, r.rules.claimed
+    local s, claimed = r.snippet, r.snippet.claimed
     local values, groups = s.values, s.groups
     s.values, s.groups = claimed.values, claimed.groups or groups
     local result = f(r, argument)

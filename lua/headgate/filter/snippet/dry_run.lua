@@ -2,10 +2,9 @@
 -- that. Nothing of the request changes, and nothing is sent or counted.
 local access = require "headgate.filter.snippet.access"
 local claims = require "headgate.filter.snippet.claims"
-local other_ending = require("headgate.route.protection.loose").other_ending
-local variables = require "headgate.filter.snippet.variables"
+local text = require "headgate.pdk.text"
 
-local ipairs, lower, match = ipairs, string.lower, string.match
+local ipairs, lower, match, other_ending = ipairs, string.lower, string.match, text.other_ending
 
 local _M = {}
 
@@ -13,14 +12,18 @@ local NONE = {}
 
 local function nothing() end
 local function done() return true end
+local function set_path(r, path) r.path = path end
 
-local INERT = setmetatable({}, { __index = function() return nothing end })
+local function refuse(r)
+    r.refused = true
+    return true
+end
 
 --- Let conditions on the path disregard letter case and a trailing slash.
 -- @tparam table of_path set of the values that are the path
 local function loosen(r, of_path)
-    local re = r.phase.re
-    r.phase.re = { match = function(subject, pattern, options)
+    local re = r.re
+    r.re = { match = function(subject, pattern, options)
         if not of_path[subject] then
             return re.match(subject, pattern, options)
         end
@@ -39,22 +42,13 @@ end
 
 --- Cut a request off from nginx. Whatever would answer it sets r.refused instead.
 local function isolate(r)
-    local real = r.phase
-    local function refuse()
-        r.refused = true
-        return true
-    end
-    local query = match(real.get("request_uri"), "%?.*") or ""
-    local target = variables.encode(r.path, "[^!-~]") .. query
+    local get = r.get
+    local query = match(get("request_uri"), "%?.*") or ""
+    local target = text.encode(r.path, "[^!-~]") .. query
     local own = { uri = r.path, document_uri = r.path, request_uri = target }
-    r.answer, r.redirect, r.restart = refuse, refuse, done
-    r.phase = setmetatable({
-        re = real.re, get = function(name) return own[name] or real.get(name) end,
-        ngx = {
-            req = INERT, header = {}, exit = refuse, print = nothing, log = nothing,
-            get_phase = nothing, escape_uri = real.ngx.escape_uri,
-        },
-    }, { __index = real })
+    r.answer, r.respond, r.redirect, r.fail = refuse, refuse, refuse, refuse
+    r.restart, r.set_path, r.set_query = done, set_path, nothing
+    r.get = function(name) return own[name] or get(name) end
     if r.loose then
         loosen(r, { [r.path] = true, [target] = true })
     end
@@ -63,7 +57,7 @@ end
 --- The zones that count a request.
 local function zones(r)
     local set = {}
-    for _, scope in ipairs({ r.rules.scope, r.route.steps.rules.program.paths }) do
+    for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
         for _, list in ipairs({ scope.rates or NONE, scope.inFlight or NONE }) do
             for _, limit in ipairs(list) do
                 set[r.route.made_by[2] .. " " .. limit.zone] = true
@@ -71,6 +65,21 @@ local function zones(r)
         end
     end
     return set
+end
+
+--- Would another reading have been rewritten, perhaps to a login page, or counted in a zone, while
+-- the request itself is not?
+local function evades(r)
+    if r.diverts and not (r.snippet or NONE).internal then
+        return true
+    end
+    local own = r.snippet and zones(r) or NONE
+    for zone in pairs(r.zones or NONE) do
+        if not own[zone] then
+            return true
+        end
+    end
+    return false
 end
 
 --- Run the program.
@@ -83,13 +92,13 @@ function _M.refuses(route, conf, r, doubted)
     isolate(r)
     r.carried, r.removed = served.carried, served.removed
     r.client_certificate = (served.route.steps or NONE).client_certificate
-        and (r.phase.get("ssl_client_verify") or "NONE") ~= "NONE"
-    r.rules = {
+        and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
+    r.snippet = {
         scope = conf.program.paths, values = {}, lists = {}, copied = 0, asked = r.path,
         internal = served.carried ~= nil,
     }
     for name, value in pairs((served.carried or NONE).values or NONE) do
-        r.rules.values[name] = value
+        r.snippet.values[name] = value
     end
     claims.begin(r, conf.program, doubted)
     if not route(conf, r) and not access.check(conf, r) then
@@ -98,23 +107,8 @@ function _M.refuses(route, conf, r, doubted)
             served.zones[zone] = true
         end
     end
-    served.diverts = served.diverts or r.path ~= path
+    served.diverts, served.evades = served.diverts or r.path ~= path, evades
     return r.refused == true
-end
-
---- Would another reading have been rewritten, perhaps to a login page, or counted in a zone, while
--- the request itself is not?
-function _M.evades(r)
-    if r.diverts and not (r.rules or NONE).internal then
-        return true
-    end
-    local own = r.rules and zones(r) or NONE
-    for zone in pairs(r.zones or NONE) do
-        if not own[zone] then
-            return true
-        end
-    end
-    return false
 end
 
 return _M

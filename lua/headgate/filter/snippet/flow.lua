@@ -3,11 +3,11 @@
 -- returns true if it did.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
-local router = require "headgate.route.router"
+local encode = require("headgate.pdk.text").encode
 local scopes = require "headgate.filter.snippet.scopes"
 local variables = require "headgate.filter.snippet.variables"
 
-local encode, find, match, sub = variables.encode, string.find, string.match, string.sub
+local find, match, sub = string.find, string.match, string.sub
 
 local _M = {}
 
@@ -25,7 +25,7 @@ end
 --- Run the actions of a location or of the paths.
 -- @return as actions.run
 local function enter(r, scope)
-    local s = r.rules
+    local s = r.snippet
     s.scope = scope
     if scope.internal and not s.internal then
         return not_found(r, "the path is internal")
@@ -41,7 +41,7 @@ end
 -- entered. The first decides about the headers.
 -- @return true, or the scope for the headers, or nil
 local function enter_locations(conf, r)
-    local s, chosen = r.rules, nil
+    local s, chosen = r.snippet, nil
     local function matches(path, pattern)
         local groups = variables.match(r, path, pattern)
         s.groups = groups or s.groups
@@ -63,9 +63,9 @@ local function enter_locations(conf, r)
     return chosen
 end
 
---- One lookup of a path. It leaves r.rules.moved set if another is needed.
+--- One lookup of a path. It leaves r.snippet.moved set if another is needed.
 local function round(conf, r)
-    local s, program = r.rules, conf.program
+    local s, program = r.snippet, conf.program
     local chosen = (program.server.locations or program.paths.locations)
         and enter_locations(conf, r)
     if chosen == true or s.moved then
@@ -75,11 +75,7 @@ local function round(conf, r)
     local outcome = enter(r, program.paths)
     if s.moved and not outcome and r.route.rewrite then
         -- rewrite-target is the last rewrite of the location.
-        local pattern = r.captures[router.PATTERN]
-        local captures = r.phase.re.match(r.path, pattern, router.REGEX_OPTIONS)
-        if captures then
-            r.captures, captures[router.PATTERN], s.moved = captures, pattern, false
-        end
+        s.moved = not r:recapture()
     end
     s.scope = chosen or s.scope
     return outcome == true
@@ -100,87 +96,79 @@ local function restart(r, route)
         return r:answer(BAD_REQUEST)
     end
     local _, name = owner(route)
-    return r:restart(encode(r.path, "[%%?]"), name == r.route.made_by[3] and r.rules or nil)
+    return r:restart(encode(r.path, "[%%?]"), name == r.route.made_by[3] and r.snippet or nil)
 end
 
---- @tparam table env of filters.lua
--- @treturn table route(conf, r) and page(conf, r, rule)
-function _M.new(env)
-    local ngx, self = env.ngx, {}
-
-    --- The route of a path, unless it belongs to another namespace.
-    local function look_up(r, path)
-        local route, captures = env.router:match(r.host, path)
-        if route and owner(route) == r.route.made_by[2]
-            and not (route.closings and env.router:closing(route, path)) then
-            return route, captures
-        end
+--- The route of a path, unless it belongs to another namespace.
+local function look_up(r, path)
+    local route, captures = r:find_route(path)
+    if route and owner(route) == r.route.made_by[2] then
+        return route, captures
     end
+end
 
-    function self.route(conf, r)
-        local s, server = r.rules, conf.program.server
-        s.scope = server
-        if (not r.carried or r.is_page) and actions.run(r, server) == true then
-            return true
-        end
-        for _ = 1, ROUNDS do
-            if s.moved then
-                local route, captures = look_up(r, r.path)
-                s.moved = false
-                if route == r.route then
-                    r.captures, r.rerouted = captures, r.path
-                elseif route then
-                    return restart(r, route)
-                else
-                    return not_found(r, "no route of this namespace has the rewritten path")
-                end
-            end
-            local answered = round(conf, r)
-            if answered or not s.moved then
-                return answered
+--- Run the program. A dry run calls this too, so it changes the request only by the methods of r.
+function _M.route(conf, r)
+    local s, server = r.snippet, conf.program.server
+    s.scope = server
+    if (not r.carried or r.is_page) and actions.run(r, server) == true then
+        return true
+    end
+    for _ = 1, ROUNDS do
+        if s.moved then
+            local route, captures = look_up(r, r.path)
+            s.moved = false
+            if route == r.route then
+                r.captures, r.rerouted = captures, r.path
+            elseif route then
+                return restart(r, route)
+            else
+                return not_found(r, "no route of this namespace has the rewritten path")
             end
         end
-        r:note("the rewrites go round in a circle")
-        return r:answer(FAILED)
+        local answered = round(conf, r)
+        if answered or not s.moved then
+            return answered
+        end
     end
+    r:note("the rewrites go round in a circle")
+    return r:answer(FAILED)
+end
 
-    local function fetch_page(r)
-        local route, s = look_up(r, r.path), r.rules
-        if not route then
-            return false
-        end
-        if select(2, owner(route)) == r.route.made_by[3] then
-            s.page, s.internal, s.lists, s.moved = true, true, {}, false
-            ngx.req.set_header("Authorization", s.authorization) -- the step auth has removed it
-            return restart(r, route)
-        end
-        local args = env.get("args") or ""
-        s.diverted = not route.unavailable and not route.pool and not route.rewrite
-            and route.backend and pcall(ngx.req.discard_body) and r.phase.divert(r, route.backend,
-                encode(r.path, "[^%w/._~-]") .. (args == "" and "" or "?" .. args))
-        return s.diverted
+local function fetch_page(r)
+    local route, s = look_up(r, r.path), r.snippet
+    if not route then
+        return false
     end
-
-    --- @treturn boolean|nil true if there is a page
-    function self.page(conf, r, rule)
-        local s, target = r.rules, rule.value(r)
-        s.status = rule.status or not rule.ofPage and r.status or nil
-        if sub(target, 1, 1) == "@" then
-            s.internal = true
-            return enter(r, conf.program.named[target] or NONE) == true or s.moved and fetch_page(r)
-        elseif sub(target, 1, 1) ~= "/" then
-            return actions.redirect(r, target, REDIRECTS[rule.status] and rule.status or FOUND)
-        end
-        local path, query = match(target, "^([^?]*)%??(.*)")
-        r.path = path
-        ngx.req.set_uri_args(encode(query, actions.UNSAFE))
-        if env.get("request_method") ~= "HEAD" then
-            ngx.req.set_method(ngx.HTTP_GET)
-        end
-        return fetch_page(r)
+    if select(2, owner(route)) == r.route.made_by[3] then
+        s.page, s.internal, s.lists, s.moved = true, true, {}, false
+        ngx.req.set_header("Authorization", s.authorization) -- basicauth has removed it
+        return restart(r, route)
     end
+    local args = r.get("args") or ""
+    s.diverted = not route.unavailable and not route.pool and not route.rewrite
+        and route.backend and pcall(ngx.req.discard_body) and r:divert(route.backend,
+            encode(r.path, "[^%w/._~-]") .. (args == "" and "" or "?" .. args))
+    return s.diverted
+end
 
-    return self
+--- @treturn boolean|nil true if there is a page
+function _M.page(conf, r, rule)
+    local s, target = r.snippet, rule.value(r)
+    s.status = rule.status or not rule.ofPage and r.status or nil
+    if sub(target, 1, 1) == "@" then
+        s.internal = true
+        return enter(r, conf.program.named[target] or NONE) == true or s.moved and fetch_page(r)
+    elseif sub(target, 1, 1) ~= "/" then
+        return actions.redirect(r, target, REDIRECTS[rule.status] and rule.status or FOUND)
+    end
+    local path, query = match(target, "^([^?]*)%??(.*)")
+    r.path = path
+    r:set_query(encode(query, actions.UNSAFE))
+    if r.get("request_method") ~= "HEAD" then
+        ngx.req.set_method(ngx.HTTP_GET)
+    end
+    return fetch_page(r)
 end
 
 return _M

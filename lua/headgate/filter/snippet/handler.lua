@@ -1,5 +1,5 @@
 --- Runs what snippets and the headgate.io annotations became (model.Rules). The parts are in
--- ../rules. They share r.rules:
+-- ../rules. They share r.snippet:
 --
 --   scope     whose headers and limits apply
 --   values    of variables, by name; groups: of the last regex; copied: bytes read of them
@@ -10,17 +10,16 @@
 --   page      the request fetches an error page, which gets status; diverted: from another route
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
-local checked_host = require "headgate.http.forwarded_host"
 local claims = require "headgate.filter.snippet.claims"
 local flow = require "headgate.filter.snippet.flow"
 local headers = require "headgate.filter.snippet.headers"
-local real_status = require("headgate.filter.errorpages.handler").real_status
-local rehearsal = require "headgate.filter.snippet.dry_run"
+local dry_run = require "headgate.filter.snippet.dry_run"
 local response = require "headgate.filter.snippet.response"
 local scopes = require "headgate.filter.snippet.scopes"
-local variables = require "headgate.filter.snippet.variables"
+local skippable = require "headgate.filter.snippet.skippable"
+local text = require "headgate.pdk.text"
 
-local _M = {}
+local _M = { skippable = skippable }
 
 local NONE = {}
 local UNAVAILABLE = 503
@@ -28,9 +27,9 @@ local UNAVAILABLE = 503
 --- The state of a request, with the variables of auth_request_set once auth-url has answered.
 local function state_of(conf, r)
     local program = conf.program
-    local s = r.rules or r.carried
+    local s = r.snippet or r.carried
         or { scope = program.paths, values = {}, lists = {}, copied = 0, asked = r.path }
-    r.rules = s
+    r.snippet = s
     if r.auth and s.verdict ~= r.auth then
         s.verdict = r.auth
         for name, value in pairs(program.fromAuth or NONE) do
@@ -50,14 +49,17 @@ local function build(conf, route)
     -- The step auth replaces these; a rule must not bring back what the client sent.
     conf.replaced = {}
     for i, name in ipairs(((route.steps.auth or NONE).external or NONE).copied or NONE) do
-        conf.replaced[i] = headers.variable(name)
+        conf.replaced[i] = text.header_variable(name)
     end
 end
 
-function _M.new(env)
-    local ngx, get, lead = env.ngx, env.get, flow.new(env)
+--- Its checks depend on the path, so they are not compared: the hook refuses runs them.
+function _M.checks() end
+
+function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
     local hooks = { build = build, access = access.check }
-    hooks.limit, hooks.log = access.limits(env)
+    hooks.limit, hooks.log = access.limits(pdk)
 
     function hooks.first(conf, r)
         local s = state_of(conf, r)
@@ -68,21 +70,21 @@ function _M.new(env)
             s.values[name] = s.values[name] or read(r) or ""
         end
         if r.removed and not s.claimed then
-            claims.begin(r, conf.program, env.config.trusts_headers)
+            claims.begin(r, conf.program, pdk.trusts_headers)
         end
         if conf.restricts then
-            checked_host.keep(env, r)
+            r:pin_host()
         end
         s.authorization = conf.pages and get("http_authorization") or nil
         r.intercepts, r.is_page = conf.program.intercepts, s.page
-        if lead.route(conf, r) then
+        if flow.route(conf, r) then
             return true
         end
         headers.each(r, s.scope, "input", headers.input)
     end
 
     function hooks.refuses(conf, r)
-        return rehearsal.refuses(lead.route, conf, r, env.config.trusts_headers)
+        return dry_run.refuses(flow.route, conf, r, pdk.trusts_headers)
     end
 
     function hooks.choose(conf, r)
@@ -100,7 +102,7 @@ function _M.new(env)
         headers.each(r, s.scope, "send", headers.send)
         local target = s.scope.target and s.scope.target(r) or ""
         if target:sub(1, 1) == "/" and (not pool or pool:find("https", 1, true)) then
-            target = variables.encode(target, actions.UNSAFE)
+            target = text.encode(target, actions.UNSAFE)
             ngx.var.hg_pool = get("hg_pool"):match("^[^/]*") .. target
             if r.explaining then
                 ngx.var.headgate_target = target
@@ -109,10 +111,9 @@ function _M.new(env)
     end
 
     function hooks.error(conf, r)
-        r.status = real_status(get, r.status)
         for _, rule in ipairs(state_of(conf, r).scope.errorPages or NONE) do
             if rule.statuses[r.status] then
-                return lead.page(conf, r, rule)
+                return flow.page(conf, r, rule)
             end
         end
     end

@@ -1,8 +1,8 @@
 --- Applies model.HeaderRule to requests and responses.
-local encode = require("headgate.filter.snippet.variables").encode
-local response_lines = require "headgate.ffi.response_lines"
+local text = require "headgate.pdk.text"
 
-local gsub, lower, match, sub = string.gsub, string.lower, string.match, string.sub
+local encode, header_variable = text.encode, text.header_variable
+local lower, match, sub = string.lower, string.match, string.sub
 
 local _M = {}
 
@@ -22,11 +22,6 @@ end
 --- "text/html" of "Text/HTML; charset=utf-8".
 function _M.media_type(content_type)
     return lower(match(tostring(content_type), "^[^; ]*"))
-end
-
---- The name of the variable that holds a request header.
-function _M.variable(name)
-    return "http_" .. gsub(lower(name), "-", "_")
 end
 
 --- Call apply(r, rule) for the rules in a field of a scope, after those of the scopes around it.
@@ -54,34 +49,34 @@ local function names(rule, get_headers)
 end
 
 local function applies(r, rule)
-    local get = r.phase.get
-    return (not rule.ifPresent or get(_M.variable(rule.key)))
+    local get = r.get
+    return (not rule.ifPresent or get(header_variable(rule.key)))
         and (not rule.types or rule.types[_M.media_type(get("content_type"))])
 end
 
 --- Change a header as if the client had sent it so.
 function _M.input(r, rule)
-    local req, value = r.phase.ngx.req, value_of(r, rule)
+    local req, value = ngx.req, value_of(r, rule)
     for _, name in ipairs(applies(r, rule) and names(rule, req.get_headers) or NONE) do
         req.set_header(name, value)
-        r.rules.values[_M.variable(name)] = value or ""
+        r.snippet.values[header_variable(name)] = value or ""
     end
 end
 
 --- Change a header for the peer.
 function _M.send(r, rule)
-    local ngx, value = r.phase.ngx, value_of(r, rule)
+    local value = value_of(r, rule)
     if not rule.variable then
         ngx.req.set_header(rule.name, value)
-    elseif r.phase.get(rule.variable) and applies(r, rule) then -- the profile may wait for a reload
+    elseif r.get(rule.variable) and applies(r, rule) then -- the profile may wait for a reload
         ngx.var[rule.variable] = value or ""
     end
 end
 
 --- Keep nginx from adding its own Strict-Transport-Security.
 local function replace_hsts(r, rule)
-    if rule.key == "strict-transport-security" and r.phase.get("headgate_secure") == "1" then
-        r.phase.ngx.var.headgate_secure = ""
+    if rule.key == "strict-transport-security" then
+        r:replace_hsts()
     end
 end
 
@@ -89,14 +84,13 @@ end
 function _M.add(r, rule)
     local value = value_of(r, rule)
     if value then
-        response_lines.add(rule.name, value)
+        r.response.add(rule.name, value)
         replace_hsts(r, rule)
     end
 end
 
 --- Replace or remove a header of the response.
 function _M.set(r, rule)
-    local ngx = r.phase.ngx
     if rule.statuses and not rule.statuses[ngx.status]
         or rule.types and not rule.types[_M.media_type(ngx.header["Content-Type"])] then
         return
@@ -105,7 +99,7 @@ function _M.set(r, rule)
         return _M.add(r, rule)
     end
     for _, name in ipairs(names(rule, ngx.resp.get_headers)) do
-        response_lines.set(name, value_of(r, rule))
+        r.response.set(name, value_of(r, rule))
     end
     replace_hsts(r, rule)
 end

@@ -43,7 +43,6 @@ end
 
 --- Change what the peer sent, before any step adds to it.
 function _M.received(r, scope)
-    local ngx = r.phase.ngx
     for _, name in ipairs(scope.hide or NONE) do
         ngx.header[name] = nil
     end
@@ -51,13 +50,13 @@ function _M.received(r, scope)
     if cookies then
         local flagged = {}
         for _, cookie in ipairs(type(cookies) == "table" and cookies or { cookies }) do
-            flagged[#flagged + 1] = with_flags(r.phase.re, cookie, scope.cookies)
+            flagged[#flagged + 1] = with_flags(r.re, cookie, scope.cookies)
         end
         ngx.header["Set-Cookie"] = flagged
     end
 end
 
-local function expire(ngx, time)
+local function expire(time)
     local values = FIXED[time]
     if find(time, "^[+-]?%d") then
         local seconds, past = 0, find(time, "^%-")
@@ -76,10 +75,10 @@ end
 
 --- Fill the variables of the profile's sub_filter directives (nginxconf/tuning.go).
 local function replace(r, scope)
-    local ngx, types = r.phase.ngx, scope.replaceTypes or NONE
+    local types = scope.replaceTypes or NONE
     local media_type = headers.media_type(ngx.header["Content-Type"])
     if not (media_type == "text/html" or types[media_type] or types["*"])
-        or ngx.header["Content-Encoding"] or not r.phase.get("headgate_find_1") then
+        or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then
         return
     end
     for i, pair in ipairs(scope.replace) do
@@ -92,11 +91,10 @@ end
 
 --- Change any response.
 function _M.filter(r, scope)
-    local ngx = r.phase.ngx
     local good = GOOD[ngx.status]
     headers.each(r, scope, "set", headers.set)
     if good and scope.expires then
-        expire(ngx, scope.expires(r))
+        expire(scope.expires(r))
     end
     for _, rule in ipairs(scope.add or NONE) do
         if good or rule.always then

@@ -1,7 +1,8 @@
 --- Prepares the scopes of a model.Program, and finds the locations that a path lies in.
+local encode = require("headgate.pdk.text").encode
 local variables = require "headgate.filter.snippet.variables"
 
-local encode, find, lower, sub = variables.encode, string.find, string.lower, string.sub
+local find, lower, sub = string.find, string.lower, string.sub
 
 local _M = {}
 

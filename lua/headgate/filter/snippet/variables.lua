@@ -1,4 +1,4 @@
---- The variables of a model.Program. Their values for one request are in r.rules.values.
+--- The variables of a model.Program. Their values for one request are in r.snippet.values.
 local template = require "headgate.pdk.template"
 
 local byte, format, gmatch, gsub = string.byte, string.format, string.gmatch, string.gsub
@@ -11,35 +11,18 @@ local NONE = {}
 local BUDGET = 1024 * 1024
 local MAPPED = ("\0"):rep(10) .. "\255\255"
 
-local function percent(c) return format("%%%02X", byte(c)) end
 local function hex(c) return format("%02x", byte(c)) end
 
---- Percent-encode the characters of a class.
-function _M.encode(text, class)
-    return (gsub(text, class, percent))
-end
-
---- End the request with 500: what cannot be evaluated might have been a ban. This returns only
--- when the response is already on its way.
-local function give_up(r, why)
-    local ngx = r.phase.ngx
-    if ngx.get_phase() ~= "header_filter" then
-        r:note(why)
-        ngx.log(ngx.ERR, why)
-        ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR)
-    end
-end
-
---- Run a regex and keep its named groups.
+--- Run a regex and keep its named groups. An error ends the request: the regex may be a ban.
 -- @treturn table|nil the groups
 function _M.match(r, subject, pattern)
-    local groups, err = r.phase.re.match(subject, pattern, "jo")
+    local groups, err = r.re.match(subject, pattern, "jo")
     if err then
-        give_up(r, "a regular expression of a snippet cannot be run: " .. err)
+        r:fail("a regular expression of a snippet cannot be run: " .. err)
     end
     for name, value in pairs(groups or NONE) do
         if type(name) == "string" then
-            r.rules.values[lower(name)] = value or ""
+            r.snippet.values[lower(name)] = value or ""
         end
     end
     return groups
@@ -47,12 +30,12 @@ end
 
 --- The value of the first model.AddressRule that holds the client, or nil.
 function _M.by_address(r, list)
-    local address = r.rules.address
+    local address = r.snippet.address
     if not address then
-        local raw = r.phase.get("binary_remote_addr") or ""
+        local raw = r.get("binary_remote_addr") or ""
         raw = sub(raw, 1, #MAPPED) == MAPPED and sub(raw, #MAPPED + 1) or raw
         address = (#raw == 4 and "4" or #raw == 16 and "6" or "x") .. gsub(raw, ".", hex)
-        r.rules.address = address
+        r.snippet.address = address
     end
     for _, rule in ipairs(list) do
         if rule.first <= address and address <= rule.last then
@@ -77,11 +60,11 @@ local OWN = {
     end,
     auth_cookie = function(r) return r.auth and (r.auth.cookies or NONE)[1] end,
     ssl_client_escaped_cert = function(r)
-        return r.client_certificate and r.phase.get("ssl_client_escaped_cert")
+        return r.client_certificate and r.get("ssl_client_escaped_cert")
     end,
 }
 for group = 1, 9 do
-    OWN[tostring(group)] = function(r) return (r.rules.groups or NONE)[group] end
+    OWN[tostring(group)] = function(r) return (r.snippet.groups or NONE)[group] end
 end
 
 --- The reader of a variable that describes the answer of auth-url, or nil.
@@ -105,7 +88,7 @@ local function look_up(r, of)
     if of.networks then
         return _M.by_address(r, of.networks) or of.default(r)
     end
-    local key, s = of.key(r), r.rules
+    local key, s = of.key(r), r.snippet
     local exact = (of.exact or NONE)[lower(key)]
     if exact then
         return exact(r)
@@ -131,8 +114,8 @@ local function prepare_table(name, of, compile)
         row.value = compile(row.value)
     end
     return function(r)
-        r.rules.values[name] = look_up(r, of)
-        return r.rules.values[name]
+        r.snippet.values[name] = look_up(r, of)
+        return r.snippet.values[name]
     end
 end
 
@@ -152,11 +135,11 @@ function _M.compiler(program)
             kept[name] = read
         end
         return function(r)
-            local s = r.rules
+            local s = r.snippet
             local value = s.values[name] or (defined[name] or read)(r) or ""
             s.copied = s.copied + #value
             if s.copied > BUDGET then
-                give_up(r, "the variables of a snippet are too large")
+                r:fail("the variables of a snippet are too large")
                 return ""
             end
             return value

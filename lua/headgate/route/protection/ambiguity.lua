@@ -2,7 +2,6 @@
 -- its route. See docs/design/0026-readings-of-a-path.md.
 local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
-local evades = require("headgate.filter.snippet.dry_run").evades
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local loose = require "headgate.route.protection.loose"
 local readings = require "headgate.route.protection.readings"
@@ -39,8 +38,8 @@ local function describe(reading, route)
         source and format(" (%s %s/%s)", source[1], source[2], source[3]) or "")
 end
 
---- @tparam table o router: one that explain does not watch; steps: see filters.lua; loose: true to
---   guard the readings of route/protection/loose.lua, too
+--- @tparam table o router: one that explain does not watch; filters: see filters.lua; loose: true
+--   to guard the readings of route/protection/loose.lua, too
 function _M.new(o)
     local router = o.router
     local loosely = o.loose and loose.new(router)
@@ -68,7 +67,7 @@ function _M.new(o)
     -- @treturn table|nil the route that stands for the refusal
     local function banned(r, route, reading, captures)
         return router:closing(route, reading.path, reading)
-            or route.steps and o.steps.refuses({
+            or route.steps and o.filters.refuses({
                 host = reading.host, route = route, path = reading.path, captures = captures,
                 listener = r.listener, stamp = r.stamp, phase = r.phase,
                 served = r, loose = reading.loose,
@@ -173,7 +172,7 @@ function _M.new(o)
 
     --- No rule describes a rewritten path, so nobody knows where a ".." in it leads.
     local function judge_rewrite(r)
-        local route, rules, path = r.route, r.rules, r.path
+        local route, rules, path = r.route, r.snippet, r.path
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
         elseif not (route.steps or NONE).rewrite
@@ -224,7 +223,8 @@ function _M.new(o)
     function self.verdict(r)
         return r.ambiguity
             or r.rerouted and not r.is_page and judge_all(r, r.host, escape(r.rerouted))
-            or evades(r) and "a backend may read the path as one that a snippet limits or rewrites"
+            or r.evades and r:evades()
+            and "a backend may read the path as one that a snippet limits or rewrites"
             or judge_rewrite(r)
     end
 

@@ -1,6 +1,8 @@
 --- Says what the checks of a route are, so that those of two routes can be compared. They are a set
 -- of texts, one for each check that a request must pass.
-local concat, find, format, sort = table.concat, string.find, string.format, table.sort
+local filter_list = require "headgate.route.filter_list"
+
+local concat, format, sort = table.concat, string.format, table.sort
 local ipairs, pairs, tostring, type = ipairs, pairs, tostring, type
 
 local _M = {}
@@ -24,62 +26,46 @@ local function text(value, ignored)
     return "{" .. concat(parts, ",") .. "}"
 end
 
---- Make the function of a kind that is one check, whatever some of its fields hold.
-local function ignoring(...)
-    local ignored = {}
-    for _, field in ipairs({ ... }) do
+--- Make function(conf, route), which gives the texts of the checks of one filter of order.lua.
+local function checks_of(filter)
+    local ignored, own, part = {}, filter.handler.checks, filter.handler.part
+    for _, field in ipairs(filter.ignored or NONE) do
         ignored[field] = true
     end
-    return function(conf) return text(conf, ignored) end
-end
-
-local function no_check() end
-
-local password = ignoring("realm", "namespace")
-local server = ignoring("timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie")
-local call = ignoring("path", "profile")
-
-local function auth(conf, route)
-    local first = conf.password and password(conf.password)
-    local second = conf.external and server(conf.external)
-    for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
-        if second and find(second, variable, 1, true) then
-            second = second .. text(route.source, NONE)
+    local function describe(value) return text(value, ignored) end
+    return function(conf, route)
+        if part then
+            conf = conf[part]
+        end
+        if conf then
+            return (own or describe)(conf, route, describe)
         end
     end
-    if not conf.any then
-        return first or second, first and second
-    end
-    local rules = route.steps.rules or NONE
-    return text({
-        first, second, byAddress = conf.byAddress, clients = route.clients,
-        lists = rules.restricts and rules.id or nil,
-    }, NONE)
 end
 
-local function ext_authz(conf, route)
+-- Those functions by the name on the wire. An unknown filter is one check with all its settings.
+local FILTERS, UNKNOWN = {}, { function(conf) return text(conf, NONE) end }
+for _, filter in ipairs(filter_list) do
+    local list = FILTERS[filter.name] or {}
+    FILTERS[filter.name], list[#list + 1] = list, filter.check and checks_of(filter) or nil
+end
+
+local function texts_of(name, conf, route)
     local texts = {}
-    for i, check in ipairs(conf.checks) do
-        -- The server sees the headers that were set before it is asked.
-        local edits = check.after > 0 and route.steps.request_headers or NONE
-        texts[i] = call(check) .. (edits.id or "")
+    for _, checks in ipairs(FILTERS[name] or UNKNOWN) do
+        for _, check in ipairs({ checks(conf, route) }) do
+            texts[#texts + 1] = check
+        end
     end
-    return unpack(texts)
+    if name ~= "auth" or not conf.any then
+        return texts
+    end
+    -- With "satisfy any", the ways to be admitted are one check together.
+    local snippet = route.steps.rules or NONE
+    texts.byAddress, texts.clients = conf.byAddress, route.clients
+    texts.lists = snippet.restricts and snippet.id or nil
+    return { text(texts, NONE) }
 end
-
--- For each kind of step, function(conf, route) gives the texts of its checks. A kind that is not
--- listed is one check, which is the same only where all its settings are.
-local KINDS = {
-    auth = auth, ext_authz = ext_authz,
-    client_certificate = ignoring("errorPage", "pass"),
-    limits = ignoring("zone", "rateStatus", "inFlightStatus"),
-    rules = no_check, -- see BANS
-
-    canary = no_check, cors = no_check, delivery = no_check, error_pages = no_check,
-    mirror = no_check, new_trace = no_check, redirect = no_check, request_headers = no_check,
-    response_headers = no_check, response_rewrite = no_check, rewrite = no_check,
-}
-local unlisted = ignoring()
 
 -- Routes with the same checks share one set.
 local known = setmetatable({}, { __mode = "v" })
@@ -88,9 +74,9 @@ local known = setmetatable({}, { __mode = "v" })
 -- @treturn table|nil nil if it has no check
 function _M.build(route)
     local steps, set, all = route.steps or NONE, {}, {}
-    for kind, conf in pairs(steps) do
-        for _, check in ipairs({ (KINDS[kind] or unlisted)(conf, route) }) do
-            all[#all + 1] = kind .. " " .. check
+    for name, conf in pairs(steps) do
+        for _, check in ipairs(texts_of(name, conf, route)) do
+            all[#all + 1] = name .. " " .. check
         end
     end
     all[#all + 1] = not (steps.auth or NONE).any and route.clients or nil

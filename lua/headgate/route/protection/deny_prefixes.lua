@@ -2,6 +2,8 @@
 -- decided which those are; here they are only matched.
 local conditions = require "headgate.route.matching.conditions"
 local loose = require "headgate.route.protection.loose"
+local other_ending = require("headgate.http.text").other_ending
+local rewrite = require "headgate.http.rewrite"
 
 local byte, lower, sub = string.byte, string.lower, string.sub
 local ipairs, tonumber = ipairs, tonumber
@@ -10,8 +12,8 @@ local _M = {}
 
 local NONE = {}
 local SLASH, STAR, UNIX = byte("/"), byte("*"), byte("u")
--- As in router.lua. The regex of a route of Gateway API turns the "i" off.
-local REGEX_OPTIONS = "aijo"
+-- The regex of a Gateway API route turns the option "i" off.
+local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
 --- Prepare the closings of a pushed route.
 function _M.build(list)
@@ -55,7 +57,7 @@ local function matches_loosely(m, rule, path)
         path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
     }
     return matches(m, caseless, lower(path))
-        or matches(m, caseless, loose.other_ending(lower(path)))
+        or matches(m, caseless, other_ending(lower(path)))
 end
 
 local function has_name(wanted, name)

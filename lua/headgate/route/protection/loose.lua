@@ -1,5 +1,7 @@
 --- Finds the rules that have a path when letter case and a trailing slash do not count, which is
 -- how Express routes (guardLoosePaths).
+local other_ending = require("headgate.http.text").other_ending
+
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
 local ipairs, pairs = ipairs, pairs
 
@@ -7,11 +9,6 @@ local _M = {}
 
 local NONE = {}
 local SLASH = byte("/")
-
---- A path with a trailing slash if it has none, and without if it has one.
-function _M.other_ending(path)
-    return #path > 1 and byte(path, -1) == SLASH and sub(path, 1, -2) or path .. "/"
-end
 
 -- For each index of paths, its keys by their lower case.
 local folded = setmetatable({}, { __mode = "k" })
@@ -89,7 +86,7 @@ function _M.new(router)
 
     return function(host, path, own)
         local rules = {}
-        for _, ending in ipairs({ path, _M.other_ending(path) }) do
+        for _, ending in ipairs({ path, other_ending(path) }) do
             for _, spelled in ipairs(spellings(host, ending)) do
                 local rule, err = lenient:rule(host, spelled)
                 if err then

@@ -6,7 +6,7 @@ local fits = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
 local REFUSED = require("headgate.upstream.peers").REFUSED
-local real_status = require("headgate.filter.errorpages.handler").real_status
+local respond = require "headgate.http.respond"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
 
@@ -131,11 +131,7 @@ function _M.new(o)
 
     -- Not nginx's page, which would lead here again.
     local function fail(status)
-        ngx.status = status
-        ngx.header["Content-Type"] = "text/plain; charset=utf-8"
-        ngx.header["Content-Length"] = #BODIES[status]
-        ngx.print(BODIES[status])
-        return ngx.exit(ngx.HTTP_OK)
+        return respond(ngx, status, BODIES[status], "text/plain; charset=utf-8")
     end
     self.fail = fail
 
@@ -174,7 +170,7 @@ function _M.new(o)
     function self.retry()
         local d = requests[place()]
         local status = last("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
-            or real_status(get, BAD_GATEWAY)
+            or balancer.real_status(get, BAD_GATEWAY)
         if not d or not d.life then
             return fail(status)
         end

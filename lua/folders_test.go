@@ -1,0 +1,72 @@
+package lua
+
+import (
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// required lists the modules of headgate that a file names, as paths below headgate/.
+func required(f file) [][]string {
+	var all [][]string
+	for _, m := range regexp.MustCompile(`"headgate\.([\w.]+)"`).FindAllSubmatch(f.content, -1) {
+		all = append(all, strings.Split(string(m[1]), "."))
+	}
+	return all
+}
+
+// TestTheDirections: a module requires only modules of its own folder and of those behind it in this list.
+func TestTheDirections(t *testing.T) {
+	order := []string{"load.lua", "init", "control", "listener", "route", "filter", "pdk", "upstream", "telemetry", "http", "shared", "ffi"}
+	for _, f := range list() {
+		own := slices.Index(order, strings.Split(f.name, "/")[1])
+		if own < 0 {
+			t.Errorf("%s is in none of %v", f.name, order)
+		}
+		for _, module := range required(f) {
+			if slices.Index(order, module[0]) < own {
+				t.Errorf("%s requires %s, against the order %v", f.name, strings.Join(module, "."), order)
+			}
+		}
+	}
+}
+
+// TestAFilterIsOneFolder: a filter uses only its own folder and the PDK, has a spec, and is listed in order.lua.
+func TestAFilterIsOneFolder(t *testing.T) {
+	order, err := files.ReadFile("headgate/filter/order.lua")
+	if err != nil {
+		t.Fatal(err)
+	}
+	private := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
+	for _, f := range list() {
+		if inFilter, _ := path.Match("headgate/filter/*/*", f.name); !inFilter {
+			continue
+		}
+		name := path.Base(path.Dir(f.name))
+		for _, module := range required(f) {
+			if module[0] != "pdk" && (module[0] != "filter" || module[1] != name) {
+				t.Errorf("%s requires %s; a filter may require only its own folder and pdk/", f.name, strings.Join(module, "."))
+			}
+		}
+		if found := private.Find(f.content); found != nil {
+			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found)
+		}
+		if _, err := os.Stat(path.Join(path.Dir(f.name), "_spec.lua")); err != nil {
+			t.Errorf("the filter %s has no spec: %v", name, err)
+		}
+		if !strings.Contains(string(order), `"`+name+".") {
+			t.Errorf("order.lua does not list the filter %s", name)
+		}
+	}
+}
+
+func TestSpecsAreNotEmbedded(t *testing.T) {
+	for _, f := range list() {
+		if strings.HasSuffix(f.name, "_spec.lua") {
+			t.Errorf("%s would be shipped; name the spec of a filter _spec.lua", f.name)
+		}
+	}
+}

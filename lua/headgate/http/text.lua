@@ -1,0 +1,33 @@
+--- String helpers for URLs, host names and headers.
+local byte, format, gsub = string.byte, string.format, string.gsub
+local lower, sub = string.lower, string.sub
+
+local _M = {}
+
+local SLASH = byte("/")
+
+local function percent(c)
+    return format("%%%02X", byte(c))
+end
+
+--- Percent-encode the characters that match a Lua pattern.
+function _M.encode(text, class)
+    return (gsub(text, class, percent))
+end
+
+--- The name of the nginx variable that holds a request header.
+function _M.header_variable(name)
+    return "http_" .. gsub(lower(name), "-", "_")
+end
+
+--- Normalize a TLS server name as nginx normalizes $host.
+function _M.server_name(name)
+    return (gsub(lower(name or ""), "%.$", ""))
+end
+
+--- Add a trailing slash to a path, or remove the one that it has.
+function _M.other_ending(path)
+    return #path > 1 and byte(path, -1) == SLASH and sub(path, 1, -2) or path .. "/"
+end
+
+return _M

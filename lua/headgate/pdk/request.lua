@@ -1,0 +1,186 @@
+--- The methods of r, the request that the hooks of filters get. docs/internals/pdk.md describes
+-- them. r.phase (route/request.lua) and r.runner (route/filters.lua) are private.
+local admits = require("headgate.http.address_list").admits
+local forwarded_host = require "headgate.http.forwarded_host"
+local label = require("headgate.telemetry.metrics").label
+local real_status = require("headgate.upstream.balancer").real_status
+local respond = require "headgate.http.respond"
+local rewrite = require "headgate.http.rewrite"
+
+local _M = {}
+
+local function add_readers(request, o)
+    function request:scheme()
+        if self.listener ~= "forwarded" then
+            return self.listener
+        end
+        return self.get("headgate_scheme") == "https" and "https" or "http"
+    end
+
+    --- It is never the host of X-Forwarded-Host, because checks decide by it.
+    function request:authority()
+        local name, written = self.get("host") or "", self.get("headgate_host") or ""
+        if name == written or name == "" then
+            return written
+        end
+        return name .. (written:match(":%d+$") or "")
+    end
+
+    function request:streams()
+        return o.config.streaming[self.route.profile]
+    end
+
+    function request:real_status(status)
+        return real_status(self.get, status)
+    end
+
+    function request:client_in(name)
+        local list = o.clients:get(name, self.stamp)
+        return list and admits(list, self.get("binary_remote_addr"))
+    end
+
+    function request:admitted()
+        local name = self.route.clients
+        if not name then
+            return true
+        end
+        local list = self.phase.clients:get(name, self.stamp) -- explain watches this lookup
+        return list and admits(list, self.get("binary_remote_addr"))
+    end
+
+    function request:allowed_by_address(conf)
+        if conf.any and self.by_address == nil then
+            self.by_address = (conf.byAddress or self.address_allowed) and self:admitted() or false
+            if self.by_address then
+                self:note("the client's address is allowed, so it need not sign in (satisfy: any)")
+            end
+        end
+        return self.by_address
+    end
+
+    function request:upstream(id)
+        local upstream = o.upstreams:get(id, self.stamp)
+        return upstream and upstream.count > 0 and upstream or nil
+    end
+
+    function request:find_route(path)
+        local route, captures = o.router:match(self.host, path)
+        if route and not o.router:closing(route, path) then
+            return route, captures
+        end
+    end
+
+    function request:refresh()
+        self.stamp = o.state:stamp()
+    end
+end
+
+local function add_changes(request, o)
+    local ngx = o.ngx
+
+    function request:note(text)
+        if self.explaining then
+            self.phase.note(text)
+        end
+    end
+
+    function request:set_path(path)
+        self.path = path
+        ngx.req.set_uri(path, false, true)
+    end
+
+    function request.set_query(_, query)
+        ngx.req.set_uri_args(query)
+    end
+
+    function request:recapture()
+        local pattern = self.captures[rewrite.PATTERN]
+        local captures = self.re.match(self.path, pattern, rewrite.REGEX_OPTIONS)
+        if captures then
+            self.captures, captures[rewrite.PATTERN] = captures, pattern
+        end
+        return captures ~= nil
+    end
+
+    function request:pin_host()
+        forwarded_host.pin(self, o.router, ngx.var)
+    end
+
+    function request:reserve_body(length)
+        local route = self.route
+        return not o.bodies or o.bodies:enter(self.host.name, length, route.maxBody, route.profile)
+    end
+
+    function request:count_as(target)
+        if o.config.metrics then
+            target.label = target.label or label(self.host.name, target.source)
+            o.handover.tell(target.label)
+        end
+    end
+
+    function request:replace_hsts()
+        if self.get("headgate_secure") == "1" then
+            ngx.var.headgate_secure = ""
+        end
+    end
+end
+
+--- All of these but fail return true if they end the request, so that a hook can return that.
+local function add_answers(request, o)
+    local ngx = o.ngx
+
+    function request:answer(status, retry_after)
+        self.phase.answer(status, retry_after, self)
+        return true
+    end
+
+    function request:challenge(status, challenges)
+        for _, challenge in ipairs(challenges or {}) do
+            self.response.add("WWW-Authenticate", challenge)
+        end
+        return self:answer(status)
+    end
+
+    function request.respond(_, status, body, content_type)
+        ngx.req.clear_header("Expect")
+        respond(ngx, status, body, content_type)
+        return true
+    end
+
+    function request.redirect(_, location, status)
+        ngx.header["Location"] = location
+        ngx.exit(status)
+        return true
+    end
+
+    function request:fail(why)
+        if ngx.get_phase() ~= "header_filter" then
+            self:note(why)
+            ngx.log(ngx.ERR, why)
+            ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR)
+        end
+    end
+
+    function request:restart(path, carried)
+        self.runner.leave(carried, self.removed)
+        ngx.exec(path, self.get("args"))
+        return true
+    end
+
+    function request:divert(id, target)
+        return self.phase.divert(self, id, target)
+    end
+end
+
+--- Make the metatable of requests.
+-- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
+--   handover: see worker.lua
+function _M.metatable(o)
+    local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
+    add_readers(request, o)
+    add_changes(request, o)
+    add_answers(request, o)
+    return { __index = request }
+end
+
+return _M
