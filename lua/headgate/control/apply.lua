@@ -11,6 +11,7 @@ local mt = { __index = _M }
 
 local POINTER = "^%l+/"
 local KINDS = { host = true, sni = true, upstream = true, cert = true, setting = true }
+_M.KINDS = KINDS
 local HASH = "^" .. ("%x"):rep(32) .. "$"
 local DIGITS = "^%d+$"
 

@@ -1,4 +1,5 @@
 --- GET /v1/state and /v1/keys: what the proxy holds, and which revision its workers use.
+local KINDS = require("headgate.control.apply").KINDS
 local json = require "headgate.control.json"
 local report = require "headgate.control.report"
 local schema = require "headgate.control.schema"
@@ -7,7 +8,6 @@ local concat, match, sub = table.concat, string.match, string.sub
 
 local _M = {}
 
-local POINTER_KINDS = { host = true, sni = true, upstream = true, cert = true, setting = true }
 local KEYS_A_WRITE = 1000
 
 --- @tparam table o as of control/api.lua
@@ -58,7 +58,7 @@ function _M.new(o, reply)
         if kind == "body" then
             return key .. "\n"
         end
-        local hash = POINTER_KINDS[kind] and dict:get(key)
+        local hash = KINDS[kind] and dict:get(key)
         return hash and key .. " " .. hash .. "\n" or ""
     end
 

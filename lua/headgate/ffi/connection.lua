@@ -105,29 +105,31 @@ function _M.tolerate()
     C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().tolerate)
 end
 
---- @treturn string|nil what enter() was given for the session. The connection must have TLS.
-function _M.authorities()
-    local session = fits.connection and C.ngx_ssl_get_session(current()) or nil
-    if session == nil then
-        return nil
+--- Make a function that gives what read(session) finds in the TLS session of the current request,
+-- or nil. The connection must have TLS.
+local function of_session(read)
+    return function()
+        local session = fits.connection and C.ngx_ssl_get_session(current()) or nil
+        if session == nil then
+            return nil
+        end
+        local value = read(session)
+        C.SSL_SESSION_free(session)
+        return value
     end
-    local context = C.SSL_SESSION_get0_id_context(session, length)
-    local id = length[0] == CONTEXT_BYTES and ffi_string(context, CONTEXT_BYTES) or nil
-    C.SSL_SESSION_free(session)
-    return id
 end
 
---- @treturn string|nil the server name of the handshake that began the session
-function _M.session_name()
-    local session = fits.connection and C.ngx_ssl_get_session(current()) or nil
-    if session == nil then
-        return nil
-    end
+--- The ID that enter() was given for the session.
+_M.authorities = of_session(function(session)
+    local context = C.SSL_SESSION_get0_id_context(session, length)
+    return length[0] == CONTEXT_BYTES and ffi_string(context, CONTEXT_BYTES) or nil
+end)
+
+--- The server name of the handshake that began the session.
+_M.session_name = of_session(function(session)
     local name = C.SSL_SESSION_get0_hostname(session)
-    name = name ~= nil and ffi_string(name) or nil
-    C.SSL_SESSION_free(session)
-    return name
-end
+    return name ~= nil and ffi_string(name) or nil
+end)
 
 --- Verify the client of a request against authorities that have changed since its handshake, so
 -- that a rotation ends only the connections that it must.

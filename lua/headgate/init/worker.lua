@@ -12,6 +12,7 @@ require "resty.core.request" -- for header_list.lua
 
 local ambiguity = require "headgate.route.protection.ambiguity"
 local balancer = require "headgate.upstream.balancer"
+local backend_context = require "headgate.upstream.policy.tls"
 local bodies = require "headgate.route.bodies"
 local calls = require "headgate.upstream.calls"
 local certificate = require "headgate.listener.certificate"
@@ -22,7 +23,6 @@ local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local control = require "headgate.control.api"
 local cookie = require "headgate.upstream.affinity.cookie"
-local delivery = require "headgate.upstream.policy"
 local errors = require "headgate.init.error_log"
 local explain = require "headgate.route.explain"
 local filter_request = require "headgate.pdk.request"
@@ -58,6 +58,7 @@ local reserved = require "headgate.route.protection.reserved"
 local response_lines = require "headgate.ffi.response_lines"
 local router = require "headgate.route.router"
 local rule_hosts = require "headgate.route.matching.hosts"
+local route_sessions = require "headgate.upstream.affinity.sessions"
 local shared_counters = require "headgate.shared.counters"
 local siblings = require "headgate.control.siblings"
 local spare_try = require "headgate.upstream.spare_try"
@@ -66,6 +67,7 @@ local state = require "headgate.shared.state"
 local traceparent = require "headgate.telemetry.traceparent"
 local tracing = require "headgate.telemetry.tracing"
 local traffic = require "headgate.telemetry.traffic"
+local tries = require "headgate.upstream.policy.tries"
 local variable = require "headgate.ffi.variable"
 local was_kept = require("headgate.ffi.peer").was_kept
 
@@ -159,13 +161,15 @@ local variables = variable.open({
 local get = variables.get
 
 local handed = handover.new({ get_request = base.get_request })
-local sessions, backend_tls, supervision = delivery.new({
-    ngx = ngx, ssl = ssl, get = get, get_request = base.get_request, place = handed.place,
-    state = view, upstreams = upstreams, now = steady, random = math.random,
+local sessions = route_sessions.new({ ngx = ngx, state = view, upstreams = upstreams })
+local backend_tls = view:kind("setting", backend_context.builder(ssl))
+local own_tries = tries.new({
+    ngx = ngx, get = get, get_request = base.get_request, place = handed.place, state = view,
+    tls = backend_tls, sessions = sessions, now = steady, random = math.random,
     closed = connection.closed,
 })
 --- rewrite_by_lua after a failed try in a supervised profile.
-_M.retry = supervision.retry
+_M.retry = own_tries.retry
 
 local re = regex_time.new({ re = ngx.re, place = handed.place, clocks = stall.CLOCKS })
 
@@ -250,7 +254,7 @@ local for_pdk = {
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
 }
 for_pdk.builtin = {
-    tries = supervision, sessions = sessions, backend_tls = backend_tls,
+    tries = own_tries, sessions = sessions, backend_tls = backend_tls,
     upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
     own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
     authorities = config.authorities, session_name = connection.session_name,
@@ -349,7 +353,7 @@ _M.balance_retry = spare.balance
 --- balancer_by_lua.
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
-    upstreams = upstreams, spare = spare, supervision = supervision, was_kept = was_kept,
+    upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)
@@ -380,7 +384,7 @@ _M.run_steps, _M.filter_steps, _M.end_steps =
 --- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
 _M.call, _M.end_call = calls.server({
     ngx = ngx, get = get, state = view, upstreams = upstreams, peers = own_peers,
-    handover = handed, profiles = config.profiles, supervision = supervision,
+    handover = handed, profiles = config.profiles, policy_tries = own_tries,
 })
 
 --- rewrite_by_lua of error pages: function(status).

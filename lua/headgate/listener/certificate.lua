@@ -2,7 +2,9 @@
 -- one, the one-label wildcard, any host), else the default of the settings, else nginx.conf's.
 -- A host without one of its own has the default one, not that of a wildcard: whoever claims the
 -- wildcard may be somebody else. Whatever goes wrong, the handshake goes on with nginx.conf's.
-local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
+local normal = require("headgate.http.text").server_name
+
+local find, gsub, sub = string.find, string.gsub, string.sub
 
 local _M = {}
 
@@ -81,7 +83,7 @@ function _M.new(o)
     local function of_host(name, stamp)
         -- No client's name is a wildcard.
         if name and #name <= MAX_NAME_BYTES and not find(name, "^%*") and name ~= "" then
-            name = gsub(lower(name), "%.$", "")
+            name = normal(name)
             local found, ends = by_name(name, stamp)
             if ends then
                 return found
@@ -108,7 +110,7 @@ function _M.new(o)
     end
 
     local function is_known(name)
-        name = gsub(lower(name or ""), "%.$", "")
+        name = normal(name)
         return name ~= "" and (o.has_host(name) or o.has_host((gsub(name, "^[^.]+", "*"))))
     end
 

@@ -1,6 +1,6 @@
 --- The TLS handshakes of the listeners of Gateways: certificates, client authorities, and the
 -- listeners whose connections go to the stream process.
-local normal = require("headgate.listener.listeners").normal
+local normal = require("headgate.http.text").server_name
 
 local gsub = string.gsub
 

@@ -1,7 +1,7 @@
 --- Finds the listener of a Gateway by local address, port and name (model.Gateways).
 -- docs/design/0021-listeners.md has the rules.
 local byte, find, gsub = string.byte, string.find, string.gsub
-local lower, match, sub = string.lower, string.match, string.sub
+local match, sub = string.match, string.sub
 
 local _M = {}
 local mt = { __index = _M }
@@ -14,11 +14,6 @@ local REMEMBERED = 32768
 --- A port that only Gateways may serve, and none does.
 local CLOSED = { listeners = {} }
 _M.CLOSED = CLOSED
-
---- Spell a server name as nginx spells $host.
-function _M.normal(name)
-    return (gsub(lower(name or ""), "%.$", ""))
-end
 
 local function build_listener(decoded, name)
     decoded.id = match(name, "^listener/(.*)$")

@@ -1,8 +1,9 @@
 --- Hands TLS connections of passthrough hosts to the stream process, before nginx has sent a byte.
 -- See docs/design/0016-the-stream-process.md, and sync/stream/relay/passthrough.go for the message.
+local normal = require("headgate.http.text").server_name
 local passes = require("headgate.route.protection.reserved").passes
 
-local char, gsub, lower, sub = string.char, string.gsub, string.lower, string.sub
+local char, sub = string.char, string.sub
 
 local _M = {}
 
@@ -10,10 +11,6 @@ local _M = {}
 local HANDSHAKE_RECORD, MAX_RECORD = "\22\3\1", 16384
 -- Begins the name of a recipient that is a listener, and not a host.
 local LISTENER = "@"
-
-local function normal(name)
-    return (gsub(lower(name or ""), "%.$", ""))
-end
 
 --- Put a handshake message into records again. Their boundaries are not part of the handshake.
 local function records(message)

@@ -1,7 +1,7 @@
 --- Puts the listeners of Gateways in front of a router.
-local listeners = require "headgate.listener.listeners"
+local CLOSED = require("headgate.listener.listeners").CLOSED
+local normal = require("headgate.http.text").server_name
 
-local CLOSED, normal = listeners.CLOSED, listeners.normal
 local byte = string.byte
 
 local _M = {}

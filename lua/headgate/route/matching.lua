@@ -3,6 +3,7 @@
 -- host in their order of precedence: the first that matches wins.
 local regexes = require "headgate.route.regexes"
 local REGEX_OPTIONS = require("headgate.route.matching.conditions").REGEX_OPTIONS
+local split = require "headgate.route.split"
 
 local byte, find, sub = string.byte, string.find, string.sub
 
@@ -127,11 +128,13 @@ local function by_regex(self, host, path, best)
     return best
 end
 
+--- Does a rule without a regex match a path?
 local function covers(rule, path)
     local n = #rule.path
     return sub(path, 1, n) == rule.path and (n == #path or rule.type == "beginning"
         or rule.type == "prefix" and byte(path, n + 1) == SLASH)
 end
+_M.covers = covers
 
 --- Find a stand-in for a broken rule (model.Match.Vague) that may have been meant for the request.
 -- @tparam table|nil winner the rule that would serve it; it yields only to its own namespace
@@ -170,21 +173,6 @@ local function find_rule(self, host, path)
     return host.vague and stand_in(self, host, path, rule, place) or rule
 end
 
---- Pick one of the variants of a rule by weight.
-local function pick(self, rule)
-    local variants, bounds = rule.variants, rule.bounds
-    local n = self.random() * bounds[#bounds]
-    if n < bounds[1] then -- the usual two need no loop, which LuaJIT would try to compile in vain
-        return variants[1]
-    end
-    for i = 2, #variants - 1 do
-        if n < bounds[i] then
-            return variants[i]
-        end
-    end
-    return variants[#variants]
-end
-
 --- Find the rule for a path of the request at hand.
 -- @return as router:rule()
 function _M:rule(host, path)
@@ -219,7 +207,7 @@ function _M:match(host, path)
         return nil, nil, err
     end
     return rule.route or rule.persistent and self.sessions.variant(rule.variants)
-        or pick(self, rule)
+        or split.pick(rule.variants, rule.bounds, self.random)
 end
 
 return _M

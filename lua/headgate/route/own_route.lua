@@ -2,8 +2,8 @@
 -- request goes there directly. Through a listener it would lose the headers that describe the
 -- client, and come from an address that a list may trust.
 local filter_list = require "headgate.route.filter_list"
-local pick_backend = require("headgate.route.request").pick_backend
 local rewrite = require "headgate.http.rewrite"
+local split = require "headgate.route.split"
 
 local find, gsub, match = string.find, string.gsub, string.match
 
@@ -72,7 +72,7 @@ function _M.find(o, name, request, r)
         request.host = gsub(route.peerHost, "%$host", function() return name end)
     end
     request.tls = route.pool ~= nil
-    return route.backend or pick_backend(route, o.random)
+    return route.backend or split.pick(route.backends, route.bounds, o.random)
 end
 
 return _M

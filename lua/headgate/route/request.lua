@@ -13,9 +13,9 @@ local redirect = require "headgate.http.redirect"
 local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
+local split = require "headgate.route.split"
 
 local find, gsub, lower = string.find, string.gsub, string.lower
-local floor = math.floor
 
 local _M = {}
 
@@ -31,29 +31,6 @@ local BODIES = {
     [508] = "508 Loop Detected: the backend of this host leads back to the gateway\n",
 }
 local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other access rules\n"
-
---- Pick one of several backends by weight.
--- @tparam table route
--- @tparam function random as math.random
--- @treturn string name of the upstream
-function _M.pick_backend(route, random)
-    local backends, weights = route.backends, route.weights
-    if not weights then
-        return backends[random(#backends)]
-    end
-    local total = 0
-    for _, w in ipairs(weights) do
-        total = total + w
-    end
-    local n = floor(random() * total)
-    for i, w in ipairs(weights) do
-        if n < w then
-            return backends[i]
-        end
-        n = n - w
-    end
-    return backends[#backends]
-end
 
 --- What proxy_pass gets: the target of the request may stand behind the pool.
 local function with(pool, target)
@@ -282,7 +259,8 @@ function _M.new(o)
             -- nginx's own way: it asks for no body, and closes the connection behind its answer.
             return ngx.exit(413)
         end
-        local id = r and r.backend or route.backend or _M.pick_backend(route, o.random)
+        local id = r and r.backend or route.backend
+            or split.pick(route.backends, route.bounds, o.random)
         local upstream = upstreams:get(id, stamp)
         -- A push may have given the route another backend, and deleted this one, since the match.
         if not upstream and r then

@@ -8,6 +8,7 @@ local metrics = require "headgate.telemetry.metrics"
 local matching = require "headgate.route.matching"
 local regexes = require "headgate.route.regexes"
 local rewrite = require "headgate.http.rewrite"
+local split = require "headgate.route.split"
 
 local byte, find, lower, sub = string.byte, string.find, string.lower, string.sub
 local concat, max, sort = table.concat, math.max, table.sort
@@ -23,7 +24,7 @@ local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
 -- The fields of a pushed route that requests read, beside its backends and source.
 local FIELDS = {
-    "unavailable", "weights", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
+    "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
     "capturing", "made_by", "invalid", "inline", "checks",
     "traceOn", "traceOff", "traceTrust", "traceName", "closings",
@@ -56,6 +57,9 @@ local function with_closings(pushed)
         route.unavailable = route.unavailable or "guarded"
     end
     route.checks = route.unavailable == "guarded" and checks.build(route) or nil
+    if #(route.backends or NONE) > 1 then
+        route.bounds = split.bounds(#route.backends, route.weights)
+    end
     return route
 end
 

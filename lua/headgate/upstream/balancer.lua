@@ -288,13 +288,13 @@ end
 
 --- Make the function of the balancer phase.
 -- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
---   handover.lua; state, upstreams; spare: see spare_try.lua; supervision: see delivery/, or nil;
+--   handover.lua; state, upstreams; spare: see spare_try.lua; policy_tries: see delivery/, or nil;
 --   was_kept: see ffi/peer.lua
 -- @treturn function
 function _M.new(o)
     local ngx, get, api = o.ngx, o.get, o.api
     local state, upstreams, handed = o.state, o.upstreams, o.handover.upstream
-    local spare, supervision = o.spare, o.supervision or {}
+    local spare, policy_tries = o.spare, o.policy_tries or {}
     -- Policies come from routes, and few differ: at most as many as were ever pushed.
     local policies = { [""] = DEFAULT_POLICY }
     -- One table for all requests: the phase cannot yield.
@@ -481,8 +481,8 @@ function _M.new(o)
         end
         local failure, status = api.get_last_failure()
         local final
-        if supervision.used then
-            upstream, final = supervision.balance(upstream, failure)
+        if policy_tries.used then
+            upstream, final = policy_tries.balance(upstream, failure)
         end
         if failure then
             return again(upstream, failure, status, final)

@@ -28,7 +28,7 @@ function _M.request(to, method, target, headers)
 end
 
 --- Make the phases of the server.
--- @tparam table o ngx, get, state, upstreams, peers, handover, supervision; profiles: a set
+-- @tparam table o ngx, get, state, upstreams, peers, handover, policy_tries; profiles: a set
 -- @treturn function server_rewrite_by_lua
 -- @treturn function log_by_lua
 function _M.server(o)
@@ -40,7 +40,7 @@ function _M.server(o)
             (get("http_x_headgate_call") or ""):match("^(.-),(.-),(.-),(.+)$")
         local upstream = o.profiles[profile] and o.upstreams:get(id, o.state:stamp())
         local name = upstream and (tls == "" and pool(upstream, "_grpc")
-            or o.supervision.secure(tls, upstream, version == "h2"))
+            or o.policy_tries.secure(tls, upstream, version == "h2"))
         if not name then
             return ngx.exit(503)
         end
@@ -54,7 +54,7 @@ function _M.server(o)
         if handover.upstream() then
             o.peers:finished(handover.upstream(), ngx.status, get)
         end
-        o.supervision.finish()
+        o.policy_tries.finish()
         handover.forget()
     end
 

@@ -1,6 +1,8 @@
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local request = require "headgate.route.request"
+local router = require "headgate.route.router"
+local split = require "headgate.route.split"
 
 --- Run the phase with a fake of nginx; gives what happened.
 local function run(o)
@@ -344,14 +346,16 @@ describe("request", function()
     end)
 
     it("shares requests by weight", function()
-        local route = { backends = { "a", "b" }, weights = { 1, 3 } }
+        local function pick(weights, lot)
+            local route = router.build_route("h", { backends = { "a", "b" }, weights = weights })
+            return split.pick(route.backends, route.bounds, function() return lot end)
+        end
         local count = { a = 0, b = 0 }
         for i = 0, 99 do
-            local name = request.pick_backend(route, function() return i / 100 end)
+            local name = pick({ 1, 3 }, i / 100)
             count[name] = count[name] + 1
         end
         assert.same({ a = 25, b = 75 }, count)
-        local even = { backends = { "a", "b" } }
-        assert.equal("b", request.pick_backend(even, function() return 2 end))
+        assert.same({ "a", "b" }, { pick(nil, 0.49), pick(nil, 0.5) })
     end)
 end)

@@ -1,8 +1,9 @@
 --- The conditions of a rule beside its path (model.Conditions). Each is a function of the matcher
 -- (matching.lua), which remembers what was last read of the request: neighbouring rules mostly ask
 -- for the same header.
-local concat, gsub = table.concat, string.gsub
-local ipairs, type = ipairs, type
+local header_variable = require("headgate.http.text").header_variable
+
+local concat, ipairs, type = table.concat, ipairs, type
 
 local _M = {}
 
@@ -58,7 +59,7 @@ function _M.compile(rule)
     local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
     for _, h in ipairs(rule.headers or NONE) do
         -- HTTP/3 has no Host header.
-        local variable = h[1] == "host" and "headgate_host" or "http_" .. gsub(h[1], "-", "_")
+        local variable = h[1] == "host" and "headgate_host" or header_variable(h[1])
         holds = both(holds, condition(read_variable, variable, h[2], h[4] or h[3]))
     end
     for _, q in ipairs(rule.query or NONE) do

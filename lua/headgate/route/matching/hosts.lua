@@ -6,6 +6,7 @@ local label = require("headgate.telemetry.metrics").label
 local new_table = require "table.new"
 local regexes = require "headgate.route.regexes"
 local sessions = require "headgate.upstream.affinity.sessions"
+local split = require "headgate.route.split"
 
 local match, move, sort = string.match, table.move, table.sort
 local ipairs, pairs = ipairs, pairs
@@ -67,10 +68,10 @@ local function build_rule(rule, variants, namespace)
         built.regex = rule.regex
     end
     if rule.weights then
-        built.route, built.variants, built.bounds = nil, variants, {}
-        for i, weight in ipairs(rule.weights) do
-            built.bounds[i] = (built.bounds[i - 1] or 0) + weight
-            built.persistent = built.persistent or sessions.of(variants[i]) and true or nil
+        built.route, built.variants = nil, variants
+        built.bounds = split.bounds(#variants, rule.weights)
+        for _, variant in ipairs(variants) do
+            built.persistent = built.persistent or sessions.of(variant) and true or nil
         end
     end
     return built

@@ -1,6 +1,7 @@
 --- Keeps a route from the requests that another rule protects (model.Closing). The daemon has
 -- decided which those are; here they are only matched.
 local conditions = require "headgate.route.matching.conditions"
+local covers = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
 local other_ending = require("headgate.http.text").other_ending
 local rewrite = require "headgate.http.rewrite"
@@ -11,7 +12,7 @@ local ipairs, tonumber = ipairs, tonumber
 local _M = {}
 
 local NONE = {}
-local SLASH, STAR, UNIX = byte("/"), byte("*"), byte("u")
+local STAR, UNIX = byte("*"), byte("u")
 -- The regex of a Gateway API route turns the option "i" off.
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
@@ -33,14 +34,13 @@ function _M.build(list)
 end
 
 local function matches(m, rule, path)
-    local n, found = #rule.path
+    local found
     if rule.type == "regex" then
         local _, err
         found, _, err = m.re_find(path, rule.path, REGEX_OPTIONS)
         m.failure = m.failure or err
     else
-        found = sub(path, 1, n) == rule.path and (n == #path or rule.type == "beginning"
-            or rule.type == "prefix" and byte(path, n + 1) == SLASH)
+        found = covers(rule, path)
     end
     return found and (not rule.holds or rule.holds(m))
 end

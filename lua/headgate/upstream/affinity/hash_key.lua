@@ -1,5 +1,7 @@
 --- What a consistent hash hashes of a request: literals and variables of nginx, joined.
-local concat, gsub, ipairs = table.concat, string.gsub, ipairs
+local header_variable = require("headgate.http.text").header_variable
+
+local concat, ipairs = table.concat, ipairs
 
 local _M = {}
 local mt = { __index = _M }
@@ -7,7 +9,7 @@ local mt = { __index = _M }
 -- How nginx names what the parts name.
 local VARIABLES = {
     variable = function(name) return name end,
-    header = function(name) return "http_" .. gsub(name, "-", "_") end,
+    header = header_variable,
     cookie = function(name) return "cookie_" .. name end,
     argument = function(name) return "arg_" .. name end,
 }

@@ -1,11 +1,13 @@
 --- The tokens of model.Session: "<peer>.<start>.<signature>". The peer is named by a keyed hash of
 -- its address, so every host reads a token alike, and none has to remember it.
-local gsub, lower, match, sub = string.gsub, string.lower, string.match, string.sub
+local directory = require "headgate.upstream.affinity.directory"
+local header_variable = require("headgate.http.text").header_variable
+
+local gsub, match, sub = string.gsub, string.match, string.sub
 
 local _M = {}
 
--- 16 characters of base64.
-local HASH_BYTES, MAX_TOKEN = 12, 64
+local MAX_TOKEN = 64
 local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
 
 --- @tparam table o ngx; state, upstreams: of this worker
@@ -15,15 +17,17 @@ function _M.new(o)
     local self = {}
 
     local function hash(session, text)
-        local sum = ngx.encode_base64(sub(ngx.hmac_sha1(session.sessionKey, text), 1, HASH_BYTES))
-        return (gsub(sum, "[+/]", URL_SAFE))
+        return (gsub(directory.hash(ngx, session.sessionKey, text), "[+/]", URL_SAFE))
+    end
+
+    local function new_directory(session)
+        return directory.new(function(address) return hash(session, address) end)
     end
 
     --- @treturn string|nil the name of the peer in the request's token, if that is valid
     function self.read(session)
         session.variable = session.variable
-            or session.header and "http_" .. gsub(lower(session.name), "-", "_")
-            or "cookie_" .. session.name
+            or session.header and header_variable(session.name) or "cookie_" .. session.name
         local token = sub(ngx.var[session.variable] or "", 1, MAX_TOKEN)
         local signed, name, start, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
         local lifetime = session.lifetimeMs
@@ -36,15 +40,8 @@ function _M.new(o)
 
     --- @treturn table|nil the peer of that name
     function self.peer(session, life, name)
-        if session.ready ~= life.ready or session.draining ~= life.draining then
-            session.ready, session.draining, session.peers = life.ready, life.draining, {}
-            for _, peers in ipairs({ life.ready, life.draining }) do
-                for _, peer in ipairs(peers) do
-                    session.peers[hash(session, peer.address)] = peer
-                end
-            end
-        end
-        return session.peers[name]
+        session.directory = session.directory or new_directory(session)
+        return session.directory:peers(life)[name]
     end
 
     --- Begin a session, in the header filter.
