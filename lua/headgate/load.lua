@@ -1,6 +1,6 @@
---- init_by_lua, in the master: make the shared dicts ready and load every module, so that a worker
--- that is started later runs the same code. Sets the global `headgate`, whose functions the phases
--- in nginx.conf call (worker.lua).
+--- The entry point of init_by_lua, and the only module that nginx.conf names. It prepares the
+-- shared dicts and loads every module in the master, so that a worker that starts later runs the
+-- same code. It sets the global `headgate`, whose functions are the phases (init/worker.lua).
 local cjson = require "cjson.safe"
 
 local boot = require "headgate.init.boot"

@@ -10,14 +10,14 @@ local whole_number = require "headgate.control.whole_number"
 
 local _M = {}
 
-local REGEXES_A_TURN = 100
--- The shortest sleep: nginx without OpenResty's patches warns of one of 0.
+local REGEXES_PER_YIELD = 100
+-- The shortest sleep. Without OpenResty's patches, nginx warns about a sleep of 0.
 local PAUSE = 0.001
 local LONGEST_STALLS = 60000 -- ms
 
 --- Make the content handler.
 -- @tparam table o ngx, dict, meta, config, encode, decode, upstreams, peers, state, master_pid,
---   now: seconds of a clock that never jumps,
+--   now: monotonic seconds,
 --   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
 --   its counted; retired: function() true when
 --   this worker must not answer any more; siblings: function() gives function(pid), which says
@@ -55,19 +55,19 @@ function _M.new(o)
         if type(patterns) ~= "table" then
             return refuse(400, "record", { message = "send a JSON list of patterns" })
         end
-        local verdicts = {}
+        local errors = {}
         for i, pattern in ipairs(patterns) do
             if type(pattern) ~= "string" then
                 return refuse(400, "record", { message = "send a JSON list of patterns" })
             end
             -- Without "o": what is only checked must not fill the cache of compiled regexes.
             local _, _, err = ngx.re.find("", pattern, "aij")
-            verdicts[i] = err and encode(err) or "null"
-            if i % REGEXES_A_TURN == 0 then
+            errors[i] = err and encode(err) or "null"
+            if i % REGEXES_PER_YIELD == 0 then
                 ngx.sleep(PAUSE)
             end
         end
-        return answer(200, json.list(verdicts))
+        return answer(200, json.list(errors))
     end
 
     --- Watch this worker for some milliseconds (stall.lua).
@@ -97,8 +97,7 @@ function _M.new(o)
     }
 
     return function()
-        -- Around a reload old workers accept for a moment; where it made the dict again they hold
-        -- the old one.
+        -- During a reload, old workers accept connections for a moment, and may hold an old dict.
         if o.retired() or dict:get("boot") ~= meta:get("boot") then
             return refuse(503, "exiting", { message = "an old worker answered; ask again" })
         end

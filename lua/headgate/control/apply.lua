@@ -1,5 +1,5 @@
---- Applies records to the shared dicts, in the order in which a push must have them:
--- bodies, pointers, the commit, deletes, drops. Used for pushes and for the state log.
+--- Applies records to the shared dicts, for pushes and for the state log. They must come in this
+-- order: bodies, pointers, the commit, deletes, drops.
 local record = require "headgate.control.record"
 local schema = require "headgate.control.schema"
 
@@ -35,9 +35,9 @@ local function is_pointer(key)
     return slash ~= nil and KINDS[key:sub(1, slash - 1)] == true
 end
 
-local steps = {}
+local operations = {}
 
-steps[record.BODY] = function(self, key, value)
+operations[record.BODY] = function(self, key, value)
     if key == record.SCHEMA_KEY then
         if value ~= tostring(schema.NUMBER) then
             return nil, "schema", "schema " .. value .. " is not ours"
@@ -58,7 +58,7 @@ steps[record.BODY] = function(self, key, value)
     return nil, "memory", err
 end
 
-steps[record.POINTER] = function(self, key, value)
+operations[record.POINTER] = function(self, key, value)
     if self.committed or not is_pointer(key) or not find(value, HASH) then
         return nil, "record", "a pointer after the commit, of an unknown kind, or to no hash"
     end
@@ -74,7 +74,7 @@ steps[record.POINTER] = function(self, key, value)
     return true
 end
 
-steps[record.REVISION] = function(self, _, value)
+operations[record.REVISION] = function(self, _, value)
     local revision = find(value, DIGITS) and tonumber(value)
     if not revision or self.committed or (self.revision and revision ~= self.revision) then
         return nil, "record", "a commit of another revision, or a second one"
@@ -88,7 +88,7 @@ steps[record.REVISION] = function(self, _, value)
     return true
 end
 
-steps[record.DELETE] = function(self, key)
+operations[record.DELETE] = function(self, key)
     if not self.committed or not is_pointer(key) then
         return nil, "record", "a delete before the commit, or of an unknown kind"
     end
@@ -97,7 +97,7 @@ steps[record.DELETE] = function(self, key)
     return true
 end
 
-steps[record.DROP] = function(self, key)
+operations[record.DROP] = function(self, key)
     if not self.committed or not find(key, HASH) then
         return nil, "record", "a drop before the commit, or of no hash"
     end
@@ -111,7 +111,7 @@ end
 -- @treturn[2] string kind of the failure: "record", "memory" or "schema"
 -- @treturn[2] string what is wrong, for people
 function _M:record(op, key, value)
-    return steps[op](self, key, value)
+    return operations[op](self, key, value)
 end
 
 --- Apply every record of a string.

@@ -1,4 +1,4 @@
---- JSON lists: Lua's encoder cannot distinguish an empty list from an empty object.
+--- Writes JSON lists, because cjson cannot tell an empty list from an empty object.
 local concat = table.concat
 
 local _M = {}

@@ -1,5 +1,5 @@
---- Lets one push run at a time, across workers: a key of the small dict that names the pusher, the
--- revision and the part that came last, and vanishes by itself when no part follows in time.
+--- Allows one push at a time across workers. The lock is a key in the meta dict that names the
+-- pusher, the revision and the last part. It expires if no part follows in time.
 local match, tonumber = string.match, tonumber
 
 local _M = {}
@@ -9,8 +9,8 @@ local KEY = "push"
 local SECONDS = 10
 
 --- @tparam table meta the small dict
--- @tparam function now seconds of a clock that never jumps: keys end by the clock of the day, and
---   one that is put back would keep the lock of a dead pusher for so long
+-- @tparam function now monotonic seconds. TTLs follow the wall clock, so setting that back would
+--   keep the lock of a dead pusher
 function _M.new(meta, now)
     return setmetatable({ meta = meta, now = now }, mt)
 end

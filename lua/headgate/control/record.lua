@@ -1,4 +1,4 @@
---- Records: the steps of a push, on the control socket and in the state log.
+--- Parses records, the operations of a push, on the control socket and in the state log.
 -- A record is op:u8 keyLength:u16 valueLength:u32 key value, big-endian.
 local byte, sub = string.byte, string.sub
 

@@ -3,13 +3,13 @@
 local _M = {}
 local mt = { __index = _M }
 
--- How old a report may be; the timer renews it each second. It does not end by itself: keys end by
--- the clock of the day, and one that is put forward would end those of all workers at once.
+-- The maximum age of a report, which the timer renews each second. It has no TTL: setting the wall
+-- clock forward would expire the reports of all workers at once.
 _M.KEEP_SECONDS = 10
 local MAX_ERRORS = 20
 
 --- The worker sets pid and generation when it starts.
--- @tparam table o meta: dict, now: function() seconds of a clock that never jumps, encode; leaving:
+-- @tparam table o meta: dict, now: function() monotonic seconds, encode; leaving:
 --   function() true once this worker takes no new connections, nil for one that always does
 function _M.new(o)
     return setmetatable({

@@ -1,4 +1,4 @@
---- Which worker processes there still are: a report outlives the worker that wrote it.
+--- Finds out which worker processes still exist, because a report outlives its worker.
 local match = string.match
 
 local _M = {}
@@ -14,7 +14,7 @@ local function read(open, pid)
     return match(text or "", "^.*%) (%u) (%d+) ")
 end
 
---- Make the test. Where /proc does not show the own process it shows nothing: then all are there.
+--- Make the test. If /proc does not show this process, every worker counts as alive.
 -- @tparam function open io.open
 -- @treturn function(pid) true unless that is not a living child of our own parent
 function _M.new(open)

@@ -1,5 +1,5 @@
---- Measures from within how long this worker does not come back to its event loop: what a stalled
--- worker does to every client at once, latencies seen from outside only show by chance.
+--- Measures how long this worker stays away from its event loop. A stall delays all its clients at
+-- once, but latencies that are measured from outside show it only by chance.
 local ffi = require "ffi"
 
 local max = math.max
@@ -26,8 +26,8 @@ end
 --- The clocks of the operating system; specs hand in their own.
 _M.CLOCKS = { wall = clock(MONOTONIC), cpu = clock(PROCESS_CPU) }
 
---- Sleep a millisecond again and again, and see how late each one ends and what the worker computed
--- meanwhile. A turn that is late without computing was not the worker's doing: others had the core.
+--- Sleep for a millisecond repeatedly, and record how late each sleep ends and how much CPU time
+-- the worker used meanwhile. A late turn without CPU time means that another process had the core.
 -- @tparam number duration milliseconds
 -- @tparam function sleep as ngx.sleep
 -- @tparam table clocks wall, cpu: functions that give milliseconds

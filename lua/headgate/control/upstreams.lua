@@ -1,4 +1,4 @@
---- GET /v1/peers and /v1/metrics: how upstreams and their peers are, and what was counted.
+--- GET /v1/peers and /v1/metrics: the state of upstreams and their peers, and the metrics.
 local exposition = require "headgate.telemetry.exposition"
 local json = require "headgate.control.json"
 
@@ -6,8 +6,8 @@ local sub = string.sub
 
 local _M = {}
 
-local UPSTREAMS_A_TURN = 100
--- The shortest sleep: nginx without OpenResty's patches warns of one of 0.
+local UPSTREAMS_PER_YIELD = 100
+-- The shortest sleep. Without OpenResty's patches, nginx warns about a sleep of 0.
 local PAUSE = 0.001
 local LARGE_PIECE = 2048 -- bytes
 
@@ -31,17 +31,17 @@ function _M.new(o, reply)
                 message = "no such upstream; write ?upstream=namespace/service/port",
             })
         end
-        local life, list = upstream.life, {}
-        local told = life:describe()
-        for _, p in ipairs(life.ready) do
-            list[#list + 1] = encode(life:describe_peer(p, false))
+        local runtime, list = upstream.runtime, {}
+        local summary = runtime:describe()
+        for _, p in ipairs(runtime.ready) do
+            list[#list + 1] = encode(runtime:describe_peer(p, false))
         end
-        for _, p in ipairs(life.draining) do
-            list[#list + 1] = encode(life:describe_peer(p, true))
+        for _, p in ipairs(runtime.draining) do
+            list[#list + 1] = encode(runtime:describe_peer(p, true))
         end
         return answer(200, with_list({
             upstream = id, revision = o.state:committed(), pool = upstream.pool,
-            algorithm = upstream.kind, panic = told.panic, queued = told.queued,
+            algorithm = upstream.kind, panic = summary.panic, queued = summary.queued,
         }, "peers", list))
     end
 
@@ -51,9 +51,9 @@ function _M.new(o, reply)
         for i, id in ipairs(o.peers:used()) do
             local upstream = o.upstreams:get(id, o.state:stamp())
             if upstream then
-                list[#list + 1] = upstream.life:describe()
+                list[#list + 1] = upstream.runtime:describe()
             end
-            if i % UPSTREAMS_A_TURN == 0 then
+            if i % UPSTREAMS_PER_YIELD == 0 then
                 ngx.sleep(PAUSE)
             end
         end
@@ -77,14 +77,14 @@ function _M.new(o, reply)
     end
 
     local function get_metrics()
-        local told = {
+        local summary = {
             dict = o.exposition.dict, dicts = o.exposition.dicts, get = o.exposition.get,
             counted = o.exposition.connections(),
             used = used_upstreams(), revision = meta:get("revision") or 0,
             alive = o.siblings(),
         }
         ngx.header["Content-Type"] = "text/plain; version=0.0.4; charset=utf-8"
-        exposition.write(told, function(piece)
+        exposition.write(summary, function(piece)
             ngx.print(piece)
             if #piece > LARGE_PIECE then
                 ngx.flush(true)

@@ -1,9 +1,9 @@
+--- Parses the numbers in the headers and queries of the control API.
 local find, tonumber = string.find, tonumber
 
 local MAX_DIGITS = 15 -- a Lua number counts exactly to 2^53
 
---- Read a number without sign that a request holds.
--- @tparam string|nil text
+--- @tparam string|nil text
 -- @treturn number|nil
 return function(text)
     if text and #text <= MAX_DIGITS and find(text, "^%d+$") then

@@ -32,7 +32,7 @@ function _M.destination()
     return nil
 end
 
---- Make the request at hand the last of its connection: nginx keeps none that is too old. It looks
+--- Make the current request the last of its connection: nginx keeps none that is too old. It looks
 -- at that when it enters a location.
 function _M.end_keepalive()
     local socket = current()

@@ -1,6 +1,6 @@
---- What ngx.ssl does not offer of a client's connection. Above all, the session ID context of
--- OpenSSL names the authorities that a session was verified with: OpenSSL resumes a session only in
--- the context that made it, and a request can read the context back.
+--- Gives access to the parts of a client's connection that ngx.ssl lacks. Above all, OpenSSL's
+-- session ID context names the authorities that verified a session: OpenSSL resumes a session only
+-- in the context that made it, and a request can read the context back.
 local bit = require "bit"
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
@@ -94,7 +94,7 @@ function _M.enter(id)
 end
 
 --- After ngx.ssl.verify_client, whose callback admits everybody: fail the handshake of a client
--- without a valid certificate. A callback cannot be removed; abs returns OpenSSL's own verdict.
+-- without a valid certificate. A callback cannot be removed; abs returns OpenSSL's own result.
 function _M.insist()
     C.headgate_set_verify(assert(handshake.current()), VERIFY_ALWAYS, C.abs)
 end

@@ -43,7 +43,7 @@ local function make_full(fd)
 end
 
 --- @tparam table o ngx; get_request: of resty.core.base
--- @treturn function function(has_room) watches the request at hand; has_room(bytes, complete) says
+-- @treturn function function(has_room) watches the current request; has_room(bytes, complete) says
 --   whether it may go on
 function _M.new(o)
     local ngx, watched, running = o.ngx, {}, false

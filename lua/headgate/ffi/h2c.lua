@@ -1,4 +1,4 @@
---- Has nginx read a connection once more from its beginning, as HTTP/2. This does what
+--- Makes nginx read a connection again from its beginning, as HTTP/2. This does what
 -- ngx_event_accept does, and knows the structures of nginx 1.20 to 1.24.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -121,7 +121,7 @@ local function still_open(far)
     return C.h2c_read(far, one_byte, 1) < 0 and ffi.errno() == EAGAIN
 end
 
---- Restart the connection of the request at hand. The caller must end that without an answer.
+--- Restart the connection of the current request. The caller must end that without an answer.
 -- @tparam string before is read first
 -- @tparam function sleep ngx.sleep
 -- @treturn string|nil what went wrong

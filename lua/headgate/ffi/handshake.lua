@@ -1,5 +1,5 @@
---- What ssl_client_hello_by_lua does not offer of a handshake: its socket, the bytes of the
--- ClientHello, and the PROXY header.
+--- Gives ssl_client_hello_by_lua the socket of a handshake, the bytes of the ClientHello, and the
+-- PROXY header.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local fits = require("headgate.ffi.layout").fits
@@ -37,7 +37,7 @@ local supported = pcall(function()
         C.SSL_get_fd, C.SSL_get_SSL_CTX, C.SSL_CTX_ctrl, C.SSL_set_read_ahead
 end)
 
---- @return the SSL object of the handshake at hand; nil if nginx does not look as declared
+--- @return the SSL object of the current handshake; nil if nginx does not look as declared
 function _M.current()
     if not supported or not fits.connection then
         return nil

@@ -1,4 +1,4 @@
---- Lists the headers of the request at hand without making Lua strings or a table of them, in a way
+--- Lists the headers of the current request without making Lua strings or a table of them, in a way
 -- that LuaJIT compiles (see variable.lua).
 local ffi = require "ffi"
 

@@ -1,6 +1,6 @@
---- What no phase of nginx offers for a try: a deadline, a look at the status before the answer is
--- passed on, and the TLS of a new connection (docs/design/0023-backends.md). The function is copied
--- to another Lua state (native.lua), so it can have no upvalues, and there is no ngx.
+--- Adds to a try what no phase of nginx offers: a deadline, a check of the status before the
+-- response is passed on, and the TLS settings of a new connection (docs/design/0023-backends.md).
+-- The function is copied to another Lua state (native.lua), so it has no upvalues and no ngx.
 return function(interface, exports)
     local bit = require "bit"
     local ffi = require "ffi"
@@ -144,7 +144,7 @@ return function(interface, exports)
 
     local protocol_word
 
-    --- Its place differs between versions. It ends in the time and the state of the try at hand.
+    --- Its place differs between versions. It ends in the time and the state of the current try.
     local function find_protocol(r)
         local states = r.states
         local state = place(states.first + (states.count - 1) * states.size)
@@ -222,7 +222,7 @@ return function(interface, exports)
         return 0
     end)
 
-    --- For SSL_set_verify: go on with any certificate. The verdict stays in the session.
+    --- For SSL_set_verify: go on with any certificate. The result stays in the session.
     exports.tolerate = callback("int (*)(int, void *)", 0, function()
         C.ERR_clear_error()
         return 1

@@ -1,5 +1,5 @@
---- What ngx.balancer does not say of a failed try: whether it went over a kept connection. nginx
--- clears that flag only after the balancer phase of the next try.
+--- Finds out whether a failed try used a keepalive connection, which ngx.balancer does not say.
+-- nginx clears that flag only after the balancer phase of the next try.
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request

@@ -1,4 +1,4 @@
---- Random bytes of the kernel.
+--- Reads random bytes from the kernel.
 local _M = {}
 
 --- @tparam number n how many

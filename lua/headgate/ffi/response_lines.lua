@@ -1,7 +1,7 @@
 --- Writes headers of the response that may have several lines.
 -- nginx points to the line of WWW-Authenticate, and Debian's lua-nginx-module 0.10.23 overwrites
--- that line instead of adding another. Browsers read only one challenge from each line, so to join
--- them is no way out. Without the pointer, which only nginx's own "satisfy any" reads, the module
+-- that line instead of adding another. Browsers read only one challenge from each line, so they
+-- cannot be joined. Without the pointer, which only nginx's own "satisfy any" reads, the module
 -- treats the header like any other.
 local ffi = require "ffi"
 

@@ -46,7 +46,7 @@ function _M.reader(var)
     end
 end
 
---- Read a variable of another request than the one at hand. The caller must know that it exists,
+--- Read a variable of another request than the current one. The caller must know that it exists,
 -- and that variables fit (layout.lua).
 -- @treturn string|nil nil also where it is empty
 function _M.of(request, text)
@@ -71,7 +71,7 @@ end
 --   of them use ngx.var.
 function _M.open(o)
     local var, get_request, C = o.var, o.get_request, o.nginx
-    -- Lua keeps a text as long as its name is here.
+    -- The keys of names keep the strings alive that the C structures point to.
     local names, alike = {}, true
 
     local function read_value(name)

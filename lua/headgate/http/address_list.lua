@@ -1,5 +1,4 @@
---- Reports whether a client may come in where a route is open to certain addresses only. An address
--- that cannot be read may not.
+--- Checks a client against a list of address ranges. An address that cannot be read is refused.
 local byte, char, gsub, sub = string.byte, string.char, string.gsub, string.sub
 local floor, tonumber = math.floor, tonumber
 
@@ -23,8 +22,8 @@ function _M.build(decoded)
     return { ipv4 = decoded.ipv4, ipv6 = ipv6 }
 end
 
---- Ranges are known by their bounds: where one begins, and what is behind it, in turn. An address
--- is within one when an odd number of bounds is not above it.
+--- The bounds alternate between the first address of a range and the first one after it. An address
+-- is in a range if an odd number of bounds is not above it.
 local function within(bounds, address)
     local low, high = 0, #bounds
     while low < high do

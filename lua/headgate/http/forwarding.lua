@@ -48,7 +48,8 @@ function _M.reserved(names)
     return function(name) return set[name] or REPLACED[name] or has_prefix(name) end
 end
 
---- Remove other spellings of reserved headers: CGI and its heirs read X_Real_IP as X-Real-IP.
+--- Remove other spellings of reserved headers: CGI and similar interfaces read X_Real_IP as
+-- X-Real-IP.
 -- @tparam table req ngx.req
 -- @tparam function reserved see reserved()
 function _M.clear_lookalikes(req, reserved)
@@ -70,7 +71,7 @@ end
 
 --- @tparam table o names: the listed headers in lower case; get: reads variables of
 --   nginx; clear: ngx.req.clear_header; list: see header_list.lua
--- @treturn function function(prefixes_only, r) for the request at hand. prefixes_only: nobody is
+-- @treturn function function(prefixes_only, r) for the current request. prefixes_only: nobody is
 --   trusted, and nginx.conf removes the listed names. r, if given, gets the values in r.removed,
 --   by name in lower case
 function _M.new(o)

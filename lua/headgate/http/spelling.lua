@@ -1,6 +1,6 @@
---- Keeps the spelling of a request's path through a rewrite. nginx matches and rewrites the decoded
--- path, where "%2F" is a "/" like any other and "%3B" a ";", and would send it so: to many peers
--- that is another resource (RFC 3986 section 2.2).
+--- Keeps the client's percent-encoding through a rewrite. nginx matches and rewrites the decoded
+-- path, and would send "%2F" as "/" and "%3B" as ";". For many peers that is another resource (RFC
+-- 3986 section 2.2).
 local encode = require("headgate.http.text").encode
 local rewrite = require "headgate.http.rewrite"
 
@@ -10,9 +10,10 @@ local concat, ipairs, tonumber, type = table.concat, ipairs, tonumber, type
 
 local _M = {}
 
--- What means something else when it is encoded; nginx encodes "#", "%" and "?" again by itself.
+-- Characters whose meaning changes when they are encoded. nginx encodes "#", "%" and "?" again by
+-- itself.
 local RESERVED = "[!$&'()*+,/:;=@%[%]]"
--- Stands for an encoded "/" where a regex looks: nginx lets no path in that holds this byte.
+-- Stands for an encoded "/" while a regex runs. nginx refuses paths with this byte.
 local SLASH = "\0"
 
 --- Write decoded text as it stands in a path.

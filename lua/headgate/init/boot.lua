@@ -1,5 +1,5 @@
---- What happens once per start of nginx and once per reload, in the master: distinguish a new dict
--- from a kept one, name it, fill it from the state log.
+--- Runs in the master at each start and reload. It detects a new state dict, gives it an ID and
+-- fills it from the state log.
 local statelog = require "headgate.control.statelog"
 
 local _M = {}

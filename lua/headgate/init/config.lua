@@ -1,4 +1,4 @@
---- What nginx.conf passed to init_by_lua. One table for each load of the configuration.
+--- The settings that nginx.conf passed to init_by_lua. Each load of the configuration has its own.
 local _M = {
     schema = 0, build = "", generation = "",
     load = 0, -- its number: see load_number.lua

@@ -1,10 +1,9 @@
---- Writes what nginx says about requests to its error log, without queries. nginx ends each such
--- message with the request line, the address of the peer and the Referer as they are, and has no
--- setting for it. So nginx.conf has it write these messages to a file in memory, the queue, and a
--- timer brings them on.
+--- Copies nginx's messages about requests to its error log, without query strings. nginx appends
+-- the request line, the peer's address and the Referer to each of them, and has no setting to stop
+-- that. So it writes them to a queue, which is a file in memory, and a timer copies them.
 --
--- What was brought on is punched out of the file: it takes no memory, and whoever reads it next
--- begins behind it, also after a crash.
+-- Copied messages are punched out of the file. They take no memory, and the next reader begins
+-- after them, even after a crash.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -24,7 +23,7 @@ int fallocate(int fd, int mode, int64_t offset, int64_t length);
 int ftruncate(int fd, int64_t length);
 ]])
 
---- Time between two looks.
+--- The interval between two polls.
 _M.SECONDS = 0.2
 
 -- fcntl.h, unistd.h, sys/file.h and linux/falloc.h of Linux.
@@ -33,13 +32,13 @@ local END, DATA = 2, 3
 local LOCK_NOW = bit.bor(2, 4)
 local PUNCH_KEEPING_SIZE = bit.bor(1, 2)
 local CHUNK = 64 * 1024
-local CHUNKS_A_LOOK = 64
+local CHUNKS_PER_POLL = 64
 
 -- The fields of nginx's messages about requests, in their order (ngx_http_log_error_handler).
 local FIELDS = {
     ', request: "', '", subrequest: "', '", upstream: "', '", host: "', '", referrer: "',
 }
--- One for each upload that does not fit into memory says nothing that anybody could act on.
+-- nginx logs this for each upload that does not fit into memory. Nobody can act on it.
 local NOISE = " is buffered to a temporary file "
 
 --- Cut what stands behind the path of a URL or a request line.
@@ -53,7 +52,7 @@ end
 
 --- A message without queries.
 -- @tparam string line
--- @treturn string|nil nil: nobody needs it
+-- @treturn string|nil nil if the message is dropped
 function _M.clean(line)
     if find(line, NOISE, 1, true) then
         return nil
@@ -72,7 +71,7 @@ function _M.clean(line)
             local value = sub(line, to + 1, next_from and next_from - 1 or nil)
             local closed = not next_from and sub(value, -1) == '"'
             value = closed and sub(value, 1, -2) or value
-            -- A name has no quote: behind one stands what a client made look like a field.
+            -- A host name has no quote, so a client has forged what follows one.
             value = field == FIELDS[4] and match(value, '^[^"?]*') or without_query(value)
             n = n + 1
             parts[n] = value .. (next_from and FIELDS[i] or closed and '"' or "")
@@ -90,9 +89,9 @@ function _M.new(o)
     }, mt)
 end
 
---- Bring on whole lines of a chunk.
+--- Copy the complete lines of a chunk.
 -- @treturn number how many bytes of it are done
-local function bring(self, text)
+local function copy_lines(self, text)
     local done = match(text, "^.*()\n") or #text == CHUNK and #text or 0
     if done == 0 then
         return 0
@@ -113,14 +112,14 @@ end
 
 --- @treturn boolean|nil true: nothing is left
 local function drain(self, fd)
-    for _ = 1, CHUNKS_A_LOOK do
+    for _ = 1, CHUNKS_PER_POLL do
         local at = C.lseek(fd, 0, DATA)
         if at < 0 then
             return true
         end
         local n = tonumber(C.pread(fd, self.buffer, CHUNK, at))
         local text = n > 0 and ffi.string(self.buffer, n) or ""
-        local done = bring(self, text)
+        local done = copy_lines(self, text)
         if done == 0 then
             return true
         end
@@ -132,14 +131,14 @@ local function drain(self, fd)
     end
 end
 
---- Look for messages, and bring them on. Runs in a timer.
+--- Copy new messages. Runs in a timer.
 function _M:drain()
     local fd = C.open(self.path, bit.bor(READ_WRITE, CLOSE_ON_EXEC))
     if fd < 0 then
         return
     end
     local size = tonumber(C.lseek(fd, 0, END))
-    -- Another worker does it in the time of a reload.
+    -- During a reload, another worker may hold the lock.
     if size ~= self.size and C.flock(fd, LOCK_NOW) == 0 then
         self.size = drain(self, fd) and size or -1
     end

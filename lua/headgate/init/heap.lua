@@ -1,26 +1,25 @@
---- Paces the collector of LuaJIT, which by itself lets a heap grow to twice what lives before it
--- begins to look, and to half as much again until it is through. What 10,000 hosts leave in a
--- worker is 20 MiB, and to look through that takes 45 ms, in steps of at most 0.5 ms; a request
--- leaves about 120 bytes of garbage.
+--- Tunes LuaJIT's garbage collector. By default it starts when the heap is twice the live data, and
+-- the heap grows by half again before the cycle ends. 10,000 hosts take 20 MiB in a worker, and a
+-- cycle over them takes 45 ms, in steps of at most 0.5 ms. A request leaves about 120 bytes of
+-- garbage.
 local _M = {}
 local mt = { __index = _M }
 
--- In percent of the pace at which memory is taken. With more the same work ends sooner, but a turn
--- that takes much memory lasts longer: 800 made turns of 20 ms where 400 makes some of 16 and
--- LuaJIT's own 200 of 10 to 15 (a scrape of 10,000 hosts).
+-- The collector's speed, in percent of the allocation rate. A higher one ends a cycle sooner, but
+-- pauses longer: in a scrape of 10,000 hosts, 800 paused for 20 ms, 400 for 16, and the default 200
+-- for 10 to 15.
 local STEPS = 400
--- Pauses are in percent of what lives. A small heap is cheap to let grow; in a large one, this one
--- costs 0.8 % of a core at 20,000 requests a second, and LuaJIT's own 0.4 %.
+-- Pauses are in percent of the live data. A small heap may grow freely. In a large one, this pause
+-- costs 0.8 % of a core at 20,000 requests a second, and the default 0.4 %.
 local SMALL, SERVING = 300, 160
 local SMALL_KIB = 8192
--- While objects are decoded, they leave more garbage than requests do, which lies between what
--- stays: memory that was taken once is never given back. 14 us an object.
+-- Decoding objects leaves more garbage than requests do, and fragments the heap, which never
+-- shrinks. This pause costs 14 us an object.
 local LOADING = 108
--- So many objects a second are a load; where fewer change, the garbage of requests counts.
+-- LOADING applies from this many decoded objects a second.
 local MANY = 500
 
---- In the master, when all is loaded: what that left behind is collected, for each worker would
--- inherit it.
+--- Call this in the master after loading. It collects the garbage that each worker would inherit.
 -- @tparam table o collect: collectgarbage; built: function() how many objects were decoded so far
 -- @treturn table
 function _M.new(o)
@@ -35,7 +34,7 @@ function _M:start()
     self:tick()
 end
 
---- What each second brings.
+--- Call this once a second.
 function _M:tick()
     local built, pause = self.built(), SERVING
     if built - self.seen >= MANY then

@@ -1,7 +1,6 @@
---- Which load of the configuration is in force. While nginx reloads, workers of the old load go on
--- accepting for a moment, with the old Lua files: they must not answer for the new one. The master
--- numbers its loads; a load is in force from the first start of one of its workers, so that one
--- that never comes up changes nothing.
+--- Tracks which load of the configuration is in force. During a reload, old workers still accept
+-- connections for a moment, and must not answer for the new configuration. The master numbers its
+-- loads. A load is in force once its first worker starts, so a failed reload changes nothing.
 local _M = {}
 
 --- In the master, once for each load.

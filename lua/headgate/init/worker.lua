@@ -1,6 +1,6 @@
---- Ties the modules to nginx: made once for each load of the configuration, in the master, and
--- inherited by its workers. The one place that knows ngx and the names of the shared dicts. Its
--- functions are the phases: nginx.conf calls them by the global that load.lua sets.
+--- Connects the modules to each other and to nginx. The master runs it once for each load of the
+-- configuration, and the workers inherit the result. Its functions are the phases, which nginx.conf
+-- calls through the global that load.lua sets.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_balancer = require "ngx.balancer"
@@ -77,7 +77,7 @@ local shared_peers = ngx.shared.headgate_peers
 
 pcall(ffi.cdef, "extern volatile uintptr_t ngx_current_msec;")
 
---- Seconds of the clock that nginx's timers run by: it never jumps, and all workers have the same.
+--- Seconds of the monotonic clock of nginx's timers, which is the same in all workers.
 local function steady()
     return tonumber(ffi.C.ngx_current_msec) / 1000
 end
@@ -103,11 +103,11 @@ local function pause()
     ngx.sleep(0.001)
 end
 
--- A parsed certificate takes about 10 KiB of each worker, of which there may be 64. One that is not
--- held makes a handshake 2.6 times as dear, and only one that resumes no session.
+-- A parsed certificate takes about 10 KiB in each of up to 64 workers. A cache miss makes a full
+-- handshake 2.6 times as expensive.
 local CERTIFICATES = 1024
 
---- Free a parsed certificate. OpenSSL counts for itself who uses it.
+--- Free a parsed certificate. OpenSSL counts the references of open connections itself.
 local function free_certificate(parsed)
     local chain, key = parsed.chain, parsed.key
     parsed.chain, parsed.key = nil, nil
@@ -168,7 +168,7 @@ local own_tries = tries.new({
     tls = backend_tls, sessions = sessions, now = steady, random = math.random,
     closed = connection.closed,
 })
---- rewrite_by_lua after a failed try in a supervised profile.
+--- rewrite_by_lua after a failed try of a route with a backend policy.
 _M.retry = own_tries.retry
 
 local re = regex_time.new({ re = ngx.re, place = handed.place, clocks = stall.CLOCKS })
@@ -190,7 +190,7 @@ local function status_now()
     return status
 end
 
---- Seconds since the request at hand began, by the clock of the day. From the functions behind
+--- Seconds since the current request began, by the wall clock. From the functions behind
 -- ngx.now and ngx.req.start_time, which end in calls of a built-in (see variable.lua).
 local function request_age()
     local seconds = ffi.C.ngx_http_lua_ffi_now()
@@ -198,7 +198,7 @@ local function request_age()
     return seconds
 end
 
---- When the request at hand began, likewise.
+--- When the current request began, likewise.
 local function request_start()
     local seconds = ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
     return seconds
@@ -208,7 +208,7 @@ local on_a_listener = rule_hosts.label_finder({
     dict = dict, state = view, hosts = hosts, now = steady,
 })
 
---- Is what a series of the metrics reports on still pushed?
+--- Is the route or upstream of a metrics series still pushed?
 local function has_route(label)
     local id = metrics.upstream_of(label)
     if id then
@@ -325,7 +325,7 @@ _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = status_now, ro
 local watched = explain.watch({
     router = whole_router, upstreams = upstreams,
     clients = client_lists, address = function() return ngx.var.remote_addr end,
-    tell = function(seen) ngx.var.headgate_explain = cjson.encode(seen) end,
+    publish = function(seen) ngx.var.headgate_explain = cjson.encode(seen) end,
     revision = function() return view:committed() end,
 })
 --- server_rewrite_by_lua of the sockets of `headgate explain`: function(scheme).
@@ -334,7 +334,7 @@ _M.explain = explain.phase({
     route = new_route({
         router = watched.router, upstreams = watched.upstreams, clients = watched.clients,
         unwatched = whole_router, ambiguous = watched.ambiguous,
-        -- What is explained has no log phase, which would forget what was handed over.
+        -- Explained requests have no log phase, which would clear what was handed over.
         handover = handover.new({ get_request = base.get_request }),
         sent = function(target) ngx.var.headgate_target = target end, note = watched.note,
         refused = watched.refused, hang_up = function() return ngx.exit(ngx.HTTP_FORBIDDEN) end,
@@ -377,7 +377,7 @@ function _M.log()
     handed.forget()
 end
 
---- rewrite_by_lua and header_filter_by_lua of routes with steps, and their log_by_lua in explain.
+--- rewrite_by_lua and header_filter_by_lua of routes with filters, and their log_by_lua in explain.
 _M.run_steps, _M.filter_steps, _M.end_steps =
     own_filters.run, own_filters.header, own_filters.log
 
@@ -395,7 +395,7 @@ function _M.failed()
     return ngx.exit(own_bodies:lacked_room() and 507 or 500)
 end
 
---- log_by_lua of routes with steps.
+--- log_by_lua of routes with filters.
 function _M.log_steps()
     if config.log_phase then
         _M.log()
@@ -473,8 +473,8 @@ local own_heap = heap.new({
     collect = collectgarbage, built = function() return view:decoded() end,
 })
 
---- Is an upstream still pushed? One that is not is forgotten: its life goes, and where it came back
--- as it was, it would be taken for the one that had it.
+--- Is an upstream still pushed? If not, it is dropped from the cache: its runtime state is deleted,
+-- and the same upstream must get a new one if it comes back.
 local function pushed(id)
     if dict:get("upstream/" .. id) then
         return true
@@ -483,14 +483,14 @@ local function pushed(id)
     return false
 end
 
---- What is due each second beside requests.
+--- The background work of each second.
 local function tick()
     own_heap:tick()
     load_number.claim(meta, config.load)
     own_peers:sweep(view:sweep() and pushed or nil, view.yield)
     local now, reaped = steady(), shared_peers:get("reaped")
-    -- No key that ends by itself: it would do so by the clock of the day. That two workers do it at
-    -- once does no harm.
+    -- The key has no TTL, which would follow the wall clock. It does no harm if two workers reap at
+    -- once.
     if (not reaped or now - reaped >= 1) and shared_peers:safe_set("reaped", now) then
         own_counters:reap(own_report.pid, siblings.new(io.open))
     end
@@ -542,7 +542,7 @@ function _M.start()
     check_structures()
     view:refresh()
     own_report:write()
-    -- One worker is enough, and the next load's goes on where it ends.
+    -- One worker is enough. After a reload, its successor continues where it stopped.
     if config.error_queue and ngx.worker.id() == 0 then
         local queue = errors.new({
             path = config.error_queue, write = function(text) io.stderr:write(text) end,

@@ -1,7 +1,7 @@
---- Chooses the certificate of a handshake by SNI: that of the host which serves the name (the exact
--- one, the one-label wildcard, any host), else the default of the settings, else nginx.conf's.
--- A host without one of its own has the default one, not that of a wildcard: whoever claims the
--- wildcard may be somebody else. Whatever goes wrong, the handshake goes on with nginx.conf's.
+--- Chooses the certificate of a handshake by SNI. It tries the host that serves the name (exact,
+-- one-label wildcard, any host), then the default of the settings, then that of nginx.conf. A host
+-- without a certificate gets the default one and not a wildcard's, which may belong to another
+-- tenant. After any error, the handshake goes on with the certificate of nginx.conf.
 local normal = require("headgate.http.text").server_name
 
 local find, gsub, sub = string.find, string.gsub, string.sub
@@ -12,8 +12,8 @@ local MAX_NAME_BYTES = 253
 
 local built = 0
 
---- The build function of state:kind("cert"): a number that stands for what was pushed, which is
--- read again when it is to be parsed. (The PEM of 5,000 certificates is 6 MiB.)
+--- The build function of state:kind("cert"). It keeps only a version number, because the PEM of
+-- 5,000 certificates takes 6 MiB. The body is read again when it is parsed.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
@@ -40,7 +40,7 @@ end
 function _M.new(o)
     local ssl, cache = o.ssl, o.cache
 
-    --- Parse a certificate, once per pushed body. One that does not parse leaves the one before it.
+    --- Parse a certificate, once per pushed body. If that fails, the previous version stays in use.
     local function parsed(id, stamp)
         local token = o.certificates:get(id, stamp)
         if not token then
@@ -81,7 +81,7 @@ function _M.new(o)
     end
 
     local function of_host(name, stamp)
-        -- No client's name is a wildcard.
+        -- A client's name is never a wildcard.
         if name and #name <= MAX_NAME_BYTES and not find(name, "^%*") and name ~= "" then
             name = normal(name)
             local found, ends = by_name(name, stamp)

@@ -1,7 +1,7 @@
---- Ends busy connections of HTTP/1 in good order before a reload. When a worker is told to leave,
--- nginx closes its idle connections at once, and a request that is just on its way is lost. The
--- master gives that order 100 ms after it has started the new workers. In that time the old ones
--- answer with "Connection: close", so that clients send their next request elsewhere.
+--- Closes busy HTTP/1 connections gracefully before a reload. When a worker is told to exit, nginx
+-- closes its idle connections at once, and a request that is in transit is lost. The master sends
+-- that signal 100 ms after it has started the new workers. Until then, the old ones answer with
+-- "Connection: close", so that clients open a new connection.
 local client_socket = require "headgate.ffi.client_socket"
 
 local _M = {}

@@ -123,7 +123,7 @@ local function of_ingress(self, name)
         or self.handshakes[name] or self.handshakes[wildcard]
 end
 
---- The listener whose route keeps a name, unless somebody has a more specific one.
+--- The listener whose older route keeps a name, unless another object has a more specific name.
 local function keeper(self, port, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
     local nearest = most_specific(name, function(n)
@@ -146,7 +146,7 @@ local function search(self, port, name)
     if id or not any or not port.shared or not self.has_host("") then
         return id or any
     end
-    -- An Ingress without a host keeps all that no route names.
+    -- An Ingress without a host gets every name that no route has.
     return named and most_specific(name, function(n) return self.has_host(n .. "/" .. any) end)
         and any
 end

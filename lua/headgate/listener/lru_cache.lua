@@ -1,15 +1,14 @@
---- Holds what is dear to make and dear to keep: so many values, and of more those that were asked
--- for last. A value that goes is released at once. (Memory outside of Lua is nothing to its
--- collector: 5,000 handshakes left 18 MiB of parsed certificates that nobody held any more.)
+--- An LRU cache that frees an entry when it evicts it. Lua's collector does not see foreign memory:
+-- 5,000 handshakes left 18 MiB of unused parsed certificates.
 local _M = {}
 local mt = { __index = _M }
 
 --- @tparam number size how many are held
--- @tparam function release function(value, key), called once for each value that goes; key is nil
---   when another value has taken its place
+-- @tparam function release function(value, key), called once for each value that is removed; key is
+--   nil when another value has taken its place
 -- @treturn table
 function _M.new(size, release)
-    -- A ring of nodes, from the one that was asked for last to the one that goes next.
+    -- A ring of nodes, from the most to the least recently used.
     local head = {}
     head.before, head.after = head, head
     return setmetatable({
@@ -39,7 +38,7 @@ function _M:get(key)
     return node.value
 end
 
---- A node for a key that has none: the one that goes, when there are enough.
+--- Get a node for a new key. A full cache evicts an entry for it.
 local function node_for(self, key)
     local node
     if self.count < self.size then
@@ -56,7 +55,7 @@ local function node_for(self, key)
     return node
 end
 
---- Hold a value. One that the key had before goes, unless it is the same one.
+--- Store a value. A different previous value of the key is released.
 -- @param key
 -- @param value not nil
 function _M:set(key, value)

@@ -30,7 +30,7 @@ function _M.misdirected(get, name)
     return get("https") == "on" and normal(get("ssl_server_name")) ~= name
 end
 
---- Make the function that gives the connection at hand away, and ends its handshake.
+--- Make the function that hands the current connection over, and ends its handshake.
 local function giver(o)
     local handshake = require "headgate.ffi.handshake"
     local descriptor = require "headgate.listener.descriptor"

@@ -1,7 +1,7 @@
---- Lets go of the listeners of HTTP/3 when a worker is told to leave. nginx closes those of TCP
--- then, and leaves those of UDP to be read by two workers: the one that leaves, and the one that
--- takes its place. Each packet reaches one of them, and the one that leaves drops those of new
--- connections. That lasts as long as it lives: for hours where it has a WebSocket.
+--- Stops reading the HTTP/3 listeners when a worker is told to exit. nginx closes TCP listeners
+-- then, but both the old and the new worker keep reading the UDP ones. Each packet reaches only one
+-- of them, and the old one drops those of new connections. With a WebSocket, that can last for
+-- hours.
 local ffi = require "ffi"
 
 local _M = {}
@@ -28,7 +28,7 @@ local function option(fd, name)
     end
 end
 
---- Is it a socket of UDP that speaks with anybody? Lua's own speak with one server each.
+--- Is it an unconnected UDP socket? Those of Lua are connected to one server each.
 local function listens(fd)
     if option(fd, SO_TYPE) ~= SOCK_DGRAM then
         return false
@@ -45,7 +45,7 @@ local function polls(fd)
     return length > 0 and ffi.string(text, length) == EVENT_POLL
 end
 
---- Wait for no more packets. What is under way can still be sent.
+--- Stop polling the listeners. Responses in progress can still be sent.
 function _M.leave()
     local listeners = {}
     for fd = 0, DESCRIPTORS do

@@ -43,15 +43,15 @@ function _M.router(o)
         if not sni and get("https") ~= "on" then
             return NO_ANSWER, "the listeners of this port expect TLS"
         end
-        local greeted = listener
+        local of_handshake = listener
         if sni ~= name then
-            greeted = all:choose(port, normal(sni))
+            of_handshake = all:choose(port, normal(sni))
         end
-        if not admits(greeted) then
+        if not admits(of_handshake) then
             return NO_ANSWER
         elseif listener and listener.stream then
             return MISDIRECTED, "listener " .. listener.id .. " gives connections to TLSRoutes"
-        elseif listener and listener ~= greeted then
+        elseif listener and listener ~= of_handshake then
             return MISDIRECTED, "the server name of TLS does not lead to listener " .. listener.id
         end
     end

@@ -9,7 +9,7 @@ local CELL = "in flight"
 local RENEW_SECONDS = 60
 
 --- @tparam table o dict: shared; counters: see shared/counters.lua; place: function() names the
---   request at hand; now: function() seconds; name: differs for each instance
+--   current request; now: function() seconds; name: differs for each instance
 function _M.new(o)
     return setmetatable({
         dict = o.dict, counters = o.counters, place = o.place, now = o.now,
@@ -35,7 +35,7 @@ local function release(self, key)
     end
 end
 
---- Count the request at hand, unless it is over the limit.
+--- Count the current request, unless it is over the limit.
 -- @tparam string key
 -- @tparam number most
 -- @treturn boolean
@@ -57,7 +57,7 @@ function _M:enter(key, most)
     return true
 end
 
---- The request at hand has ended.
+--- The current request has ended.
 function _M:leave()
     local key = self.count > 0 and self.keys[self.place()]
     if key then

@@ -29,7 +29,7 @@ end
 -- @tparam table dict shared; when it is full, the clients that were seen last stay
 -- @tparam string key
 -- @tparam table bucket of bucket()
--- @tparam number seconds of a clock that never jumps
+-- @tparam number monotonic seconds
 -- @treturn boolean
 -- @treturn number|nil how many requests are ahead of this one in the bucket
 function _M.take(dict, key, bucket, seconds)
@@ -39,7 +39,7 @@ function _M.take(dict, key, bucket, seconds)
     if level + step > bucket.depth then
         return false
     end
-    -- Keys expire by the clock of the day, which may be set back. Idle time must not be saved up.
+    -- Keys expire by the wall clock, which may be set back. Idle time must not be saved up.
     if level < -OVERDUE then
         dict:delete(key)
     end

@@ -114,7 +114,7 @@ local function add_changes(request, o)
     function request:count_as(target)
         if o.config.metrics then
             target.label = target.label or label(self.host.name, target.source)
-            o.handover.tell(target.label)
+            o.handover.set_label(target.label)
         end
     end
 

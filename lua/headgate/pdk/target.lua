@@ -1,5 +1,5 @@
---- Changes the target of a request of filters.lua (model.PathChange). What stays of the path keeps
--- the client's spelling, and holds no dot segment that could lead out of a new prefix.
+--- Changes the path and query that the peer will get (model.PathChange). What stays of the path
+-- keeps the client's spelling, and holds no dot segment that could lead out of a new prefix.
 local escape = require("headgate.http.spelling").escape
 
 local byte, char, find, gsub = string.byte, string.char, string.find, string.gsub

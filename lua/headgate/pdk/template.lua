@@ -44,7 +44,7 @@ end
 --- @tparam string text
 -- @tparam table|nil more further variables: function(r) by name
 -- @tparam function|nil escape function(value, name) is applied to the value of each variable
--- @treturn function function(r) gives the text for a request of filters.lua
+-- @treturn function function(r) gives the text for a request
 function _M.compile(text, more, escape)
     local parts, names, readers = {}, {}, {}
     for literal, name in gmatch(text .. "${}", "([^$]*)%${([%w_]*)}") do

@@ -1,4 +1,4 @@
---- Builds URLs and paths from templates and the request of filters.lua.
+--- Builds URLs and paths from templates and the request.
 local encode = require("headgate.http.text").encode
 local template = require "headgate.pdk.template"
 

@@ -1,6 +1,6 @@
---- Keeps the request bodies that nginx writes to disk within bounds. A request asks for room before
--- its body is read, and gives it back when it ends. A host that has much leaves as much to others:
--- it gets what is left once all that is taken was counted again.
+--- Limits the disk space of buffered request bodies. A request reserves space before its body is
+-- read, and releases it when it ends. A host may use only as much as is left free by all hosts
+-- together, so one host cannot take everything.
 local ffi = require "ffi"
 
 local ceil, min = math.ceil, math.min
@@ -18,8 +18,8 @@ int statvfs(const char *path, headgate_disk *disk);
 local KIB = 1024
 --- Smaller bodies are not counted: there are at most as many as connections.
 _M.SMALL = 64 * KIB
--- What is set aside for a body whose length nobody knows before its end. Most are small; a longer
--- one is counted as it grows (growing_bodies.lua).
+-- The reservation for a body of unknown length. Most are small; a longer one is counted as it grows
+-- (growing_bodies.lua).
 local UNKNOWN = KIB * KIB
 local FREE_SHARE = 20
 local ALL = "bodies"
@@ -37,7 +37,7 @@ end
 
 --- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
 --   counters: see shared/counters.lua; free: function() bytes that may be written; place:
---   function() names the request at hand; ends: leave() will be called for each request; watch:
+--   function() names the current request; ends: leave() will be called for each request; watch:
 --   see growing_bodies.lua
 function _M.new(o)
     return setmetatable({
@@ -67,7 +67,7 @@ local function exceeds(self, all, own, n)
     return sum(self, own) > self.space - (sum(self, all) - n)
 end
 
---- Count what has come of a body of unknown length.
+--- Count the bytes received so far of a body of unknown length.
 -- @treturn boolean false: there is no room for it
 local function grow(self, place, bytes, complete)
     local n, before = ceil(bytes / KIB), self.sizes[place]
@@ -94,17 +94,16 @@ local function watch(self)
     self.watch(function(bytes, complete) return grow(self, place, bytes, complete) end)
 end
 
---- Did the request at hand fail for want of room?
+--- Did the current request fail for lack of space?
 function _M:lacked_room()
     return self.outgrown[self.place()]
 end
 
---- Ask for room.
+--- Reserve space for a body.
 -- @tparam string host
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil most that the path allows
--- @tparam string|nil profile of the path; nil is the default one, which allows what most does not
---   report
+-- @tparam string|nil profile of the path; nil is the default one, whose limit is self.most
 -- @treturn boolean false: there is none
 function _M:enter(host, length, most, profile)
     if not most and not profile and self.most > 0 then

@@ -1,6 +1,6 @@
---- What `headgate explain` asks: the request phase itself, run on sockets of its own, with a router
--- and upstreams that pass every call on to the real ones and note what came of it. So nothing is
--- decided a second time, and the phase that serves clients carries no code for this.
+--- Serves `headgate explain`. It runs the real request phase on separate sockets, with a router and
+-- upstreams that pass each call on and record the result. So no decision is implemented twice, and
+-- the phase that serves clients has no code for it.
 local find, pairs, ipairs = string.find, pairs, ipairs
 
 local _M = {}
@@ -42,9 +42,9 @@ local function describe(host, route)
 end
 
 --- Watch a router and upstreams.
--- @tparam table o router, upstreams, clients: the real ones; tell: function(table), called with all
---   that is known of the present request whenever there is more; revision: function() the committed
---   one; address: function() that of the client
+-- @tparam table o router, upstreams, clients: the real ones; publish: function(table), called with
+--   all that is known of the present request whenever there is more; revision: function() the
+--   committed one; address: function() that of the client
 -- @treturn table router, upstreams, clients, note, refused, ambiguous: for the request phase
 function _M.watch(o)
     local seen = {}
@@ -63,7 +63,7 @@ function _M.watch(o)
         else
             seen.refusal = listener
         end
-        o.tell(seen)
+        o.publish(seen)
         return host, broken, refusal
     end
 
@@ -72,7 +72,7 @@ function _M.watch(o)
         seen.path, seen.error = path, err
         seen.host = route and route.rule and route.rule.host or host.id or host.name
         seen.route = route and describe(host, route)
-        o.tell(seen)
+        o.publish(seen)
         return route, captures, err
     end
 
@@ -80,7 +80,7 @@ function _M.watch(o)
         local closed = o.router:closing(route, path)
         if closed then
             seen.route = describe(nil, closed)
-            o.tell(seen)
+            o.publish(seen)
         end
         return closed
     end
@@ -91,31 +91,31 @@ function _M.watch(o)
             id = id, count = upstream and upstream.count or 0, known = upstream ~= nil,
             algorithm = upstream and upstream.kind,
         }
-        o.tell(seen)
+        o.publish(seen)
         return upstream, broken
     end
 
     -- The phase asks for a list where the route is not open to all.
     function clients.get(_, name, stamp)
         seen.client = o.address()
-        o.tell(seen)
+        o.publish(seen)
         return o.clients:get(name, stamp)
     end
 
     local function note(text)
         seen.notes = seen.notes or {}
         seen.notes[#seen.notes + 1] = text
-        o.tell(seen)
+        o.publish(seen)
     end
 
     local function ambiguous(why)
         seen.ambiguity = why
-        o.tell(seen)
+        o.publish(seen)
     end
 
     -- A global rule has answered before the router was asked.
     local function refused(why)
-        o.tell({ revision = o.revision(), notes = { why } })
+        o.publish({ revision = o.revision(), notes = { why } })
     end
 
     return {
@@ -124,9 +124,8 @@ function _M.watch(o)
     }
 end
 
---- Make the function of the phase on the sockets of explain. The PROXY protocol brings the
--- addresses of client and listener: what nginx derives from those of the connection is put right
--- first.
+--- Make the phase of the sockets of explain. The PROXY protocol brings the addresses of client and
+-- listener, so the variables that nginx derives from the connection are corrected first.
 -- @tparam table o var: ngx.var; route: the request phase over what watch() gave
 -- @treturn function function(scheme), as that of the request phase
 function _M.phase(o)

@@ -29,8 +29,8 @@ local function chain(before, hook, conf)
     return function(r) return before(r) or hook(conf, r) or false end
 end
 
---- Make one function for each hook that the steps of a route have. Raises an error if a kind is
--- unknown: it may be the one that keeps clients out.
+--- Make one function for each hook that the filters of a route have. An unknown filter raises an
+-- error, because it may be a check.
 local function make_plan(kinds, route)
     local plan, known = {}, {}
     for _, kind in ipairs(kinds) do
@@ -84,7 +84,7 @@ function _M.new(o)
     local requests, carried = {}, {}
     local self = {}
 
-    --- @treturn table|false false if this worker cannot run the steps
+    --- @treturn table|false false if this worker cannot run the filters
     local function plan_of(r)
         local route = r.route
         if route.plan == nil then
@@ -97,15 +97,15 @@ function _M.new(o)
         return route.plan
     end
 
-    --- Would the steps of a route refuse another reading of a request? See ambiguity.lua.
+    --- Would the filters of a route refuse another reading of a request? See ambiguity.lua.
     function self.refuses(r)
         local plan = plan_of(r)
         return not plan or plan.refuses and plan.refuses(setmetatable(r, request_mt))
     end
 
     --- @tparam table r host, route, path, captures, stamp, listener, explaining; phase: what
-    --   request.lua lends to steps
-    -- @treturn boolean false if this worker cannot run the steps
+    --   request.lua lends to filters
+    -- @treturn boolean false if this worker cannot run the filters
     function self.begin(r)
         if not plan_of(r) then
             return false
@@ -138,7 +138,7 @@ function _M.new(o)
     function self.run()
         local r = requests[place()]
         if not r then
-            return -- the route has lost its steps, and keeps this profile until the next reload
+            return -- the route has lost its filters, and keeps this profile until the next reload
         end
         local phase, route = r.phase, r.route
         local plan = route.plan
@@ -148,7 +148,7 @@ function _M.new(o)
         if route.origin then
             return phase.elsewhere(route, r.captures, r.path)
         end
-        r.stamp = o.state:stamp() -- a step may have waited
+        r.stamp = o.state:stamp() -- a filter may have waited
         if plan.choose and plan.choose(r)
             or (r.judged or r.rerouted) and phase.ambiguous(r) then
             return
@@ -181,7 +181,7 @@ function _M.new(o)
         end
     end
 
-    --- End the steps of a request that goes to another route.
+    --- End the filters of a request that goes to another route.
     function self.leave(state, removed)
         self.log()
         carried[place()] = { state = state, removed = removed }

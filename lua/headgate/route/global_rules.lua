@@ -126,7 +126,7 @@ end
 -- @tparam function route function(scheme), see request.lua
 -- @tparam table o ngx, get, config, state, report; rules: the kind of build(); router: one over
 --   whole hosts (router.build_whole_host)
--- @tparam function|nil refused function(why) hears of blocked requests
+-- @tparam function|nil refused function(why) is called for blocked requests
 -- @treturn function
 function _M.around(route, o, refused)
     if o.config.request_rules then
@@ -138,7 +138,7 @@ function _M.around(route, o, refused)
     return o.config.odd_headers and without_lookalikes(route, o) or route
 end
 
---- Make the function that sets the headers of every response. The steps of a route run after it.
+--- Make the function that sets the headers of every response. The filters of a route run after it.
 -- @tparam table o as for around()
 function _M.header_filter(o)
     local ngx, get = o.ngx, o.get

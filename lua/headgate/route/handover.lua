@@ -1,6 +1,6 @@
---- What the router passes to the later phases of a request, by the place of the request in memory:
--- a variable of nginx for it costs ten times as much, for its name is looked up, and its value
--- copied and made a string of Lua again, in each phase.
+--- Passes values from the router to the later phases of a request, keyed by the request's address
+-- in memory (its "place"). An nginx variable costs ten times as much, because each phase looks up
+-- its name and copies its value into a Lua string.
 local ffi = require "ffi"
 
 local cast, tonumber = ffi.cast, tonumber
@@ -9,13 +9,12 @@ local ADDRESS = ffi.typeof("uintptr_t")
 local _M = {}
 
 --- @tparam table o get_request: of resty.core.base
--- @treturn table functions for the request at hand: give(upstream), tell(label); upstream(),
---   label(): what was given and reported, or nil; forget(); place() names it. Where nothing calls
---   forget, as many strings stay as there ever were requests at a time.
+-- @treturn table functions for the current request: give(upstream) and set_label(label) store,
+--   upstream() and label() read, forget() clears, and place() is its key. Without forget, the
+--   tables grow to the highest number of concurrent requests.
 function _M.new(o)
     local get_request = o.get_request
-    -- Only strings: whoever is found here by a later request at the same place is not an object
-    -- that should be gone.
+    -- Only strings are stored, so a stale entry never keeps a deleted object alive.
     local upstreams, labels = {}, {}
 
     -- Not a tail call: see variable.lua.
@@ -27,7 +26,7 @@ function _M.new(o)
     return {
         place = place,
         give = function(upstream) upstreams[place()] = upstream end,
-        tell = function(label) labels[place()] = label end,
+        set_label = function(label) labels[place()] = label end,
         upstream = function() return upstreams[place()] end,
         label = function() return labels[place()] end,
         forget = function()

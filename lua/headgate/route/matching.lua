@@ -21,7 +21,7 @@ function _M.new(o)
     return setmetatable({
         hosts = o.hosts, re_find = o.re_find, path_find = o.re_find, get = o.get, args = o.args,
         random = o.random, sessions = o.sessions, names = {}, count = 0, stamp = 0,
-        -- Of the request at hand, for conditions.lua. Nobody else runs while it is matched.
+        -- State of the current request, for conditions.lua. Matching never yields.
         header = false, value = false, query = false, failure = false,
     }, mt)
 end
@@ -173,7 +173,7 @@ local function find_rule(self, host, path)
     return host.vague and stand_in(self, host, path, rule, place) or rule
 end
 
---- Find the rule for a path of the request at hand.
+--- Find the rule for a path of the current request.
 -- @return as router:rule()
 function _M:rule(host, path)
     self.header, self.query, self.failure = false, false, false
@@ -195,7 +195,7 @@ function _M:chain(host)
     return chain, broken
 end
 
---- Find the route for the request at hand.
+--- Find the route for the current request.
 -- @tparam table host of host()
 -- @return as router:match(), without captures
 function _M:match(host, path)

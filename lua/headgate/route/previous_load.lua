@@ -1,6 +1,6 @@
---- Workers of the load before answer on connections that they had taken when the configuration was
--- loaded again. A host may then come to need profiles that only the new nginx.conf has: such a
--- worker goes on with the host as it knew it.
+--- After a reload, old workers still answer on their open connections. A host may then need
+-- profiles that only the new nginx.conf has, so an old worker uses its previous version of the
+-- host.
 local find = string.find
 
 local _M = {}
@@ -25,15 +25,15 @@ function _M.keeping(build, retired)
     end
 end
 
---- The route to go, where the worker lacks the profile of the one that is pushed.
+--- Choose the route for a worker that may lack the profile of the pushed one.
 -- @tparam table o router, profiles: those that nginx.conf holds
 -- @tparam table before the host as it was
 -- @tparam string path
 -- @tparam table route of the host as it is, with a profile
 -- @tparam table|nil captures
--- @treturn table the previous route; the one given where its profile is there, or where the former
---   one cannot be gone: never in the clear to peers that are now spoken to over TLS, and never
---   where it is open to other clients, or may lack a step that keeps some out
+-- @treturn table the previous route, or the given one if its profile exists or the previous one is
+--   unsafe: it would send cleartext to peers that now need TLS, admit other clients, or lack a
+--   check
 -- @treturn table|nil captures
 function _M.route(o, before, path, route, captures)
     if o.profiles[route.profile] then

@@ -1,17 +1,16 @@
---- Finds the patterns of a host that may match a path, in their order. To run one takes a
--- microsecond or many, in which the worker serves nobody else, and a host may have thousands. Most
--- begin with literal text, which the daemon reports (model.LiteralStart): those with other text
--- than the path cost nothing. Of the rest, dozens at a time are joined to one that reports whether
--- any of them matches (model.Joins).
+--- Finds the regexes of a host that may match a path, in their order. A host may have thousands,
+-- and each run blocks the worker for a microsecond or more. Most begin with literal text
+-- (model.LiteralStart), so those with another beginning than the path are skipped. The rest are
+-- joined by the dozen into one regex that reports whether any of them matches (model.Joins).
 local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
 local concat, min, sort = table.concat, math.min, table.sort
 local ipairs, pairs = ipairs, pairs
 
 local _M = {}
 
--- So few are run one after the other: that costs less than to look for them.
+-- Up to this many are run in turn, which is cheaper than an index.
 _M.FEW = 4
--- More of the text is not looked at: each length that occurs is a look into a table.
+-- The longest literal text that is indexed. Each distinct length costs one table lookup.
 local MOST_BYTES = 48
 -- Bounds of a joined pattern: PCRE compiles it to less than 64 KiB.
 _M.JOINED = 64
@@ -79,7 +78,7 @@ function _M.index(regexes)
     return { places = places, lengths = lengths }
 end
 
--- The lists that the path at hand leads to, and how far each was read. Nobody else runs while a
+-- The lists that the current path leads to, and how far each was read. Nobody else runs while a
 -- path is matched.
 local lists, read = {}, {}
 
@@ -101,7 +100,7 @@ function _M.begin(index, path)
     return n
 end
 
---- Is none of the patterns of a group one that matches? An error proves nothing.
+--- Is it certain that no pattern of a group matches? An error proves nothing.
 local function rules_out(group, path, re_find, options)
     if not group.pattern then
         return false

@@ -1,5 +1,5 @@
---- What happens to each request in the router's phase: it is answered here (404, 503, 413,
--- redirect), or its upstream, pool and policy are handed over and it goes on into its profile.
+--- The router's phase. It either answers a request (404, 503, 413, a redirect), or hands over its
+-- upstream, pool and policy and sends it on to the location of its profile.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local admits = require("headgate.http.address_list").admits
 local forwarded_host = require "headgate.http.forwarded_host"
@@ -54,7 +54,7 @@ end
 --   gives the request its ID; logged: the access log is on; hsts: hosts with TLS get
 --   Strict-Transport-Security; distrust: see forwarding.lua; body: see variable.lua; bodies: see
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
---   ngx.re.find; sent: function(target) or nil, hears of targets that nginx does not write itself;
+--   ngx.re.find; sent: function(target) or nil, gets the targets that nginx does not write itself;
 --   filters: see filters.lua; note, ambiguous: see explain.lua, nil for requests of clients;
 --   trace: begin of tracing.lua, or nil; hang_up: function() closes the
 --   connection; path: see variable.lua; ambiguity: see ambiguity.lua; loose: guardLoosePaths
@@ -126,7 +126,7 @@ function _M.new(o)
         ngx.redirect(route.origin .. to .. (query == "" and "" or "?" .. query), 302)
     end
 
-    --- Answer where a route serves nobody, not this client, or at another place.
+    --- Answer if the route is closed, refuses this client, or redirects.
     local function answered(route, captures, path, stamp)
         if route.unavailable == true then
             answer(route.invalid and 500 or 503)
@@ -146,8 +146,9 @@ function _M.new(o)
         return false
     end
 
-    --- nginx sends the path that is set here, and writes it from the decoded one. Where that would
-    -- be another one, peers of HTTP/1 get what is given back, which goes with the name of the pool.
+    --- Rewrite the path. nginx encodes the new path itself. Where that would lose the client's
+    -- encoding, this returns the target for HTTP/1 peers, which is appended to the name of the
+    -- pool.
     -- @treturn string|nil
     local function rewritten(route, captures, path)
         local to, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
@@ -183,17 +184,17 @@ function _M.new(o)
         return true
     end
 
-    --- Wait until an upstream with limits lets the request in. Where a peer's X-Accel-Redirect
-    -- brought the request here again, its first part ends.
+    --- Wait until an upstream with limits admits the request. If X-Accel-Redirect brought the
+    -- request here again, its first part is finished first.
     local function let_in(upstream)
         if o.peers:counting() then
             o.peers:finished(handover.upstream() or "", 0, get)
             var.headgate_peer = ""
         end
-        if not upstream.life.bounded then
+        if not upstream.runtime.bounded then
             return true
         end
-        local ok, retry_after = upstream.life.admission:enter()
+        local ok, retry_after = upstream.runtime.admission:enter()
         if ok then
             var.headgate_peer = ADMITTED
         end
@@ -222,7 +223,7 @@ function _M.new(o)
         end
         if route.policy then
             var.headgate_policy = route.policy
-            upstream.life.policies = true
+            upstream.runtime.policies = true
         end
         if route.cookiePath then
             var.headgate_cookie_path = route.cookiePath
@@ -318,7 +319,7 @@ function _M.new(o)
     -- that needs others.
     -- @tparam table r for which ambiguity.judge() has run, or that was rerouted
     local function ambiguous(r)
-        local why = o.ambiguity.verdict(r)
+        local why = o.ambiguity.refusal(r)
         if not why then
             return false
         elseif o.ambiguous then
@@ -341,7 +342,7 @@ function _M.new(o)
         }
     end
 
-    --- Go on in the route's profile, which runs the steps. No other location may serve the route.
+    --- Go on in the route's profile, which runs the filters. No other location may serve the route.
     local function enter_filters(host, route, captures, path, scheme, stamp, doubtful)
         local r = new_request(host, route, captures, path, scheme, stamp)
         if not o.profiles[route.profile] or not o.filters.begin(r) then
@@ -350,7 +351,7 @@ function _M.new(o)
         identify()
         distrust(false, (doubtful or route.steps.rules) and r)
         if doubtful then
-            o.ambiguity.judge(r) -- before a step changes the request
+            o.ambiguity.judge(r) -- before a filter changes the request
         end
         return ngx.exec("@" .. route.profile)
     end
@@ -371,7 +372,7 @@ function _M.new(o)
             elseif refusal then
                 return answer(refusal)
             end
-            -- Before the first push, nobody knows the hosts. It may have come since the lookup.
+            -- Before the first push, no host is known. That push may have come since the lookup.
             return answer((broken or stamp == 0 or state:committed() == 0) and 503 or 404)
         end
         if misdirected and host.paths.passthrough and misdirected(get, name) then
@@ -386,7 +387,7 @@ function _M.new(o)
             route, captures = previous_load.route(o, host.before, path, route, captures)
         end
         if o.metrics then
-            handover.tell(route and route.label or label(host.name))
+            handover.set_label(route and route.label or label(host.name))
         end
         if trace then
             trace(route)
@@ -397,7 +398,8 @@ function _M.new(o)
             end
             return answer(err and 503 or 404)
         end
-        -- A peer that resolves none would serve "/admin/../open" without the rule for "/admin".
+        -- A peer that does not resolve dot segments would serve "/admin/../open" without the rule
+        -- for "/admin".
         if not plain and host.listener and not host.only
             and has_dot_segments(get("request_uri"), path) then
             ngx.req.set_uri(path, false, true)

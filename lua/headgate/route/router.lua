@@ -1,7 +1,7 @@
---- Finds the route of a request: host exact, then one-label wildcard, then any host; path exact,
--- then the longest prefix by element, then regexes in order. Beside regexes, paths may be elders,
--- which keep what they have but for what a regex begins with more exactly. Everything from objects
--- is data here: it is compared, or compiled as the one regex that it is.
+--- Finds the route of a request. It tries the exact host, the one-label wildcard, then any host;
+-- and the exact path, the longest prefix, then the regexes in order. On a host with regexes, older
+-- paths ("elder" on the wire) keep their requests, unless a regex has a longer literal beginning.
+-- Values from objects are only compared, or compiled as one regex each.
 local checks = require "headgate.route.protection.checks"
 local closings = require "headgate.route.protection.deny_prefixes"
 local metrics = require "headgate.telemetry.metrics"
@@ -31,8 +31,8 @@ local FIELDS = {
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
---- A route that is not for everybody stands within one that is unavailable, which is all that older
--- Lua reads. Here, too, unavailable is set, so that requests for other routes look at nothing more.
+--- Unwrap a restricted route. It is pushed inside an unavailable one, which is all that older
+-- releases read. It keeps the field unavailable, so that other routes need only that one test.
 local function opened(pushed)
     local guarded = pushed.guarded or pushed.stepped
     if not guarded then
@@ -43,14 +43,14 @@ local function opened(pushed)
     guarded.capturing = (guarded.rewrite or guarded.steps) and true
     guarded.made_by = guarded.steps and pushed.source
     if guarded.steps and guarded.redirect then
-        -- Some steps come before the redirect: filters.lua makes it.
+        -- Some filters run before the redirect, so filters.lua sends it.
         guarded.to_https, guarded.redirect = guarded.redirect, nil
     end
     return guarded
 end
 
---- A route with closings is not for every request, so it gets the mark of opened().
-local function with_closings(pushed)
+--- Prepare a pushed route. One with deny prefixes is marked as restricted, as in opened().
+local function prepare(pushed)
     local route = opened(pushed)
     if pushed.closings then
         route.closings = closings.build(pushed.closings)
@@ -63,7 +63,7 @@ local function with_closings(pushed)
     return route
 end
 
---- What requests need of a route, and no more: a host of the middling kind has five.
+--- Keep only the fields that requests need, to save memory.
 local function slim(name, decoded)
     local backends = decoded.backends or NONE
     local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
@@ -80,13 +80,13 @@ end
 
 --- Make what requests need of a pushed route.
 function _M.build_route(name, pushed)
-    return slim(name, with_closings(pushed))
+    return slim(name, prepare(pushed))
 end
 
 --- Make a route that holds all that was pushed.
 function _M.build_whole_route(_, pushed)
     local route = {}
-    for field, value in pairs(with_closings(pushed)) do
+    for field, value in pairs(prepare(pushed)) do
         route[field] = value
     end
     if route.backends then
@@ -108,7 +108,7 @@ local function equal(a, b)
     return true
 end
 
--- Only this many are looked through: a host may have thousands.
+-- Only this many are compared, because a host may have thousands.
 local LOOKED_AT = 32
 
 --- @treturn number|nil where in a list an equal route stands
@@ -152,7 +152,7 @@ local function renumber(decoded, places)
     end
 end
 
---- What leads to the routes of a host, by their places; and hsts, which takes no memory here.
+--- The indexes that lead from paths to the positions of routes. hsts takes no extra memory here.
 local function paths_of(decoded)
     return {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
@@ -161,14 +161,12 @@ local function paths_of(decoded)
     }
 end
 
--- Paths that several hosts have: most have nothing but "/", and what is made from one template has
--- the paths of the template.
+-- Indexes that hosts share: most have only "/", or come from one template.
 local known_paths = setmetatable({}, { __mode = "v" })
--- More than these are not compared: nobody has them twice.
+-- Larger indexes are not shared, because they are rarely equal.
 local MOST_SHARED = 32
 
---- The name of the paths of a host. It reports all of them, each with its length, so that no two
--- have the same.
+--- Make a key for the paths of a host. It holds each path with its length, so it is unique.
 -- @treturn string|nil nil: they are not to be shared
 local function name_of(decoded)
     if decoded.regex or decoded.passthrough then
@@ -205,8 +203,8 @@ function _M.build_host(decoded)
     return host
 end
 
---- Make a host in which each path has a route of its own that holds all that was pushed, for whom
--- an answer is to be explained. The build function of state:kind("host") likewise.
+--- Make a host for explain, in which each path has its own route with all pushed fields. It is a
+-- build function of state:kind("host"), too.
 function _M.build_whole_host(decoded)
     local places = {}
     setmetatable(places, { __index = function(_, n)
@@ -266,8 +264,8 @@ function _M:host(name, stamp)
     if #name > MAX_NAME_BYTES or byte(name) == 42 then -- "*": no client's name is a wildcard
         return self.hosts:get("", stamp)
     end
-    -- The hosts hold their own names, however many there are; to remember these, too, would make a
-    -- table a request as soon as there are more of them than can be remembered.
+    -- Exact names are found in the collection itself. Caching them here would allocate a table for
+    -- each request once there are more hosts than the cache holds.
     local held = self.hosts:held(name, stamp)
     if held then
         return held
@@ -295,15 +293,15 @@ function _M:host_on(listener, name, stamp)
     return self.rules:host(listener, name, stamp)
 end
 
---- Find out whether the request at hand is among those that a route must not serve.
+--- Find out whether the current request is among those that a route must not serve.
 -- @tparam table|nil reading see deny_prefixes.lua
 -- @treturn table|nil the closed route that takes its place
 function _M:closing(route, path, reading)
     return route.closings and closings.find(self.rules, route, path, reading)
 end
 
--- Loops of requests count: LuaJIT compiles what leaves such a loop in its first round, but nothing
--- that runs an ipairs.
+-- Find the longest prefix. The loop is numeric: LuaJIT compiles an early exit from that, but not
+-- from ipairs.
 -- @treturn number|nil place of the route
 -- @treturn number|nil length of the prefix
 local function match_prefix(paths, path)
@@ -344,7 +342,8 @@ local function run(self, host, regex, path)
     return nil, nil, err
 end
 
---- May a regex take a path from the elder prefix of that length? It must begin with more of it.
+--- May a regex take a path from the older prefix of that length? Its literal beginning must be
+-- longer.
 -- @tparam string under a "/" at its end stands for the end of the path, too
 local function goes_before(under, length, path)
     local n = #under
@@ -355,7 +354,7 @@ local function goes_before(under, length, path)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil length of the elder prefix that has the path unless a regex goes before it
+-- @tparam number|nil length of the older prefix that has the path unless a regex goes before it
 -- @return as match()
 local function match_regex(self, host, path, length)
     local paths, place = host.paths, 0
@@ -383,7 +382,7 @@ local function match_regex(self, host, path, length)
 end
 
 --- Match where older paths stand beside regexes that may not change them.
-local function match_elder(self, host, path)
+local function match_older(self, host, path)
     local elder = host.paths.elder
     local place, length = elder.exact and elder.exact[path], nil
     if place then
@@ -403,7 +402,7 @@ end
 -- @tparam table host of host()
 -- @tparam string path normalised and decoded ($uri)
 -- @treturn[1] table route
--- @treturn[1] table captures of its regex, if the route rewrites or has steps
+-- @treturn[1] table captures of its regex, if the route rewrites or has filters
 -- @treturn[2] nil when there is none
 -- @treturn[3] nil, nil, string why a regex could not be run
 function _M:match(host, path)
@@ -416,7 +415,7 @@ function _M:match(host, path)
         return self.rules:match(host, path)
     end
     if paths.elder then
-        return match_elder(self, host, path)
+        return match_older(self, host, path)
     end
     if paths.regex then
         return match_regex(self, host, path)

@@ -1,5 +1,4 @@
---- Keys of a shared dict end by the clock of the day, which may be put on or back at any time. What
--- matters has its end, by the clock that never jumps, beside its value, and whoever reads it looks
--- there. Its key lives longer by so many seconds: a clock that is put on by less ends nothing
--- early, and what is over goes some day without anybody's help.
+--- The seconds that are added to the TTL of a key in a shared dict. TTLs follow the wall clock,
+-- which may jump. So a value that matters stores its real end by the monotonic clock, and readers
+-- check that. The longer TTL survives a forward jump of up to a day, and still removes old keys.
 return 86400

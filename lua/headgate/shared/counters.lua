@@ -1,11 +1,10 @@
---- Numbers that the workers of a proxy share: a page of memory that the master maps before it
--- forks its workers (a read costs 1 ns, one of a shared dict 26). It outlives reloads as the dict
--- does that holds its address, so that workers of an old load, which finish their requests, count
--- on.
+--- Counters that all workers share, in memory that the master maps before it forks. A read costs 1
+-- ns, against 26 ns in a shared dict. A dict holds the address, so the memory survives reloads, and
+-- old workers keep counting while they finish their requests.
 --
--- A counter is a number for each worker; only the worker itself writes its part, as what it has
--- now, so that nothing can drift. Parts of a worker that died are cleared by the one that follows
--- it. Counters belong to keys; one that nobody renews for ten minutes is given to another key.
+-- A counter has one part for each worker. Only that worker writes it, and always as an absolute
+-- value, so it cannot drift. Other workers clear the parts of one that died. A counter belongs to a
+-- key, and goes to another key if nobody renews it for ten minutes.
 local ffi = require "ffi"
 
 local C, cast, tonumber = ffi.C, ffi.cast, tonumber
@@ -30,7 +29,7 @@ local HEAD_WORDS = 16
 local WORD = 2 ^ 32
 local BYTES = 4 * (HEAD_WORDS + COUNTERS + COUNTERS * SLOTS)
 local KEEP_SECONDS = 600
--- A counter waits longer than its key, which others may just have read.
+-- A counter is reused later than its key expires, because another worker may just have read that.
 local REST_SECONDS = 60
 local PROBES = 64
 local TAKE_OVER_SECONDS = 10
@@ -47,8 +46,8 @@ end
 --- Open the page, in the master. Pages of memory are only used as they are written: 1 KiB a
 -- counter.
 -- @tparam table o dict: shared dict of the peers, which may become full, and then forgets; home:
---   one that does not, for the address of the page and who has which slot; now: function() seconds
---   of a clock that never jumps; random: as math.random
+--   one that does not, for the address of the page and who has which slot; now: function()
+--   monotonic seconds; random: as math.random
 -- @treturn[1] table
 -- @treturn[2] nil
 -- @treturn[2] string error
@@ -86,7 +85,7 @@ local function clear(self, slot)
     end
 end
 
---- Take a slot of a process that is gone; one of those who want it gets it.
+--- Take the slot of a dead process. Only one of the workers that try succeeds.
 local function take_over(self, slot, owner, pid)
     if not self.home:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS) then
         return false

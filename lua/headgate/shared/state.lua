@@ -1,9 +1,8 @@
---- A worker's view of the pushed state: objects are decoded when they are first used and again
--- when their pointer changed. That a pointer may have changed updates the stamp, and nothing else:
--- the shared revision and the number of deletes, which follow the commit and may come in later
--- parts of the push. Both stand in a dict; a word that all workers share (shared/counters.lua)
--- reports that the stamp changed, for each request asks twice and a read of the dict takes its
--- lock.
+--- A worker's view of the pushed state. Objects are decoded at their first use, and again when
+-- their pointer has changed. The stamp says that a pointer may have changed: it is the revision
+-- plus the number of deletes, which may follow the commit in later parts of a push. Both are in a
+-- dict. Each request reads the stamp twice, so a word in shared memory (counters.lua) mirrors it
+-- without a lock.
 local clear = require "table.clear"
 
 local pcall, pairs, tonumber, type = pcall, pairs, tonumber, type
@@ -16,7 +15,7 @@ local collection = {}
 local collection_mt = { __index = collection }
 
 local WORD = 2 ^ 32
--- Of a hash, in hexadecimal: as many as a number of Lua holds.
+-- How many hexadecimal digits of a hash fit into a Lua number.
 local DIGITS = 13
 
 --- @tparam table o dict, meta: the shared dicts; counters: see shared/counters.lua; decode:
@@ -35,10 +34,9 @@ end
 --   nil, err; previous is the value that it replaces, or nil
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- values and hashes, by name, are what was decoded last and from which body; false is the value
-    -- of what never could be used. Those that are known to be so at the stamp stand in fresh,
-    -- too. A request looks there alone: a table for each object would be two more reads of memory
-    -- that is in no cache, where there are many.
+    -- values and hashes hold, by name, the last decoded value and the hash of its body; false marks
+    -- an object that was never usable. fresh holds the values that are current at the stamp. A
+    -- request reads only fresh: a table for each object would cost two more cache misses.
     local c = setmetatable({
         state = self, prefix = kind .. "/", build = build, values = {}, hashes = {}, fresh = {},
         stamp = 0, deleted = {},
@@ -73,21 +71,21 @@ local function read_stamp(meta)
     return revision + (meta:get("deletes") or 0), revision
 end
 
---- The committed revision, by the dict, and tell the other workers of the stamp if nobody has.
--- Whoever commits or deletes must call this; and whoever answers for all workers, for the one that
--- did may have been killed before it reported.
+--- Read the committed revision from the dict, and publish the stamp to the other workers. Call it
+-- after a commit or delete, and before answering for all workers, because the worker that committed
+-- may have been killed before it published.
 function _M:refresh()
     local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
-    local told, revision
+    local published, revision
     repeat
         if counters:stamp() ~= stamp % WORD then
             counters:set_stamp(stamp)
         end
-        -- Whoever came between has reported a later one, which was just overwritten.
-        told = stamp
+        -- Another worker may have published a later stamp, which was just overwritten.
+        published = stamp
         stamp, revision = read_stamp(meta)
-    until stamp == told
+    until stamp == published
     self.stamped, self.word = stamp, stamp % WORD
     if revision ~= self.seen then
         self.seen = revision
@@ -126,13 +124,13 @@ local function decode(self, body, name, previous)
     return value, build_err
 end
 
---- A hash as a number, where it is one: 30,000 strings are 2 MiB of a worker. 52 bits of it tell
--- the bodies of one object apart.
+--- Shorten a hash to a number, because 30,000 strings take 2 MiB in a worker. 52 bits are enough to
+-- tell the versions of one object apart.
 local function digest(hash)
     return tonumber(sub(hash, 1, DIGITS), 16) or hash
 end
 
---- Keep what an object is at the stamp.
+--- Store the value that an object has at the stamp.
 -- @param value false when it never could be used
 local function keep(self, name, value)
     self.values[name], self.fresh[name] = value, value
@@ -213,15 +211,15 @@ function collection:held(name, stamp)
     return self.stamp == stamp and self.fresh[name] or nil
 end
 
---- Let go of an object until it is asked for again.
+--- Drop an object from the cache.
 -- @tparam string name
 function collection:forget(name)
     self.values[name], self.hashes[name], self.fresh[name] = nil, nil, nil
     self.deleted[name] = nil
 end
 
---- What an object was that get() has not found, for requests that were on their way to it. It is
--- known until the next sweep.
+--- The last value of a deleted object, for requests that were already routed to it. It is kept
+-- until the next sweep.
 -- @tparam string name
 function collection:last(name)
     return self.deleted[name]
@@ -239,9 +237,9 @@ function collection:read(name)
     return type(decoded) == "table" and decoded or nil
 end
 
---- Let go of objects that are no longer pushed. Changed ones stay until they are used: they hand
--- their balancing state on. Runs in a timer; looks at nothing unless something was deleted: to look
--- for 50,000 objects makes 5 MiB of garbage.
+--- Drop objects that are no longer pushed. Changed ones stay until their next use, to pass on their
+-- balancing state. Runs in a timer, and only after a delete: a scan of 50,000 objects makes 5 MiB
+-- of garbage.
 -- @treturn boolean it looked
 function _M:sweep()
     self:refresh()

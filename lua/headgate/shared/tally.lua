@@ -1,12 +1,11 @@
---- Counts in a shared dict that may be full. incr() with a first value throws other keys out of a
--- full dict, whatever they are worth; this one says that it cannot count.
+--- Counts in a shared dict that may be full. incr() with an initial value would evict other keys;
+-- this function fails instead.
 
 --- Add one to a number, which begins at 0.
 -- @tparam table dict shared
 -- @tparam string key
--- @tparam number|nil seconds after which it ends by the clock of the day, from its first count;
---   nil: never
--- @tparam number|nil flags what stands beside it from then on
+-- @tparam number|nil seconds the TTL, from the first count; nil: none
+-- @tparam number|nil flags the user flags of a new key
 -- @treturn number|nil nil when the dict is full
 return function(dict, key, seconds, flags)
     local n, err = dict:incr(key, 1)

@@ -12,7 +12,7 @@ local ipairs, tostring = ipairs, tostring
 
 local _M = {}
 
--- So many routes, upstreams or ids are one piece: about 1,000 lines at most.
+-- One piece of output covers this many routes, upstreams or IDs: about 1,000 lines at most.
 local A_PIECE = 64
 local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
 local BUCKETS = metrics.BUCKETS
@@ -42,7 +42,7 @@ local function labels_of(label)
         .. '",service="' .. escape(service or "") .. '",port="' .. escape(port or "") .. '"', false
 end
 
---- All that have numbers, each with its labels and its numbers as they are now.
+--- List all series, each with its labels and current values.
 local function list(dict, yield)
     local routes, upstreams, all, n = {}, {}, {}, 0
     for id = 1, dict:get("next") or 0 do

@@ -1,14 +1,13 @@
---- Counts requests. Each worker counts in tables of its own (log phase), and adds them once a
--- second to numbers in a shared dict, which outlive it: a counter never goes backwards, and a
--- worker that is killed takes at most what it counted since it last did so. What clients choose
--- never makes a series: hosts are those of the routes, methods are of a list, statuses are bounded
--- per route.
+--- Counts requests. Each worker counts in its own tables in the log phase, and adds them to a
+-- shared dict once a second. So a counter never decreases, and a killed worker loses at most a
+-- second. Clients cannot create series: hosts come from routes, methods from a list, and statuses
+-- are bounded per route.
 --
--- In the dict: next (the highest id), id/<label> and label/<id>; v/<id> (all numbers of a label, of
--- one size, so that nginx writes them in place), gone/<id> (since when it has no route); lock (who
--- adds); w/<number> and workers (who counts), dropped, and free (ids to use again). One value for a
--- label, and not one for each number: to report on 10,000 hosts would make 300,000 strings, and to
--- make room for so many LuaJIT stops for 30 to 60 ms.
+-- The keys of the dict: next (the highest ID); id/<label> and label/<id>; v/<id> (all numbers of a
+-- label, with a fixed size, so that nginx updates them in place); gone/<id> (since when it has no
+-- route); lock; w/<number> and workers (the workers that count); dropped; free (IDs to reuse). A
+-- label has one value for all its numbers, because a scrape of 10,000 hosts would otherwise make
+-- 300,000 strings, which pauses LuaJIT for 30 to 60 ms.
 local ffi = require "ffi"
 local new_table = require "table.new"
 
@@ -45,7 +44,7 @@ _M.UPSTREAM_LABEL = "\1"
 local TUNNEL = 101
 local RADIX = 16 -- a code is status * RADIX + method
 _M.RADIX = RADIX
---- A peer may invent statuses: of so many codes of a route, each has its series; the rest has one.
+--- A peer may invent statuses. This many codes of a route get their own series; the rest share one.
 _M.MAX_CODES = 64
 local OTHER = _M.MAX_CODES
 
@@ -61,14 +60,14 @@ local FORMAT = 1
 local BYTES = ffi.sizeof("headgate_series")
 local scratch = ffi.new("headgate_series")
 local LOCK_SECONDS = 1
--- A timer waits a millisecond between two tries to lock; a worker on its way out only tries.
+-- A timer waits a millisecond between two attempts to lock; an exiting worker does not wait.
 local TRIES = 20000
-local ENTRIES_A_TURN = 100
+local ENTRIES_PER_YIELD = 100
 local WORKER_SECONDS = 10
 local SWEEP_SECONDS = 60
 --- The series of a deleted route are reported for so long, so that a scrape sees the last of them.
 _M.GONE_SECONDS = 300
--- Entries that are not in use are let go now and then: there are as many as the busiest second had.
+-- Idle entries are freed periodically, because their number follows the busiest second.
 local RENEW_FLUSHES = 600
 
 local method_number = {}
@@ -117,7 +116,7 @@ end
 
 --- The worker sets pid when it starts.
 -- @tparam table o dict; get: reads variables of nginx; numbers: see variable.lua; handover: see
---   handover.lua; now: the time of day; age: function() seconds since the request at hand began;
+--   handover.lua; now: the time of day; age: function() seconds since the current request began;
 --   yield; peers: see peers.lua, or nil; exists: function(label) reports whether its route or
 --   upstream is still pushed; traffic: see traffic.lua, or nil
 function _M.new(o)
@@ -167,8 +166,8 @@ local function entry_of(self, label)
     return e
 end
 
---- An entry was added to the dict, and counts nothing any more.
-local function let_go(self, e)
+--- Recycle an entry whose counts were added to the dict.
+local function recycle(self, e)
     self.entries[e.label] = nil
     if #e == SLOTS then
         self.idle[#self.idle + 1] = e
@@ -217,7 +216,7 @@ function _M:count(status)
     e[RECEIVED] = e[RECEIVED] + (whole("request_length") or 0)
     e[SENT] = e[SENT] + (whole("bytes_sent") or 0)
     if status ~= TUNNEL then
-        -- The clock of the day may be put back, a counter must not go back with it.
+        -- The wall clock may be set back, but a counter must not decrease.
         local t = math.max(0, self.age())
         local b = DURATION + bucket(t)
         e[DURATION], e[b] = e[DURATION] + t, e[b] + 1
@@ -332,7 +331,7 @@ end
 -- @treturn number how many were added
 local function add_entries(self, list, from, to)
     for i = from, to do
-        -- Whoever was stopped for too long has lost the lock.
+        -- A worker that was stalled for too long has lost the lock.
         if self.dict:get("lock") ~= self.number then
             return i - from
         end
@@ -356,10 +355,10 @@ local function take_counters(self)
     end)
 end
 
-local function tell_worker(self)
+local function report_worker(self)
     local dict = self.dict
     local key = "w/" .. self.number
-    -- One that is on its way out has no timer that could do it again.
+    -- An exiting worker has no timer to renew the key.
     local ttl = not self.leaving and WORKER_SECONDS or 0
     if self.leaving and self.open == 0 then
         dict:delete(key)
@@ -385,7 +384,7 @@ function _M:flush(yield)
         if self.traffic then
             self.traffic.begin()
         end
-        i = i + add_entries(self, list, i, math.min(i + ENTRIES_A_TURN - 1, n))
+        i = i + add_entries(self, list, i, math.min(i + ENTRIES_PER_YIELD - 1, n))
         unlock(self)
         if self.traffic then
             self.traffic.send()
@@ -400,19 +399,19 @@ function _M:flush(yield)
             e.changed = false
             mark(self, e)
         elseif not e.changed then
-            let_go(self, e)
+            recycle(self, e)
         end
         list[k] = nil
     end
-    tell_worker(self)
+    report_worker(self)
     self.flushes = self.flushes + 1
     if self.flushes % RENEW_FLUSHES == 0 then
         self.idle = {}
     end
 end
 
---- What each second brings. Runs in a timer.
--- @tparam boolean premature the worker is told to go: from now on each request is added at once
+--- Call this once a second, in a timer.
+-- @tparam boolean premature the worker is exiting: from now on each request is added at once
 function _M:tick(premature)
     if premature then
         self.leaving = true
@@ -439,7 +438,7 @@ local function delete(dict, id, label)
     dict:lpush("free", id)
 end
 
---- Let go of the series whose route or upstream was deleted a while ago.
+--- Delete the series whose route or upstream was deleted a while ago.
 function _M:sweep()
     local dict, now = self.dict, self.now()
     for id = 1, dict:get("next") or 0 do
@@ -454,13 +453,13 @@ function _M:sweep()
         elseif label then
             dict:delete("gone/" .. id)
         end
-        if id % ENTRIES_A_TURN == 0 then
+        if id % ENTRIES_PER_YIELD == 0 then
             self.yield()
         end
     end
 end
 
--- For who renders them
+-- For exposition.lua
 
 --- The host of a route's label.
 function _M.host_of(label)
@@ -506,7 +505,7 @@ function _M.decode(series, k)
     return math.floor(code / RADIX), _M.METHODS[code % RADIX] or "OTHER"
 end
 
---- What the workers that live reported.
+--- Sum up what the live workers reported.
 -- @tparam table dict
 -- @tparam function alive function(pid)
 -- @treturn number workers

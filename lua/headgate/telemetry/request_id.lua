@@ -1,7 +1,6 @@
---- Makes request IDs of 32 hexadecimal digits, as $request_id of nginx has them, for a tenth of its
--- price: nginx asks OpenSSL for 16 random bytes each time. The second half of an ID is the
--- worker's own; the first is a number that is counted up and mixed, so that no two are alike and
--- the digits are spread evenly.
+--- Makes request IDs of 32 hexadecimal digits, like nginx's $request_id but at a tenth of the cost:
+-- nginx asks OpenSSL for 16 random bytes each time. The second half identifies the worker. The
+-- first is a counter with mixed bits, so that IDs are unique and evenly distributed.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -28,7 +27,7 @@ _M.mix = mix
 --- @tparam table o get_request: of resty.core.base, after resty.core.var; nginx: its functions
 --   (ffi.C)
 -- @treturn table seed(bytes), to be called once by each worker with 16 random bytes; set(), gives
---   the request at hand an ID, in $hg_id
+--   the current request an ID, in $hg_id
 function _M.new(o)
     local get_request, C = o.get_request, o.nginx
     local count = ffi.new("uint64_t[1]")

@@ -106,7 +106,7 @@ end
 
 --- @tparam table o settings: config.tracing; dict, later: see outbox.lua; get, handover; req:
 --   ngx.req; ids: of traceparent.generator; random; now: a steady clock; clock; started,
---   age: of the request at hand, in seconds; may_have: of header_list.lua; append: of variable.lua
+--   age: of the current request, in seconds; may_have: of header_list.lua; append: of variable.lua
 -- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
 --   phase; finish(status), for the log phase; flush(), see outbox.batch
 function _M.new(o)

@@ -1,5 +1,5 @@
---- Reports to the daemon what metrics.lua has counted since its last flush, for the figures of the
--- dashboard and of `headgate top` (sync/telemetry/traffic). Requests never come here.
+--- Reports to the daemon what metrics.lua has counted since its last flush, for the statistics of
+-- the dashboard and of `headgate top` (sync/telemetry/traffic). Requests never come here.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -22,7 +22,7 @@ typedef struct {
 } headgate_traffic;
 ]])
 local BYTES = ffi.sizeof("headgate_traffic")
--- With less room than this, all routes are reported as one: the host's figures stay complete.
+-- With less room than this, all routes are reported as one: the host's totals stay complete.
 local RESERVE = 4 * 1024 * 1024
 local UNNAMED = "\1"
 

@@ -1,6 +1,6 @@
---- Lets requests into an upstream with limits. The balancer cannot wait, so the router does: a
--- request is let in while the peers together have room, waits in a short queue of this worker, or
--- is refused. The circuit breaker refuses at once.
+--- Admits requests to an upstream with limits. The balancer cannot wait, so the router does. A
+-- request is admitted while the peers together have capacity, waits in a short queue of this
+-- worker, or is refused. The circuit breaker refuses at once.
 local ceil, max, min = math.ceil, math.max, math.min
 
 local _M = {}
@@ -8,20 +8,20 @@ local mt = { __index = _M }
 
 -- Limits of gateway/model.
 local DEFAULT_QUEUE_MS = 1000
--- Requests that end in this worker wake one that waits; those that end in another one are seen when
--- it looks again.
-local LOOK_SECONDS = 0.01
+-- A request that ends in this worker wakes a waiting one. Those of other workers are noticed by
+-- polling.
+local POLL_SECONDS = 0.01
 
---- @tparam table life of peers.lua
+--- @tparam table runtime see runtime.lua
 -- @tparam table o counters, now, semaphore: ngx.semaphore
-function _M.new(life, o)
+function _M.new(runtime, o)
     return setmetatable({
-        life = life, counters = o.counters, now = o.now, semaphores = o.semaphore, running = 0,
-        queued = 0, line = {}, bounded = false,
+        runtime = runtime, counters = o.counters, now = o.now, semaphores = o.semaphore,
+        running = 0, queued = 0, line = {}, bounded = false,
     }, mt)
 end
 
---- Take over what was pushed.
+--- Apply the pushed limits.
 -- @tparam table limits {peer, queue, queueMs, requests}
 function _M:configure(limits)
     self.per_peer, self.most = limits.peer, limits.requests
@@ -50,7 +50,7 @@ local function set_queued(self, n)
     end
 end
 
---- Count a request in if that leaves no more than bound.
+--- Count a request, unless the total would exceed the bound.
 local function try(self, bound)
     set_running(self, self.running + 1)
     self.counters:fence()
@@ -61,10 +61,10 @@ local function try(self, bound)
     return false
 end
 
---- How many the peers together may have.
+--- The capacity of all peers together.
 local function room(self)
-    self.life:look()
-    return self.per_peer * max(1, self.life.open)
+    self.runtime:look()
+    return self.per_peer * max(1, self.runtime.open)
 end
 
 local function wait(self)
@@ -72,7 +72,7 @@ local function wait(self)
     local deadline, most = self.now() + self.seconds, self.most or math.huge
     repeat
         -- A time-out is not a failure here: it is time to look again.
-        self.semaphore:wait(max(0.001, min(LOOK_SECONDS, deadline - self.now())))
+        self.semaphore:wait(max(0.001, min(POLL_SECONDS, deadline - self.now())))
         if try(self, min(most, room(self))) then
             return true
         end
@@ -82,14 +82,14 @@ end
 
 local function wait_in_queue(self)
     if self.queued >= self.places then
-        self.life:note("overflowed")
+        self.runtime:note("overflowed")
         return false
     end
     set_queued(self, self.queued + 1)
     local ok = wait(self)
     set_queued(self, self.queued - 1)
     if not ok then
-        self.life:note("overflowed")
+        self.runtime:note("overflowed")
     end
     return ok
 end
@@ -101,17 +101,17 @@ end
 function _M:enter()
     local most = self.most
     if most and total(self) >= most then
-        self.life:note("broken")
+        self.runtime:note("broken")
         return false, 1
     end
     if not self.per_peer then
         if try(self, most) then
             return true
         end
-        self.life:note("broken")
+        self.runtime:note("broken")
         return false, 1
     end
-    -- Nobody overtakes those who wait.
+    -- A new request never overtakes a waiting one.
     if self.queued == 0 and try(self, min(most or math.huge, room(self))) then
         return true
     end

@@ -1,7 +1,6 @@
---- Binds clients to peers, in front of the algorithm: by a cookie, by their address, or by a hash
--- of the request. One kind a file in affinity/, with the same two methods as an algorithm; a kind
--- picks the peer that the client is bound to, or lets the algorithm pick one and binds the client
--- to it.
+--- Session affinity: binds clients to peers by a cookie, their address, or a hash of the request.
+-- Each kind is a file in affinity/ with the same two methods as an algorithm. It picks the client's
+-- peer, or lets the algorithm pick one and binds the client to it.
 local balanced = require "headgate.upstream.affinity.balanced"
 local client_address = require "headgate.upstream.affinity.client_address"
 local hash_key = require "headgate.upstream.affinity.hash_key"
@@ -20,7 +19,7 @@ local function kind_of(decoded)
 end
 
 --- @tparam table decoded an upstream as pushed, with cookie, clientIP or hash
--- @tparam table upstream of balancer.builder(): id, life with ready and draining
+-- @tparam table upstream of balancer.builder(): id, runtime with ready and draining
 -- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
 --   random: as math.random; now: function() seconds; crc32; dict: shared dict that may evict, for
 --   clientIP
@@ -29,8 +28,8 @@ function _M.new(decoded, upstream, o)
     local kind, get = kind_of(decoded), variable.reader(o.ngx.var)
     local previous = o.previous
     return kind.new({
-        kind = kind, id = upstream.id, ready = upstream.life.ready,
-        draining = upstream.life.draining,
+        kind = kind, id = upstream.id, ready = upstream.runtime.ready,
+        draining = upstream.runtime.draining,
         previous = previous and previous.kind == kind and previous or nil,
         key = decoded.hash and hash_key.new(decoded.hash, get) or nil,
         cookie = decoded.cookie, timeout = decoded.clientIP,

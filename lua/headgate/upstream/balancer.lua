@@ -31,17 +31,17 @@ local DEFAULT_POLICY = { tries = 3 }
 local BUSY = -3
 -- The status of a try whose connection was refused or broke, and of one that took too long.
 local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
--- So many refused connections of a request are free. Not all: 2000 peers that refuse would hold the
--- worker for seconds with each request.
+-- This many refused connections of a request do not count as tries. Without a limit, 2000 refusing
+-- peers would block the worker for seconds.
 local FREE_TRIES = 8
--- So many tries of a request over kept connections that their peer has dropped are free. Each uses
--- up such a connection. Not all: the request itself may be what makes the peer hang up.
+-- This many tries over keepalive connections that the peer has dropped do not count. Each uses up
+-- one such connection. There is a limit, because the request itself may make the peer hang up.
 local DROPPED_TRIES = 32
 local NONE_DROPPED = { tries = 0, unsent = 0 }
 local ROUNDS = 5
 local ALL_TRIED = { __index = function() return true end }
--- So many connections of a request are given up early where an upstream has reconnect, and are
--- free, too. If a third of the pods behind a NodePort are dead, 1 of 6500 requests needs more.
+-- With reconnect, this many connection attempts of a request time out early, and do not count. If a
+-- third of the pods behind a NodePort are dead, 1 of 6500 requests needs more.
 local RECONNECTS = 8
 -- proxy_connect_timeout of nginx.conf, in seconds.
 local CONNECT = 5
@@ -94,15 +94,14 @@ local function make(algorithm, peers, previous, opts)
     return #peers > 0 and algorithm.new(peers, previous, opts) or nil
 end
 
--- What most upstreams have stands here once, and what only some have is a field of those only: a
--- table of Lua takes twice as much as soon as it has a fifth field.
+-- Defaults live in the metatable, because a fifth field doubles the size of a Lua table.
 local DEFAULT_KIND = "round_robin"
 local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
 --- Make the build function of state:kind("upstream").
--- @tparam table o crc32: function(string) number; random: as math.random; now: function() seconds
---   of a clock that never jumps; peers: see peers.lua; ngx: for affinity
--- @treturn function its values have kind, count (of peers), pool, life, ready and draining (nil
+-- @tparam table o crc32: function(string) number; random: as math.random; now: function() monotonic
+--   seconds; peers: see peers.lua; ngx: for affinity
+-- @treturn function its values have kind, count (of peers), pool, runtime, ready and draining (nil
 --   without peers), affinity (nil without), outside (nil where all peers are pods),
 --   reconnect (seconds, or nil: see model.Upstream)
 function _M.builder(o)
@@ -119,12 +118,12 @@ function _M.builder(o)
         if not algorithm then
             return nil, "unknown algorithm " .. kind
         end
-        local life = o.peers:life(name, decoded)
+        local runtime = o.peers:runtime(name, decoded)
         local opts = options(o, decoded)
         local same = previous and previous.kind == kind and previous or {}
         local upstream = setmetatable({
-            life = life, ready = make(algorithm, life.ready, same.ready, opts),
-            count = #life.ready + #life.draining,
+            runtime = runtime, ready = make(algorithm, runtime.ready, same.ready, opts),
+            count = #runtime.ready + #runtime.draining,
             pool = previous and previous.pool or next_pool(),
         }, upstream_mt)
         if kind ~= DEFAULT_KIND then
@@ -136,10 +135,10 @@ function _M.builder(o)
         if decoded.reconnectMs then
             upstream.reconnect = decoded.reconnectMs / 1000
         end
-        if #life.draining > 0 then
-            upstream.draining = make(algorithm, life.draining, same.draining, opts)
+        if #runtime.draining > 0 then
+            upstream.draining = make(algorithm, runtime.draining, same.draining, opts)
         end
-        life:observe_by(upstream.ready)
+        runtime:observe_by(upstream.ready)
         if decoded.cookie or decoded.clientIP or decoded.hash then
             upstream.id = name
             upstream.affinity = affinity.new(decoded, upstream, {
@@ -164,7 +163,7 @@ end
 function _M.pick(upstream, ctx)
     ctx.any = false
     local peer = pick_in_order(upstream, ctx)
-    if peer or upstream.life.limited then
+    if peer or upstream.runtime.limited then
         return peer
     end
     ctx.any = true
@@ -181,26 +180,26 @@ end
 
 --- Take a peer: one that is full is blocked by enter() and another one is picked.
 local function take_once(upstream, ctx)
-    local life = upstream.life
+    local runtime = upstream.runtime
     for _ = 1, upstream.count do
         local peer = pick_bound(upstream, ctx)
-        if not peer or life:enter(peer) then
+        if not peer or runtime:enter(peer) then
             return peer
         end
     end
 end
 
---- Take a peer. Two workers that enter the same one at once may each see it full, and so on with
--- the next ones: the router let them in because there is room, so they look again.
+--- Take a peer. Two workers that enter the same peers at once may both find them full. The router
+-- admitted them because there is capacity, so they try again.
 local function take(upstream, ctx)
-    local life = upstream.life
-    life:look()
+    local runtime = upstream.runtime
+    runtime:look()
     local peer = take_once(upstream, ctx)
-    if peer or not life.limited then
+    if peer or not runtime.limited then
         return peer
     end
     for _ = 2, ROUNDS do
-        life:look()
+        runtime:look()
         peer = take_once(upstream, ctx)
         if peer then
             return peer
@@ -301,8 +300,8 @@ function _M.new(o)
     -- With room for its fields: storing nil in one that is missing would resize it in each request.
     local ctx = { any = false, tried = false, key = false }
 
-    local function policy_of(life)
-        if not life.policies then
+    local function policy_of(runtime)
+        if not runtime.policies then
             return DEFAULT_POLICY
         end
         local text = get("headgate_policy") or ""
@@ -314,22 +313,22 @@ function _M.new(o)
         return policy
     end
 
-    local function set(life, peer, mark)
+    local function set(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
-            if life.tracked then
-                life:leave(peer)
+            if runtime.tracked then
+                runtime:leave(peer)
             end
             ngx.log(ngx.ERR, "peer ", peer.address, " of ", handed(), ": ", err)
             return
         end
-        if life.tracked then
-            ngx.var.headgate_peer = life:mark(peer, mark or get("headgate_peer") or "")
+        if runtime.tracked then
+            ngx.var.headgate_peer = runtime:mark(peer, mark or get("headgate_peer") or "")
         end
     end
 
-    --- Give up. nginx makes 502 of it, of any other code 500; where a time-out was the reason, an
-    -- error_page of nginx.conf makes it 504.
+    --- Give up. nginx answers 502 for this code, and 500 for any other. After a timeout, an
+    -- error_page of nginx.conf turns it into 504.
     local function refuse(mark, status)
         local why = status == GATEWAY_TIMEOUT and TIMED_OUT or ""
         ngx.var.headgate_peer = mark .. why .. REFUSED
@@ -337,24 +336,24 @@ function _M.new(o)
     end
 
     local function first(upstream)
-        local life = upstream.life
+        local runtime = upstream.runtime
         ctx.tried, ctx.key = nil, nil
         local peer = take(upstream, ctx)
         if not peer then
             return
         end
-        local policy = policy_of(life)
+        local policy = policy_of(runtime)
         local short = upstream.reconnect and reconnect_of(upstream, policy)
         if short or policy.connect then
             api.set_timeouts(short or policy.connect, policy.send, policy.read)
         end
-        -- One more at a time, and only while the budget has one: without a try left nginx gives the
-        -- client the error as it is, but a try that is refused later always ends in 502.
-        if life:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
+        -- Grant one more try at a time, and only while the budget has one. Without a try left,
+        -- nginx passes the real error on; a try that is refused later always ends in 502.
+        if runtime:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
             or short then
             api.set_more_tries(1)
         end
-        return set(life, peer)
+        return set(runtime, peer)
     end
 
     --- Did the last try break on a kept connection before a byte of an answer? Its peer had closed
@@ -376,9 +375,9 @@ function _M.new(o)
     --- Repeat a try over a dropped connection. It counts for nothing: neither among the tries, nor
     -- against the budget or the peer.
     local function repeat_dropped(upstream, tried, last, mark)
-        local life = upstream.life
+        local runtime = upstream.runtime
         -- A route with one try forbids other peers.
-        ctx.tried = policy_of(life).tries > 1 and tried
+        ctx.tried = policy_of(runtime).tries > 1 and tried
             or setmetatable({ [last] = false }, ALL_TRIED)
         ctx.key = nil
         local peer = take(upstream, ctx)
@@ -389,23 +388,23 @@ function _M.new(o)
         if not peer then
             return refuse(mark, BAD_GATEWAY)
         end
-        life:note("retries")
+        runtime:note("retries")
         if not spare.given then
             api.set_more_tries(1)
         end
-        return set(life, peer, mark)
+        return set(runtime, peer, mark)
     end
 
     local function again(upstream, failure, status, final)
-        local life, tried, last, tries = upstream.life, _M.tried(get("upstream_addr"))
+        local runtime, tried, last, tries = upstream.runtime, _M.tried(get("upstream_addr"))
         local dropped = ngx.ctx.headgate_dropped or NONE_DROPPED
         local last_dropped = was_dropped(failure, status, dropped.tries)
-        local mark = life:failed(not last_dropped and last or nil, status,
+        local mark = runtime:failed(not last_dropped and last or nil, status,
             get("upstream_header_time"), get("headgate_peer") or "")
         if final then
             return refuse(mark, status)
         end
-        local policy = policy_of(life)
+        local policy = policy_of(runtime)
         local late = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
         if last_dropped and not late then
@@ -422,15 +421,15 @@ function _M.new(o)
             early, last_early = min(early, RECONNECTS), last_early and early <= RECONNECTS
             unsent = max(0, unsent - early)
         end
-        -- A refused connection cost no peer anything, and the request was sent to none: it may try
-        -- some others, and neither tries nor the budget count that. In a rollout, half of the peers
-        -- may refuse before anybody reports that they are gone.
+        -- A refused connection put no load on a peer and sent nothing, so it counts neither as a
+        -- try nor against the budget. In a rollout, half of the peers may refuse before their
+        -- removal is pushed.
         unsent = min(unsent, FREE_TRIES)
         local free = last_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
-        -- Where nginx gives no try more for a dropped connection, and with a short time-out,
-        -- first() has always asked for one, which other failures must not use.
+        -- If nginx grants no extra try for a dropped connection, or with a short timeout, first()
+        -- has always asked for one. Other failures must not use it.
         local counted = tries - early - dropped.tries
-        local left = upstream.reconnect and life:has_left(last)
+        local left = upstream.reconnect and runtime:has_left(last)
         if not last_early and (short or not spare.given) then
             local before = last_unsent and unsent - 1 or unsent
             -- Where the status of an answer asks for a retry, nginx has dropped that answer: the
@@ -443,7 +442,7 @@ function _M.new(o)
         -- When pods are found unreachable, all requests that wait for them are aborted at once. The
         -- budget is not for those: a peer that has left gets no more requests to fail.
         free = free or left
-        if late or not life:retry(free) then
+        if late or not runtime:retry(free) then
             return refuse(mark, status)
         end
         ctx.tried, ctx.key = tried, nil
@@ -461,7 +460,7 @@ function _M.new(o)
         -- A free retry has not used the promise that the request holds.
         local more = last_early and failure ~= "next"
             or counted - unsent + 1 < policy.tries
-            and (counted + 1 < upstream.count and (free or life:may_retry())
+            and (counted + 1 < upstream.count and (free or runtime:may_retry())
                 or reconnects and upstream.count > 1)
         if more then
             api.set_more_tries(1)
@@ -469,7 +468,7 @@ function _M.new(o)
         if short then
             api.set_timeouts(more and early < RECONNECTS and short or policy.connect or CONNECT)
         end
-        return set(life, peer, mark)
+        return set(runtime, peer, mark)
     end
 
     return function()

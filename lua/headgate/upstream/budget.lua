@@ -1,11 +1,11 @@
---- Bounds the retries of an upstream to a share of its requests and some a second, so that they
--- cannot multiply an overload. The share is kept by each worker, of its own requests; those that
--- are always allowed are counted in a shared dict, which only requests that fail pay for.
+--- Limits the retries of an upstream to a share of its requests, plus a minimum per second, so that
+-- they cannot multiply an overload. Each worker computes the share from its own requests. The
+-- minimum is counted in a shared dict, which only failing requests touch.
 --
--- nginx must know before a try whether there will be another one, or else the client gets 502 in
--- place of the real error. So a try is promised first and paid for when it is made. While requests
--- fail, a promise puts aside what it will cost as far as one can tell: otherwise thousands that
--- wait for a time-out would all be promised the same few retries.
+-- nginx must know before a try whether another may follow, or the client gets 502 instead of the
+-- real error. So a retry is promised first, and paid for when it is made. While requests fail, a
+-- promise reserves its expected cost. Otherwise, thousands of requests that wait for a timeout
+-- would all be promised the same few retries.
 local tally = require "headgate.shared.tally"
 
 local floor, max, min = math.floor, math.max, math.min
@@ -15,15 +15,15 @@ local mt = { __index = _M }
 
 -- RetryBudget of gateway/model.
 local DEFAULT_PERCENT, DEFAULT_MIN = 20, 3
--- Below this the share of promises that were used is taken for none.
+-- Below this, the number of used promises counts as zero.
 local NOTHING = 0.01
 
--- What most have for ever stands here once.
+-- Defaults, which most budgets never change.
 _M.rate, _M.least, _M.unlimited = DEFAULT_PERCENT / 100, DEFAULT_MIN, false
 _M.second, _M.credit, _M.aside, _M.promised, _M.used = 0, 0, 0, 0, 0
 _M.least_promised, _M.least_used, _M.least_gone = 0, 0, false
 
---- @tparam table o dict: shared; now: function() seconds of a clock that never jumps
+--- @tparam table o dict: shared; now: function() monotonic seconds
 -- @tparam string id of the upstream
 -- @tparam number requests that there were before any retry was asked for
 -- @tparam number since when they were counted
@@ -33,7 +33,7 @@ function _M.new(o, id, requests, since)
     }, mt)
 end
 
---- Take over what was pushed.
+--- Apply the pushed budget.
 -- @tparam table|nil pushed {unlimited} or {percent, min}
 function _M:configure(pushed)
     if not pushed and self.rate == _M.rate and self.least == _M.least and not self.unlimited then
@@ -48,8 +48,8 @@ function _M:configure(pushed)
     self.least = pushed.min or DEFAULT_MIN
 end
 
---- The first retry for long: see what the requests before it are worth. Until then they are only
--- counted, for every request pays for that.
+--- At the first retry after a quiet time, turn the requests so far into credit. Until then they are
+-- only counted, which is cheaper.
 local function wake(self)
     local now = self.shared.now()
     local a_second = self.requests / max(1, now - self.calm_from)
@@ -60,7 +60,7 @@ local function wake(self)
 end
 
 local function turn(self, second)
-    -- What was saved lasts as long as a second's requests are worth.
+    -- Saved credit is capped at what one second of requests earns.
     local most = max(1, self.rate * self.requests)
     for _ = 1, min(second - self.second, 16) do
         self.promised, self.used = self.promised / 2, self.used / 2

@@ -1,13 +1,13 @@
---- Consistent hash by multi-probe (Appleton and O'Reilly, 2015): a peer has few points on a circle
--- of 2^32, a key probes the circle at many places, and the peer wins whose point follows closest
--- behind one of them.
+--- Multi-probe consistent hashing (Appleton and O'Reilly, 2015). Each peer has a few points on a
+-- ring of 2^32. A key probes the ring at many places, and the peer with the closest following point
+-- wins.
 --
--- Why this one: a peer that comes takes keys from others and moves no other key, one that goes or
--- is out loses its keys to all the others, in exact proportion; every proxy and worker agrees,
--- whatever it has seen before. Eight points and 16 probes spread keys as evenly as 300 points a
--- peer do on a ring with one probe (the shares differ by 6 %), and 10,000 peers are built in some
--- milliseconds. Maglev moves keys that need not move and wants a table of a hundred times the
--- peers; jump hash can only lose its last peer; rendezvous hash asks every peer for every request.
+-- A new peer only takes keys from others, and the keys of a removed or unavailable one spread
+-- evenly. All workers and edge hosts agree, whatever their history. Eight points and 16 probes
+-- spread keys as evenly as 300 points with one probe (the shares differ by 6 %), and 10,000 peers
+-- are built in milliseconds. Maglev moves keys needlessly and needs a table of a hundred times the
+-- peers; jump hash can only remove its last peer; rendezvous hash scans all peers for every
+-- request.
 local bit = require "bit"
 local ffi = require "ffi"
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -20,10 +20,10 @@ local mt = { __index = _M }
 
 local POINTS = 8
 local PROBES = 16
-local CIRCLE = 4294967296
--- Of different weights, the largest has so many times the points of a peer.
+local RING = 4294967296
+-- The heaviest peer has at most this many times the points of an ordinary one.
 local MAX_UNITS = 32
--- Weights may ask for so many points at least, and for POINTS a peer.
+-- The limit of all points, unless POINTS for each peer are more.
 local MAX_POINTS = 131072
 -- Odd numbers: 2^32 over the golden ratio, and those that mix (MurmurHash3).
 local GOLDEN, MIX_1, MIX_2 = 0x9E3779B9, 0x85EBCA6B, 0xC2B2AE35
@@ -41,12 +41,12 @@ local function mix(h)
     return bxor(h, rshift(h, 16))
 end
 
---- A bit pattern as a place on the circle.
+--- A bit pattern as a place on the ring.
 local function place(h)
-    return h < 0 and h + CIRCLE or h
+    return h < 0 and h + RING or h
 end
 
---- A second hash of an address: two of 32 bits never meet in both.
+--- A second hash of an address, so that two addresses practically never collide in both.
 local function fnv(s)
     local h = tobit(FNV_START)
     for i = 1, #s do
@@ -129,7 +129,7 @@ local function build(self, hash)
         for j = 1, counter(peers[i]) do
             local p = place(mix(tobit(first + multiply(step, j))))
             places[at], at = p, at + 1
-            local slot = floor(p / CIRCLE * slots) + 1
+            local slot = floor(p / RING * slots) + 1
             starts[slot] = starts[slot] + 1
         end
     end
@@ -144,7 +144,7 @@ local function build(self, hash)
     for i = 1, #peers do
         for _ = 1, counter(peers[i]) do
             local p = places[at]
-            local slot = floor(p / CIRCLE * slots)
+            local slot = floor(p / RING * slots)
             self.points[free[slot]], self.owners[free[slot]] = p, i
             free[slot], at = free[slot] + 1, at + 1
         end
@@ -177,7 +177,7 @@ end
 --- The first point at a place or behind it.
 local function following(self, where)
     local points, count = self.points, self.count
-    local i = self.starts[floor(where / CIRCLE * self.slots)]
+    local i = self.starts[floor(where / RING * self.slots)]
     while i < count and points[i] < where do
         i = i + 1
     end
@@ -186,7 +186,7 @@ end
 
 local function distance(from, to)
     local d = to - from
-    return d < 0 and d + CIRCLE or d
+    return d < 0 and d + RING or d
 end
 
 --- Where a key probes first, and how far it goes on each time (double hashing).
@@ -197,12 +197,12 @@ end
 
 local function forward(where, step)
     local next_place = where + step
-    return next_place < CIRCLE and next_place or next_place - CIRCLE
+    return next_place < RING and next_place or next_place - RING
 end
 
 --- The number of the peer that wins when nobody is out.
 local function plain_winner(self, h)
-    local points, best, least = self.points, 0, CIRCLE
+    local points, best, least = self.points, 0, RING
     local where, step = probes(h)
     for _ = 1, PROBES do
         local i = following(self, where)
@@ -222,13 +222,13 @@ local function admitted(self, number, h, ctx, all)
         return false
     end
     local share = peer.share
-    return all or not share or place(mix(bxor(h, self.seeds[number]))) < share * CIRCLE
+    return all or not share or place(mix(bxor(h, self.seeds[number]))) < share * RING
 end
 
 --- The number of the peer that wins when those are left out that are not admitted; nil: nobody is.
 local function careful_winner(self, h, ctx, all)
     local points, owners, count = self.points, self.owners, self.count
-    local best, least = nil, CIRCLE
+    local best, least = nil, RING
     local where, step = probes(h)
     for _ = 1, PROBES do
         local i, left = following(self, where), count
@@ -258,7 +258,7 @@ local function number_of(self, h, ctx)
     return careful_winner(self, h, ctx, false) or careful_winner(self, h, ctx, true)
 end
 
---- The peer that a key belongs to, be it out or not.
+--- The peer that a key belongs to, even if it is unavailable.
 -- @tparam string key
 -- @treturn table peer
 function _M:owner(key)

@@ -238,18 +238,18 @@ end
 --   With max_answer (bytes), the answer has its body (client_body.lua). through: see calls.lua.
 function _M.new(o)
     return function(upstream, request)
-        local deadline, ctx, life = o.now() + request.timeout, { tried = {} }, upstream.life
+        local deadline, ctx, runtime = o.now() + request.timeout, { tried = {} }, upstream.runtime
         local function wait(socket)
             local left = deadline - o.now()
             socket:settimeout(max(1, left * 1000))
             return left > 0
         end
         if request.through then
-            return through(o, life.id, request, wait)
+            return through(o, runtime.id, request, wait)
         end
         local tries, err = 0, "it has no endpoints"
         while tries < TRIES and o.now() < deadline do
-            life:look()
+            runtime:look()
             local peer = pick(upstream, ctx)
             if not peer then
                 break
@@ -265,10 +265,10 @@ function _M.new(o)
                 answer, why = exchange(socket, request, wait)
             else
                 -- Nothing else counts against a peer: the fault may lie in the request.
-                life:unreachable(peer)
+                runtime:unreachable(peer)
             end
             if answer then
-                life:answered(peer)
+                runtime:answered(peer)
                 return answer
             end
             err = peer.address .. ": " .. why

@@ -1,8 +1,7 @@
---- Which peers are out, shared by the workers. The truth is a key for each ejected peer in a shared
--- dict, which holds the end of the ejection. A number in shared memory reports that there was an
--- event, and events are numbered keys: each worker reads that number at each pick (1 ns) and the
--- keys only when it has changed, so that the next request knows what another worker has just
--- learned.
+--- Shares the ejected peers among the workers. Each has a key in a shared dict, which holds the end
+-- of its ejection. Events are numbered keys, and the last number is in shared memory. A worker
+-- reads that number at each pick (1 ns) and the keys only after a change, so the next request
+-- already knows of another worker's ejection.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local tally = require "headgate.shared.tally"
 
@@ -11,7 +10,7 @@ local ceil, floor, match = math.ceil, math.floor, string.match
 local _M = {}
 local mt = { __index = _M }
 
--- Failures in a row are forgotten so long after the first of them.
+-- Consecutive failures are forgotten this long after the first of them.
 local FAILURE_SECONDS = 600
 local EVENT_SECONDS = 60
 local MAX_EVENTS = 256
@@ -19,8 +18,8 @@ local MAX_EVENTS = 256
 local JITTER = 0.2
 local MAX_DOUBLINGS = 20
 
---- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() seconds of a
---   clock that never jumps; random: as math.random
+--- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
+--   seconds; random: as math.random
 function _M.new(o)
     return setmetatable({
         dict = o.dict, counters = o.counters, now = o.now, random = o.random, seen = 0,
@@ -58,7 +57,7 @@ function _M:back_off(times, policy)
     return math.min(policy.base * 2 ^ doublings, policy.max) * (1 + JITTER * self.random())
 end
 
-local function tell(self, key)
+local function publish(self, key)
     local n = tally(self.dict, "events")
     if n then
         self.dict:safe_set("event/" .. n, key, EVENT_SECONDS)
@@ -66,7 +65,7 @@ local function tell(self, key)
     end
 end
 
---- How often a peer was ejected of late; what is remembered of it ends when it was well for long.
+--- How often a peer was ejected recently. The count ends after a long healthy time.
 local function times_of(self, key)
     local times, ends = self.dict:get("times/" .. key)
     return times and self.now() < (ends or 0) and times or 0
@@ -77,7 +76,7 @@ end
 -- @tparam table policy base, max: seconds
 -- @tparam number now
 -- @treturn number until when
--- @treturn number|nil how often it was ejected of late; nil when another worker did it
+-- @treturn number|nil how often it was ejected recently; nil when another worker did it
 function _M:eject(key, policy, now)
     local dict, name = self.dict, "ejected/" .. key
     local times = times_of(self, key) + 1
@@ -96,7 +95,7 @@ function _M:eject(key, policy, now)
     dict:safe_set("times/" .. key, times, remembered + CLOCK_JUMP, ceil(now + remembered))
     dict:delete("failures/" .. key)
     if ok then
-        tell(self, key)
+        publish(self, key)
     end
     return until_when, times
 end
@@ -108,7 +107,7 @@ function _M:ejected(key)
     return until_when and until_when > self.now() and until_when or nil
 end
 
---- A peer returned by the clock; one worker is to report on it.
+--- An ejection has ended, and only one worker should report that.
 -- @treturn boolean it is this one
 function _M:returned(key, until_when)
     local name = ("returned/%s/%d"):format(key, until_when * 1000)
@@ -116,7 +115,7 @@ function _M:returned(key, until_when)
 end
 
 --- What is known of a peer, for people.
--- @treturn number ejections of late
+-- @treturn number ejections recently
 -- @treturn number failures in a row
 function _M:history(key)
     local failures, old = failures_of(self, key)

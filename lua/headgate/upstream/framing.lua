@@ -1,7 +1,6 @@
---- Refuses answers of peers that would reach clients without framing: nginx 1.22 passes on statuses
--- below 200 as if they were final, with whatever follows, and takes what is not HTTP for HTTP/0.9,
--- which is nothing but a body. A client that shares its connection with others, as a CDN does,
--- would take what follows for the answer to one of them.
+--- Refuses responses that would reach clients without framing. nginx 1.22 passes on statuses below
+-- 200 as final, with whatever follows, and treats anything that is not HTTP as an HTTP/0.9 body. A
+-- client that shares its connection, such as a CDN, would take those bytes for another response.
 local NO_HTTP = require("headgate.upstream.peers").NO_HTTP
 
 local _M = {}

@@ -1,5 +1,5 @@
---- The lives of all upstreams of this worker (runtime.lua), and what they have in common: ejections
--- and counts that the workers share, and what is due each second.
+--- Holds the runtime state of all upstreams of this worker (runtime.lua), the ejections and
+-- counters that the workers share, and their periodic upkeep.
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe"
@@ -17,28 +17,29 @@ local mt = { __index = _M }
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
 local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
 
--- Counters belong to those who ask for them at least every ten minutes (shared/counters.lua).
+-- Counters must be renewed at least every ten minutes (shared/counters.lua).
 local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
-local RENEWED_A_TURN = 500
+local RENEWED_PER_YIELD = 500
 
---- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() seconds of a
---   clock that never jumps; random: as math.random; log: function(...); semaphore: ngx.semaphore
+--- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
+--   seconds; random: as math.random; log: function(...); semaphore: ngx.semaphore
 -- @treturn table
 function _M.new(o)
     local self = {
         dict = o.dict, counters = o.counters, now = o.now, random = o.random, log = o.log,
-        semaphore = o.semaphore, any_counted = false, lives = {}, renewed = o.now(), told = {},
+        semaphore = o.semaphore, any_counted = false, runtimes = {}, renewed = o.now(),
+        reported = {},
         ejections = ejections.new({
             dict = o.dict, counters = o.counters, now = o.now, random = o.random,
         }),
     }
-    -- What all lives of this worker have, too, stands once: its registry.
+    -- The registry is stored once in the class, not in each upstream.
     local class = { registry = self }
     for name, value in pairs(base.class) do
         class[name] = value
     end
-    self.life_mt = { __index = class }
+    self.class = { __index = class }
     --- The requests in flight to a peer, over all workers if they are counted.
     function self.load(peer)
         local counter = peer.counter
@@ -47,20 +48,20 @@ function _M.new(o)
     return setmetatable(self, mt)
 end
 
---- Get the life of an upstream and take over what was pushed.
+--- Get the runtime state of an upstream, and apply what was pushed.
 -- @tparam string id
 -- @tparam table decoded the pushed upstream
 -- @treturn table with ready, draining: new lists of the tables of its peers
-function _M:life(id, decoded)
-    local l = self.lives[id]
-    local fresh = l == nil
+function _M:runtime(id, decoded)
+    local own = self.runtimes[id]
+    local fresh = own == nil
     if fresh then
         -- The four that every upstream needs: a fifth would double the table.
-        l = setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.life_mt)
-        self.lives[id] = l
+        own = setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.class)
+        self.runtimes[id] = own
     end
-    l:update(decoded, fresh)
-    return l
+    own:update(decoded, fresh)
+    return own
 end
 
 --- Is any request counted in this worker?
@@ -70,28 +71,28 @@ end
 
 --- Read again who is ejected.
 function _M:look_at_all()
-    for _, l in pairs(self.lives) do
-        for _, peers in ipairs({ l.ready, l.draining }) do
+    for _, own in pairs(self.runtimes) do
+        for _, peers in ipairs({ own.ready, own.draining }) do
             for _, p in ipairs(peers) do
-                local until_when = self.ejections:ejected(key_of(l, p))
+                local until_when = self.ejections:ejected(key_of(own, p))
                 if until_when ~= p.until_when then
                     p.until_when = until_when
                 end
             end
         end
-        l:settle()
+        own:settle()
     end
 end
 
---- Take over what other workers learned.
+--- Apply the ejections of other workers.
 function _M:read_news()
     local complete = self.ejections:news(function(key)
         local id, address = ejections.split(key)
-        local l = self.lives[id]
-        local p = l and known_of(l)[address]
+        local own = self.runtimes[id]
+        local p = own and known_of(own)[address]
         local until_when = p and self.ejections:ejected(key)
         if until_when and until_when ~= p.until_when then
-            put_out(l, p, until_when)
+            put_out(own, p, until_when)
         end
     end)
     if not complete then
@@ -104,34 +105,34 @@ end
 -- @tparam number status
 -- @tparam function get reads variables of nginx
 function _M:finished(id, status, get)
-    local l = self.lives[id]
-    if l and (l.attentive or status >= l.alarm or status == NO_HTTP) then
-        requests.finish(l, status, get)
+    local own = self.runtimes[id]
+    if own and (own.attentive or status >= own.alarm or status == NO_HTTP) then
+        requests.finish(own, status, get)
     end
 end
 
---- Were there requests since this worker last reported so?
-local function used(self, l)
-    return l.requests ~= (self.told[l.id] or 0)
+--- Has the upstream had requests since this worker last reported it as used?
+local function used(self, own)
+    return own.requests ~= (self.reported[own.id] or 0)
 end
 
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
-        local l = self.lives[id]
-        if l then
-            find_counters(l)
+        local own = self.runtimes[id]
+        if own then
+            find_counters(own)
         end
-        if l and used(self, l) then
-            self.told[id] = l.requests
+        if own and used(self, own) then
+            self.reported[id] = own.requests
             self.dict:safe_set("used/" .. id, true, 2 * RENEW_SECONDS)
         end
-        if i % RENEWED_A_TURN == 0 then
+        if i % RENEWED_PER_YIELD == 0 then
             yield()
         end
     end
 end
 
---- Bring all that is due to the present, used or not. Runs in a timer.
+--- Update all upstreams, used or not. Runs in a timer.
 -- @tparam function exists function(id) reports whether the upstream is still pushed; nil: unchanged
 -- @tparam function yield lets others run
 function _M:sweep(exists, yield)
@@ -141,9 +142,9 @@ function _M:sweep(exists, yield)
     local now = self.now()
     local renewing = now - self.renewed >= RENEW_SECONDS
     local ids = (exists or renewing) and {}
-    for id, l in pairs(self.lives) do
-        if l.busy then
-            l:tend()
+    for id, own in pairs(self.runtimes) do
+        if own.busy then
+            own:tend()
         end
         if ids then
             ids[#ids + 1] = id
@@ -151,9 +152,9 @@ function _M:sweep(exists, yield)
     end
     if exists then
         for i, id in ipairs(ids) do
-            local l = self.lives[id]
-            if l and not exists(id) and l:idle() then
-                self.lives[id], self.told[id] = nil, nil
+            local own = self.runtimes[id]
+            if own and not exists(id) and own:idle() then
+                self.runtimes[id], self.reported[id] = nil, nil
             end
             if i % 1000 == 0 then
                 yield()
@@ -166,11 +167,11 @@ function _M:sweep(exists, yield)
     end
 end
 
---- The ids of the upstreams that some worker used of late, sorted.
+--- The ids of the upstreams that some worker used recently, sorted.
 function _M:used()
     local ids, list = {}, {}
-    for id, l in pairs(self.lives) do
-        if used(self, l) then
+    for id, own in pairs(self.runtimes) do
+        if used(self, own) then
             ids[id] = true
         end
     end
@@ -191,16 +192,16 @@ function _M:used()
     return list
 end
 
---- Hand on what this worker counted since the last call.
+--- Report and reset what this worker has counted.
 -- @tparam function each function(id, counts), with retries, refused (retries that the budget did
 --   not allow), ejections, returns, broken (503 of the circuit breaker), overflowed (503 of the
 --   queue); all of them of this worker
 function _M:take_counts(each)
-    for id, l in pairs(self.lives) do
-        local counts = l.counts
+    for id, own in pairs(self.runtimes) do
+        local counts = own.counts
         if counts then
             each(id, counts)
-            l.counts = nil
+            own.counts = nil
         end
     end
 end

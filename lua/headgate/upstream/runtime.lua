@@ -1,7 +1,7 @@
---- The peers of one upstream in this worker: who is out, who is new, who is full, and so who may be
--- picked. A peer is one table for an upstream and an address, kept over pushes: {address, weight,
--- blocked, share} for the algorithms (docs/internals/data-plane.md), the rest for this class. Files
--- in life/ add to it what pushes change, what requests do and what is reported.
+--- The runtime state of one upstream in this worker: which peers are ejected, in slow start or
+-- full, and so which may be picked. A peer is one table that survives pushes. Algorithms read its
+-- address, weight, blocked and share (docs/internals/data-plane.md). The files in runtime/ add the
+-- methods for pushes, requests and reports.
 local admission = require "headgate.upstream.admission"
 local ejections = require "headgate.upstream.ejections"
 
@@ -9,44 +9,44 @@ local max = math.max
 local ipairs, setmetatable = ipairs, setmetatable
 
 local _M = {}
-local life = {}
---- Fields and methods that the life of each upstream has.
-_M.class = life
+local runtime = {}
+--- The fields and methods that the runtime state of every upstream has.
+_M.class = runtime
 
 -- From here on nginx may have made the answer itself; lower statuses are answers of peers.
 local OWN_STATUS = 500
--- 10,000 hosts bring 50,000 peers, and nearly nothing ever happens to most: what a table has only
--- then stands here once, as long as it is so. spec/route/memory_spec.lua says what they may take.
+-- 10,000 hosts have 50,000 peers, and most never change. So defaults live in metatables.
+-- spec/route/memory_spec.lua limits the memory.
 local NONE = {}
 local peer_mt = { __index = {
     mine = 0, weight = 1, gone = false, down = false, full = false, failing = false,
 } }
--- Where nothing is limited, all share one that lets in whoever comes.
+-- All upstreams without limits share this one, which admits every request.
 local OPEN = admission.new(nil, {})
-life.ready, life.draining = NONE, NONE
-life.out, life.slow, life.full, life.admission = NONE, NONE, NONE, OPEN
-life.failing, life.counted, life.open, life.alarm = 0, 0, 0, OWN_STATUS
-life.panic, life.limited, life.bounded, life.placed = false, false, false, false
-life.tracked, life.busy, life.attentive, life.policies = false, false, false, false
-life.reserve = false
+runtime.ready, runtime.draining = NONE, NONE
+runtime.out, runtime.slow, runtime.full, runtime.admission = NONE, NONE, NONE, OPEN
+runtime.failing, runtime.counted, runtime.open, runtime.alarm = 0, 0, 0, OWN_STATUS
+runtime.panic, runtime.limited, runtime.bounded, runtime.placed = false, false, false, false
+runtime.tracked, runtime.busy, runtime.attentive, runtime.policies = false, false, false, false
+runtime.reserve = false
 -- No retry was made yet, and the default holds: nothing but requests is counted.
-life.budget = false
+runtime.budget = false
 
--- Slow start begins with this share: a peer without any requests would never show that it is well.
+-- Slow start begins with this share, because a peer without requests cannot show that it is
+-- healthy.
 local LEAST_SHARE = 0.1
 local SHARE_SECONDS = 0.05
 
 _M.NONE, _M.OPEN, _M.OWN_STATUS, _M.LEAST_SHARE = NONE, OPEN, OWN_STATUS, LEAST_SHARE
 
---- Set a field, unless it is so already: a default that stands once must not become a field of
--- each.
+--- Set a field only if its value changes, so that a default is not copied into each table.
 function _M.set(holder, field, value)
     if holder[field] ~= value then
         holder[field] = value
     end
 end
 
---- What the peer is called where upstreams share names.
+--- The key of a peer in the dicts that all upstreams share.
 function _M.key_of(self, p)
     return ejections.key(self.id, p.address)
 end
@@ -88,8 +88,8 @@ local function usable(peers)
     return up
 end
 
---- Never more than half of the peers are out: beyond that all are used, for it is then more likely
--- that what they all need is ill, or the network, and the others would drown.
+--- At most half of the peers are ejected. Beyond that all are used (panic mode): a shared
+-- dependency or the network has probably failed, and the rest would be overloaded.
 -- @tparam boolean reserve there are others that can serve in place of all of these
 local function settle_list(peers, reserve)
     local up, out = usable(peers), 0
@@ -111,14 +111,14 @@ local function settle_list(peers, reserve)
 end
 
 --- Decide again which peers are blocked, after something happened to one of them.
-function life:settle()
+function runtime:settle()
     local panic, open = settle_list(self.ready, self.reserve)
     local panic_draining, open_draining = settle_list(self.draining, false)
     if #self.ready == 0 or self.reserve and open == 0 then
         panic, open = panic_draining, open_draining
     end
     set(self, "panic", panic)
-    -- Only those who are let in ask for it.
+    -- Only admission.lua reads it.
     if self.admission ~= OPEN then
         self.open = open
     end
@@ -126,7 +126,7 @@ function life:settle()
 end
 
 --- List the peers that the clock or other workers will change.
-function life:list_busy()
+function runtime:list_busy()
     local out, slow, full = {}, {}, {}
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, p in ipairs(peers) do
@@ -144,7 +144,7 @@ function life:list_busy()
 end
 
 --- May the log phase leave at once when a request succeeded?
-function life:watch_ends()
+function runtime:watch_ends()
     set(self, "attentive", self.tracked or self.counted > 0 or self.admission.running > 0
         or self.failing > 0 or self.observer ~= nil)
 end
@@ -197,8 +197,8 @@ local function tend_full(self)
     return changed
 end
 
---- Bring the peers to the present, in all that time and other workers change.
-function life:tend()
+--- Apply the changes that time and other workers cause.
+function runtime:tend()
     local now = self.registry.now()
     local changed = tend_out(self, now)
     if #self.slow > 0 and now - (self.shared_at or 0) >= SHARE_SECONDS then
@@ -211,8 +211,8 @@ function life:tend()
     end
 end
 
---- Before a pick: see what other workers learned. It costs one read where nothing happened.
-function life:look()
+--- Call this before a pick, to apply the ejections of other workers. Usually it costs one read.
+function runtime:look()
     local registry = self.registry
     if registry.counters:events() ~= registry.ejections.seen then
         registry:read_news()
@@ -222,7 +222,7 @@ function life:look()
     end
 end
 
---- Take a peer out until a time.
+--- Eject a peer until a given time.
 function _M.put_out(self, p, until_when)
     p.until_when = until_when
     if p.failing then
@@ -232,13 +232,13 @@ function _M.put_out(self, p, until_when)
 end
 
 --- Set the algorithm that wants to know how fast answers are, if it does.
-function life:observe_by(algorithm)
+function runtime:observe_by(algorithm)
     set(self, "observer", algorithm and algorithm.observe and algorithm or nil)
     self:watch_ends()
 end
 
 --- Is nothing in flight?
-function life:idle()
+function runtime:idle()
     return self.counted <= 0 and self.admission.running <= 0 and self.admission.queued <= 0
 end
 

@@ -1,12 +1,13 @@
---- A peer may close a kept connection just as a request is sent over it. nginx then grants one more
--- try than the balancer allows, but some builds of OpenResty take it back. Which kind this one is,
--- it shows: the server at retry.sock closes connections that it knows, and what it is asked to pass
--- there ends after a second try, or with 502.
+--- A peer may close a keepalive connection just as a request is sent over it. nginx then grants one
+-- extra try, but some OpenResty builds take it back. This module detects which kind of build runs:
+-- the server at retry.sock closes reused connections, so a request to it either gets a second try
+-- or ends with 502.
 local find, sub = string.find, string.sub
 
 local _M = {}
 
--- Old workers that run another program may have answered, for they listen until an upgrade is over.
+-- The test is repeated after this many seconds, because old workers of another nginx binary may
+-- have answered during an upgrade.
 local AGAIN = 60
 local TIMEOUT = 5000
 local REQUEST = "GET /ask HTTP/1.1\r\nHost: retry\r\n\r\n"
@@ -49,9 +50,9 @@ local function ask(tcp, path)
     return given
 end
 
---- Make what balancer.lua goes by.
+--- Make the detector, which balancer.lua reads.
 -- @tparam table o path: of retry.sock, with "unix:"; api: ngx.balancer; tcp: ngx.socket.tcp;
---   now: seconds of a clock that never jumps; log: function(message)
+--   now: monotonic seconds; log: function(message)
 -- @treturn table given: whether nginx grants the try; tick(): to be called each second where a
 --   request may wait; balance(): the balancer phase of the pool that leads to retry.sock
 function _M.new(o)

@@ -184,9 +184,9 @@ describe("a control call", function()
 end)
 
 describe("a worker's report", function()
-    -- Keys end by the clock of the day: one that was put forward took the VIP from a host whose
+    -- Keys end by the wall clock: one that was put forward took the VIP from a host whose
     -- workers were all well.
-    it("does not end with the clock of the day", function()
+    it("does not end with the wall clock", function()
         local meta = fixture.dict()
         function meta:safe_set(key, value, seconds)
             self.values[key], self.seconds = value, seconds

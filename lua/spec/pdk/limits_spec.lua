@@ -7,7 +7,7 @@ describe("the rate limit", function()
     local dict
     before_each(function()
         dict = fixture.dict()
-        dict.expire = function() end -- as if the clock of the day had been set back
+        dict.expire = function() end -- as if the wall clock had been set back
     end)
 
     local function admitted(bucket, now, requests)

@@ -15,7 +15,7 @@ local function watch(host, upstreams)
     local watched = explain.watch({
         router = real,
         upstreams = { get = function(_, id) return upstreams[id] end },
-        tell = function(seen) told[#told + 1] = seen end, revision = function() return 7 end,
+        publish = function(seen) told[#told + 1] = seen end, revision = function() return 7 end,
     })
     return watched, function() return told[#told] end
 end
@@ -83,7 +83,7 @@ describe("explain", function()
                 host = function() return HOST end,
                 match = function() return nil, nil, "match limit" end,
             },
-            upstreams = {}, tell = function(seen) told = seen end,
+            upstreams = {}, publish = function(seen) told = seen end,
             revision = function() return 1 end,
         })
         watched.router:host("h", 1)

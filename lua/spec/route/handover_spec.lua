@@ -9,7 +9,7 @@ describe("handover", function()
         })
         assert.is_nil(handed.upstream())
         handed.give("u")
-        handed.tell("l")
+        handed.set_label("l")
         at = 0x7f0000001008
         assert.is_nil(handed.upstream())
         assert.is_nil(handed.label())

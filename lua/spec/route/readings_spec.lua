@@ -88,7 +88,7 @@ describe("a route with closings", function()
         local own = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,
         })
-        return own.verdict(own.judge({
+        return own.refusal(own.judge({
             host = host, route = host[1], path = target,
             phase = { get = get, ngx = { req = { is_internal = function() end } } },
         }))

@@ -54,7 +54,7 @@ local function run(o)
     return out
 end
 
-local UP = { count = 1, pool = "07_http", life = {} }
+local UP = { count = 1, pool = "07_http", runtime = {} }
 local HOST = { name = "h" }
 
 describe("request", function()
@@ -114,17 +114,17 @@ describe("request", function()
     end)
 
     it("tells the balancer of policies, and the cookie of its path", function()
-        local up = { count = 1, pool = "07_http", life = {} }
+        local up = { count = 1, pool = "07_http", runtime = {} }
         local function handed(route)
             route.backend = "u"
             return run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = up,
                 route = route }).var
         end
         assert.is_nil(handed({}).headgate_policy)
-        assert.is_nil(up.life.policies)
+        assert.is_nil(up.runtime.policies)
         assert.equal("/x", handed({ policy = "1,2,3,4,0", cookiePath = "/x" }).headgate_cookie_path)
         assert.equal("a.internal", handed({ peerHost = "a.internal" }).headgate_peer_host)
-        assert.is_true(up.life.policies)
+        assert.is_true(up.runtime.policies)
         assert.equal("0", handed({ noLog = true }).headgate_log)
     end)
 
@@ -148,7 +148,7 @@ describe("request", function()
             local counted = {}
             local up = {
                 count = 1, pool = "07_http",
-                life = {
+                runtime = {
                     bounded = not o.free,
                     admission = { enter = function() return not o.full, o.full and 7 end },
                 },
@@ -236,7 +236,7 @@ describe("request", function()
     end)
 
     it("answers 508 where a request came round too often", function()
-        local up = { count = 1, pool = "07_http", life = {}, outside = true }
+        local up = { count = 1, pool = "07_http", runtime = {}, outside = true }
         local function passed(hops)
             return run({ var = { host = "h", http_host = "h", hg_loop = hops }, host = HOST,
                 upstream = up, route = { backend = "u" } })

@@ -14,7 +14,7 @@ function _M.clock(at)
     return clock
 end
 
---- A shared dict; keys with a time end by the clock of the day.
+--- A shared dict; keys with a time end by the wall clock.
 function _M.dict(clock)
     local dict, ends, flags = fixture.dict(), {}, {}
     local function day()
@@ -133,9 +133,9 @@ function _M.reader(variables)
 end
 
 --- The addresses that may be picked.
-function _M.open(life)
+function _M.open(runtime)
     local list = {}
-    for _, p in ipairs(life.ready) do
+    for _, p in ipairs(runtime.ready) do
         list[#list + 1] = not p.blocked and p.address or nil
     end
     return list

@@ -41,7 +41,7 @@ describe("metrics", function()
             upstream_response_time = o.upstream,
             headgate_upgrade = o.upgrade or "",
         }
-        handed.tell(label)
+        handed.set_label(label)
         if o.id ~= false then
             handed.give(o.id or "shop/cart/80")
         end
@@ -72,7 +72,7 @@ describe("metrics", function()
 
     local LABELS = 'host="a.test",kind="Ingress",ingress="shop/web",service="cart",port="80"'
 
-    it("never go backwards, whatever the clock of the day does", function()
+    it("never go backwards, whatever the wall clock does", function()
         request(one, metrics.label("a.test", SOURCE), { seconds = -7200 })
         one:flush(function() end)
         local sum, count = nil, nil

@@ -16,7 +16,7 @@ describe("traffic", function()
             traffic = traffic.new({ dict = queue, now = always(1000.5) }),
         })
         for i, status in ipairs({ 399, 400, 499, 500, 101 }) do
-            handed.tell(i < 4 and "a" or "b")
+            handed.set_label(i < 4 and "a" or "b")
             m:count(status)
         end
         m:flush()

@@ -20,7 +20,7 @@ local function gateway(decoded)
     g.dict = {
         get = function(_, key)
             local v = g.values[key]
-            if v and v.ends > g.now + g.jumped then -- keys end by the clock of the day
+            if v and v.ends > g.now + g.jumped then -- keys end by the wall clock
                 return v.value, v.flags
             end
         end,
@@ -42,8 +42,8 @@ local function gateway(decoded)
 
     --- A push of other peers.
     function g.push(ready, draining)
-        local life = { ready = list(ready), draining = list(draining or {}) }
-        local upstream = { id = "d/a/80", life = life }
+        local runtime = { ready = list(ready), draining = list(draining or {}) }
+        local upstream = { id = "d/a/80", runtime = runtime }
         upstream.affinity = affinity.new(decoded, upstream, {
             previous = g.upstream and g.upstream.affinity, ngx = ngx, random = random,
             now = function() return g.now end, crc32 = fixture.crc32, dict = g.dict,
@@ -54,7 +54,7 @@ local function gateway(decoded)
     -- The algorithm: round robin over the eligible, draining ones last.
     local function pick(upstream, ctx)
         g.key = ctx.key
-        for _, peers in ipairs({ upstream.life.ready, upstream.life.draining }) do
+        for _, peers in ipairs({ upstream.runtime.ready, upstream.runtime.draining }) do
             for _ = 1, #peers do
                 g.turn = g.turn + 1
                 local p = peers[g.turn % #peers + 1]
@@ -372,7 +372,7 @@ describe("affinity by address", function()
     end)
 
     for _, jump in ipairs({ -7 * 86400, -3600, 3600, 80000 }) do
-        it("ends no other way when the clock of the day jumps by " .. jump, function()
+        it("ends no other way when the wall clock jumps by " .. jump, function()
             local g, all = settled(MODES.address, 2, 60)
             g.push(pods(6))
             g.jumped = jump

@@ -42,7 +42,7 @@ describe("balancer", function()
             upstream_status = o.statuses or (o.status or 502) .. " : ",
         }
         if upstream and o.policy then
-            upstream.life.policies = true
+            upstream.runtime.policies = true
         end
         local handed = fixture.handover()
         handed.give("u")
@@ -138,8 +138,8 @@ describe("balancer", function()
         local refused = run(two, retry)
         assert.same({ nil, 0, BUSY }, essence(refused))
         assert.equal("-", refused.var.headgate_peer)
-        assert.equal(1, two.life.counts.retries)
-        assert.equal(1, two.life.counts.refused)
+        assert.equal(1, two.runtime.counts.retries)
+        assert.equal(1, two.runtime.counts.refused)
         -- Nothing is promised any more, until the next second.
         assert.same({ "a:1", 0 }, essence(run(two, {})))
         proxy.clock.at = proxy.clock.at + 1
@@ -160,7 +160,7 @@ describe("balancer", function()
         -- The last one of all.
         assert.same({ "e:1", 0 },
             essence(run(five, refused("a:1, b:1, c:1, d:1", "0, 0, 0, 0"))))
-        assert.equal(4, five.life.counts.retries)
+        assert.equal(4, five.runtime.counts.retries)
         -- What was sent counts, and so does a time-out; the budget has none.
         assert.equal(BUSY, run(five, refused("a:1", "120")).exit)
         assert.equal(BUSY, run(five, refused("a:1", "0", 504)).exit)
@@ -315,7 +315,7 @@ describe("balancer", function()
                 o.addr, o.sent = ("a:1, "):rep(n), ("120, "):rep(n)
                 return essence(run(one, o))
             end
-            one.life.retry = function() return false end -- the budget is used up
+            one.runtime.retry = function() return false end -- the budget is used up
             for n = 1, 32 do
                 assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true }))
             end

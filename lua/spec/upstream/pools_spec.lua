@@ -4,7 +4,7 @@ describe("pools for pushed TLS", function()
     local UNKEPT = "headgate_https_unkept"
     local now, kept
 
-    local function life(address)
+    local function runtime(address)
         return { id = address, ready = { { address = address } }, draining = {} }
     end
 
@@ -24,16 +24,16 @@ describe("pools for pushed TLS", function()
     end)
 
     it("gives an address one owner in each pool", function()
-        local leases = fill(life("a"))
-        assert.equal(UNKEPT, kept:take("late", life("a")).name)
-        assert.equal(leases[7].name, kept:take("owner 7", life("a")).name)
-        local other = kept:take("late", life("b"))
+        local leases = fill(runtime("a"))
+        assert.equal(UNKEPT, kept:take("late", runtime("a")).name)
+        assert.equal(leases[7].name, kept:take("owner 7", runtime("a")).name)
+        local other = kept:take("late", runtime("b"))
         assert.not_equal(UNKEPT, other.name)
         assert.is_false(pools.claim(other, "a"))
     end)
 
     it("passes it on only after the last connection has timed out", function()
-        local pod = life("a")
+        local pod = runtime("a")
         local leases = fill(pod)
         local function at(time)
             now = time

@@ -1,5 +1,5 @@
 --- Sends some requests of a route to canaries (model.Canaries): by sticky session, then by header
--- and cookie, then by weight. Only the upstream changes, so all other steps of the route apply.
+-- and cookie, then by weight. Only the upstream changes, so all other filters of the route apply.
 local header_variable = require("headgate.pdk.text").header_variable
 
 local format, max = string.format, math.max

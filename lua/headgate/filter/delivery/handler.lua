@@ -1,4 +1,5 @@
---- Hands a request to upstream/policy/tries.lua, with what its route asks for (model.Delivery).
+--- Gives the backend policy of a route (model.Delivery) to the balancer: timeouts, retries,
+-- sessions and TLS.
 local concat, match = table.concat, string.match
 
 local _M = {}
@@ -56,7 +57,7 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        -- A push may replace the TLS settings while another step waits.
+        -- A push may replace the TLS settings while another filter waits.
         r.delivery = {
             began = pdk.now(), tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
             try = seconds(conf.tryMs), retries = conf.attempts, codes = conf.dropped,

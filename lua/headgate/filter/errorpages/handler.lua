@@ -1,5 +1,5 @@
---- Has another upstream answer in place of errors, and of a backend without peers
--- (model.ErrorPages). The headers that it gets are those of ingress-nginx.
+--- Lets another upstream answer for errors, and for a backend without endpoints (model.ErrorPages).
+-- It gets the same headers as in ingress-nginx.
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, GATEWAY_TIMEOUT = 502, 503, 504
@@ -27,7 +27,7 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        r.intercepts = r.intercepts or conf.intercepts -- those of the step rules include them
+        r.intercepts = r.intercepts or conf.intercepts -- those of a snippet include them
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
                 .. (conf.upstream or "the gateway"))

@@ -95,30 +95,30 @@ function _M.build(rule)
 end
 
 --- What is needed of an answer. It can be written as JSON.
-local function verdict_of(rule, answer)
+local function result_of(rule, answer)
     local headers = answer.headers
-    local verdict = { status = answer.status, cookies = headers["set-cookie"] }
-    verdict.kept = rule.kept and {}
+    local result = { status = answer.status, cookies = headers["set-cookie"] }
+    result.kept = rule.kept and {}
     for _, name in ipairs(rule.kept or {}) do
         local values = headers[gsub(name, "_", "-")] or headers[name]
-        verdict.kept[name] = values and concat(values, ", ")
+        result.kept[name] = values and concat(values, ", ")
     end
     if answer.status < 300 then
-        verdict.status, verdict.copied = 200, {}
+        result.status, result.copied = 200, {}
         for i, name in ipairs(rule.copied) do
             local values = headers[lower(name)] or headers[rule.dashed[i]]
-            verdict.copied[i] = values and concat(values, ", ") or ""
+            result.copied[i] = values and concat(values, ", ") or ""
         end
     elseif answer.status == 401 then
-        verdict.challenges, verdict.vouch = headers["www-authenticate"], {}
+        result.challenges, result.vouch = headers["www-authenticate"], {}
         for i, name in ipairs(VOUCH_HEADERS) do
-            verdict.vouch[i] = headers[name] and headers[name][1] or ""
+            result.vouch[i] = headers[name] and headers[name][1] or ""
         end
     end
-    return verdict
+    return result
 end
 
---- @treturn table check(rule, r) gives the verdict: status (200, 401, 403 or 500), and perhaps
+--- @treturn table check(rule, r) gives the result: status (200, 401, 403 or 500), and perhaps
 --   copied, cookies and challenges. locate(rule, r) gives the upstream of the server, or nil, error
 function _M.new(pdk)
     local ngx, get, dict = ngx, pdk.get, ngx.shared.headgate_verdicts
@@ -170,20 +170,20 @@ function _M.new(pdk)
     local function check(rule, r)
         local key = rule.read_key and rule.read_key(r)
         key = key and pdk.sign(concat({ rule.cache.scope, rule.fill_target(r), key }, "\n"))
-        local verdict = key and cache.get(dict, key)
-        if verdict then
-            return verdict
+        local result = key and cache.get(dict, key)
+        if result then
+            return result
         end
         local answer, err = ask(rule, r)
         if not answer then
             ngx.log(ngx.ERR, "auth-url failed: ", err)
             return FAILED
         end
-        verdict = verdict_of(rule, answer)
+        result = result_of(rule, answer)
         if key then
-            cache.set(dict, key, verdict, cache.lifetime(rule.cache.times, answer))
+            cache.set(dict, key, result, cache.lifetime(rule.cache.times, answer))
         end
-        return verdict
+        return result
     end
 
     return { check = check, locate = locate }

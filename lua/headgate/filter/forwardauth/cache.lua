@@ -1,5 +1,5 @@
---- Answers of authentication servers, shared by the workers. Keys are keyed hashes, so the dict
--- holds no credentials of clients. When it is full, the answers that were used last stay.
+--- Caches the responses of authentication servers for all workers. Keys are keyed hashes, so the
+-- dict holds no credentials. A full dict evicts the least recently used entries.
 local cjson = require "cjson.safe"
 local template = require "headgate.pdk.template"
 
@@ -108,15 +108,15 @@ function _M.lifetime(times, answer)
     return 0
 end
 
---- @treturn table|nil the verdict
+--- @treturn table|nil the result
 function _M.get(dict, key)
     local text = dict:get(key)
     return text and cjson.decode(text)
 end
 
---- Keep a verdict, if there is room.
-function _M.set(dict, key, verdict, seconds)
-    local text = seconds > 0 and cjson.encode(verdict)
+--- Keep a result, if there is room.
+function _M.set(dict, key, result, seconds)
+    local text = seconds > 0 and cjson.encode(result)
     if text and #text <= MAX_BYTES then
         dict:set(key, text, seconds)
     end

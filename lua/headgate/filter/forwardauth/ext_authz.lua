@@ -1,10 +1,11 @@
---- Asks servers whether a request may pass (model.ExtAuthz). Every failure ends in 500.
+--- Asks the servers of Gateway API's ExternalAuth whether a request may pass (model.ExtAuthz).
+-- Every failure ends in 500.
 --
 -- A protocol is a module with two functions:
 --
 --   request(check, r, asked)  turns method, target, headers and body of the client's request into
 --                             those for the server
---   verdict(check, answer)    raises an error, or gives response (edits of headers), and either
+--   result(check, answer)    raises an error, or gives response (edits of headers), and either
 --                             admitted, request (edits) and query, or status and body
 local over_grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
 local headers = require "headgate.pdk.headers"
@@ -141,27 +142,27 @@ function _M.new(pdk)
         if request.through and answer.status == 502 then -- nginx repeats no POST by itself
             answer = must(pdk.call(upstream, request))
         end
-        local verdict = protocol.verdict(check, answer)
-        vet(verdict.request or NONE, r.ext_authz)
-        vet(verdict.response, r.ext_authz)
-        return verdict
+        local result = protocol.result(check, answer)
+        vet(result.request or NONE, r.ext_authz)
+        vet(result.response, r.ext_authz)
+        return result
     end
 
-    local function admit(r, verdict)
+    local function admit(r, result)
         if pdk.odd_headers then
             local dashed = {}
-            for i, edit in ipairs(verdict.request) do
+            for i, edit in ipairs(result.request) do
                 dashed[i] = edit[2]:lower():gsub("_", "-")
             end
             headers.clear_lookalikes(ngx.req, headers.reserved(dashed))
         end
-        for _, edit in ipairs(verdict.request) do
+        for _, edit in ipairs(result.request) do
             if allowed(edit) then
                 headers.change(r, edit[1], edit[2], edit[3])
             end
         end
-        if verdict.query then
-            change_query(r, verdict.query)
+        if result.query then
+            change_query(r, result.query)
         end
     end
 
@@ -175,18 +176,18 @@ function _M.new(pdk)
                 return r:answer(status)
             end
         end
-        local ok, verdict = pcall(ask, check, r, body)
+        local ok, result = pcall(ask, check, r, body)
         if not ok then
-            ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", verdict)
+            ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", result)
             return r:answer(500)
         end
-        for _, edit in ipairs(verdict.response) do
+        for _, edit in ipairs(result.response) do
             r.ext_authz[#r.ext_authz + 1] = allowed(edit) and edit or nil
         end
-        if not verdict.admitted then
-            return r:respond(verdict.status, verdict.body or "")
+        if not result.admitted then
+            return r:respond(result.status, result.body or "")
         end
-        admit(r, verdict)
+        admit(r, result)
     end
 
     function hooks.access(conf, r)

@@ -78,22 +78,22 @@ end
 --- OkHttpResponse
 local function admission(text)
     local _, lists = read(text)
-    local verdict = { admitted = true, request = edits_of(lists[2]), response = edits_of(lists[6]) }
+    local result = { admitted = true, request = edits_of(lists[2]), response = edits_of(lists[6]) }
     for _, name in ipairs(lists[5] or NONE) do
-        table.insert(verdict.request, { "remove", name, "" })
+        table.insert(result.request, { "remove", name, "" })
     end
-    verdict.query = (lists[7] or lists[8]) and {}
+    result.query = (lists[7] or lists[8]) and {}
     for _, pair in ipairs(lists[7] or NONE) do
         local parameter = read(pair)
-        verdict.query[parameter[1]] = parameter[2] or ""
+        result.query[parameter[1]] = parameter[2] or ""
     end
     for _, name in ipairs(lists[8] or NONE) do
-        verdict.query[name] = false
+        result.query[name] = false
     end
-    return verdict
+    return result
 end
 
-function _M.verdict(_, answer)
+function _M.result(_, answer)
     local code = (answer.trailers or NONE)["grpc-status"]
         or (answer.headers["grpc-status"] or NONE)[1]
     local message = answer.body and answer.body:sub(6)

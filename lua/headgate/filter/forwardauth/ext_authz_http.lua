@@ -33,7 +33,7 @@ local function admission(check, headers)
     return { admitted = true, request = edits, response = {} }
 end
 
-function _M.verdict(check, answer)
+function _M.result(check, answer)
     local status, edits = answer.status, {}
     if status == 200 then
         return admission(check, answer.headers)

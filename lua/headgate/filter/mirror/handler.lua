@@ -10,8 +10,8 @@ local line = http.line
 local _M = {}
 
 local SECONDS = 10
--- What a worker has under way; a namespace gets half of what the others leave. Each copy takes one
--- of the worker's 256 timers, and keeps its body in memory or on disk.
+-- The limits of a worker for copies in flight. A namespace gets half of what the others leave. Each
+-- copy takes one of the worker's 256 timers, and keeps its body in memory or on disk.
 local MAX_COPIES, MAX_BYTES = 128, 64 * 1024 * 1024
 local CHUNK = 64 * 1024
 local KEEPALIVE = { size = 32, requests = 1000, seconds = 4 }

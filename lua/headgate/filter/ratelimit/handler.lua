@@ -1,5 +1,5 @@
---- Limits what one client address may ask for: requests in a period, requests in flight, and the
--- speed of each response (model.ClientLimits).
+--- Limits each client address: requests per period, requests in flight, and the speed of each
+-- response (model.ClientLimits).
 local rate = require "headgate.pdk.rate"
 
 local _M = {}

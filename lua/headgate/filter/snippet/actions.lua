@@ -65,12 +65,12 @@ local function enter(r, scope)
     return _M.run(r, scope)
 end
 
---- @treturn string|nil "answers" if a block ends the request, "steers" if it may lead it elsewhere
+--- @treturn string|nil "answers" if a block ends the request, "reroutes" if it may reroute it
 local function effect(scope)
     for _, action in ipairs(scope.actions or NONE) do
         if action.verb ~= "set" then
             return action.status and (action.verb ~= "rewrite" or action.pattern == "^")
-                and "answers" or "steers"
+                and "answers" or "reroutes"
         end
     end
 end
@@ -78,7 +78,7 @@ end
 --- Run an "if" that holds only with the headers that the client claims, or only without them.
 local function disputed(r, scope, claimed_holds)
     local s, claimed, does = r.snippet, r.snippet.claimed, effect(scope)
-    if does == "steers" and claimed.doubted then
+    if does == "reroutes" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
         return r:answer(FORBIDDEN)
     elseif does then

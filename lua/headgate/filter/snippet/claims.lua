@@ -1,6 +1,6 @@
---- What a client claims in the headers that forwarding.lua has removed. Bans see it; whatever goes
--- to a backend, to an authentication server or into an answer does not. So a request that has such
--- a header has its variables twice: r.snippet.claimed holds them as the client would have them.
+--- Keeps the values of the headers that forwarding.lua has removed. Bans see them; backends,
+-- authentication servers and responses do not. So a request with such a header has a second set of
+-- variables, r.snippet.claimed, with the values that the client sent.
 local header_variable = require("headgate.pdk.text").header_variable
 
 local _M = {}
@@ -14,7 +14,7 @@ function _M.begin(r, program, doubted)
     local s, values = r.snippet, nil
     for header, value in pairs(r.removed or NONE) do
         local name = header_variable(header)
-        -- That step writes these headers itself.
+        -- That filter writes these headers itself.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
         if program.kept[name] and not replaced then
             values = values or {}

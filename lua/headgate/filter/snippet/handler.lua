@@ -1,5 +1,5 @@
---- Runs what snippets and the headgate.io annotations became (model.Rules). The parts are in
--- ../rules. They share r.snippet:
+--- Runs the program that snippets and the headgate.io annotations were compiled to (model.Rules).
+-- The files of this folder share r.snippet:
 --
 --   scope     whose headers and limits apply
 --   values    of variables, by name; groups: of the last regex; copied: bytes read of them
@@ -30,8 +30,8 @@ local function state_of(conf, r)
     local s = r.snippet or r.carried
         or { scope = program.paths, values = {}, lists = {}, copied = 0, asked = r.path }
     r.snippet = s
-    if r.auth and s.verdict ~= r.auth then
-        s.verdict = r.auth
+    if r.auth and s.result ~= r.auth then
+        s.result = r.auth
         for name, value in pairs(program.fromAuth or NONE) do
             s.values[name] = value(r)
         end
@@ -46,7 +46,7 @@ local function build(conf, route)
     for status in ((route.steps.error_pages or NONE).statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
-    -- The step auth replaces these; a rule must not bring back what the client sent.
+    -- The filter forwardauth replaces these; a rule must not bring back what the client sent.
     conf.replaced = {}
     for i, name in ipairs(((route.steps.auth or NONE).external or NONE).copied or NONE) do
         conf.replaced[i] = text.header_variable(name)

@@ -41,7 +41,7 @@ local function with_flags(re, cookie, rules)
     return cookie
 end
 
---- Change what the peer sent, before any step adds to it.
+--- Change what the peer sent, before any filter adds to it.
 function _M.received(r, scope)
     for _, name in ipairs(scope.hide or NONE) do
         ngx.header[name] = nil

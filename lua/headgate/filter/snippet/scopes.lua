@@ -152,7 +152,7 @@ end
 
 --- Make an iterator over the locations of a path: the one that nginx chooses, then the one that it
 -- would choose without that, and so on. The program need not be prepared.
--- @tparam table conf the pushed step
+-- @tparam table conf the pushed settings
 -- @tparam function match function(path, pattern)
 -- @tparam boolean|nil loose letter case and a trailing slash do not count
 function _M.locations(conf, path, match, loose)

@@ -124,7 +124,7 @@ local function nothing() end
 --- Prepare the variables of a program in place.
 -- @treturn function function(text, escape, special), like template.compile; special(name) may give
 --   another reader
--- @treturn table readers of the variables that must be kept before a step changes the headers
+-- @treturn table readers of the variables that must be kept before a filter changes the headers
 function _M.compiler(program)
     local defined, kept = {}, {}
 

@@ -30,7 +30,7 @@ local function copy(route)
     return other
 end
 
---- The twin of a route with "inline" that has its profile.
+--- The copy of an "inline" route that uses its profile.
 function _M.for_large_body(route)
     if not route.large then
         local large = copy(route)
@@ -39,8 +39,8 @@ function _M.for_large_body(route)
     return route.large
 end
 
---- A route whose profile only allows larger bodies needs it only for those. Other requests save the
--- way into a named location.
+--- If a profile only allows larger bodies, only those need it. Other requests save the jump to a
+-- named location.
 local function inlined(route)
     if route.inline then
         route.large_profile, route.profile = route.profile, nil
@@ -239,8 +239,8 @@ local function labels_of(host)
     return labels
 end
 
--- Seconds for which one look at all keys of the state serves: a sweep of the metrics, which lets go
--- of a series only after it was missing in several.
+-- How long one listing of all keys is reused, in seconds. That covers a sweep of the metrics, which
+-- deletes a series only after it was missing in several.
 local LISTED_SECONDS = 30
 
 --- Make function(name, label), which reports whether some listener has a label of the metrics.

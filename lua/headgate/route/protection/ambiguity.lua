@@ -199,7 +199,7 @@ function _M.new(o)
             or other and (other ~= host or route.closings) and guards_more(other, route)
     end
 
-    --- Look at the readings of a request, before a step changes it.
+    --- Look at the readings of a request, before a filter changes it.
     -- @tparam table r host, route, captures, path, listener, stamp and phase, as in filters.lua
     -- @treturn table r
     function self.judge(r)
@@ -218,9 +218,9 @@ function _M.new(o)
         return r
     end
 
-    --- Say why a request that judge() has seen must not go to a backend, once its steps have run.
+    --- Say why a request that judge() has seen must not go to a backend, once its filters have run.
     -- @treturn string|nil
-    function self.verdict(r)
+    function self.refusal(r)
         return r.ambiguity
             or r.rerouted and not r.is_page and judge_all(r, r.host, escape(r.rerouted))
             or r.evades and r:evades()

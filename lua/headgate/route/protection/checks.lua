@@ -9,7 +9,8 @@ local _M = {}
 
 local NONE = {}
 local CLOSED = { closed = true }
--- Stands for closings and the bans of snippets. They depend on the path, so they are run on it.
+-- Stands for deny prefixes and the bans of snippets. They depend on the path, so they are run on
+-- it.
 local BANS = "bans"
 
 --- Write a pushed value so that equal ones give equal texts.
@@ -70,7 +71,7 @@ end
 -- Routes with the same checks share one set.
 local known = setmetatable({}, { __mode = "v" })
 
---- Make the set for a pushed route. Its steps must not have been prepared yet.
+--- Make the set for a pushed route. Its filters must not have been prepared yet.
 -- @treturn table|nil nil if it has no check
 function _M.build(route)
     local steps, set, all = route.steps or NONE, {}, {}

@@ -1,5 +1,5 @@
---- Keeps a route from the requests that another rule protects (model.Closing). The daemon has
--- decided which those are; here they are only matched.
+--- Refuses the requests that reach a route although another rule protects them (model.Closing,
+-- "closings" on the wire). The daemon decides which those are; this module only matches them.
 local conditions = require "headgate.route.matching.conditions"
 local covers = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
@@ -16,7 +16,7 @@ local STAR, UNIX = byte("*"), byte("u")
 -- The regex of a Gateway API route turns the option "i" off.
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
---- Prepare the closings of a pushed route.
+--- Prepare the deny prefixes of a pushed route.
 function _M.build(list)
     for _, closing in ipairs(list) do
         closing.holds = conditions.compile(closing)
@@ -79,7 +79,7 @@ local function applies(m, closing, path, reading)
     return true
 end
 
---- Find the closed route that takes the place of one with closings for the request at hand.
+--- Find the closed route that replaces a route with deny prefixes for the current request.
 -- @tparam table m the matcher of matching.lua
 -- @tparam table|nil reading of ambiguity.lua: name, in place of $host; loose
 -- @treturn table|nil

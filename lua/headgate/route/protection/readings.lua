@@ -1,6 +1,6 @@
---- Lists the ways in which backends read a path and a host name. Each backend takes some of a few
--- steps, in an order of its own, and there may be further proxies before it. So the readings are
--- all that these steps can make of a path. See docs/design/0026-readings-of-a-path.md.
+--- Lists the ways in which backends may read a path and a host name. Each backend applies some of a
+-- few transformations in its own order, and further proxies may stand before it. So the readings
+-- are all results of any sequence of them. See docs/design/0026-readings-of-a-path.md.
 local ffi = require "ffi"
 
 local byte, char, find = string.byte, string.char, string.find

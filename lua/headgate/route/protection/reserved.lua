@@ -1,6 +1,6 @@
---- Keeps the host of the published dashboard from other namespaces, which would get the links,
--- tokens and cookies of its users. gateway/compose refuses who names it. This is for wildcards,
--- rules without a host, and the paths that an alias brings along.
+--- Keeps other namespaces from serving the host of the published dashboard, where they would get
+-- the links, tokens and cookies of its users. gateway/compose refuses objects that name the host.
+-- This module covers wildcards, rules without a host, and the paths of aliases.
 local match = string.match
 
 local _M = {}

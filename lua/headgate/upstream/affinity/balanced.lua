@@ -1,16 +1,16 @@
 --- Sticky cookie, mode "balanced": the cookie holds a random key, and a consistent hash of it picks
--- the peer. A new peer takes its share of the sessions, the sessions of one that goes spread over
--- all others, and every proxy agrees without knowing any session.
+-- the peer. A new peer takes its share of the sessions, and those of a removed peer spread over all
+-- others. All edge hosts agree without storing sessions.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
-local territory = require "headgate.upstream.affinity.ring"
+local ring = require "headgate.upstream.affinity.ring"
 
 local format = string.format
 
 local _M = {}
 local mt = { __index = _M }
 
--- Of so many keys, one should belong to a peer that can be had.
+-- How many random keys are tried to find one whose peer is available.
 local KEYS = 20
 local WORD = 4294967296
 
@@ -22,13 +22,13 @@ function _M.new(o)
     return setmetatable({
         kind = o.kind, jar = o.jar, key = o.key, random = o.random,
         change = o.cookie.changeOnFailure,
-        territory = territory.new(o.ready, o.draining, previous and previous.territory, o.crc32),
+        ring = ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
     }, mt)
 end
 
 --- Has the peer of a session failed? One that is only full has not.
 local function failed(self, key, ctx)
-    local own = self.territory:owner(key)
+    local own = self.ring:owner(key)
     return not eligible(own, ctx) and not own.full
 end
 
@@ -36,7 +36,7 @@ local function new_session(self, ctx)
     local random = self.random
     for _ = 1, KEYS do
         local key = format("%08x%08x", random() * WORD, random() * WORD)
-        local peer = self.territory:home(key, ctx)
+        local peer = self.ring:home(key, ctx)
         if peer then
             self.jar:send(key)
             return peer
@@ -47,15 +47,15 @@ end
 --- Pick the peer of the session, or begin one.
 -- @tparam table upstream
 -- @tparam table ctx tried: set of addresses that failed, or nil
--- @tparam function pick function(upstream, ctx) of the algorithm: it picks, and binds nobody, when
---   nobody can be had who would keep the session
+-- @tparam function pick function(upstream, ctx) of the algorithm; it picks without a binding if no
+--   peer can keep the session
 -- @treturn table|nil peer
 function _M:pick(upstream, ctx, pick)
     ctx.any = false
     local key = self.jar:read()
     local peer
     if key and not (self.change and failed(self, key, ctx)) then
-        peer = self.territory:keep(key, ctx)
+        peer = self.ring:keep(key, ctx)
     else
         peer = new_session(self, ctx)
     end

@@ -1,12 +1,11 @@
---- Binds a client's address to a peer until it was idle for some time (a Service's
--- sessionAffinity: ClientIP). A consistent hash of the address picks the peer of a client that
--- nobody knows; a dict of the workers remembers each client that came, so that new peers take no
--- known one. The dict is bounded and evicts whoever did not come for longest: it falls back to the
--- hash, as on a proxy that has just taken over, and most find the same peer there.
+--- Binds a client's address to a peer until it was idle for some time (a Service's sessionAffinity:
+-- ClientIP). A consistent hash picks the peer of a new client. A shared dict then remembers the
+-- binding, so that new peers take no known client. When the dict evicts a binding, the client falls
+-- back to the hash, as after a failover, and mostly gets the same peer.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
-local territory = require "headgate.upstream.affinity.ring"
+local ring = require "headgate.upstream.affinity.ring"
 
 local floor, format, max, sub = math.floor, string.format, math.max, string.sub
 
@@ -26,10 +25,10 @@ function _M.new(o)
         kind = o.kind, key = o.key, get = o.get, now = o.now, dict = o.dict, peers = {},
         prefix = format("%08x", o.crc32(o.id)),
         refresh = max(1, floor(o.timeout / REFRESH_PART)),
-        territory = territory.new(o.ready, o.draining, previous and previous.territory, o.crc32),
+        ring = ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
     }
     -- A binding that was not written again must not end early.
-    self.life = o.timeout + self.refresh
+    self.ttl = o.timeout + self.refresh
     for _, list in ipairs({ o.ready, o.draining }) do
         for _, peer in ipairs(list) do
             self.peers[peer.address] = peer
@@ -48,13 +47,13 @@ local function client(self)
 end
 
 local function bind(self, key, peer, now)
-    self.dict:set(key, peer.address, self.life + CLOCK_JUMP, now)
+    self.dict:set(key, peer.address, self.ttl + CLOCK_JUMP, now)
 end
 
---- Who a client is bound to, and since when that is written.
+--- The peer that a client is bound to, and when the binding was written.
 local function binding(self, key, now)
     local address, written = self.dict:get(key)
-    if address and now - (written or 0) < self.life then
+    if address and now - (written or 0) < self.ttl then
         return self.peers[address], written
     end
 end
@@ -78,7 +77,7 @@ function _M:pick(upstream, ctx, pick)
             return own
         end
     end
-    local peer = self.territory:settle(address, ctx)
+    local peer = self.ring:settle(address, ctx)
     if not peer then
         return hashed.pick(self, upstream, ctx, pick)
     end

@@ -1,4 +1,4 @@
---- What a consistent hash hashes of a request: literals and variables of nginx, joined.
+--- Builds the key of a consistent hash from literals and nginx variables.
 local header_variable = require("headgate.http.text").header_variable
 
 local concat, ipairs = table.concat, ipairs

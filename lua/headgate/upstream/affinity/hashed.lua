@@ -1,4 +1,4 @@
---- No binding but what the hash of the request makes by itself: it only reads the key.
+--- Affinity by a hash of the request alone. It only reads the key for the algorithm.
 local _M = {}
 local mt = { __index = _M }
 

@@ -1,5 +1,4 @@
---- A consistent hash over ready and draining peers: whoever belongs to a draining peer stays with
--- it, and nobody else comes to it.
+--- A hash ring over ready and draining peers. A draining peer keeps its keys, but gets no new ones.
 local chash = require "headgate.upstream.chash"
 
 local _M = {}
@@ -21,7 +20,7 @@ end
 -- @tparam function crc32
 function _M.new(ready, draining, previous, crc32)
     local self = { crc32 = crc32, ready = ready, leaving = {} }
-    -- When all are leaving, none is left to be preferred.
+    -- If all peers are draining, none is preferred.
     if #ready > 0 and #draining > 0 then
         for _, p in ipairs(draining) do
             self.leaving[p.address] = true
@@ -36,7 +35,7 @@ function _M.new(ready, draining, previous, crc32)
     return setmetatable(self, mt)
 end
 
---- The circle of those that stay: made when it is first needed.
+--- The ring of the ready peers, which is built at its first use.
 local function staying(self)
     if not self.staying then
         self.staying = chash.new(self.ready, self.before, self.crc32)
@@ -45,7 +44,7 @@ local function staying(self)
     return self.staying
 end
 
---- The peer that a key belongs to, be it out or not.
+--- The peer that a key belongs to, even if it is unavailable.
 -- @tparam string key
 -- @treturn table
 function _M:owner(key)
@@ -72,7 +71,7 @@ function _M:settle(key, ctx)
     return staying(self):winner(key, ctx)
 end
 
---- The peer that a new key would stay with: its owner, if that one can be had now and stays.
+--- The owner of a new key, if it is available and not draining.
 -- @treturn table|nil
 function _M:home(key, ctx)
     local peer = self.all:winner(key, ctx)

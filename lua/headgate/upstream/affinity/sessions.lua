@@ -39,9 +39,9 @@ function _M.new(o)
     end
 
     --- @treturn table|nil the peer of that name
-    function self.peer(session, life, name)
+    function self.peer(session, runtime, name)
         session.directory = session.directory or new_directory(session)
-        return session.directory:peers(life)[name]
+        return session.directory:peers(runtime)[name]
     end
 
     --- Begin a session, in the header filter.
@@ -72,7 +72,7 @@ function _M.new(o)
                     return nil
                 end
                 local upstream = o.upstreams:get(route.backend, o.state:stamp())
-                local peer = upstream and self.peer(session, upstream.life, name)
+                local peer = upstream and self.peer(session, upstream.runtime, name)
                 if peer and (not peer.blocked or peer.full) then
                     return route
                 end

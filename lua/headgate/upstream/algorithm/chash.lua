@@ -1,5 +1,5 @@
---- Consistent hash of what the upstream says (hash_key.lua); requests that have none of it are
--- drawn. With a subset each key has a group of so many peers, and one of them is drawn.
+--- Consistent hash of the upstream's key (hash_key.lua). Requests without a key get a random peer.
+-- With a subset, each key has a group of that many peers, and gets a random one of them.
 local chash = require "headgate.upstream.chash"
 local lottery = require "headgate.upstream.algorithm.lottery"
 
@@ -16,7 +16,7 @@ local mt = { __index = _M }
 function _M.new(peers, previous, options)
     return setmetatable({
         peers = peers, random = options.random,
-        circle = chash.new(peers, previous and previous.circle, options.hash),
+        ring = chash.new(peers, previous and previous.ring, options.hash),
         lottery = lottery.new(peers, options.random),
         subset = options.subset and min(options.subset, #peers) or 1,
     }, mt)
@@ -33,9 +33,9 @@ function _M:pick(ctx)
         return self.lottery:draw(ctx)
     end
     if subset > 1 then
-        return self.circle:ranked(key, ctx, self.random(subset))
+        return self.ring:ranked(key, ctx, self.random(subset))
     end
-    return self.circle:winner(key, ctx)
+    return self.ring:winner(key, ctx)
 end
 
 return _M

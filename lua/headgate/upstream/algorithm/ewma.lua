@@ -1,6 +1,6 @@
---- The faster of two: peers are drawn by weight, and the one wins whose response time is shorter,
--- as an exponentially weighted moving average that decays in 10 s, times its requests in flight.
--- Averages are those of this worker: they are worth some seconds, less than a lock would cost.
+--- Draws two peers by weight, and picks the faster one: by an exponentially weighted moving average
+-- of the response time that decays in 10 s, times the requests in flight. Each worker has its own
+-- averages, because they are too short-lived to be worth a lock.
 local lottery = require "headgate.upstream.algorithm.lottery"
 
 local exp, max = math.exp, math.max
@@ -12,10 +12,10 @@ local mt = { __index = _M }
 local DECAY_SECONDS = 10
 -- What a failed request counts as, at least: a peer that fails at once must not look fast.
 local FAILURE_SECONDS = 1
--- A peer nobody knows yet, or not any more, is not infinitely fast: its requests in flight count.
+-- A peer without recent measurements is not infinitely fast: its requests in flight count.
 local LEAST_SECONDS = 0.0001
 
---- The average at a later moment: what was not seen for long counts for less.
+--- The average at a later time. Old measurements count for less.
 local function decayed(value, touched, now)
     local idle = now - touched
     if idle <= 0 then

@@ -1,17 +1,16 @@
---- Fewest requests in flight for the weight. Peers that are even take turns, so that an upstream
--- with little to do is not served by its first peer alone; with weights, turns are as those of
--- round_robin.
+--- Picks the peer with the fewest requests in flight for its weight. Equal peers take turns as in
+-- round_robin, so that the first peer does not serve a quiet upstream alone.
 local eligible = require "headgate.upstream.algorithm.eligible"
 
 local _M = {}
 local mt = { __index = _M }
 
--- Looking at 10,000 peers would cost a request more than all the rest. Of more peers than these, as
--- many are looked at, beginning where the last request ended.
+-- Scanning 10,000 peers would dominate the cost of a request. So at most this many are scanned,
+-- from where the last scan ended.
 local WINDOW = 128
 
 --- @tparam table peers list of {address, weight, blocked, share}, not empty
--- @tparam table|nil previous the balancer that this one replaces: its turns are gone on with
+-- @tparam table|nil previous the balancer that this one replaces: its turns are continued
 -- @tparam table options random: as math.random; load: function(peer), requests in flight
 -- @treturn table with pick(ctx)
 function _M.new(peers, previous, options)
@@ -43,7 +42,7 @@ local function pick_equal(self, ctx, width)
         end
     end
     if best then
-        -- Of few peers the turn goes on behind the one picked; of many behind those looked at.
+        -- With few peers, the next scan begins after the picked one; with many, after the window.
         self.last = width == n and found or at
     end
     return best

@@ -1,5 +1,4 @@
---- Draws peers by weight: what random, p2c and ewma have in common, and chash where a request has
--- nothing to hash.
+--- Draws peers by weight, for random, p2c and ewma, and for chash if a request has no key.
 local eligible = require "headgate.upstream.algorithm.eligible"
 
 local floor = math.floor
@@ -7,7 +6,7 @@ local floor = math.floor
 local _M = {}
 local mt = { __index = _M }
 
--- So often a draw may meet a peer that is out before the eligible ones are counted.
+-- After this many draws of unavailable peers, the eligible ones are counted.
 local DRAWS = 4
 -- The least share of a peer in slow start: a lottery of such peers only must have a winner.
 local LEAST = 0.001

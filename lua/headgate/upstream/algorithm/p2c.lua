@@ -1,6 +1,6 @@
---- Power of two choices: of two peers drawn by weight, the one with fewer requests in flight for
--- its weight. Almost as even as least_conn, at the same cost for any number of peers, and no herd:
--- proxies that do not know of each other do not all run to the same idle peer.
+--- Power of two choices: draws two peers by weight, and picks the one with fewer requests in flight
+-- for its weight. It is almost as even as least_conn and has a constant cost. Independent proxies
+-- do not all rush to the same idle peer.
 local lottery = require "headgate.upstream.algorithm.lottery"
 
 local _M = {}

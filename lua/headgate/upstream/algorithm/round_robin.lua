@@ -6,14 +6,14 @@ local lottery = require "headgate.upstream.algorithm.lottery"
 local _M = {}
 local mt = { __index = _M }
 
--- To be smooth is to look at all peers, for every request. More than these with different weights
--- are drawn by weight.
+-- Smooth round robin scans all peers for each request. Larger weighted upstreams are drawn by
+-- weight.
 local MAX_WEIGHTED = 256
--- Most upstreams have one of these, without weights: what is the same for all stands here once.
+-- Defaults, so that the usual balancer without weights needs no such fields.
 _M.random, _M.weighted = math.random, false
 
---- Where a round that ended with some peer goes on among others: behind that peer or, when it is
--- gone, behind the nearest one before it that is left. Peers keep their order.
+--- Find where the round continues in a new list: after the last picked peer or, if that is gone,
+-- after the nearest remaining one before it. Peers keep their order.
 local function position(peers, previous)
     local at = {}
     for i, p in ipairs(peers) do
@@ -46,7 +46,7 @@ function _M.new(peers, previous, options)
     end
     if weighted then
         local known = previous and previous.current or {}
-        -- Were 100 a round and are 10 now, a debt of 50 is one of 5.
+        -- Scale the balances: if the total weight falls from 100 to 10, a debt of 50 becomes 5.
         local scale = previous and previous.total and total / previous.total or 0
         self.weighted, self.total, self.current = true, total, {}
         for _, p in ipairs(peers) do

@@ -8,7 +8,7 @@ local mt = { __index = _M }
 local POOLS, IDLE_SECONDS = 32, 65
 local SWEEP_SECONDS = 10
 
---- @tparam function now seconds of a clock that never jumps
+--- @tparam function now monotonic seconds
 function _M.new(now)
     local pools = {}
     for i = 1, POOLS do
@@ -48,7 +48,8 @@ local function drop(self, lease)
     end
 end
 
---- It goes by the time of the previous sweep: after a stall, nginx's timers are yet to run.
+--- Drop idle leases. It uses the time of the previous sweep, because after a stall nginx's timers
+-- have not run yet.
 local function sweep(self)
     for lease in pairs(self.leases) do
         if not lease.pool or lease.busy == 0 and self.swept - lease.used > IDLE_SECONDS then
@@ -58,8 +59,8 @@ local function sweep(self)
     self.swept = self.now()
 end
 
-local function every_peer(life, holds)
-    for _, peers in ipairs({ life.ready, life.draining }) do
+local function every_peer(runtime, holds)
+    for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
             if not holds(peer.address) then
                 return false
@@ -69,38 +70,38 @@ local function every_peer(life, holds)
     return true
 end
 
-local function new_lease(self, key, owner, life)
+local function new_lease(self, key, owner, runtime)
     local previous = self.newest[key]
     local lease = {
-        key = key, owner = owner, ready = life.ready, draining = life.draining, addresses = {},
-        busy = 0, name = "headgate_https_unkept",
+        key = key, owner = owner, ready = runtime.ready, draining = runtime.draining,
+        addresses = {}, busy = 0, name = "headgate_https_unkept",
     }
     self.turn = self.turn + 1
     local first = previous and previous.pool and previous.pool.number or self.turn
     for i = first, first + POOLS - 1 do
         local pool = self.pools[(i - 1) % POOLS + 1]
-        if every_peer(life, function(a) return (pool.owners[a] or owner) == owner end) then
+        if every_peer(runtime, function(a) return (pool.owners[a] or owner) == owner end) then
             lease.pool, lease.name = pool, pool.name
             break
         end
     end
-    every_peer(life, function(address) return _M.claim(lease, address) end)
+    every_peer(runtime, function(address) return _M.claim(lease, address) end)
     self.newest[key], self.leases[lease] = lease, true
     return lease
 end
 
 --- Get a pool for a request. Where all are taken, it is one that keeps no connections.
 -- @tparam string owner stands for the TLS settings and the protocol
--- @tparam table life of the upstream
+-- @tparam table runtime of the upstream
 -- @treturn table a lease, with the name of the pool
-function _M:take(owner, life)
+function _M:take(owner, runtime)
     if self.now() - self.swept > SWEEP_SECONDS then
         sweep(self)
     end
-    local key = owner .. life.id
+    local key = owner .. runtime.id
     local lease = self.newest[key]
-    if not lease or lease.ready ~= life.ready or lease.draining ~= life.draining then
-        lease = new_lease(self, key, owner, life)
+    if not lease or lease.ready ~= runtime.ready or lease.draining ~= runtime.draining then
+        lease = new_lease(self, key, owner, runtime)
     end
     lease.busy = lease.busy + 1
     return lease

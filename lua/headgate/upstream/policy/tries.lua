@@ -1,5 +1,6 @@
---- Follows the requests of supervised profiles from try to try. nginx cannot pause before a retry,
--- so a failed try ends in error_page, whose location waits and passes the request on again.
+--- Applies the backend policy of a route to each try: deadlines, retries, sessions and TLS. nginx
+-- cannot pause before a retry, so a failed try ends in error_page, whose location waits and passes
+-- the request on again.
 local balancer = require "headgate.upstream.balancer"
 local eligible = require "headgate.upstream.algorithm.eligible"
 local fits = require("headgate.ffi.layout").fits
@@ -20,13 +21,13 @@ local JITTER = 0.25
 --- @tparam table o ngx; get: reads variables of nginx; get_request: of resty.core.base; place: see
 --   handover.lua; state; tls: pushed settings, built by tls.lua; sessions; now; random;
 --   closed: see ffi/connection.lua
--- @treturn table used: true once a request was supervised; and the functions below
+-- @treturn table used: true once a request had a policy; and the functions below
 function _M.new(o)
     local ngx, get, place, now = o.ngx, o.get, o.place, o.now
     local requests, kept = {}, pools.new(now)
     local self = { used = false }
 
-    --- The end of the request at hand.
+    --- The end of the current request.
     function self.finish()
         local at = place()
         local d = requests[at]
@@ -36,7 +37,7 @@ function _M.new(o)
         end
     end
 
-    --- Supervise the request at hand.
+    --- Apply a policy to the current request.
     -- @tparam table d each is optional: total, try, backoff in seconds; retries; codes; streamed:
     --   the body can be sent only once; session, with bound: the name of its peer. It gets
     --   new_peer where a session is to begin.
@@ -53,7 +54,7 @@ function _M.new(o)
             return nil
         end
         d = d or {}
-        d.tls, d.lease = tls, kept:take(http2 and name .. " h2" or name, upstream.life)
+        d.tls, d.lease = tls, kept:take(http2 and name .. " h2" or name, upstream.runtime)
         self.begin(d)
         return d.lease.name
     end
@@ -63,7 +64,7 @@ function _M.new(o)
     end
 
     local function choose(d, upstream, ctx, pick)
-        local own = d.bound and o.sessions.peer(d.session, upstream.life, d.bound)
+        local own = d.bound and o.sessions.peer(d.session, upstream.runtime, d.bound)
         ctx.any = false
         local peer = own and eligible(own, ctx) and own
         if not peer and upstream.affinity then
@@ -74,7 +75,7 @@ function _M.new(o)
         return peer
     end
 
-    -- Stands in the place of the upstream's affinity.
+    -- Replaces the affinity of the upstream.
     local picker = {}
     function picker.pick(_, view, ctx, pick)
         local d, tried = requests[place()], ctx.tried
@@ -119,7 +120,7 @@ function _M.new(o)
         if not d then
             return upstream
         end
-        d.life = upstream.life
+        d.runtime = upstream.runtime
         if failure and d.retries and sent() then
             return upstream, true
         end
@@ -150,7 +151,7 @@ function _M.new(o)
     local function settle(d, status)
         local mark = get("headgate_peer") or ""
         local address = mark:sub(-1) ~= REFUSED and d.address or nil
-        return d.life:failed(address, status, get("upstream_header_time"), mark)
+        return d.runtime:failed(address, status, get("upstream_header_time"), mark)
     end
 
     --- @treturn boolean false if the client has left meanwhile
@@ -171,7 +172,7 @@ function _M.new(o)
         local d = requests[place()]
         local status = last("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
             or balancer.real_status(get, BAD_GATEWAY)
-        if not d or not d.life then
+        if not d or not d.runtime then
             return fail(status)
         end
         local dropped = d.codes and native.hooks().dropped(o.get_request()) or 0
@@ -179,7 +180,7 @@ function _M.new(o)
         if (d.retries or 0) == 0 or dropped == 0 and not repeatable(d) then
             return fail(status)
         end
-        local life, mark = d.life, settle(d, dropped > 0 and dropped or status)
+        local runtime, mark = d.runtime, settle(d, dropped > 0 and dropped or status)
         ngx.var.headgate_peer = mark .. REFUSED
         -- A session stays with a peer that answers.
         if d.address and not (d.bound and dropped > 0) then
@@ -193,8 +194,8 @@ function _M.new(o)
         if now() >= d.deadline then
             return fail(GATEWAY_TIMEOUT)
         end
-        life:note("retries")
-        d.retries, d.life, ngx.var.headgate_peer = d.retries - 1, nil, mark
+        runtime:note("retries")
+        d.retries, d.runtime, ngx.var.headgate_peer = d.retries - 1, nil, mark
     end
 
     return self

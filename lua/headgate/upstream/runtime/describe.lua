@@ -1,13 +1,13 @@
---- What is reported of the life of an upstream and its peers.
+--- Describes the runtime state of an upstream and its peers, for GET /v1/peers.
 local base = require "headgate.upstream.runtime"
 
 local ceil, ipairs, max = math.ceil, ipairs, math.max
 
-local life = base.class
+local runtime = base.class
 local key_of = base.key_of
 
 --- @treturn table of a peer, for GET /v1/peers
-function life:describe_peer(p, draining)
+function runtime:describe_peer(p, draining)
     local registry = self.registry
     local times, failures = registry.ejections:history(key_of(self, p))
     local left = p.until_when and max(0, p.until_when - registry.now()) or 0
@@ -21,7 +21,7 @@ function life:describe_peer(p, draining)
 end
 
 --- @treturn table of the upstream, for GET /v1/peers
-function life:describe()
+function runtime:describe()
     self:look()
     local down, ejected, in_flight = 0, 0, nil
     for _, peers in ipairs({ self.ready, self.draining }) do
@@ -39,4 +39,4 @@ function life:describe()
     }
 end
 
-return life
+return runtime

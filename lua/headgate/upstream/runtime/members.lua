@@ -1,4 +1,4 @@
---- What a push changes in the life of an upstream: its peers, their weights, the rules for them.
+--- Applies a push to the runtime state of an upstream: its peers, weights and limits.
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local ejections = require "headgate.upstream.ejections"
@@ -8,7 +8,7 @@ local new_table = require "table.new"
 local ipairs, min, pairs = ipairs, math.min, pairs
 
 local _M = {}
-local life = base.class
+local runtime = base.class
 local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
 local LEAST_SHARE, NONE, OPEN = base.LEAST_SHARE, base.NONE, base.OPEN
 local OWN_STATUS = base.OWN_STATUS
@@ -32,11 +32,11 @@ local function read_ejection(pushed)
     }, alarm or OWN_STATUS
 end
 
-life.ejection = read_ejection({})
+runtime.ejection = read_ejection({})
 
 local function ejection_of(pushed)
     if not pushed then
-        return life.ejection, OWN_STATUS
+        return runtime.ejection, OWN_STATUS
     end
     return read_ejection(pushed)
 end
@@ -87,7 +87,7 @@ local function list_of(self, addresses, weights, known, kept, fresh)
     return list
 end
 
---- Let go of peers that left, as soon as nothing is in flight to them.
+--- Drop removed peers as soon as they have no requests in flight.
 local function forget(self, known, kept)
     local left = false
     for address, p in pairs(known) do
@@ -106,7 +106,7 @@ local function forget(self, known, kept)
     return left
 end
 
---- Find the counter of a holder of a count, or let go of it.
+--- Give a holder the shared counter of a key, or release its counter if the key is nil.
 local function place(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
@@ -156,7 +156,7 @@ local function limit(self, limits)
     self.bounded = self.admission.bounded
 end
 
-function life:update(decoded, fresh)
+function runtime:update(decoded, fresh)
     local known, kept = self.known or by_address(self), {}
     if decoded.budget or self.budget then
         _M.budget_of(self):configure(decoded.budget)
@@ -167,7 +167,7 @@ function life:update(decoded, fresh)
     set(self, "slow_start", decoded.slowStartMs and decoded.slowStartMs / 1000)
     set(self, "tracked", decoded.limits ~= nil or LOAD[decoded.algorithm] == true)
     limit(self, decoded.limits)
-    -- Once so, always so: a request that is counted may last.
+    -- This is never reset, because a counted request may still be running.
     self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded
     self.ready = list_of(self, decoded.peers, decoded.weights, known, kept, fresh)
     set(self, "draining", list_of(self, decoded.draining, nil, known, kept, fresh))
@@ -186,10 +186,11 @@ function life:update(decoded, fresh)
     self:settle()
 end
 
---- A peer that was not there begins with a small share. That it is new, and since when, one worker
--- tells the others: each of them looks at the upstream when it first needs it.
--- @tparam boolean fresh the whole upstream is new to this worker, which so knows nothing
-function life:new_peer(p, fresh)
+--- Begin the slow start of a new peer. Workers share the start time in a dict, because each decodes
+-- the upstream only when it first needs it.
+-- @tparam boolean fresh the whole upstream is new to this worker, which cannot tell new peers from
+--   old ones
+function runtime:new_peer(p, fresh)
     local dict, name = self.registry.dict, "new/" .. key_of(self, p)
     if not fresh then
         dict:safe_add(name, self.registry.now(), self.slow_start)

@@ -1,4 +1,5 @@
---- What requests do in the life of an upstream: they are counted, let in, retried and judged.
+--- Applies requests to the runtime state of an upstream: it counts them, pays for their retries,
+-- and records their failures.
 local base = require "headgate.upstream.runtime"
 local budget_of = require("headgate.upstream.runtime.members").budget_of
 
@@ -6,25 +7,25 @@ local byte, gmatch, sub = string.byte, string.gmatch, string.sub
 local ceil, tonumber = math.ceil, tonumber
 
 local _M = {}
-local life = base.class
+local runtime = base.class
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
 local OWN_STATUS = base.OWN_STATUS
 
--- nginx hands on what is not HTTP as an answer of HTTP/0.9, which it logs with this status.
+-- nginx treats anything that is not HTTP as an HTTP/0.9 response, and logs it with this status.
 local NO_HTTP = 9
 local PLUS, REFUSED = byte("+"), byte("-")
 --- The mark of a request that the upstream let in and no peer has yet.
 _M.ADMITTED = "+"
---- What is put behind the mark when a retry was refused: the failure is counted already.
+--- Appended to the mark when a retry was refused. The failure is already counted.
 _M.REFUSED = "-"
---- What stands before it when the last try had timed out. nginx.conf looks for both.
+--- Precedes REFUSED when the last try timed out. nginx.conf looks for both.
 _M.TIMED_OUT = "t"
 --- nginx's status of what is not HTTP/1, which it takes for HTTP/0.9.
 _M.NO_HTTP = NO_HTTP
 
 --- Count a request to a peer, if it takes one.
 -- @treturn boolean false: the peer is full, and blocked now
-function life:enter(p)
+function runtime:enter(p)
     if not self.tracked then
         return true
     end
@@ -51,7 +52,7 @@ function life:enter(p)
 end
 
 --- A request to a peer ended.
-function life:leave(p)
+function runtime:leave(p)
     p.mine, self.counted = p.mine - 1, self.counted - 1
     if p.counter then
         self.registry.counters:set(p.counter, p.mine)
@@ -63,21 +64,21 @@ end
 
 --- The first try of a request.
 -- @treturn boolean a retry is promised
-function life:began()
+function runtime:began()
     self.requests = self.requests + 1
     local own = self.budget
     return not own or own:began()
 end
 
 --- @treturn boolean one more retry is promised
-function life:may_retry()
+function runtime:may_retry()
     local own = self.budget
     return not own or own:promise()
 end
 
 --- Count something that happened, for the metrics.
 -- @tparam string what a name of metrics.OF_UPSTREAM
-function life:note(what)
+function runtime:note(what)
     local counts = self.counts
     if not counts then
         counts = {}
@@ -89,7 +90,7 @@ end
 --- Pay for a retry.
 -- @tparam boolean free it costs nothing
 -- @treturn boolean false: it must not be made
-function life:retry(free)
+function runtime:retry(free)
     if free or budget_of(self):spend() then
         self:note("retries")
         return true
@@ -100,7 +101,7 @@ end
 
 --- @tparam string|nil address
 -- @treturn boolean it is no longer a peer of the upstream
-function life:has_left(address)
+function runtime:has_left(address)
     local p = known_of(self)[address or ""]
     return not p or p.gone == true
 end
@@ -114,8 +115,8 @@ local function last_of(list)
     return last
 end
 
---- Did the peer itself fail? An answer is a failure only by its status; where there was no head of
--- an answer, nginx had no connection, or it waited in vain.
+--- Did the peer fail? A response fails only by its status. Without response headers, the connection
+-- failed or timed out.
 local function is_failure(self, status, header_time)
     local statuses = self.ejection.statuses
     return statuses and statuses[status] or not tonumber(last_of(header_time) or "")
@@ -147,8 +148,8 @@ local function count_failure(self, p)
     end
 end
 
---- The mark of a request says what it is counted in: "" nothing, "+" the upstream, then the
--- address of the peer; or that all that is done.
+--- The mark of a request says where it is counted: "" nowhere, "+" in the upstream, and then the
+-- address of its peer.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS
     return admitted, admitted and sub(mark, 2) or mark
@@ -158,7 +159,7 @@ end
 -- @tparam table p peer
 -- @tparam string mark that it has now
 -- @treturn string|nil nil: none is needed
-function life:mark(p, mark)
+function runtime:mark(p, mark)
     if not self.tracked then
         return nil
     end
@@ -179,7 +180,7 @@ end
 -- @tparam string header_time $upstream_header_time
 -- @tparam string mark of the request
 -- @treturn string its mark now
-function life:failed(address, status, header_time, mark)
+function runtime:failed(address, status, header_time, mark)
     local admitted, counted = read_mark(mark)
     local known = known_of(self)
     if known[counted] then
@@ -204,15 +205,15 @@ local function count_success(self, p)
 end
 
 --- How a request of the proxy's own ended (upstream/client.lua): function(self, peer).
-life.unreachable, life.answered = count_failure, count_success
+runtime.unreachable, runtime.answered = count_failure, count_success
 
 --- See how the last try of a request ended.
 local function judge(self, p, status, get)
     local answered = tonumber(last_of(get("upstream_header_time")) or "")
     local statuses = self.ejection.statuses
-    local ill = statuses and statuses[status] or not answered and status >= OWN_STATUS
+    local failed = statuses and statuses[status] or not answered and status >= OWN_STATUS
         or status == NO_HTTP
-    if ill then
+    if failed then
         count_failure(self, p)
     elseif answered then
         count_success(self, p)
@@ -221,7 +222,7 @@ local function judge(self, p, status, get)
     local seconds = observer and tonumber(last_of(get("upstream_response_time")) or "")
     if seconds then
         -- An overloaded peer that answers 503 at once must not look fast.
-        observer:observe(p, seconds, ill or status >= OWN_STATUS)
+        observer:observe(p, seconds, failed or status >= OWN_STATUS)
     end
 end
 
@@ -234,7 +235,7 @@ function _M.finish(self, status, get)
     if known[counted] then
         self:leave(known[counted])
     end
-    -- After the peer: who is let in must find room there.
+    -- After the peer, so that the next admitted request finds capacity there.
     if admitted then
         self.admission:leave()
     end
