@@ -20,26 +20,18 @@ return function(o)
     if o.schema ~= schema.NUMBER then
         error("nginx.conf is of schema " .. o.schema .. ", the Lua files of " .. schema.NUMBER)
     end
-    config.schema, config.build, config.generation = o.schema, o.build, o.generation
-    config.metrics, config.listeners = o.metrics == true, o.listeners
-    config.access_log, config.hsts = o.access_log == true, o.hsts == true
-    config.http3, config.loose_paths = o.http3 == true, o.loose_paths == true
-    config.request_rules, config.odd_headers = o.request_rules == true, o.odd_headers == true
-    config.route_variables = o.route_variables == true
-    config.forwarding, config.log_phase = o.forwarding or {}, o.log_phase == true
-    config.trusts_headers = o.trusts_headers == true
-    config.body_space, config.body_folder = o.body_space, o.body_folder
-    config.passthrough = o.passthrough
+    for name, value in pairs(o) do
+        config[name] = value
+    end
     config.reserved = o.reserved and { host = o.reserved[1], namespace = o.reserved[2] }
-    config.gateway_ports = o.gateway_ports or {}
-    config.body_most = o.body_most
-    config.error_queue, config.retry_socket = o.error_queue, o.retry_socket
     config.calls_socket = o.retry_socket and o.retry_socket:gsub("[^/]+$", "calls.sock")
     for _, set in ipairs({ "profiles", "streaming", "own_headers" }) do
+        config[set] = {}
         for _, name in ipairs(o[set] or {}) do
             config[set][name] = true
         end
     end
+    config.authorities = {}
     for _, pair in ipairs(o.authorities or {}) do
         local host, authority = pair:match("^(.*)=(.*)$")
         config.authorities[host] = authority
@@ -50,7 +42,6 @@ return function(o)
         new_id = new_id, encode = cjson.encode,
     }))
     metrics.prepare(ngx.shared.headgate_metrics)
-    config.tracing = o.tracing
     if o.tracing then
         outbox.prepare(ngx.shared.headgate_traces)
     end

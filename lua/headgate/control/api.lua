@@ -11,8 +11,6 @@ local whole_number = require "headgate.control.whole_number"
 local _M = {}
 
 local REGEXES_PER_YIELD = 100
--- The shortest sleep. Without OpenResty's patches, nginx warns about a sleep of 0.
-local PAUSE = 0.001
 local LONGEST_STALLS = 60000 -- ms
 
 --- Make the content handler.
@@ -21,7 +19,7 @@ local LONGEST_STALLS = 60000 -- ms
 --   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
 --   its counted; retired: function() true when
 --   this worker must not answer any more; siblings: function() gives function(pid), which says
---   whether there is such a worker; traffic, traces: see outbox.lua
+--   whether there is such a worker; traffic, traces: see outbox.lua; yield
 -- @treturn function
 function _M.new(o)
     local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
@@ -64,7 +62,7 @@ function _M.new(o)
             local _, _, err = ngx.re.find("", pattern, "aij")
             errors[i] = err and encode(err) or "null"
             if i % REGEXES_PER_YIELD == 0 then
-                ngx.sleep(PAUSE)
+                o.yield()
             end
         end
         return answer(200, json.list(errors))

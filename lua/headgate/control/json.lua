@@ -3,21 +3,18 @@ local concat = table.concat
 
 local _M = {}
 
---- @tparam table list of JSON texts
--- @treturn string
-function _M.list(list)
+--- @tparam function|nil encode nil if the values are JSON texts already
+function _M.list(values, encode)
+    local list = {}
+    for i, value in ipairs(values) do
+        list[i] = encode and encode(value) or value
+    end
     return "[" .. concat(list, ",") .. "]"
 end
 
---- @tparam table values
--- @tparam function encode
--- @treturn string
-function _M.encode_list(values, encode)
-    local list = {}
-    for i, v in ipairs(values) do
-        list[i] = encode(v)
-    end
-    return _M.list(list)
+--- Add a member to an object that is not empty. Both are JSON texts.
+function _M.with(object, name, value)
+    return object:sub(1, -2) .. ',"' .. name .. '":' .. value .. "}"
 end
 
 return _M

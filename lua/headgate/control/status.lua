@@ -34,8 +34,7 @@ function _M.new(o, reply)
                 pid = w.pid, generation = w.generation, revision = w.revision,
                 seenMs = math.max(0, math.floor((now - w.at) * 1000)), leaving = w.leaving,
             })
-            local errors = json.encode_list(w.errors or {}, encode)
-            list[i] = sub(head, 1, -2) .. ',"errors":' .. errors .. "}"
+            list[i] = json.with(head, "errors", json.list(w.errors or {}, encode))
         end
         return json.list(list)
     end
@@ -49,8 +48,8 @@ function _M.new(o, reply)
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "",
         })
-        return answer(200, sub(head, 1, -2) .. ',"loaded":' .. (meta:get("loaded") or "{}")
-            .. ',"workers":' .. workers() .. "}")
+        head = json.with(head, "loaded", meta:get("loaded") or "{}")
+        return answer(200, json.with(head, "workers", workers()))
     end
 
     local function key_line(key)

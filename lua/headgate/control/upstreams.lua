@@ -2,13 +2,9 @@
 local exposition = require "headgate.telemetry.exposition"
 local json = require "headgate.control.json"
 
-local sub = string.sub
-
 local _M = {}
 
 local UPSTREAMS_PER_YIELD = 100
--- The shortest sleep. Without OpenResty's patches, nginx warns about a sleep of 0.
-local PAUSE = 0.001
 local LARGE_PIECE = 2048 -- bytes
 
 --- @tparam table o as of control/api.lua
@@ -18,11 +14,6 @@ local LARGE_PIECE = 2048 -- bytes
 function _M.new(o, reply)
     local ngx, meta, encode = o.ngx, o.meta, o.encode
     local answer, refuse = reply.answer, reply.refuse
-
-    --- Add to a JSON object a member that is a list.
-    local function with_list(object, name, list)
-        return sub(encode(object), 1, -2) .. ',"' .. name .. '":' .. json.list(list) .. "}"
-    end
 
     local function one_upstream(id)
         local upstream = type(id) == "string" and o.upstreams:get(id, o.state:stamp())
@@ -34,15 +25,15 @@ function _M.new(o, reply)
         local runtime, list = upstream.runtime, {}
         local summary = runtime:describe()
         for _, p in ipairs(runtime.ready) do
-            list[#list + 1] = encode(runtime:describe_peer(p, false))
+            list[#list + 1] = runtime:describe_peer(p, false)
         end
         for _, p in ipairs(runtime.draining) do
-            list[#list + 1] = encode(runtime:describe_peer(p, true))
+            list[#list + 1] = runtime:describe_peer(p, true)
         end
-        return answer(200, with_list({
+        return answer(200, json.with(encode({
             upstream = id, revision = o.state:committed(), pool = upstream.pool,
             algorithm = upstream.kind, panic = summary.panic, queued = summary.queued,
-        }, "peers", list))
+        }), "peers", json.list(list, encode)))
     end
 
     --- Describe the upstreams that are used, or have something to report.
@@ -54,18 +45,15 @@ function _M.new(o, reply)
                 list[#list + 1] = upstream.runtime:describe()
             end
             if i % UPSTREAMS_PER_YIELD == 0 then
-                ngx.sleep(PAUSE)
+                o.yield()
             end
         end
         return list
     end
 
     local function all_upstreams()
-        local list = used_upstreams()
-        for i, described in ipairs(list) do
-            list[i] = encode(described)
-        end
-        return answer(200, with_list({ revision = o.state:committed() }, "upstreams", list))
+        local list = json.list(used_upstreams(), encode)
+        return answer(200, json.with(encode({ revision = o.state:committed() }), "upstreams", list))
     end
 
     local function get_peers()
@@ -88,9 +76,9 @@ function _M.new(o, reply)
             ngx.print(piece)
             if #piece > LARGE_PIECE then
                 ngx.flush(true)
-                ngx.sleep(PAUSE)
+                o.yield()
             end
-        end, function() ngx.sleep(PAUSE) end)
+        end, o.yield)
         return ngx.exit(200)
     end
 

@@ -1,10 +1,11 @@
---- String helpers for URLs, host names and headers.
+--- String helpers for URLs, host names, addresses and headers.
 local byte, format, gsub = string.byte, string.format, string.gsub
 local lower, sub = string.lower, string.sub
 
 local _M = {}
 
 local SLASH = byte("/")
+local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
 
 local function percent(c)
     return format("%%%02X", byte(c))
@@ -28,6 +29,11 @@ end
 --- Add a trailing slash to a path, or remove the one that it has.
 function _M.other_ending(path)
     return #path > 1 and byte(path, -1) == SLASH and sub(path, 1, -2) or path .. "/"
+end
+
+--- Give a binary IPv4 address its 4 bytes, also if it came through an IPv6 socket.
+function _M.unmapped(address)
+    return #address == 16 and sub(address, 1, 12) == IPV4_IN_IPV6 and sub(address, 13) or address
 end
 
 return _M

@@ -455,7 +455,7 @@ _M.control = control.new({
     ngx = ngx, dict = dict, meta = meta, config = config, encode = cjson.encode,
     decode = cjson.decode, now = steady, state = view, upstreams = upstreams, peers = own_peers,
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
-    retired = retired,
+    retired = retired, yield = pause,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     siblings = function() return siblings.new(io.open) end,
     exposition = {

@@ -39,8 +39,9 @@ local rights = ffi.new("headgate_rights",
 local header = ffi.new("headgate_message", nil, 0, part, 1, rights, ffi.sizeof(rights))
 local epoll = 0
 
---- nginx expects close() to end the events of a socket, but that holds only for its last copy.
-local function unwatch(fd)
+--- Remove a socket from the worker's epoll instance. nginx leaves that to close(), which does it
+-- only for the last copy of a socket.
+function _M.unwatch(fd)
     for candidate = epoll, DESCRIPTORS do
         if C.epoll_ctl(candidate, EPOLL_CTL_DEL, fd, nil) == 0 or ffi.errno() == ENOENT then
             epoll = candidate
@@ -53,7 +54,7 @@ end
 --- Send a socket with a message. The caller must have nginx close the socket, whatever happens.
 -- @treturn string|nil what went wrong
 function _M.give(path, fd, message)
-    if not unwatch(fd) then
+    if not _M.unwatch(fd) then
         return "nginx does not use epoll"
     end
     local address = ffi.new("headgate_unix_address", AF_UNIX, path)

@@ -3,20 +3,17 @@
 -- of them, and the old one drops those of new connections. With a WebSocket, that can last for
 -- hours.
 local ffi = require "ffi"
+local unwatch = require("headgate.listener.descriptor").unwatch
 
 local _M = {}
 
 pcall(ffi.cdef, [[
-int epoll_ctl(int epfd, int op, int fd, void *event);
 int getsockopt(int fd, int level, int name, void *value, unsigned int *length);
 int getpeername(int fd, void *address, unsigned int *length);
-ssize_t readlink(const char *path, char *text, size_t size);
 ]])
 -- Of Linux, on all the architectures that nginx with Lua runs on.
 local SOL_SOCKET, SO_TYPE, SO_DOMAIN = 1, 3, 39
 local SOCK_DGRAM, AF_INET, AF_INET6 = 2, 2, 10
-local EPOLL_CTL_DEL = 2
-local EVENT_POLL = "anon_inode:[eventpoll]"
 
 -- The master opens listeners, and it has few files besides: their descriptors are small.
 local DESCRIPTORS = 8192
@@ -39,28 +36,11 @@ local function listens(fd)
         and ffi.C.getpeername(fd, address, length) ~= 0
 end
 
-local function polls(fd)
-    local text = ffi.new("char[64]")
-    local length = ffi.C.readlink("/proc/self/fd/" .. fd, text, 64)
-    return length > 0 and ffi.string(text, length) == EVENT_POLL
-end
-
 --- Stop polling the listeners. Responses in progress can still be sent.
 function _M.leave()
-    local listeners = {}
     for fd = 0, DESCRIPTORS do
         if listens(fd) then
-            listeners[#listeners + 1] = fd
-        end
-    end
-    if #listeners == 0 then
-        return
-    end
-    for fd = 0, DESCRIPTORS do
-        if polls(fd) then
-            for _, listener in ipairs(listeners) do
-                ffi.C.epoll_ctl(fd, EPOLL_CTL_DEL, listener, nil) -- others' are not in it
-            end
+            unwatch(fd)
         end
     end
 end

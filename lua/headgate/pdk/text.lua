@@ -5,6 +5,6 @@ local text = require "headgate.http.text"
 return {
     encode = text.encode, header_variable = text.header_variable, server_name = text.server_name,
     other_ending = text.other_ending, host_name = redirect.name,
-    without_slash = redirect.without_slash,
+    without_slash = redirect.without_slash, unmapped = text.unmapped,
     join_query = require("headgate.http.rewrite").join_query,
 }

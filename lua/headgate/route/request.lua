@@ -187,7 +187,7 @@ function _M.new(o)
     --- Wait until an upstream with limits admits the request. If X-Accel-Redirect brought the
     -- request here again, its first part is finished first.
     local function let_in(upstream)
-        if o.peers:counting() then
+        if o.peers.any_counted then
             o.peers:finished(handover.upstream() or "", 0, get)
             var.headgate_peer = ""
         end

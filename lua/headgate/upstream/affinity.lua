@@ -23,7 +23,8 @@ end
 -- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
 --   random: as math.random; now: function() seconds; crc32; dict: shared dict that may evict, for
 --   clientIP
--- @treturn table with pick(upstream, ctx, pick)
+-- @treturn table with pick(upstream, ctx, pick), which gives a peer or nil. ctx is that of an
+--   algorithm. The last argument picks by the algorithm, for clients without a usable binding
 function _M.new(decoded, upstream, o)
     local kind, get = kind_of(decoded), variable.reader(o.ngx.var)
     local previous = o.previous

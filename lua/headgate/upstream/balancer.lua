@@ -1,5 +1,6 @@
---- Upstreams and the pick of a peer. An algorithm is a module with new(peers, previous, options),
--- which gives a table with peers and pick(ctx); docs/internals/data-plane.md says what these hold.
+--- Builds upstreams, and picks their peers in the balancer phase. An algorithm is a module with
+-- new(peers, previous, options), which gives a table with peers and pick(ctx).
+-- docs/internals/data-plane.md describes these.
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local ewma = require "headgate.upstream.algorithm.ewma"

@@ -64,11 +64,6 @@ function _M:runtime(id, decoded)
     return own
 end
 
---- Is any request counted in this worker?
-function _M:counting()
-    return self.any_counted
-end
-
 --- Read again who is ejected.
 function _M:look_at_all()
     for _, own in pairs(self.runtimes) do

@@ -164,9 +164,9 @@ describe("a control call", function()
                     checked = checked + 1
                     longest = math.max(longest, checked)
                 end },
-                sleep = function() pauses, checked = pauses + 1, 0 end,
                 print = function(body) answer = body end,
             },
+            yield = function() pauses, checked = pauses + 1, 0 end,
         })()
         assert.equal(1000, select(2, answer:gsub("null", "")))
         assert.same({ 10, 100 }, { pauses, longest })

@@ -159,7 +159,7 @@ describe("request", function()
                 },
                 before = o.before, host = HOST, upstream = up, route = { backend = "u" },
                 peers = {
-                    counting = function() return true end,
+                    any_counted = true,
                     finished = function(_, id, _, get)
                         counted[#counted + 1] = { id, get("headgate_peer") }
                     end,

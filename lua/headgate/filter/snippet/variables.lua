@@ -1,5 +1,6 @@
 --- The variables of a model.Program. Their values for one request are in r.snippet.values.
 local template = require "headgate.pdk.template"
+local unmapped = require("headgate.pdk.text").unmapped
 
 local byte, format, gmatch, gsub = string.byte, string.format, string.gmatch, string.gsub
 local find, lower, match, sub = string.find, string.lower, string.match, string.sub
@@ -9,7 +10,6 @@ local _M = {}
 local NONE = {}
 -- How many bytes of variables one request may copy: "set $a $a$a" doubles them.
 local BUDGET = 1024 * 1024
-local MAPPED = ("\0"):rep(10) .. "\255\255"
 
 local function hex(c) return format("%02x", byte(c)) end
 
@@ -32,8 +32,7 @@ end
 function _M.by_address(r, list)
     local address = r.snippet.address
     if not address then
-        local raw = r.get("binary_remote_addr") or ""
-        raw = sub(raw, 1, #MAPPED) == MAPPED and sub(raw, #MAPPED + 1) or raw
+        local raw = unmapped(r.get("binary_remote_addr") or "")
         address = (#raw == 4 and "4" or #raw == 16 and "6" or "x") .. gsub(raw, ".", hex)
         r.snippet.address = address
     end

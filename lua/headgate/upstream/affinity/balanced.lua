@@ -45,11 +45,6 @@ local function new_session(self, ctx)
 end
 
 --- Pick the peer of the session, or begin one.
--- @tparam table upstream
--- @tparam table ctx tried: set of addresses that failed, or nil
--- @tparam function pick function(upstream, ctx) of the algorithm; it picks without a binding if no
---   peer can keep the session
--- @treturn table|nil peer
 function _M:pick(upstream, ctx, pick)
     ctx.any = false
     local key = self.jar:read()

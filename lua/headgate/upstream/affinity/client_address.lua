@@ -6,13 +6,13 @@ local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
 local ring = require "headgate.upstream.affinity.ring"
+local unmapped = require("headgate.http.text").unmapped
 
-local floor, format, max, sub = math.floor, string.format, math.max, string.sub
+local floor, format, max = math.floor, string.format, math.max
 
 local _M = {}
 local mt = { __index = _M }
 
-local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
 -- A binding is written again after this part of its time, not with each request.
 local REFRESH_PART = 16
 
@@ -37,15 +37,6 @@ function _M.new(o)
     return setmetatable(self, mt)
 end
 
---- The address of the client: 4 or 16 bytes; one of IPv4 has the same form on any listener.
-local function client(self)
-    local address = self.get("binary_remote_addr") or ""
-    if #address == 16 and sub(address, 1, 12) == IPV4_IN_IPV6 then
-        return sub(address, 13)
-    end
-    return address
-end
-
 local function bind(self, key, peer, now)
     self.dict:set(key, peer.address, self.ttl + CLOCK_JUMP, now)
 end
@@ -59,14 +50,9 @@ local function binding(self, key, now)
 end
 
 --- Pick the peer of the client.
--- @tparam table upstream
--- @tparam table ctx tried: set of addresses that failed, or nil
--- @tparam function pick function(upstream, ctx) of the algorithm: it picks, and binds nobody, when
---   all are out
--- @treturn table|nil peer
 function _M:pick(upstream, ctx, pick)
     ctx.any = false
-    local address, now = client(self), floor(self.now())
+    local address, now = unmapped(self.get("binary_remote_addr") or ""), floor(self.now())
     local key = self.prefix .. address
     local own, written = binding(self, key, now)
     if own then

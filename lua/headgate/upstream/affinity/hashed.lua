@@ -9,10 +9,6 @@ function _M.new(o)
 end
 
 --- Pick by the algorithm, which gets the key of the request. The other kinds do this, too.
--- @tparam table upstream
--- @tparam table ctx tried: set of addresses that failed, or nil
--- @tparam function pick function(upstream, ctx) of the algorithm
--- @treturn table|nil peer
 function _M:pick(upstream, ctx, pick)
     ctx.key = self.key and self.key:read() or nil
     return pick(upstream, ctx)

@@ -21,10 +21,6 @@ function _M.new(o)
 end
 
 --- Pick the peer of the session, or begin one.
--- @tparam table upstream
--- @tparam table ctx tried: set of addresses that failed, or nil
--- @tparam function pick function(upstream, ctx) of the algorithm
--- @treturn table|nil peer
 function _M:pick(upstream, ctx, pick)
     local peers, name = self.directory:peers(self), self.jar:read()
     local own = name and peers[name]

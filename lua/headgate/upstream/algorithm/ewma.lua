@@ -1,7 +1,7 @@
 --- Draws two peers by weight, and picks the faster one: by an exponentially weighted moving average
 -- of the response time that decays in 10 s, times the requests in flight. Each worker has its own
 -- averages, because they are too short-lived to be worth a lock.
-local lottery = require "headgate.upstream.algorithm.lottery"
+local weighted_random = require "headgate.upstream.algorithm.random"
 
 local exp, max = math.exp, math.max
 
@@ -35,15 +35,10 @@ local function mean(self, peers, now)
     return count > 0 and sum / count or 0
 end
 
---- @tparam table peers list of {address, weight, blocked, share}, not empty
--- @tparam table|nil previous the balancer that this one replaces: peers that stay keep their
---   average, new ones begin with the mean of theirs
--- @tparam table options random: as math.random; load: function(peer), requests in flight;
---   now: function(), seconds
--- @treturn table with pick(ctx), observe(peer, seconds, failed), average(peer)
+--- Peers that stay keep their average, and new ones begin with the mean of those.
 function _M.new(peers, previous, options)
     local self = {
-        peers = peers, lottery = lottery.new(peers, options.random),
+        peers = peers, draws = weighted_random.new(peers, nil, options),
         load = options.load, now = options.now, value = {}, touched = {},
         slowest = previous and previous.slowest or 0,
         slowest_at = previous and previous.slowest_at or 0,
@@ -104,13 +99,10 @@ function _M:observe(peer, seconds, failed)
     self.touched[address] = now
 end
 
---- Pick a peer.
--- @tparam table ctx tried: set of addresses or nil; any: true to take blocked peers, too
--- @treturn table|nil peer
 function _M:pick(ctx)
-    local draws = self.lottery
-    local a = draws:draw(ctx)
-    local b = a and draws:draw(ctx, a)
+    local draws = self.draws
+    local a = draws:pick(ctx)
+    local b = a and draws:pick(ctx, a)
     if b and cost(self, b) < cost(self, a) then
         return b
     end

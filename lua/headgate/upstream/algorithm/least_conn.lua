@@ -9,10 +9,6 @@ local mt = { __index = _M }
 -- from where the last scan ended.
 local WINDOW = 128
 
---- @tparam table peers list of {address, weight, blocked, share}, not empty
--- @tparam table|nil previous the balancer that this one replaces: its turns are continued
--- @tparam table options random: as math.random; load: function(peer), requests in flight
--- @treturn table with pick(ctx)
 function _M.new(peers, previous, options)
     local self = { peers = peers, load = options.load, turn = {}, values = {}, weighted = false }
     local known = previous and previous.turn or {}
@@ -83,9 +79,6 @@ local function look(self, ctx, width)
     return pick_equal(self, ctx, width)
 end
 
---- Pick a peer.
--- @tparam table ctx tried: set of addresses or nil; any: true to take blocked peers, too
--- @treturn table|nil peer
 function _M:pick(ctx)
     local n = #self.peers
     if n <= WINDOW then

@@ -1,7 +1,7 @@
 --- Smooth weighted round robin, as nginx has it: with weights 5, 1, 1 the picks are a a b a c a a.
 -- What a peer has been given is kept by its address, so that a change of the peers resets nobody.
 local eligible = require "headgate.upstream.algorithm.eligible"
-local lottery = require "headgate.upstream.algorithm.lottery"
+local weighted_random = require "headgate.upstream.algorithm.random"
 
 local _M = {}
 local mt = { __index = _M }
@@ -28,10 +28,7 @@ local function position(peers, previous)
     return 0
 end
 
---- @tparam table peers list of {address, weight, blocked, share}, not empty
--- @tparam table|nil previous the balancer that this one replaces
--- @tparam table options random: as math.random; workers must not all start with the first peer
--- @treturn table with pick(ctx)
+--- Each worker begins at a random peer, so that they do not all start with the first.
 function _M.new(peers, previous, options)
     local weighted, total = false, 0
     for _, p in ipairs(peers) do
@@ -54,7 +51,7 @@ function _M.new(peers, previous, options)
         end
     end
     if weighted and #peers > MAX_WEIGHTED then
-        self.lottery = lottery.new(peers, options.random)
+        self.draws = weighted_random.new(peers, nil, options)
     end
     return setmetatable(self, mt)
 end
@@ -93,12 +90,9 @@ local function pick_weighted(self, ctx)
     return best
 end
 
---- Pick a peer.
--- @tparam table ctx tried: set of addresses or nil; any: true to take blocked peers, too
--- @treturn table|nil peer
 function _M:pick(ctx)
-    if self.lottery then
-        return self.lottery:draw(ctx)
+    if self.draws then
+        return self.draws:pick(ctx)
     end
     if self.weighted then
         return pick_weighted(self, ctx)
