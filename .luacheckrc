@@ -4,6 +4,8 @@ max_line_length = 100
 files["lua/spec"] = { std = "luajit+busted" }
 files["lua/headgate/filter/*/_spec.lua"] = { std = "luajit+busted" }
 -- A dry run of a snippet executes these, and must not change the real request.
-files["lua/headgate/filter/snippet/{actions,claims,dry_run,scopes,variables}.lua"] =
-    { std = "luajit", read_globals = { ngx = { fields = { "escape_uri" } } } }
+for _, name in ipairs({ "actions", "claims", "dry_run", "scopes", "variables" }) do
+    files["lua/headgate/filter/snippet/" .. name .. ".lua"] =
+        { std = "luajit", read_globals = { ngx = { fields = { "escape_uri" } } } }
+end
 files["lua/spec/support/filter.lua"] = { read_globals = { "ngx" } }

@@ -11,7 +11,8 @@ local get_request = require("resty.core.base").get_request
 local _M = {}
 
 local CHALLENGE = "www-authenticate"
--- headers_out lies within so many words of ngx_http_request_t, and its fields of bits behind them.
+-- headers_out lies within this many words of ngx_http_request_t, and its fields of bits behind
+-- them.
 local WORDS = 112
 local WORD, PAGE = ffi.sizeof("uintptr_t"), 4096
 -- In ngx_table_elt_t.

@@ -59,7 +59,7 @@ local function read(target, path)
 end
 
 --- The groups that a rewrite names, as the client wrote them.
--- @treturn table|nil nil when the regex does not match where an encoded "/" is none
+-- @treturn table|nil nil when the regex does not match unless an encoded "/" counts as a slash
 local function written_groups(parts, pattern, written, re_find)
     if not re_find(written.text, pattern, rewrite.REGEX_OPTIONS) then
         return nil

@@ -41,7 +41,7 @@ local FIELDS = {
 -- nginx logs this for each upload that does not fit into memory. Nobody can act on it.
 local NOISE = " is buffered to a temporary file "
 
---- Cut what stands behind the path of a URL or a request line.
+--- Remove the query and the fragment from a URL or a request line.
 local function without_query(text)
     local path, rest = match(text, "^([^?#]*)(.*)$")
     if rest == "" then

@@ -25,7 +25,7 @@ local FREE_SHARE = 20
 local ALL = "bodies"
 
 --- How much may still be written to the disk of a folder before a twentieth of it is left.
--- @treturn number bytes; huge where nobody can tell
+-- @treturn number bytes; huge if it is unknown
 function _M.free(folder)
     local disk = ffi.new("headgate_disk")
     if ffi.C.statvfs(folder, disk) ~= 0 then
@@ -80,7 +80,7 @@ local function grow(self, place, bytes, complete)
         add(self, all, n - before)
         add(self, own, n - before)
         fits = complete or fits and not exceeds(self, all, own, n)
-        if not fits then -- its file goes at once, and others need not be stopped for it
+        if not fits then -- its file is freed at once, so it must not count against others
             add(self, all, -n)
             add(self, own, -n)
         end
@@ -104,7 +104,7 @@ end
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil most that the path allows
 -- @tparam string|nil profile of the path; nil is the default one, whose limit is self.most
--- @treturn boolean false: there is none
+-- @treturn boolean false if there is no space
 function _M:enter(host, length, most, profile)
     if not most and not profile and self.most > 0 then
         most = self.most

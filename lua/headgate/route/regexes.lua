@@ -78,8 +78,7 @@ function _M.index(regexes)
     return { places = places, lengths = lengths }
 end
 
--- The lists that the current path leads to, and how far each was read. Nobody else runs while a
--- path is matched.
+-- The lists for the current path, and the position in each. Matching never yields.
 local lists, read = {}, {}
 
 --- Begin with a path.

@@ -32,7 +32,7 @@ local BODIES = {
 }
 local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other access rules\n"
 
---- What proxy_pass gets: the target of the request may stand behind the pool.
+--- The argument of proxy_pass: the pool, and perhaps the target of the request.
 local function with(pool, target)
     return target and pool .. target or pool
 end
@@ -201,7 +201,7 @@ function _M.new(o)
         return ok, retry_after
     end
 
-    --- The Host for peers, in which that of the request may stand.
+    --- The Host header for peers, with $host filled in.
     local function peer_host(text)
         if not find(text, "$", 1, true) then
             return text

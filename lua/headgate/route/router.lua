@@ -111,7 +111,7 @@ end
 -- Only this many are compared, because a host may have thousands.
 local LOOKED_AT = 32
 
---- @treturn number|nil where in a list an equal route stands
+--- @treturn number|nil the position of an equal route in a list
 local function find_equal(routes, route)
     for i = #routes, max(1, #routes - LOOKED_AT + 1), -1 do
         if equal(routes[i], route) then
@@ -122,7 +122,7 @@ end
 
 --- Put each of the different routes into a host once: paths of an Ingress mostly lead to one
 -- place. (Redirects and rewrites are tables: those are never equal.)
--- @treturn table where each pushed route stands now, by its number
+-- @treturn table the new position of each pushed route, by its number
 local function add_routes(host, decoded)
     local places = {}
     for i, pushed in ipairs(decoded.routes) do
@@ -381,7 +381,7 @@ local function match_regex(self, host, path, length)
     end
 end
 
---- Match where older paths stand beside regexes that may not change them.
+--- Match on a host whose older paths take precedence over regexes.
 local function match_older(self, host, path)
     local elder = host.paths.elder
     local place, length = elder.exact and elder.exact[path], nil

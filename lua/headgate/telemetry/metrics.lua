@@ -65,7 +65,7 @@ local TRIES = 20000
 local ENTRIES_PER_YIELD = 100
 local WORKER_SECONDS = 10
 local SWEEP_SECONDS = 60
---- The series of a deleted route are reported for so long, so that a scrape sees the last of them.
+--- The series of a deleted route are reported this long, so that a scrape sees the last of them.
 _M.GONE_SECONDS = 300
 -- Idle entries are freed periodically, because their number follows the busiest second.
 local RENEW_FLUSHES = 600

@@ -297,8 +297,8 @@ function _M.new(o)
     local spare, policy_tries = o.spare, o.policy_tries or {}
     -- Policies come from routes, and few differ: at most as many as were ever pushed.
     local policies = { [""] = DEFAULT_POLICY }
-    -- One table for all requests: the phase cannot yield.
-    -- With room for its fields: storing nil in one that is missing would resize it in each request.
+    -- One table serves all requests, because the phase cannot yield. It has all fields from the
+    -- start, or each request would resize it.
     local ctx = { any = false, tried = false, key = false }
 
     local function policy_of(runtime)

@@ -200,7 +200,7 @@ local function forward(where, step)
     return next_place < RING and next_place or next_place - RING
 end
 
---- The number of the peer that wins when nobody is out.
+--- The number of the peer that wins if all are available.
 local function plain_winner(self, h)
     local points, best, least = self.points, 0, RING
     local where, step = probes(h)
@@ -225,7 +225,7 @@ local function admitted(self, number, h, ctx, all)
     return all or not share or place(mix(bxor(h, self.seeds[number]))) < share * RING
 end
 
---- The number of the peer that wins when those are left out that are not admitted; nil: nobody is.
+--- The number of the peer that wins among the admitted ones, or nil.
 local function careful_winner(self, h, ctx, all)
     local points, owners, count = self.points, self.owners, self.count
     local best, least = nil, RING

@@ -84,7 +84,7 @@ function _M.new(pdk)
         if not pool then
             return r:answer(503)
         end
-        -- The target of the request may stand behind the pool.
+        -- The target of the request may follow the name of the pool.
         ngx.var.hg_pool = pool .. match(pdk.get("hg_pool"), "^[%w_]*(.*)$")
     end
 

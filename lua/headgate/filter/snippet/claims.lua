@@ -9,7 +9,7 @@ local NONE = {}
 
 --- Begin the second set of variables, if the program reads a header that was removed.
 -- @tparam table program of scopes.prepare
--- @tparam boolean doubted other clients are trusted with these headers, so this one's admit nobody
+-- @tparam boolean doubted there are trusted proxies, so these headers must not admit this client
 function _M.begin(r, program, doubted)
     local s, values = r.snippet, nil
     for header, value in pairs(r.removed or NONE) do

@@ -60,7 +60,7 @@ local decode = decoding(".")
 -- Clients must encode these, or commonly do, and they separate nothing. Raw readings keep them.
 local decode_text = decoding("[^%w._~/\\;?#%%-]")
 
--- Each step, behind a text that a path must have for the step to change it.
+-- Each transformation, after a text that a path must contain to be changed by it.
 local STEPS = {
     { "%", decode }, -- nginx, WSGI, PHP
     { "%", decoding("[^/]") }, -- Go's ServeMux, Spring

@@ -8,7 +8,7 @@ local _M = {}
 local mt = { __index = _M }
 
 --- @tparam table o kind, id, ready, draining, previous, jar: see upstream/affinity/cookie.lua,
---   cookie: with key, which nobody outside knows; ngx: hmac_sha1, encode_base64
+--   cookie: with key, which is secret; ngx: hmac_sha1, encode_base64
 -- @treturn table with pick(upstream, ctx, pick)
 function _M.new(o)
     local ngx, secret, previous = o.ngx, o.cookie.key or o.id, o.previous
@@ -31,8 +31,7 @@ function _M:pick(upstream, ctx, pick)
         end
     end
     local peer = hashed.pick(self, upstream, ctx, pick)
-    -- Without changeOnFailure a session goes back to its peer; to one that was only full it does so
-    -- in any case.
+    -- Without changeOnFailure, a session returns to its peer. It always does if that was only full.
     if peer and (not own or self.change and not own.full) then
         self.jar:send(self.directory.names[peer.address])
     end

@@ -1,5 +1,5 @@
---- Smooth weighted round robin, as nginx has it: with weights 5, 1, 1 the picks are a a b a c a a.
--- What a peer has been given is kept by its address, so that a change of the peers resets nobody.
+--- Smooth weighted round robin, as in nginx: with weights 5, 1, 1 the picks are a a b a c a a. Each
+-- peer's balance is kept by its address, so it survives a change of the peers.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 

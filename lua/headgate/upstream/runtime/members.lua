@@ -54,7 +54,7 @@ local function peer_of(self, known, address, fresh)
         p = base.peer(address)
         known[address] = p
     end
-    -- No event: nobody was ever ejected.
+    -- Without any event, no peer was ever ejected.
     local until_when = registry.counters:events() ~= 0
         and registry.ejections:ejected(key_of(self, p)) or nil
     if until_when then

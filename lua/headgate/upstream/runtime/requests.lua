@@ -14,7 +14,7 @@ local OWN_STATUS = base.OWN_STATUS
 -- nginx treats anything that is not HTTP as an HTTP/0.9 response, and logs it with this status.
 local NO_HTTP = 9
 local PLUS, REFUSED = byte("+"), byte("-")
---- The mark of a request that the upstream let in and no peer has yet.
+--- The mark of a request that was admitted and has no peer yet.
 _M.ADMITTED = "+"
 --- Appended to the mark when a retry was refused. The failure is already counted.
 _M.REFUSED = "-"
