@@ -56,7 +56,7 @@ func attention(f Facts) (items []Attention, more int) {
 			return id, "all pods of " + id + " fail their health check", "headgate backends " + shell.Word(id)
 		})
 	}
-	a.failing(f.Traffic.Failing)
+	a.failing(f.Traffic.Failing, f.Closed)
 	a.certificates(f.Status)
 	a.problems(f.Status.Problems)
 	if why := f.Status.Tracing.Error; why != "" {
@@ -120,13 +120,17 @@ func (a *agenda) degraded(topic string, lines []string, list []advice) {
 	}
 }
 
-func (a *agenda) failing(routes []traffic.RouteFigures) {
+func (a *agenda) failing(routes []traffic.RouteFigures, closed func(traffic.RouteKey) string) {
 	for _, r := range routes {
 		// Any client can cause errors that belong to no route, such as 505.
 		if r.Service == "" || r.ErrorShare < failingShare || r.ErrorShare*float64(r.Requests)+0.5 < failingErrors {
 			continue
 		}
 		a.add(Critical, "route", func() (string, string, string) {
+			if why := closed(r.RouteKey); why != "" {
+				return r.Host, fmt.Sprintf("%.0f%% of the requests for %s to %s %s end with a status of 500 or above, and %s",
+					100*r.ErrorShare, cmp.Or(r.Host, "any host"), r.Kind, r.Object, why), "headgate status"
+			}
 			namespace, _, _ := strings.Cut(r.Object, "/")
 			namespace, service := model.Source{Namespace: namespace, Service: r.Service}.ServiceName()
 			return r.Host, fmt.Sprintf("%.0f%% of the requests for %s to the Service %s/%s end with a status of 500 or above",

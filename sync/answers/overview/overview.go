@@ -21,6 +21,8 @@ type Facts struct {
 	Status  admin.Status
 	Group   Group
 	Traffic traffic.Traffic
+	// Closed says why the gateway itself refuses requests of a route, or returns "".
+	Closed func(traffic.RouteKey) string
 }
 
 // Group is what the VIP process knows. It is empty on a host without VIPs.

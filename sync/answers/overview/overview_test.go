@@ -22,7 +22,7 @@ var (
 )
 
 func healthy() Facts {
-	return Facts{Host: "edge-1", Status: admin.Status{
+	return Facts{Host: "edge-1", Closed: func(traffic.RouteKey) string { return "" }, Status: admin.Status{
 		Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
 	}}
 }
@@ -77,6 +77,20 @@ func TestRemedies(t *testing.T) {
 		if got := Of(f).Attention; len(got) != 1 || got[0].Remedy != want {
 			t.Errorf("got %+v, want %q", got, want)
 		}
+	}
+}
+
+func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
+	f := healthy()
+	f.Traffic.Failing = []traffic.RouteFigures{{
+		RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: traffic.Figures{Requests: 100, ErrorShare: 1},
+	}}
+	f.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
+	want := []Attention{{Critical, "route", "shop.test",
+		"100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: its allow-list is invalid",
+		"headgate status"}}
+	if diff := cmp.Diff(want, Of(f).Attention); diff != "" {
+		t.Error(diff)
 	}
 }
 

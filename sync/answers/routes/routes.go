@@ -116,6 +116,26 @@ func (t Table) unavailable(r *model.Route) string {
 	return r.Unavailable
 }
 
+// Closed says why the gateway itself refuses some of the requests that are counted under key; "" if it refuses none.
+func (t Table) Closed(key traffic.RouteKey) string {
+	for _, h := range t.Model.Hosts {
+		if name, _ := h.Name.Split(); string(name) != key.Host {
+			continue
+		}
+		for _, r := range h.Routes {
+			switch {
+			case traffic.ParseLabel(string(traffic.AppendLabel(nil, h.Name, r.Source))) != key:
+			case r.Unavailable != "":
+				return r.Match.Path.Value + " is closed: " + r.Unavailable
+			case len(r.Closings) > 0:
+				c := r.Closings[0]
+				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it", c.Match.Path.Value, c.For.Kind, c.For.Namespace, c.For.Name)
+			}
+		}
+	}
+	return ""
+}
+
 func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	namespace, secret, _ := strings.Cut(string(h.Certificate), "/")
 	serviceNamespace, service := r.Source.ServiceName()

@@ -43,6 +43,23 @@ func shop() Table {
 	}
 }
 
+func TestClosed(t *testing.T) {
+	table := shop()
+	cart, web := table.Model.Hosts[0].Routes[0], table.Model.Hosts[0].Routes[1]
+	cart.Unavailable = "its allow-list is invalid"
+	web.Closings = []model.Closing{{Match: cart.Match, For: cart.Source}}
+	for label, want := range map[string]string{
+		"a.test\nshop/cart\ncart\n80":   "/Cart is closed: its allow-list is invalid",
+		"a.test\nshop/web\nweb\n80":     "/Cart is closed: Ingress shop/cart restricts access to it",
+		"b.test\nshop/cart\ncart\n80":   "",
+		"b.test\nshop/empty\nempty\n80": "", // a Service without endpoints is at fault itself
+	} {
+		if got := table.Closed(traffic.ParseLabel(label)); got != want {
+			t.Errorf("%q: got %q, want %q", label, got, want)
+		}
+	}
+}
+
 func TestSearch(t *testing.T) {
 	for q, want := range map[Query]string{
 		{}:                             "3: /Cart /",

@@ -24,7 +24,7 @@ type overviewQuery struct {
 }
 
 func (d *daemon) overviewOperations() []api.Operation {
-	const summary = "Hosts, VIPs, the traffic of the last hour, and what needs a person: as headgate top."
+	const summary = "Hosts, VIPs, the traffic of the last hour, and what needs attention: as headgate top."
 	return []api.Operation{
 		api.Read("getOverview", "GET /overview", summary, d.overview),
 		api.Poll("overview", summary, overviewInterval, func(ctx context.Context) (overview.Overview, error) {
@@ -39,8 +39,13 @@ func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overvi
 	if q.Routes < 0 || q.Routes > maxRoutes {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "routes: %d is out of range: write 1 to %d", q.Routes, maxRoutes)
 	}
+	closed := func(key traffic.RouteKey) string {
+		table, _ := d.routeTable()
+		return table.Closed(key)
+	}
 	return overview.Of(overview.Facts{
 		Host: d.hostName(), Status: d.status(ctx), Group: d.group(ctx), Traffic: d.traffic.Traffic(cmp.Or(q.Routes, defaultRoutes)),
+		Closed: closed,
 	}), nil
 }
 
