@@ -5,6 +5,8 @@ package problem
 import (
 	"cmp"
 	"fmt"
+	"regexp"
+	"strings"
 
 	"headgate/gateway/snapshot"
 )
@@ -33,7 +35,7 @@ type Object struct {
 	Origin    string // "shop.yaml:12" for objects from manifests
 }
 
-// String gives the problem on one line, as logs and "headgate status" show it.
+// String returns all parts of the problem on one line, for tests.
 func (p Problem) String() string {
 	level := "error"
 	if p.Warning {
@@ -73,6 +75,26 @@ func Compare(a, b Problem) int {
 		cmp.Compare(a.Message, b.Message),
 	)
 }
+
+// Text joins a field and a message, so that the field is named once.
+func Text(field, message string) string {
+	if field == "" || Names(message, field) {
+		return message
+	}
+	return field + ": " + message
+}
+
+// Names reports whether a message begins with the name of its field. For an entry of a map, such as
+// "metadata.annotations[a/b]", that is the key: "annotation a/b is unknown".
+func Names(message, field string) bool {
+	if m := mapEntry.FindStringSubmatch(field); m != nil {
+		field = m[1]
+	}
+	first, _, _ := strings.Cut(strings.TrimPrefix(message, "annotation "), " ")
+	return strings.Trim(first, `":`) == field
+}
+
+var mapEntry = regexp.MustCompile(`(?:annotations|data)\[(.+)\]$`)
 
 // Quote quotes a value for a message and cuts it short: an annotation may be 256 KiB long.
 func Quote(value string) string {

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 )
 
@@ -348,7 +349,7 @@ func (s Status) Normal() Status {
 // Line gives the problem on one line: severity, object, field, reason, message.
 func (p Problem) Line() string {
 	where := p.Object()
-	if p.Field != "" {
+	if p.Field != "" && !problem.Names(p.Message, p.Field) {
 		where += " " + p.Field
 	}
 	severity := "problem"

@@ -72,7 +72,7 @@ func (n *notes) update(d *Desired, now time.Time) {
 		if p.Object.UID == "" {
 			continue // of a manifest: there is no object to put an Event on
 		}
-		key := noteKey{p.Object.UID, p.Reason, text(p)}
+		key := noteKey{p.Object.UID, p.Reason, problem.Text(p.Field, p.Message)}
 		present[key] = true
 		still[noteKey{p.Object.UID, p.Reason, ""}] = true
 		existing := n.current[key]
@@ -139,13 +139,6 @@ func (n *notes) end(one *note) {
 
 func endText(one *note) string {
 	return fmt.Sprintf("%s is over: %s", one.key.reason, one.key.message)
-}
-
-func text(p problem.Problem) string {
-	if p.Field == "" {
-		return p.Message
-	}
-	return p.Field + ": " + p.Message
 }
 
 func exists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object) bool {

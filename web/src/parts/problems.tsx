@@ -5,6 +5,12 @@ export function Level({ problem }: { problem: AdminProblem }) {
   return problem.warning ? <Badge tone="warn">warning</Badge> : <Badge tone="bad">error</Badge>;
 }
 
+/** Whether the message begins with the name of its field, as problem.Names in Go. */
+function namesField({ field = "", message }: AdminProblem) {
+  const name = /(?:annotations|data)\[(.+)\]$/.exec(field)?.[1] ?? field;
+  return /^(?:annotation )?"?([^ ":]*)/.exec(message)?.[1] === name;
+}
+
 export function Problem({ problem: p }: { problem: AdminProblem }) {
   return (
     <div>
@@ -12,7 +18,7 @@ export function Problem({ problem: p }: { problem: AdminProblem }) {
         <strong>
           {p.kind} {p.namespace ? `${p.namespace}/${p.name}` : p.name}
         </strong>{" "}
-        {p.field && <code>{p.field}</code>} <span class="soft">{p.origin}</span>
+        {p.field && !namesField(p) && <code>{p.field}</code>} <span class="soft">{p.origin}</span>
       </p>
       <p>
         <Message text={p.message} />

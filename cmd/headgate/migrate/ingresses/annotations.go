@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/problem"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -33,7 +34,7 @@ func (t *translation) listUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 	}
 	for _, p := range c.Problems {
 		if !p.Warning {
-			report(&t.Lost, c, "%s: %s", p.Field, p.Message)
+			report(&t.Lost, c, "%s", problem.Text(p.Field, p.Message))
 		}
 	}
 }
