@@ -13,12 +13,13 @@ func newAccept() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{
 		Use:   "accept",
-		Short: "Accept that objects are really gone which the daemon still serves",
-		Long: `accept tells the daemon of this host that the objects which its source has lost are really gone. If a source suddenly
-lists far fewer routes or endpoints while its connection is unstable (lossGuard in the configuration), the daemon still
-serves the old ones, and headgate status reports DEGRADED and the objects concerned. This ends when the objects come back,
-when a complete reading of the source confirms the loss, after lossGuard.hold at the latest, or at once with this command.
-If nothing at all is left, no reading can confirm that: only lossGuard.hold or this command ends it.
+		Short: "Confirm a mass deletion, and stop serving the old objects",
+		Long: `accept confirms that many objects were deleted on purpose, so that this host stops serving them.
+
+If the cluster or folder suddenly lists far fewer routes or endpoints while the connection to it is unstable, the daemon
+keeps serving the old ones, and 'headgate status' reports DEGRADED (see lossGuard in the configuration). That ends when
+the objects come back, when a complete listing confirms the deletion, after lossGuard.hold, or with this command.
+An empty listing confirms nothing.
 
 Each host has its own daemon: run the command on each of them.
 
@@ -39,7 +40,7 @@ Exit codes:
 			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &a); err != nil {
 				return asked(err)
 			}
-			text := sentence("there is no loss to accept: everything that the source lists is served, and nothing else")
+			text := sentence("there is no loss to accept: exactly what the source lists is served")
 			if a.Held != nil {
 				text = sentence("accepted: the source listed %s before, and now lists %s", a.Held.Before, a.Held.Now)
 			}

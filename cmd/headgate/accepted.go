@@ -37,7 +37,7 @@ func unitConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 		return c, refused, nil
 	}
 	if c, err = assemble.Host().Load(accepted, overrides, config.NoSource); err != nil {
-		return c, nil, fmt.Errorf("%w\nand the one that was accepted last is of no use either:\n%w", refused, err)
+		return c, nil, fmt.Errorf("%w\nthe last accepted configuration is invalid, too:\n%w", refused, err)
 	}
 	return c, refused, nil
 }

@@ -38,7 +38,7 @@ type changeFlags struct {
 func (f *changeFlags) add(cmd *cobra.Command) *cobra.Command {
 	f.output = textOutput
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check and show the change, without making it")
-	cmd.Flags().BoolVar(&f.force, "force", false, "accept that objects get problems, such as a Service that does not exist yet")
+	cmd.Flags().BoolVar(&f.force, "force", false, "make the change even if it causes problems, such as a missing Service")
 	cmd.Flags().IntVar(&f.ifVersion, "if-version", 0, "only if the manifest is at this `version`; 0: only if it does not exist")
 	return withCallFlags(cmd, &f.output)
 }
@@ -110,8 +110,8 @@ func newApply() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply [NAME] -f FILE",
 		Short: "Store a manifest on this host and serve it",
-		Long: `apply hands a file of Kubernetes objects to the daemon of this host, which keeps it on disk under NAME, by default the
-name of the file without its ending. It replaces the manifest of that name: objects that the file no longer has are removed.
+		Long: `apply sends a file of Kubernetes objects to the daemon of this host, which stores it under NAME, by default the
+name of the file without its extension. It replaces the manifest of that name: objects that the file no longer has are removed.
 
 The file is checked as a whole, together with everything else that is served. If it has a mistake, nothing changes.
 Otherwise apply prints what changed, and returns when the proxy serves it. 'headgate rollback' undoes it.
@@ -145,7 +145,7 @@ func newDelete() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Stop serving an applied manifest",
-		Long: `delete removes all objects of a manifest at once; the loss guard does not hold them. It is refused if another applied
+		Long: `delete removes all objects of a manifest at once; lossGuard does not delay that. It is refused if another applied
 manifest needs one of them. 'headgate rollback' brings the manifest back.` + exitCodesOfChanges,
 		Example: `  headgate delete shop
   headgate delete -f shop.yaml --purge`,

@@ -54,7 +54,7 @@ Exit codes:
 			if args[0] == "" {
 				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
 			}
-			return printCall(cmd, output, admin.Request{Path: "/peers/" + url.PathEscape(args[0])}, text.Peers)
+			return printCall(cmd, output, admin.Request{Path: "/peers/" + url.PathEscape(args[0])}, text.Endpoints)
 		},
 	}
 	configFlags(cmd, "runtime-dir")

@@ -29,7 +29,7 @@ func newCheck() *cobra.Command {
 
 'headgate doctor' tests all of this and the network around the host, too.
 
-Nothing is changed, and no secret is shown. Run it as the user who runs the daemon: others see less.
+Nothing is changed, and no secret is shown. Run it as the daemon's user: other users cannot run all checks.
 
 Exit codes:
   0  no check failed; there may be warnings

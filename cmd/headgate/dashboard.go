@@ -25,7 +25,7 @@ type grantFlags struct {
 }
 
 func (g *grantFlags) add(cmd *cobra.Command, lifetime string) {
-	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: viewer may read; admin may also steer and apply manifests")
+	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: viewer may read; admin may also operate the host and apply manifests")
 	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetime)
 }
 
@@ -46,12 +46,12 @@ func newDashboard() *cobra.Command {
 		Use:   "dashboard",
 		Short: "Print a one-time link to the dashboard of this host",
 		Long: `dashboard prints a link that logs one browser in. The link works once, within 10 minutes. The session that it opens
-outlives restarts of the daemon; 'headgate token list' shows it, and 'headgate token revoke' ends it.
+survives restarts of the daemon; 'headgate token list' shows it, and 'headgate token revoke' ends it.
 
 The dashboard listens on loopback (dashboard.listen). From another machine, forward the port with ssh, or publish it
 with dashboard.url.` + exitCodesOfCalls,
 		Example: `  headgate dashboard
-  headgate dashboard --role viewer --valid-for 2160h    # for a screen on the wall`,
+  headgate dashboard --role viewer --valid-for 2160h    # for a wall display`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			grant, err := flags.grant()
@@ -89,7 +89,7 @@ func newTokenCreate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a token and print it",
-		Long:    `create prints a new token, which cannot be shown again. The journal names it with everything that it changes.` + exitCodesOfCalls,
+		Long:    `create prints a new token, which cannot be shown again. Each change made with it is logged under its NAME.` + exitCodesOfCalls,
 		Example: "  headgate token create terraform --role admin --valid-for 2160h",
 		Args:    named("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -121,7 +121,7 @@ func newTokenRevoke() *cobra.Command {
 	output := textOutput
 	return withCallFlags(&cobra.Command{
 		Use:     "revoke NAME",
-		Short:   "End a token or a session",
+		Short:   "Revoke a token or a session",
 		Long:    `revoke ends a token or a session at once, with the sessions and event streams that were opened with it.` + exitCodesOfCalls,
 		Example: "  headgate token revoke terraform",
 		Args:    named("NAME"),

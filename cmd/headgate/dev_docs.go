@@ -16,7 +16,7 @@ func newDevDocs() *cobra.Command {
 		Use:   "docs",
 		Short: "Write the reference pages",
 		Long: `docs writes the generated pages of docs/reference: the command line, the configuration, the annotations and
-the metrics. Each comes from the list that the code itself uses, so it cannot say anything else than the code does.
+the metrics. Each comes from the list that the code itself uses, so the two cannot differ.
 'make generate' runs it.`,
 		Example: "  headgate dev docs --out docs/reference",
 		Args:    cobra.NoArgs,

@@ -15,15 +15,13 @@ func newDiff() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff",
 		Short: "Show what would change if the running daemon served these manifests",
-		Long: `diff reads folders of manifests once, builds them with the options of the running daemon, and compares the result
-with what that daemon has applied. It shows which hosts, paths, upstreams, peers and certificates would be added (+), changed
-(~) and removed (-) by a push, whether nginx would be reloaded and why, and which problems of objects would appear and
-disappear. Each detail names the annotation, field or configuration key that sets it. Nothing is pushed, written or
-reloaded. Keys, passwords and values of headers are compared by their hashes: diff only says that they changed.
+		Long: `diff compares folders of manifests with what the running daemon serves, using that daemon's configuration. It shows which
+hosts, paths, upstreams, endpoints and certificates would be added (+), changed (~) or removed (-), whether nginx would be
+reloaded and why, and which problems would appear or disappear. Each detail names the annotation, field or configuration
+key that sets it. Nothing is changed. Of keys, passwords and header values, diff only says that they differ.
 
-The folders replace the cluster or the folders of the daemon; what 'headgate apply' has stored stays.
-The proxy compiles regular expressions. Names
-of ExternalName services have the addresses that the daemon knows.
+The folders take the place of the daemon's cluster or folders; what 'headgate apply' has stored stays.
+Regular expressions are checked by the running proxy. Addresses of ExternalName Services come from the daemon.
 
 Exit codes:
   0  nothing would change

@@ -10,21 +10,21 @@ func newDoctor() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check this host and everything around it, and say how to fix each fault",
-		Long: `doctor runs all tests of 'headgate check', and more that only work on a host in its final place:
+		Short: "Check this host and its network, and show how to fix each fault",
+		Long: `doctor runs all tests of 'headgate check', and adds tests of the network around this host:
 
   - the capabilities of the VIP process
-  - the secret and the ports of the hosts that share VIPs; whether each other host answers and has the same secret; the MTU
+  - the secret and the ports of the group; whether each other member answers and has the same secret; the MTU
     of the path to each of them
   - each TCP port of the hosts, the VIPs and the services: another host connects to those of this one, and this one to
     those of the others; the firewall of this host
   - each VIP: its interface, whether it is in the interface's network, and who answers for it
   - whether some of the pods can be reached
-  - other services that get in the way: keepalived, the distribution's nginx, settings of systemd-networkd
+  - conflicting services: keepalived, the distribution's nginx, settings of systemd-networkd
 
 Each fault comes with the command that fixes it. Nothing is changed, and no secret is shown. doctor sends a few packets:
-probes for VIPs, a greeting and pings to the other hosts, one connection to each port, and connections to a few pods.
-Run it as root: others see less.
+probes for VIPs, a gossip handshake and pings to the other members, one connection to each port, and connections to a few pods.
+Run it as root: other users cannot run all checks.
 
 Exit codes:
   0  no check failed; there may be warnings

@@ -28,7 +28,7 @@ func newExplain() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain URL",
 		Short: "Show how a request is routed, and why",
-		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, peers, certificate and filters.
+		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, endpoints, certificate and filters.
 If the request gets an error, it shows why, with the known problems of the objects involved. The result comes first.
 
 The running daemon passes the question to the proxy, so the answer is the proxy's own: the request runs through its
@@ -40,8 +40,8 @@ and a Content-Length counts even without a body. --client matters for trustedPro
 
 Gateways with different addresses may serve the same host. explain picks one and names the others; --address chooses.
 
-With tcp://HOST:PORT or udp://HOST:PORT, it shows the service that has the port, its way, source ranges and peers.
-A name is resolved where the address matters. Nothing is sent to the service.
+With tcp://HOST:PORT or udp://HOST:PORT, it shows the service on that port, how it is forwarded, its source ranges and endpoints.
+HOST is resolved if the answer depends on its address. Nothing is sent to the service.
 
 Exit codes:
   0  a backend answers, or the client is redirected
@@ -67,7 +67,7 @@ Exit codes:
 	}
 	configFlags(cmd, "manifests", "ingress-class", "runtime-dir")
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&f.question.Header, "header", "H", nil, "request header `'Name: value'`; may be given several times")
+	flags.StringArrayVarP(&f.question.Header, "header", "H", nil, "request `header`, as 'Name: value'; may be given several times")
 	flags.StringVarP(&f.question.Method, "method", "X", http.MethodGet, "request `method`")
 	flags.StringVar(&f.question.Client, "client", "", "`address` of the client (default: an unassigned one)")
 	flags.StringVar(&f.question.Address, "address", "", "`address` that the client connects to (default: one that serves the host)")

@@ -27,7 +27,7 @@ func keyFlags() []keyFlag {
 		{"manifests", "manifests", "`folder` of manifests to read instead of a cluster; may be given several times"},
 		{"standalone", "standalone", "read neither a cluster nor a folder: serve what 'headgate apply' stores"},
 		{"namespaces", "namespaces", "`namespaces` to read, separated by commas; no others are read"},
-		{"ingress-class", "ingressClass", "`name` of the class that is served"},
+		{"ingress-class", "ingressClass", "`name` of the Ingress class to serve"},
 		{"proxy-mode", "proxy.mode", "`mode`: external (systemd runs nginx) or managed (this daemon does)"},
 		{"stop-proxy-with-daemon", "proxy.stopWithDaemon", "managed only: stop nginx when the daemon stops"},
 		{"state-dir", "stateDir", "`folder` of files that must survive a reboot"},
@@ -50,7 +50,7 @@ func allConfigFlags(cmd *cobra.Command) {
 func configFlags(cmd *cobra.Command, names ...string) {
 	flags := cmd.Flags()
 	flags.String("config", "", "configuration `file` (default "+config.DefaultFile+", which may be missing)")
-	flags.StringArray("set", nil, "set a key of the configuration: `key=value`, lists separated by commas; may be given several times")
+	flags.StringArray("set", nil, "set a configuration key as `key=value`, with lists separated by commas; may be given several times")
 	for _, f := range keyFlags() {
 		switch {
 		case !slices.Contains(names, f.name):

@@ -18,7 +18,7 @@ func newGateways() *cobra.Command {
 		Use:   "gateways [NAMESPACE[/NAME]]",
 		Short: "List the Gateways with their addresses, listeners and routes",
 		Long: `gateways asks the running daemon of this host for the Gateways of its classes, and shows why a listener or a route is not
-served. It is the status of Gateway API as this host computes it, so it also works for manifests, which have none.
+served. This host computes that status itself, so the command also works for manifests.
 
 Routes that are not served come first. Without an argument, the text shows 20 routes of each Gateway. Manifests that name a
 missing class or parent are not listed here: 'headgate status' reports them.

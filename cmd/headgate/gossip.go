@@ -16,8 +16,8 @@ import (
 func newGossip() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "gossip",
-		Short: "Manage the membership and the secret of the hosts that share VIPs",
-		Long: `The hosts that share VIPs find each other by gossip, which is encrypted with keys derived from one secret. These
+		Short: "Show the members of the group, and manage the group's secret",
+		Long: `The hosts that share VIPs form a group. Its members find each other by gossip, encrypted with one shared secret. These
 commands create that secret, show the members and why other hosts are not members, and replace the secret on all hosts
 without an interruption.`,
 		Args: cobra.NoArgs,
@@ -65,8 +65,8 @@ func newGossipStatus() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the members, the IDs of the keys, and why hosts are not members",
-		Long: `status asks the VIP process of this host for the members of the cluster, the valid keys, and faults
-between this host and others: a different key, another cluster name, two hosts with one name, a host that cannot be reached. Faults
+		Long: `status asks the VIP process of this host for the members of the group, the valid keys, and faults
+between this host and others: a different key, another group name, two hosts with one name, a host that cannot be reached. Faults
 are printed first. A key is shown by its ID, which reveals nothing about it.
 
 Exit codes:
@@ -108,8 +108,8 @@ func newGossipRotate() *cobra.Command {
 		Long: `rotate-key creates a new secret and distributes it in three steps: all members accept it, then all use it, then they stop
 accepting the old one. If a member cannot take it, nothing changes. The command prints what each host did.
 
-If a configured host is away, the old secret stays accepted, and that host fetches the new one when it comes back. Then run
-rotate-key --finish. A host that is still away at that time is refused afterwards, and both sides report it. To bring it back, copy
+If a configured member is down, the old secret stays accepted, and that host fetches the new one when it comes back. Then run
+rotate-key --finish. A host that is still down at that time is refused afterwards, and both sides report it. To bring it back, copy
 the file gossip.keyring from the state directory of another host to it, as its gossip.keyFile.
 
 Each host keeps its secrets in gossip.keyring in its state directory, and ignores gossip.keyFile until somebody

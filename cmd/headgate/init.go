@@ -32,7 +32,7 @@ type setupFlags struct {
 
 func (f *setupFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.config, "config", config.DefaultFile, "configuration `file` to write; what it names is written beside it")
+	flags.StringVar(&f.config, "config", config.DefaultFile, "configuration `file` to write; the other files go into the same folder")
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read; a copy is made unless it is in the folder of the configuration")
 	flags.StringVar(&f.access.Server, "api-server", "", "`URL` of the API server, instead of a kubeconfig; with --token-file and --ca")
 	flags.StringVar(&f.access.TokenFile, "token-file", "", "`file` with the token of the ServiceAccount; it is read again when it changes")
@@ -41,7 +41,7 @@ func (f *setupFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.standalone, "standalone", false, "read neither a cluster nor a folder: serve what 'headgate apply' stores")
 	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default the one in whose network they are)")
 	flags.StringVar(&f.address, "address", "", "`address` by which the other hosts reach this one (default that of the interface)")
-	flags.BoolVar(&f.force, "force", false, "replace a configuration that is there; a copy is kept")
+	flags.BoolVar(&f.force, "force", false, "replace an existing configuration, and keep a backup")
 }
 
 func (f *setupFlags) how() setup.Writing {
@@ -148,10 +148,9 @@ func newInit() *cobra.Command {
 		Use:   "init",
 		Short: "Write the first configuration of this host",
 		Long: `init writes a short, commented configuration. On a terminal it asks for everything that no flag gives; without a terminal it
-lists the missing flags. It only overwrites a configuration that somebody has edited if --force is given, and then keeps a
-copy beside it.
+lists the missing flags. It overwrites an edited configuration only with --force, and then keeps a backup.
 
-With a VIP it also creates the secret that the hosts share (gossip.key, mode 0640), and prints the 'headgate join' command for the
+With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
 next host. That command contains the secret: whoever reads it can take the VIPs.
 
 Standard output is the manifest with headgate's permissions in the cluster, for kubectl apply; everything else goes to
@@ -255,7 +254,7 @@ func (f *setupFlags) askSource(ctx context.Context, t *setup.Terminal) error {
 	}
 	answer, err := t.Ask(ctx, "Kubeconfig of the cluster to read", otherwise, func(answer string) error {
 		if answer == "" {
-			return errors.New("write the path of a kubeconfig, or end this and give --manifests DIR")
+			return errors.New("write the path of a kubeconfig, or quit and give --manifests DIR")
 		}
 		_, err := setup.CopyKubeconfig(setup.Path(answer))
 		return err
@@ -298,7 +297,7 @@ func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) erro
 			return err
 		}
 		if backup != "" {
-			_, _ = fmt.Fprintf(w, "kept what was there as %s\n", backup) // the files count, not the words
+			_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup) // the files count, not the words
 		}
 		_, _ = fmt.Fprintf(w, "wrote %s\n", c.Kubeconfig)
 	}
@@ -308,7 +307,7 @@ func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) erro
 			return err
 		}
 		if made {
-			_, _ = fmt.Fprintf(w, "wrote %s, a new secret of the hosts\n", c.Gossip.KeyFile)
+			_, _ = fmt.Fprintf(w, "wrote %s, the new secret of the group\n", c.Gossip.KeyFile)
 		}
 	}
 	return f.writeConfig(w, c)
@@ -320,7 +319,7 @@ func (f *setupFlags) writeConfig(w io.Writer, c config.Config) error {
 		return err
 	}
 	if backup != "" {
-		_, _ = fmt.Fprintf(w, "kept what was there as %s\n", backup)
+		_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup)
 	}
 	_, _ = fmt.Fprintf(w, "wrote %s\n", f.config)
 	return nil
@@ -338,7 +337,7 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 	if c.Kubeconfig != "" {
 		next("apply the roles on standard output, with an administrator's kubeconfig: headgate rbac --config %s | kubectl apply -f -", shell.Word(file))
 	}
-	next("look whether everything is well: headgate doctor --config %s", shell.Word(file))
+	next("check this host: headgate doctor --config %s", shell.Word(file))
 	if len(c.VIP.All()) > 0 {
 		next("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	} else {
@@ -366,6 +365,6 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 }
 
 const joinWarning = `
-This line holds the SECRET of the hosts: whoever reads it can take the VIPs. Carry it as a password (ssh, not chat); with
+This line contains the SECRET of the group: whoever reads it can take the VIPs. Treat it as a password (ssh, not chat); with
 'headgate join -' it comes from standard input and stays out of the shell's history.
 `

@@ -27,9 +27,9 @@ func newJoin() *cobra.Command {
 	f := &joinFlags{}
 	cmd := &cobra.Command{
 		Use:   "join [STRING | -]",
-		Short: "Write the configuration of another host, from a string that the first one printed",
-		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the group, their addresses,
-the VIPs, and their SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
+		Short: "Add this host to a group, with the string that 'headgate init' printed",
+		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the group, its members,
+the VIPs, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
 input, so that it does not appear in the list of processes or in the shell's history.
 
 join writes the same files as init, under the same rules. The string does not contain what differs between hosts: --interface and
@@ -142,7 +142,7 @@ func (f *joinFlags) tell(cmd *cobra.Command, c config.Config, j setup.Join) erro
 	fmt.Fprintf(&b, `
 This host is set up for the group %s, with %s.
 Next:
-  1. look whether everything is well: headgate doctor --config %s
+  1. check this host: headgate doctor --config %s
   2. start it: systemctl enable --now headgate && systemctl restart headgate-vip
 `, c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "), shell.Word(f.config))
 	if !slices.Contains(j.Peers, f.address) {

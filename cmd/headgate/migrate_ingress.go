@@ -35,7 +35,7 @@ func newMigrateIngress() *cobra.Command {
 		Use:   "ingress [FILE...]",
 		Short: "Translate Ingresses into a Gateway and its routes",
 		Long: `ingress reads Ingresses and their Services from files; - is standard input. Without files it reads the configured cluster.
-It prints a Gateway and its routes, and changes nothing. Comments list what Gateway API cannot say.
+It prints a Gateway and its routes, and changes nothing. Comments list what Gateway API cannot express.
 
 A path with access control becomes a rule that answers 500, never an open one. Give all Ingresses of a host at once: one that is
 missing cannot protect its paths.

@@ -107,7 +107,7 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 func newProxyBootstrap() *cobra.Command {
 	return commandOf(daemonPart(), &cobra.Command{
 		Use:   "bootstrap",
-		Short: "Write an nginx.conf before the daemon does (for ExecStartPre, as the daemon's user)",
+		Short: "Write the nginx.conf that nginx starts with (for ExecStartPre)",
 		Long: `bootstrap writes the configuration that nginx needs to start, unless there is one that nginx accepts. It uses the one that was
 applied last, so that a host serves the last known good state even if the cluster cannot be reached and no daemon runs. If there was none,
 it writes one without listeners, which waits for the daemon. It also removes sockets that a killed nginx left behind. If the
@@ -185,7 +185,7 @@ func newProxyReload() *cobra.Command {
 	return proxyCommand(&cobra.Command{
 		Use:   "reload",
 		Short: "Check the configuration of nginx and load it (for ExecReload)",
-		Long: `reload has nginx check the configuration on disk, and then load it. The daemon does this itself whenever
+		Long: `reload checks the nginx.conf on disk, and then makes nginx load it. The daemon does this itself whenever
 there is a new one.`,
 		Example: `  systemctl reload headgate-proxy`,
 	}, func(cmd *cobra.Command, u *unitProxy) error {
@@ -215,7 +215,7 @@ func (u *unitProxy) ownFolders() error {
 func newProxyRepair() *cobra.Command {
 	return proxyCommand(&cobra.Command{
 		Use:   "repair",
-		Short: "Give nginx's folders of temporary files back to its user",
+		Short: "Fix the owner of nginx's temporary folders",
 		Long: `repair checks whether all folders of temporary files belong to nginx's user, and replaces those that do not. For example, running
 'nginx -t' by hand as root gives them to the user nobody; then each request with a body larger than its buffer gets
 500. nginx keeps running. The package runs this command when it is upgraded.`,
@@ -246,7 +246,7 @@ func newProxyUpgrade() *cobra.Command {
 	cmd := proxyCommand(&cobra.Command{
 		Use:   "upgrade",
 		Short: "Replace the running nginx with the one on disk, without losing a request",
-		Long: `upgrade has the running nginx start its successor on the same listeners, from the binary and the modules that are on
+		Long: `upgrade starts a new nginx on the listeners of the running one, from the binary and the modules that are on
 disk. Once the new one serves, the old one accepts no more requests, and ends with its last connection. The package runs this command when
 nginx or one of its modules was upgraded. Run it as root.
 

@@ -34,7 +34,7 @@ there is a Role in each namespace, and headgate can read nothing in any other; t
 same ones. IngressClasses and nodes belong to no namespace and keep small ClusterRoles. With status.enabled
 false, headgate gets no permission to write. defaultCertificate adds the one Secret that it names.
 
-Of Gateway API, the roles allow only reading GatewayClasses. --gateway-api and --gateway-services each add a role,
+For Gateway API, the default roles only allow reading GatewayClasses. --gateway-api and --gateway-services each add a role,
 which stays in the cluster when the others are applied again.
 
 'headgate check' asks the API server whether each of these rules is granted.
@@ -50,7 +50,7 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	configFlags(cmd, "namespaces")
-	cmd.Flags().StringVar(&f.account, "service-account", "headgate-system/headgate", "`namespace/name` to bind the roles to; the name begins those of the roles")
+	cmd.Flags().StringVar(&f.account, "service-account", "headgate-system/headgate", "`namespace/name` to bind the roles to; the roles are named after it")
 	cmd.Flags().BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
 	cmd.Flags().BoolVar(&f.gatewayServices, "gateway-services", false, "as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
 	cmd.Flags().StringVar(&f.out, "out", "", "`file` to write to instead of standard output")

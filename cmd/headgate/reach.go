@@ -17,18 +17,18 @@ func newReach() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reach [NODE | NAMESPACE/SERVICE]",
 		Short: "Show how this host reaches the pods of each node and Service",
-		Long: `reach asks the running daemon of this host. For each node and address family it shows the way that was chosen and why, the
-routes, and the results of the last probes. For each Service it shows the peers and how each is reached. An argument limits
-the answer to one node or Service. Ways:
+		Long: `reach shows, for each node and address family, the method by which this host reaches its pods, the reason, the routes,
+and the results of the last probes. For each Service it shows the endpoints and how each is reached. An argument limits
+the answer to one node or Service. Methods:
 
-  existing  a route that somebody else made, or a connected network
+  existing  a route that headgate did not add, or a connected network
   default   the default route
   route     a route that headgate added through the node
   vxlan     a route that headgate added into flannel's VXLAN
   nodeport  the NodePort of a node
   service   the ClusterIP
-  direct    used as it is, without probes: pods in the host network, and endpoints of no known node
-  none      there is no way
+  direct    the address itself, without probes: pods in the host network, and endpoints of no known node
+  none      the pods cannot be reached
 
 Exit codes:
   0  shown

@@ -18,8 +18,8 @@ func newReload() *cobra.Command {
 	output, dry := textOutput, false
 	cmd := &cobra.Command{
 		Use:   "reload",
-		Short: "Have the running daemon read its configuration again",
-		Long: `reload has the daemon read its configuration file again, with the variables and flags that it was started with. It
+		Short: "Apply a changed configuration to the running daemon",
+		Long: `reload makes the daemon read its configuration file again, with the variables and flags that it was started with. It
 returns when the changes are in force and the proxy serves them. If the configuration has a mistake, or nginx does
 not accept it, it is refused: the exit code is 1, the reason is printed, and everything stays as it was.
 

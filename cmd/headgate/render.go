@@ -24,7 +24,7 @@ func newRender() *cobra.Command {
 	f := &renderFlags{output: textOutput}
 	cmd := &cobra.Command{
 		Use:   "render",
-		Short: "Show the proxy's configuration for a folder of manifests, without running anything",
+		Short: "Print the proxy's configuration for a folder of manifests",
 		Long: `render reads folders of manifests once and writes what the daemon would give to the proxy: nginx.conf, and
 state.json with the objects that are pushed (hosts with their routes, upstreams, certificates). Private keys appear as
 hashes, and whatever else may be a secret, such as the value of a header, as [redacted]. Problems of objects are printed
@@ -36,7 +36,7 @@ if there is no nginx.
 
 Exit codes:
   0  rendered; there may be problems
-  1  not rendered, or with --strict: there are problems that are more than warnings
+  1  not rendered, or with --strict: there are problems other than warnings
   3  wrong usage or configuration`,
 		Example: `  headgate render --manifests ./site --out /tmp/out
   headgate render --manifests ./site --strict >/dev/null      a check for CI

@@ -16,14 +16,14 @@ func newServices() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "services [NAMESPACE[/NAME]]",
 		Short: "List the TCP and UDP services and the address pools",
-		Long: `services asks the running daemon of this host for each TCP and UDP port: those of Services of type LoadBalancer, of
+		Long: `services lists the TCP and UDP ports that this host serves: those of Services of type LoadBalancer, of
 tcp-services and udp-services, and of hosts whose TLS is passed through. It also lists load balancers that wait for an
-address, and why.
+address, and why. For the Services behind HTTP routes, see 'headgate backends'.
 
-PODS counts ready peers and all peers. OPEN and TOTAL count connections through this host, so ask the owner of the
-address ('headgate vip status'). Ways:
+PODS counts ready endpoints and all endpoints. OPEN and TOTAL count connections through this host, so ask the owner of the
+address ('headgate vip status'). Methods:
 
-  kernel   the kernel forwards the packets; connections outlive this host
+  kernel   the kernel forwards the packets; connections can survive a failover
   process  the stream process proxies the connections
 
 Exit codes:

@@ -18,13 +18,13 @@ func newStatus() *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show whether this host serves all that it should, and what is wrong",
-		Long: `status shows the state of this host: whether the source is read and healthy, the desired revision and the
-one that the proxy acknowledged, each worker, the VIP process and the stream process, the last reload and its
+		Short: "Show the health of this host, and the problems of objects",
+		Long: `status shows the state of this host: whether its cluster or folders can be read, the desired revision and
+the one that the proxy acknowledged, each worker, the VIP process and the stream process, the last reload and its
 reason, the state log, and every problem of an object with what to change. Faults are printed first.
 
-The status is ok only if the daemon and the proxy work, the VIP process and the stream process answer where
-they have something to do, the kernel has the TCP and UDP services, every VIP has an owner and could move
+The status is ok only if the daemon and the proxy work, the VIP process and the stream process answer if
+they are needed, the kernel forwards the TCP and UDP services, every VIP has an owner and could move
 here, and all processes are of the version of this binary. A problem affects only the object that it names,
 so problems alone do not make the status degraded. Nor do a drain or the faults of other hosts: 'headgate vip
 status' shows those.

@@ -29,7 +29,7 @@ protocol, retries or an access log. 'headgate services' shows its connections.`,
 	run := &cobra.Command{
 		Use:   "run",
 		Short: "Run the stream process (for headgate-stream.service)",
-		Long: `run serves the streams that the daemon has stored last, and those that it sends later. With proxy.mode managed, the daemon
+		Long: `run serves the TCP and UDP ports that the daemon stored last, and follows its changes. With proxy.mode managed, the daemon
 starts it when it is needed.
 
 After an upgrade of headgate, the process switches to the new binary once the new daemon has read the cluster, and keeps all
@@ -39,11 +39,11 @@ connections. Stopping or restarting the process closes its connections.`,
 		RunE:    lastingWithRightsOf(proxyPart(), runStream),
 	}
 	configFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
-	run.Flags().Bool(waitForDaemon, false, "serve nothing until the daemon sends the streams")
+	run.Flags().Bool(waitForDaemon, false, "serve nothing until the daemon sends the ports")
 	run.Flags().Bool(relay.FormatFlag, false, "print the formats in which this binary can take over connections, and exit")
 	cmd.AddCommand(run, &cobra.Command{
 		Use:    "tls",
-		Short:  "Encrypt and decrypt for the stream process, which starts this itself",
+		Short:  "Handle TLS for the stream process (internal)",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE:   func(cmd *cobra.Command, _ []string) error { return relaytls.Serve(cmd.Context(), os.Stdin) },

@@ -22,16 +22,16 @@ func newSupportBundle() *cobra.Command {
 	out := ""
 	cmd := &cobra.Command{
 		Use:   "support-bundle",
-		Short: "Collect diagnostics for somebody who helps you, without secrets",
-		Long: `support-bundle writes a tar.gz with: the configuration in force, the pushed state, status and problems,
-nginx.conf, the VIPs and the other hosts, the logs of the journal, versions, metrics, the addresses, routes and neighbours of
+		Short: "Collect diagnostics in one file, without secrets",
+		Long: `support-bundle writes a tar.gz with: the active configuration, the state of the proxy, status and problems,
+nginx.conf, the VIPs and the members of the group, the logs of the journal, versions, metrics, the addresses, routes and neighbours of
 the kernel, and the report of 'headgate doctor'. manifest.json in it lists what could not be collected.
 
-Private keys, tokens, passwords, the secret of the hosts and keys of cookies only appear as hashes; no option changes
+Private keys, tokens, passwords, the group's secret and cookie keys only appear as hashes; no option changes
 that. Names of hosts and objects, addresses and paths are included, queries of requests are not: check the file before you
 share it.
 
-Run it as root: others see less. The file has mode 0600.
+Run it as root: other users cannot collect everything. The file has mode 0600.
 
 Exit codes:
   0  written
@@ -81,7 +81,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	}
 	return bundle.Subject{
 		Config: c, File: file, Now: time.Now(),
-		Version: map[string]any{"version": version, "go": runtime.Version(), "luaBuild": lua.Build(), "schema": luastate.Schema},
+		Version: versions(),
 		Doctor: func(context.Context) ([]byte, error) {
 			report, err := runCheck(cmd, check.Doctor) //nolint:contextcheck // it takes the command's context
 			if err != nil {
@@ -106,7 +106,7 @@ func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error 
 		return &exitError{exitFailed, err}
 	}
 	for name, why := range manifest.Missing {
-		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "not, or not all, of %s: %s\n", name, why)
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or incomplete: %s\n", name, why)
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "wrote %s: %d files, with hashes for secrets\n", path, len(manifest.Files)+1)
 	if err != nil {

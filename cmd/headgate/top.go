@@ -40,11 +40,11 @@ func newTop() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show traffic, hosts, VIPs and what needs attention, live",
-		Long: `top is the dashboard's overview in a terminal. It shows what needs a person, the traffic of this host now and over the last
-hour, the hosts of the group, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
+		Long: `top is the dashboard's overview in a terminal. It shows what needs attention, the traffic of this host now and over the last
+hour, the members of the group, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
 The TCP and UDP services with the most open connections are updated every 10 seconds; for JSON, use headgate services.
 
-Keys: e switches between the busiest routes and those with the most errors, q ends. It keeps running while the daemon restarts.
+Keys: e switches between the busiest routes and those with the most errors, q quits. It keeps running while the daemon restarts.
 With --once or -o json, or without a terminal, it prints once.
 
 Exit codes:
@@ -79,10 +79,10 @@ Exit codes:
 			return t.live(cmd.Context(), screen)
 		},
 	}
-	cmd.Flags().BoolVar(&once, "once", false, "print once and end")
+	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
 	cmd.Flags().BoolVar(&t.view.Failing, "errors", false, "list the routes with the most errors instead of the busiest")
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
-	cmd.Flags().IntVar(&t.routes, "routes", 50, "highest `number` of routes in a list, up to 200")
+	cmd.Flags().IntVar(&t.routes, "routes", 50, "maximum `number` of routes in a list, up to 200")
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &output)
 	return cmd

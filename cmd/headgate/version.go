@@ -9,6 +9,10 @@ import (
 	"headgate/lua"
 )
 
+func versions() map[string]any {
+	return map[string]any{"version": version, "go": runtime.Version(), "luaBuild": lua.Build(), "schema": luastate.Schema}
+}
+
 func newVersion() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{
@@ -19,9 +23,7 @@ state that it pushes. A proxy that runs other Lua files is reloaded once when th
 		Example: "  headgate version\n  headgate version -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			build := lua.Build()
-			v := map[string]any{"version": version, "go": runtime.Version(), "luaBuild": build, "schema": luastate.Schema}
-			return printAs(cmd.OutOrStdout(), output, v, sentence("headgate %s (%s, Lua %s, schema %d)", version, runtime.Version(), build, luastate.Schema))
+			return printAs(cmd.OutOrStdout(), output, versions(), sentence("headgate %s (%s, Lua %s, schema %d)", version, runtime.Version(), lua.Build(), luastate.Schema))
 		},
 	}
 	outputFlag(cmd, &output)

@@ -20,8 +20,9 @@ import (
 func newVIP() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "vip",
-		Short: "Share addresses between hosts: if the owner fails, another host takes over",
-		Long: `vip run is the process that shares VIPs with other hosts. It needs neither the daemon nor the cluster, and
+		Short: "Show and move the virtual IP addresses (VIPs) that the group shares",
+		Long: `Each VIP has one owner among the members of the group. If the owner fails, another member takes over.
+'headgate vip run' is the process that does this. It needs neither the daemon nor the cluster, and
 asks the proxy on this host whether it can serve. The other commands talk to that process.
 
 A VIP is configured in headgate.yaml:
@@ -42,7 +43,7 @@ A VIP is configured in headgate.yaml:
 func newVIPRun() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Run the process that owns VIPs and keeps the routes to pods",
+		Short: "Run the process that manages VIPs and routes to pods",
 		Long: `run shares the VIPs of the configuration with the hosts in gossip.members, until SIGTERM or SIGINT. Then it hands
 them over, without refusing a connection. Addresses that no other host could take stay in the kernel for a minute, for the next start.
 
@@ -117,8 +118,9 @@ func newVIPStatus() *cobra.Command {
 	as, watch := textOutput, false
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show who owns the VIPs and why, and whether the hosts hear each other",
-		Long: `status shows what the VIP process of this host knows. Faults are printed first.
+		Short: "Show the owner of each VIP, and the state of the other members",
+		Long: `status shows the owner of each VIP and the reason, the heartbeats of the other members, and the latest changes.
+The term of a VIP rises with each new owner. Faults are printed first.
 
 Exit codes:
   0  no faults
@@ -215,7 +217,7 @@ as long as it can serve it, even if another host has a higher priority. VIP is a
 func newVIPRelease() *cobra.Command {
 	return order(&cobra.Command{
 		Use:   "release VIP",
-		Short: "Give a VIP up on this host",
+		Short: "Give up a VIP on this host",
 		Long: `release gives the VIP to another host, or to nobody if no other host can serve it. This host does not take it again
 until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfOrders,
 		Example: `  headgate vip release 192.0.2.10`,

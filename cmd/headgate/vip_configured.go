@@ -14,7 +14,7 @@ func newVIPConfigured() *cobra.Command {
 		Long: `configured lets a unit or a script act only on hosts that have a VIP.
 
 Exit codes:
-  0  there is a VIP in the configuration, or a mistake hides whether there is one: 'headgate vip run' reports it
+  0  a VIP is configured, or the configuration is invalid ('headgate check' validates it)
   1  there is none; that is printed`,
 		Example: `  ExecCondition=/usr/bin/headgate vip configured`,
 		Args:    cobra.NoArgs,

@@ -7,7 +7,7 @@ import { linkTo, usePlace } from "./location";
 import { Page, sections } from "./pages";
 import { SignIn } from "./pages/sign-in";
 import { Badge, Failure, Moment, Notice } from "./parts/basics";
-import { Steering } from "./parts/steer";
+import { ConfirmProvider } from "./parts/confirm";
 import { toggleTheme } from "./theme";
 
 export function App() {
@@ -32,7 +32,7 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
   }, [title]);
 
   return (
-    <Steering allowed={session?.role === "admin"}>
+    <ConfirmProvider allowed={session?.role === "admin"}>
       <header class="top">
         <div class="brand">
           <img src={icon} alt="" />
@@ -52,7 +52,7 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
             Theme
           </button>
           <button type="button" class="wide" onClick={() => setHelp(true)}>
-            Keys
+            Shortcuts
           </button>
           <button
             type="button"
@@ -69,11 +69,11 @@ function Frame({ overview, error, away }: { overview: OverviewOverview | undefin
         <Page {...place} overview={overview} away={away} />
       </main>
       {help && <Keys onClose={() => setHelp(false)} />}
-    </Steering>
+    </ConfirmProvider>
   );
 }
 
-/** A page on a wall outlives the daemon that it came from. */
+/** A page that stays open must not keep running the code of an older daemon. */
 function useReloadAfterUpgrade(version: string | undefined) {
   const first = useRef(version);
   useLayoutEffect(() => {

@@ -46,7 +46,7 @@ export function useKeys(showHelp: (show: boolean) => void) {
 
 export function Keys({ onClose }: { onClose: () => void }) {
   return (
-    <Dialog title="Keys" onClose={onClose}>
+    <Dialog title="Keyboard shortcuts" onClose={onClose}>
       <dl class="facts">
         <Fact name="Go to a page">
           <kbd>1</kbd> to <kbd>{sections.length}</kbd>

@@ -33,5 +33,5 @@ test("a Gateway leads to its routes and their explanation", async ({ page, gatew
   await row(page, "shop.example.com").last().getByRole("link").first().click();
   await expect(card(page, "Route")).toContainText("spec.rules[0]");
   await follow(page, "Explain a request");
-  await expect(card(page, "The way of the request")).toContainText(/shop\/edge, listener http.*spec\.rules\[0\]/);
+  await expect(card(page, "How the request is routed")).toContainText(/shop\/edge, listener http.*spec\.rules\[0\]/);
 });

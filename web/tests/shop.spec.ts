@@ -102,7 +102,7 @@ test("a small site", async ({ page, gateway }) => {
     await follow(page, "Ask");
     await page.getByLabel("URL or curl").fill("curl -X PUT 'https://shop.example.com/cart/7' -H 'Cookie: s=private'");
     await page.keyboard.press("Enter");
-    await expect(card(page, "The way of the request")).toContainText(/prefix \/cart.*shop\/cart\/80.*PUT \/cart\/7/);
+    await expect(card(page, "How the request is routed")).toContainText(/prefix \/cart.*shop\/cart\/80.*PUT \/cart\/7/);
     expect(page.url()).not.toContain("private");
     await page.reload();
     await expect(main).toContainText("shop/cart/80 answers");

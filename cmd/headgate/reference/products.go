@@ -14,7 +14,7 @@ const productsText = `# Access control of other products
 headgate does not enforce the annotations and policies on this page. So that nothing becomes public in a migration, it closes what they
 protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as an Event, and in the condition 'ResolvedRefs' of a route.
 
-| it is written on, or targets | what closes |
+| annotated or targeted object | what closes |
 |---|---|
 | an Ingress | its paths: 503. A canary gets no requests |
 | an HTTPRoute or GRPCRoute | its rules, or the one that 'sectionName' names: 500 (gRPC: 'UNAVAILABLE'). If no rule has that name, all |
@@ -35,7 +35,7 @@ protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as 
 | all objects | 'ignoreForeignAccessControl: true' in headgate.yaml |
 
 A warning remains. On an Ingress or route, the annotation also covers the Services of its namespace, but never its Gateway.
-Neither way covers 'headgate.io/policies': this release has no policies, so that annotation always closes.
+Neither covers 'headgate.io/policies': this release has no policies, so that annotation always closes.
 
 ## Annotations
 
@@ -61,7 +61,7 @@ warning. Code that headgate cannot judge, such as Lua or Wasm, counts as a restr
 %s
 In a cluster, they are read once a GatewayClass names headgate, and stored over a restart like [the objects of Gateway API](gateway-api.md).
 
-| a kind | result |
+| the kind of policy | result |
 |---|---|
 | is not installed | nothing. A new CRD is noticed within 15 seconds |
 | may not be read | **its routes are open**, and 'headgate status' and 'headgate doctor' warn. Apply 'headgate rbac --gateway-api' |

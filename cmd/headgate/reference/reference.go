@@ -158,14 +158,14 @@ func annotationList() string {
 	fmt.Fprintf(&b, `# Annotations
 
 The annotations of ingress-nginx that headgate serves, under the prefix %s/ (or what annotationsPrefix names).
-A *peer* is an address that a request is sent to: usually a pod.
+An *endpoint* is an address that a request is sent to: usually a pod.
 
 - For most invalid or empty values the default is used, with a warning. A proxy time-out or size above its range counts as the end of the range.
 - An invalid or empty value that controls access closes the paths (503).
 - Where a default could open a path, or ingress-nginx rejects the value too, the last good version of the Ingress is served; if there is none, its paths answer 503.
   Examples are use-regex, rewrite-target, load-balance, proxy-ssl-verify and enable-modsecurity.
 - An annotation that has no effect in its combination is reported, too (UnusedAnnotation).
-- Two Ingresses may balance one Service in different ways. Each way counts requests and failures of the peers separately.
+- Two Ingresses may balance one Service in different ways. Requests and failures of the endpoints are then counted separately.
 - Some settings must be in nginx.conf: backend-protocol, proxy-ssl-…, fastcgi-…, custom-http-errors, buffers, proxy-next-upstream, proxy-http-version, and whether there is an upstream-vhost.
   Each new combination of their values costs a reload; everything else is pushed. A namespace can have 500 combinations, all namespaces together 4,000. The oldest Ingresses
   get them; the paths of others answer 503 (TooManySettings).
@@ -186,8 +186,8 @@ func typedAnnotations(b *strings.Builder) {
 	b.WriteString(`
 ## Instead of snippets
 
-These annotations of an Ingress say what [snippets](../howto/snippets.md) often say, and also work while those are turned off. They apply in this order.
-A wrong value keeps the last good version serving, or closes the paths (503) if the annotation keeps something out.
+These annotations of an Ingress replace common [snippets](../howto/snippets.md), and also work while snippets are turned off. They apply in this order.
+A wrong value keeps the last good version serving, or closes the paths (503) if the annotation restricts access.
 
 | annotation | values | meaning |
 |---|---|---|
@@ -202,8 +202,8 @@ func serviceAnnotations(b *strings.Builder) {
 ## Of a Service
 
 Annotations with the prefix %s on a Service define how its requests are balanced, whichever Ingress they come from, and how the health of its
-peers is checked. Annotations of an Ingress take precedence. If one of them is invalid, the last good annotations of the
-Service apply, or none if there never were any. In addition, spec.sessionAffinity: ClientIP binds clients to peers by
+endpoints is checked. Annotations of an Ingress take precedence. If one of them is invalid, the last good annotations of the
+Service apply, or none if there never were any. In addition, spec.sessionAffinity: ClientIP binds clients to endpoints by
 their address, for the time given in sessionAffinityConfig.
 
 | annotation | values | default | meaning |

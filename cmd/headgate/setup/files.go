@@ -70,7 +70,7 @@ func WriteConfig(path string, text []byte) (backup string, err error) {
 			return "", err
 		}
 	case !errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("read what is there: %w", err)
+		return "", fmt.Errorf("read the old file: %w", err)
 	}
 	if err := statefile.WriteExact(path, text, openMode); err != nil {
 		return backup, fmt.Errorf("write the configuration: %w", err)
@@ -91,15 +91,15 @@ func keep(path string, text []byte) (string, error) {
 			continue
 		}
 		if err != nil {
-			return "", fmt.Errorf("keep a copy of what was there: %w", err)
+			return "", fmt.Errorf("back up the old file: %w", err)
 		}
 		_, err = f.Write(text)
 		if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-			return "", fmt.Errorf("keep a copy of what was there: %w", err)
+			return "", fmt.Errorf("back up the old file: %w", err)
 		}
 		return name, nil
 	}
-	return "", fmt.Errorf("keep a copy of what was there: %s.bak and %d more exist: remove them", path, most-1)
+	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, most-1)
 }
 
 // WriteSecret puts a file with credentials in its place, closed to all but root and the daemon's group. Others that are there
@@ -119,7 +119,7 @@ func WriteSecret(path string, text []byte, how Writing) (backup string, err erro
 			return "", err
 		}
 	case !errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("read what is there: %w", err)
+		return "", fmt.Errorf("read the old file: %w", err)
 	}
 	if err := statefile.WriteExact(path, text, secretMode); err != nil {
 		return backup, fmt.Errorf("write %s: %w", path, err)
@@ -154,7 +154,7 @@ func TakeSecret(path string, secret gossip.Secret, how Writing) error {
 	}
 	old, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	if err != nil {
-		return fmt.Errorf("read the secret that is there: %w", err)
+		return fmt.Errorf("read the old secret: %w", err)
 	}
 	if _, err := keep(path, old); err != nil {
 		return err
@@ -178,7 +178,7 @@ func writeSecret(path string, secret gossip.Secret) error {
 // openToGroup lets the daemon's group read a secret, where there is such a group and we may.
 func openToGroup(path string) error {
 	if err := os.Chmod(path, secretMode); err != nil {
-		return fmt.Errorf("open the file to the group %s: %w", groupName, err)
+		return fmt.Errorf("give read access to the group %s: %w", groupName, err)
 	}
 	g, err := user.LookupGroup(groupName)
 	if err != nil || os.Geteuid() != 0 {
@@ -189,7 +189,7 @@ func openToGroup(path string) error {
 		return fmt.Errorf("the group %s has the number %q", groupName, g.Gid)
 	}
 	if err := os.Chown(path, 0, gid); err != nil {
-		return fmt.Errorf("open the file to the group %s: %w", groupName, err)
+		return fmt.Errorf("give read access to the group %s: %w", groupName, err)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func parseJoin(text string) (Join, error) {
 	case parts[1] != joinVersion:
 		return Join{}, fmt.Errorf("it is of version %s, and this headgate reads version %s: install the same version on all hosts", parts[1], joinVersion)
 	case checksum(joinPrefix+joinVersion+"."+parts[2]) != parts[3]:
-		return Join{}, errors.New("its checksum does not fit: a part is missing or changed; copy it again, whole")
+		return Join{}, errors.New("its checksum does not match: a part is missing or changed; copy it again, whole")
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(parts[2])
 	if err != nil {
@@ -131,10 +131,10 @@ func parseJoin(text string) (Join, error) {
 	decoder := json.NewDecoder(bytes.NewReader(raw))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&p); err != nil {
-		return Join{}, errors.New("what is in it is not what headgate writes: create it again with 'headgate join --show'")
+		return Join{}, errors.New("its content is invalid: create it again with 'headgate join --show'")
 	}
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return Join{}, errors.New("there is something behind what headgate writes: create it again with 'headgate join --show'")
+		return Join{}, errors.New("it has trailing data: create it again with 'headgate join --show'")
 	}
 	return p.join()
 }

@@ -129,7 +129,7 @@ func Text(c config.Config) []byte {
 	var b bytes.Buffer
 	b.WriteString(`# headgate's configuration. Every key, its default and its range: 'headgate help keys', and
 # /usr/share/doc/headgate/reference/configuration.md.
-# 'headgate check' looks at a change, 'headgate reload' brings it into force and says what needs a restart.
+# 'headgate check' validates a change; 'headgate reload' applies it and says what needs a restart.
 
 `)
 	if c.Kubeconfig != "" {
@@ -140,7 +140,7 @@ func Text(c config.Config) []byte {
 		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", list(c.Manifests))
 	}
 	b.WriteString(`
-# An Ingress is ours when its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
+# An Ingress is served if its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
 # takeOverIngressNginx: true
 `)
 	if len(c.VIP.All()) == 0 {
@@ -150,7 +150,7 @@ func Text(c config.Config) []byte {
 		return b.Bytes()
 	}
 	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n", list(c.Publish.Addresses))
-	b.WriteString("\n# The hosts that share addresses; this one is among them, so that the list is the same everywhere.\ngossip:\n")
+	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
 	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
 	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", quote(c.Gossip.Cluster), list(c.Gossip.Peers))
 	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n", quote(c.Gossip.KeyFile))
@@ -179,7 +179,7 @@ func writeVIP(b *bytes.Buffer, v, usual config.VIP) {
 	if v.Listen != usual.Listen {
 		fmt.Fprintf(b, "  listen: %s\n", quote(v.Listen.String()))
 	}
-	b.WriteString("  # The ready host with the highest priority owns an address (1–254); equal ones share them out.\n  # priority: 100\n")
+	b.WriteString("  # The ready host with the highest priority owns an address (1–254); addresses are spread over hosts of equal priority.\n  # priority: 100\n")
 }
 
 // quote writes text as YAML reads it back: JSON is a part of YAML.

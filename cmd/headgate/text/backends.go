@@ -16,7 +16,7 @@ const columnGap = 2
 // Upstreams prints a table of all upstreams.
 func Upstreams(w io.Writer, l peers.List) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintln(t, "UPSTREAM\tPEERS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
+	fmt.Fprintln(t, "UPSTREAM\tENDPOINTS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
 	for _, u := range l.Upstreams {
 		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%d\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, u.InFlight, upstreamNote(u))
 	}
@@ -29,19 +29,19 @@ func Upstreams(w io.Writer, l peers.List) error {
 func upstreamNote(u peers.Upstream) string {
 	switch {
 	case u.Peers == 0:
-		return "no peers: 503"
+		return "no endpoints: 503"
 	case u.Panic:
-		return "PANIC: too many are out, all are used"
+		return "PANIC: too many are down or ejected, so all are used"
 	case u.Down >= u.Peers-u.Draining && u.Down > 0:
 		return "all are down, so all are used"
 	}
 	return "-"
 }
 
-// Peers prints a table of the peers of one upstream.
-func Peers(w io.Writer, u luapush.UpstreamPeers) error {
+// Endpoints prints a table of the endpoints of one upstream.
+func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintf(w, "%s: %s, %d peers, revision %d%s\n", u.Upstream, u.Algorithm, len(u.Peers), u.Revision, upstreamState(u))
+	fmt.Fprintf(w, "%s: %s, %d endpoints, revision %d%s\n", u.Upstream, u.Algorithm, len(u.Peers), u.Revision, upstreamState(u))
 	if len(u.Peers) > 0 {
 		fmt.Fprintln(t, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE")
 	}
@@ -49,7 +49,7 @@ func Peers(w io.Writer, u luapush.UpstreamPeers) error {
 		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%d\t%.0f%%\n", p.Address, p.Weight, peerState(p), p.InFlight, p.Failures, 100*p.Share)
 	}
 	if err := t.Flush(); err != nil {
-		return fmt.Errorf("write the peers: %w", err)
+		return fmt.Errorf("write the endpoints: %w", err)
 	}
 	return nil
 }
@@ -57,10 +57,10 @@ func Peers(w io.Writer, u luapush.UpstreamPeers) error {
 func upstreamState(u luapush.UpstreamPeers) string {
 	text := ""
 	if u.Panic {
-		text += "; PANIC: too many are out, all are used"
+		text += "; PANIC: too many are down or ejected, so all are used"
 	}
 	if u.Queued > 0 {
-		text += fmt.Sprintf("; %d requests wait for a peer", u.Queued)
+		text += fmt.Sprintf("; %d requests wait for an endpoint", u.Queued)
 	}
 	return text
 }

@@ -19,7 +19,7 @@ func TestPeers(t *testing.T) {
 	}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := Peers(&out, luapush.UpstreamPeers{Upstream: "shop/web/80", Revision: 7, Algorithm: "p2c", Panic: true, Queued: 2, Peers: []luapush.PeerView{
+	if err := Endpoints(&out, luapush.UpstreamPeers{Upstream: "shop/web/80", Revision: 7, Algorithm: "p2c", Panic: true, Queued: 2, Peers: []luapush.PeerView{
 		{Address: "10.0.0.1:80", Weight: 1, Share: 1},
 		{Address: "10.0.0.2:80", Weight: 100, EjectedMs: 4230, Ejections: 3, Failures: 5, InFlight: 12, Share: 1},
 		{Address: "10.0.0.3:80", Weight: 1, Draining: true, Share: 1},
@@ -27,21 +27,21 @@ func TestPeers(t *testing.T) {
 	}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := Peers(&out, luapush.UpstreamPeers{Upstream: "a/b/80", Algorithm: "round_robin"}); err != nil {
+	if err := Endpoints(&out, luapush.UpstreamPeers{Upstream: "a/b/80", Algorithm: "round_robin"}); err != nil {
 		t.Fatal(err)
 	}
-	const want = `UPSTREAM     PEERS  DRAINING  DOWN  EJECTED  IN FLIGHT  NOTE
-a/b/80       0      0         0     0        0          no peers: 503
-shop/web/80  12     0         0     7        3          PANIC: too many are out, all are used
+	const want = `UPSTREAM     ENDPOINTS  DRAINING  DOWN  EJECTED  IN FLIGHT  NOTE
+a/b/80       0      0         0     0        0          no endpoints: 503
+shop/web/80  12     0         0     7        3          PANIC: too many are down or ejected, so all are used
 shop/web/81  2      1         1     0        0          all are down, so all are used
 shop/web/82  2      0         0     0        0          -
-shop/web/80: p2c, 4 peers, revision 7; PANIC: too many are out, all are used; 2 requests wait for a peer
+shop/web/80: p2c, 4 endpoints, revision 7; PANIC: too many are down or ejected, so all are used; 2 requests wait for an endpoint
 ADDRESS           WEIGHT  STATE                                      IN FLIGHT  FAILURES  SHARE
 10.0.0.1:80       1       up                                         0          0         100%
 10.0.0.2:80       100     ejected for 4.2s (3 so far)                12         5         100%
 10.0.0.3:80       1       draining                                   0          0         100%
 [2001:db8::1]:80  1       draining, down, ejected for 10m0s (1 so far)  0          0         25%
-a/b/80: round_robin, 0 peers, revision 0
+a/b/80: round_robin, 0 endpoints, revision 0
 `
 	if d := cmp.Diff(strings.Join(strings.Fields(want), " "), strings.Join(strings.Fields(out.String()), " ")); d != "" {
 		t.Errorf("(-want +got):\n%s\n%s", d, out.String())

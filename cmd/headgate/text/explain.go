@@ -14,8 +14,8 @@ import (
 // Explanation prints the outcome of a request and its reason, then how it is routed, one fact per line.
 func Explanation(w io.Writer, e explain.Explanation) error {
 	p := &explainPage{}
-	p.verdict(e)
-	p.way(e)
+	p.result(e)
+	p.routing(e)
 	p.peers(e)
 	p.certificate(e.Certificate)
 	for i, problem := range e.Problems {
@@ -47,7 +47,7 @@ func onlyFirst(i int, label string) string {
 	return label
 }
 
-func (p *explainPage) verdict(e explain.Explanation) {
+func (p *explainPage) result(e explain.Explanation) {
 	switch e.Outcome {
 	case explain.Backend:
 		p.line("BACKEND", "%s answers", e.Upstream.ID)
@@ -71,7 +71,7 @@ func (p *explainPage) verdict(e explain.Explanation) {
 	}
 }
 
-func (p *explainPage) way(e explain.Explanation) {
+func (p *explainPage) routing(e explain.Explanation) {
 	p.line("request", "%s", strings.TrimSpace(e.Request.Method+" "+e.Request.URL))
 	if e.Listener != "" {
 		p.line("listener", "%s", e.Listener)
@@ -152,10 +152,10 @@ func (p *explainPage) peers(e explain.Explanation) {
 		if peer.Draining {
 			text += ", draining"
 		}
-		p.line(onlyFirst(i, "peers"), "%s", text)
+		p.line(onlyFirst(i, "endpoints"), "%s", text)
 	}
 	if len(u.Peers) == 0 {
-		p.line("peers", "none")
+		p.line("endpoints", "none")
 	}
 }
 
@@ -165,7 +165,7 @@ func (p *explainPage) certificate(c *explain.Certificate) {
 	}
 	id := c.ID
 	if id == "" {
-		id = "(of a Secret that is not known any more)"
+		id = "(its Secret no longer exists)"
 	}
 	p.line("certificate", "%s, %s, until %s", id, c.Subject, c.NotAfter.UTC().Format(time.DateOnly))
 	if len(c.Names) > 0 {

@@ -15,7 +15,7 @@ func Reach(w io.Writer, r reach.Report) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "mode: %s\n", r.Mode)
 	if r.Frozen != "" {
-		fmt.Fprintf(t, "FROZEN: %s; their peers are kept, and the VIP priority is lowered\n", r.Frozen)
+		fmt.Fprintf(t, "FROZEN: %s; their endpoints are kept, and the VIP priority is lowered\n", r.Frozen)
 	}
 	for _, note := range r.Notes {
 		fmt.Fprintf(t, "note: %s\n", note)
@@ -24,7 +24,7 @@ func Reach(w io.Writer, r reach.Report) error {
 		fmt.Fprintf(t, "removed once it is drained: %s\n", podRoute(reach.RouteState{Route: route}))
 	}
 	if len(r.Nodes) > 0 {
-		fmt.Fprintln(t, "\nNODE\tFAMILY\tWAY\tSTATE\tWHY")
+		fmt.Fprintln(t, "\nNODE\tFAMILY\tMETHOD\tSTATE\tWHY")
 	}
 	for _, n := range r.Nodes {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", n.Node, cmp.Or(n.Family, "-"), n.Way, n.State, n.Why)
@@ -35,13 +35,13 @@ func Reach(w io.Writer, r reach.Report) error {
 		probeRound(t, "NodePort probes", n.NodePortProbes)
 	}
 	if len(r.Services) > 0 {
-		fmt.Fprintln(t, "\nSERVICE\tMODE\tPEER\tNODE\tWAY\tSTATE")
+		fmt.Fprintln(t, "\nSERVICE\tMODE\tENDPOINT\tNODE\tMETHOD\tSTATE")
 	}
 	for _, s := range r.Services {
 		reachOfService(t, s)
 	}
 	if err := t.Flush(); err != nil {
-		return fmt.Errorf("write the ways to the pods: %w", err)
+		return fmt.Errorf("write the report: %w", err)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func probeRound(w io.Writer, title string, attempts []reach.Attempt) {
 
 func reachOfService(w io.Writer, s reach.ServiceReport) {
 	if len(s.Peers) == 0 {
-		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno peers: 503\n", s.Upstream, s.Mode)
+		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno endpoints: 503\n", s.Upstream, s.Mode)
 	}
 	for _, p := range s.Peers {
 		state := string(p.State)

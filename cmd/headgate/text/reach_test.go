@@ -20,13 +20,13 @@ func TestReachOfOneService(t *testing.T) {
 		{"upstream": "shop/web2/80", "peers": [{"node": "n3"}]}]}`
 	const want = `mode: auto
 
-NODE  FAMILY  WAY      STATE  WHY
+NODE  FAMILY  METHOD   STATE  WHY
 n1    IPv4    route    up     pods answer
                               route: 10.244.1.0/24 via 10.0.0.11 dev eth0 src 10.0.0.2
                               probes: 10.244.1.2:80 connected
 n2    IPv4    default  down   pods do not answer
 
-SERVICE      MODE  PEER           NODE  WAY     STATE
+SERVICE      MODE  ENDPOINT       NODE  METHOD  STATE
 shop/web/80  auto  10.244.1.2:80  n1    route   up
 shop/web/80  auto  10.9.0.1:80    -     direct  not probed
 shop/web/80  auto  -              n2    none    its pods are left out

@@ -16,7 +16,7 @@ func Services(w io.Writer, l services.List) error {
 	if len(l.Services) == 0 {
 		fmt.Fprintln(t, "no TCP or UDP services: see loadBalancer and compat.ingressNginx in the configuration")
 	} else {
-		fmt.Fprintln(t, "SERVICE\tADDRESS\tPORT\tPODS\tWAY\tOPEN\tTOTAL\tSTATE")
+		fmt.Fprintln(t, "SERVICE\tADDRESS\tPORT\tPODS\tMETHOD\tOPEN\tTOTAL\tSTATE")
 	}
 	for _, s := range l.Services {
 		name, port, connections := s.Namespace+"/"+s.Name, "-\t-\t-", "-\t-"

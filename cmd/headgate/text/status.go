@@ -84,7 +84,7 @@ func (p *statusPage) revision(s admin.Status) {
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
 		p.line("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
-		p.line("serves", "%d hosts, %d routes, %d upstreams, %d peers, %d certificates",
+		p.line("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
 			s.Counts.Hosts, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Peers, s.Counts.Certificates)
 	}
 	if l := s.LastKnownGoodState; l != nil {
@@ -154,9 +154,9 @@ func (p *statusPage) health(h admin.Health) {
 	if h.Up+h.Down+h.Unknown == 0 {
 		return
 	}
-	p.line("checks", "%d peers up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
+	p.line("checks", "%d endpoints up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
 	if len(h.AllDown) > 0 {
-		p.line("", "%d upstreams have only peers that are down, and use all of them, such as %s", len(h.AllDown), h.AllDown[0])
+		p.line("", "%d upstreams have only endpoints that are down, such as %s; those still get requests", len(h.AllDown), h.AllDown[0])
 	}
 }
 

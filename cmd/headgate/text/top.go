@@ -31,7 +31,7 @@ const sparkWidth = 45
 func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
 	t := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintf(t, "%s  %s  revision %d: %d hosts, %d routes, %d peers\n\n",
+	fmt.Fprintf(t, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
 		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
 	v.attention(t, o)
 	topTraffic(t, o.Traffic)
@@ -60,7 +60,7 @@ func (v TopView) Fit(page string) string {
 }
 
 // room returns how many of n items a section shows, so that the routes stay on the screen.
-func (v TopView) room(n int) int {
+func (v TopView) rows(n int) int {
 	if v.Height == 0 {
 		return n
 	}
@@ -71,7 +71,7 @@ func (v TopView) attention(w io.Writer, o overview.Overview) {
 	if len(o.Attention) == 0 {
 		fmt.Fprintln(w, "Nothing needs attention.")
 	}
-	shown := v.room(len(o.Attention))
+	shown := v.rows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {
 		fmt.Fprintf(w, "%s\t%s\n\t→ %s\n", strings.ToUpper(string(a.Severity)), a.Sentence, a.Remedy)
 	}
@@ -82,7 +82,7 @@ func (v TopView) attention(w io.Writer, o overview.Overview) {
 
 func topTraffic(w io.Writer, t traffic.Traffic) {
 	if t.Unavailable != "" {
-		fmt.Fprintf(w, "\nNo traffic figures: %s\n", admin.OneLine(t.Unavailable))
+		fmt.Fprintf(w, "\nNo traffic statistics: %s\n", admin.OneLine(t.Unavailable))
 		return
 	}
 	fmt.Fprintln(w, "\n\tNOW\tLAST HOUR\tPEAK")
@@ -152,7 +152,7 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	for _, h := range o.Hosts {
 		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), h.Health, word(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
 	}
-	shown := v.room(len(o.VIPs))
+	shown := v.rows(len(o.VIPs))
 	for _, vip := range o.VIPs[:shown] {
 		fmt.Fprintf(w, "VIP\t%s\t%s%s\n", admin.OneLine(vip.Name), word(vip.Owner != "", "at "+admin.OneLine(vip.Owner), "NO OWNER"), lasting(vip.Since))
 	}
@@ -170,7 +170,7 @@ func (v TopView) services(w io.Writer) {
 	}
 	open := func(s services.Service) uint64 { return cmp.Or(s.Traffic, new(services.Traffic)).Active }
 	slices.SortStableFunc(list, func(a, b services.Service) int { return cmp.Compare(open(b), open(a)) })
-	shown := min(most, v.room(len(list)))
+	shown := min(most, v.rows(len(list)))
 	fmt.Fprintln(w)
 	_ = Services(w, services.List{Services: list[:shown]}) // a builder takes everything
 	if n := len(list) - shown; n > 0 {

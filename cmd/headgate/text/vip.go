@@ -89,7 +89,7 @@ func (p *vipPage) verdict(s vipclient.Status) {
 	if !s.Ready {
 		ready = "NOT READY"
 	}
-	p.line("host", "%s: %s: %s%s", s.Host, ready, s.Health, also(s))
+	p.line("host", "%s: %s: %s%s", s.Host, ready, s.Health, hostNotes(s))
 }
 
 func (p *vipPage) services(s *vipclient.Services) {
@@ -108,11 +108,11 @@ func (p *vipPage) services(s *vipclient.Services) {
 		p.line("", "%d connections so far could not have survived a failover: see vip.snat", s.Unprotected)
 	}
 	if s.Uncopied+s.Copies.Refused > 0 {
-		p.line("", "%d connections arrived without a copy, and the kernel refused %d copies", s.Uncopied, s.Copies.Refused)
+		p.line("", "%d connections were taken over without their state, and the kernel refused the state of %d", s.Uncopied, s.Copies.Refused)
 	}
 }
 
-func also(s vipclient.Status) string {
+func hostNotes(s vipclient.Status) string {
 	var words []string
 	if s.Draining {
 		words = append(words, "drained")
@@ -121,7 +121,7 @@ func also(s vipclient.Status) string {
 		words = append(words, "stopping")
 	}
 	if s.Lasting {
-		words = append(words, "nobody else could take over: the addresses outlive this process for a minute")
+		words = append(words, "no other member could take over: if this process ends, the addresses stay for a minute")
 	}
 	if len(words) == 0 {
 		return ""
@@ -145,12 +145,12 @@ func (p *vipPage) vip(v speaker.VIPStatus) {
 		p.line("", "cannot be taken here: %s", v.Why)
 	}
 	if v.Conflicts > 0 {
-		p.line("", "%d announcements by others while it was here, the last by %s", v.Conflicts, v.Rival)
+		p.line("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
 	}
 	for _, view := range v.Views {
 		able := ""
 		if !view.Able {
-			able = ", not able"
+			able = ", not eligible"
 		}
 		p.line("", "%s says: %s, term %d, priority %d%s", view.Host, view.Claim, view.Term, view.Priority, able)
 	}
@@ -174,11 +174,11 @@ func (p *vipPage) hosts(s vipclient.Status) {
 	}
 	for _, d := range s.Detectors {
 		if _, left := detectors[d.Host]; left {
-			p.line("member", "%s at %s: nothing heard yet", d.Host, d.Address)
+			p.line("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}
 	for _, st := range s.Strangers {
-		p.line("stranger", "%s over %s: %d packets, the last %s: %s", st.From, st.Detector, st.Count, p.ago(st.Last), st.Reason)
+		p.line("unknown host", "%s over %s: %d packets, the last %s: %s", st.From, st.Detector, st.Count, p.ago(st.Last), st.Reason)
 	}
 }
 
@@ -199,15 +199,15 @@ func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
 		}
 	}
 	p.line("member", "%s: %s%s", member.Host, state, p.lasting(member.Since))
-	for _, way := range d.Detectors {
+	for _, detector := range d.Detectors {
 		lost := ""
-		if way.Lost {
+		if detector.Lost {
 			lost = ", LOST"
 		}
-		p.line("", "%s: heard %s, %d heartbeats%s", way.Detector, p.ago(way.Heard), way.Heartbeats, lost)
+		p.line("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.Heard), detector.Heartbeats, lost)
 	}
 	if d.Host != "" {
-		p.line("", "deaths: %d proven (%d taken back), %d silent (%d taken back)", d.Crashes, d.FalseCrashes, d.Silences, d.FalseSilences)
+		p.line("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)", d.Crashes, d.FalseCrashes, d.Silences, d.FalseSilences)
 	}
 }
 

@@ -7,7 +7,7 @@ import { linkTo } from "../location";
 import { Card, Failure, Heading, Notice } from "../parts/basics";
 import { Diff, whyReload } from "../parts/diff";
 import { Problems } from "../parts/problems";
-import { useIsAdmin } from "../parts/steer";
+import { useIsAdmin } from "../parts/confirm";
 import type { View } from "../parts/table";
 import { Explanation } from "./explanation";
 

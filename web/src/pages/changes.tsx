@@ -52,11 +52,11 @@ export function Changes({ params }: View) {
   return (
     <>
       <Heading title="Changes">
-        <a href={linkTo("changes/steering")}>Who steered this host</a>
+        <a href={linkTo("changes/steering")}>Audit log</a>
       </Heading>
       <div class="row">
         <Search params={params} hint="Host, Service or Secret" />
-        <Choice params={params} name="show" options={{ "": "All changes", routing: "Without those of Services", reloads: "Reloads" }} />
+        <Choice params={params} name="show" options={{ "": "All changes", routing: "Without endpoint changes", reloads: "Reloads" }} />
       </div>
       <Failure error={error} />
       <Card>
@@ -87,13 +87,13 @@ export function Change({ params }: View) {
         </span>
       </Heading>
       <p>
-        {how(change)} {!change.reload && change.revision && "The running workers took it without a reload."}
+        {how(change)} {!change.reload && change.revision && "It was applied without a reload."}
       </p>
       <Failure error={change.error} />
       {change.objects > 0 && (
         <Card title={plural(change.objects, "object")}>
           <Diff changes={change.pushes} />
-          {partial && <footer class="soft">Of large and old changes, only a part is kept.</footer>}
+          {partial && <footer class="soft">Only part of a large or old change is kept.</footer>}
         </Card>
       )}
     </>
@@ -128,11 +128,11 @@ export function Audit({ params }: View) {
   const { data, error } = useLive("GET /audit", { query: paging(params) });
   return (
     <>
-      <Heading title="Who steered this host" />
+      <Heading title="Audit log" />
       <Search params={params} hint="Who or what" />
       <Failure error={error} />
       <Card>
-        <PagedTable page={data} params={params} columns={auditColumns} id={(e) => e.time} empty="Nobody since the daemon started." />
+        <PagedTable page={data} params={params} columns={auditColumns} id={(e) => e.time} empty="No actions since the daemon started." />
       </Card>
     </>
   );

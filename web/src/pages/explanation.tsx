@@ -54,7 +54,7 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
           <Message key={hint} text={`\n${hint}`} />
         ))}
       </Notice>
-      <Card title="The way of the request">
+      <Card title="How the request is routed">
         <ol class="steps">
           <Step name="Request">
             <code>

@@ -24,7 +24,7 @@ function verdict({ state, conditions, problem }: Pick<Gateway, "state" | "condit
 function addresses(g: Gateway) {
   return (
     <>
-      {g.onHosts && <div>those of the edge hosts</div>}
+      {g.onHosts && <div>the addresses of the edge hosts</div>}
       {g.addresses?.map(({ value, refused }) => (
         <div key={value} title={refused}>
           {value} {refused && <Badge tone="bad">not used</Badge>}

@@ -9,16 +9,16 @@ import { figureColumns } from "../parts/figures";
 import { type Column, Table } from "../parts/table";
 import { noVips, ownerColumns } from "./vips";
 
-/** More than these would push the charts off a screen that nobody scrolls. */
+/** More items would push the charts off a wall display. */
 const fewItems = 3;
 const fewRows = 6;
 
 function verdict({ attention, moreAttention }: OverviewOverview) {
-  if (!attention?.length) return <Badge tone="good">All is well</Badge>;
+  if (!attention?.length) return <Badge tone="good">Nothing needs attention</Badge>;
   const n = attention.length + moreAttention;
   return (
     <Badge tone={attention.some((a) => a.severity === "critical") ? "bad" : "warn"}>
-      {plural(n, "thing")} {n === 1 ? "needs" : "need"} attention
+      {plural(n, "issue")} {n === 1 ? "needs" : "need"} attention
     </Badge>
   );
 }
@@ -75,7 +75,7 @@ const hostColumns: Column<OverviewEdgeHost>[] = [
     title: "Host",
     cell: (h) => (
       <>
-        <strong class="whole">{h.name}</strong> {h.self && <Tags words={["this one"]} />}
+        <strong class="whole">{h.name}</strong> {h.self && <Tags words={["this host"]} />}
       </>
     ),
   },
@@ -118,7 +118,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
         </span>
       </Heading>
       <Attention overview={overview} />
-      {traffic.unavailable && <Notice tone="idle">There are no figures of the traffic: {traffic.unavailable}</Notice>}
+      {traffic.unavailable && <Notice tone="idle">There are no traffic statistics: {traffic.unavailable}</Notice>}
       <Charts traffic={traffic} />
       <div class="columns pairs">
         <Card

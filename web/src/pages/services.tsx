@@ -14,8 +14,8 @@ function number<Row>(title: string, of: (row: Row) => number | undefined): Colum
 function health(u: PeersUpstream) {
   if (u.peers === 0) return <Badge tone="bad">no ready pods</Badge>;
   if (u.down === u.peers) return <Badge tone="bad">all are down</Badge>;
-  if (u.panic) return <Badge tone="bad">most are out</Badge>;
-  if (u.down + u.ejected > 0) return <Badge tone="warn">some are out</Badge>;
+  if (u.panic) return <Badge tone="bad">most are down or ejected</Badge>;
+  if (u.down + u.ejected > 0) return <Badge tone="warn">some are down or ejected</Badge>;
   return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="good">healthy</Badge>;
 }
 
@@ -92,7 +92,7 @@ export function Pods({ params }: View) {
         </a>
         ·<a href={linkTo("changes", { q: service.upstream })}>Its changes</a>
       </Heading>
-      {service.panic && <Notice tone="bad">So many pods are out that all of them get requests again.</Notice>}
+      {service.panic && <Notice tone="bad">So many pods are down or ejected that all of them get requests again.</Notice>}
       {service.queued > 0 && <Notice tone="warn">Waiting for a free pod: {plural(service.queued, "request")}.</Notice>}
       {service.proxyError && <Notice tone="warn">Load and ejections are not known: {service.proxyError}</Notice>}
       <Problems problems={service.problems} />

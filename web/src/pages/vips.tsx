@@ -5,7 +5,7 @@ import { Move } from "../parts/actions";
 import { Badge, Card, Empty, Failure, Heading, Moment, Since } from "../parts/basics";
 import { type Column, counted, PagedTable, pageOf, Search, type View } from "../parts/table";
 
-export const noVips = "This host knows of no VIP.";
+export const noVips = "There are no VIPs.";
 
 export const ownerColumns: Column<OverviewVIP>[] = [
   {

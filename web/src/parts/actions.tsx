@@ -1,24 +1,24 @@
 import { call } from "../api";
 import type { AdminReconfiguration, OverviewVIP } from "../api.gen";
-import { Steer } from "./steer";
+import { ConfirmButton } from "./confirm";
 
 export function Drain({ host }: { host: string }) {
   return (
-    <Steer
+    <ConfirmButton
       label="Drain"
       question={`Drain ${host}?`}
       run={async () => (await call("POST /drain")).message}
-      effect="Its VIPs move to other hosts without refusing a connection. Open connections go on through this host for a while."
+      effect="Its VIPs move to other hosts without refusing a connection. Open connections continue through this host for a while."
     />
   );
 }
 
 export function Undrain({ host }: { host: string }) {
   return (
-    <Steer
+    <ConfirmButton
       label="Undrain"
       question={`Undrain ${host}?`}
-      effect="It may take VIPs again."
+      effect="The host may own VIPs again."
       run={async () => (await call("POST /undrain")).message}
     />
   );
@@ -28,7 +28,7 @@ export function Move({ vip }: { vip: OverviewVIP }) {
   const hosts = vip.candidates?.filter((c) => c.eligible && c.host !== vip.owner).map((c) => c.host);
   if (!hosts?.length) return null;
   return (
-    <Steer
+    <ConfirmButton
       label="Move"
       question={`Move ${vip.name}?`}
       choices={hosts}
@@ -40,11 +40,11 @@ export function Move({ vip }: { vip: OverviewVIP }) {
 
 export function Accept() {
   return (
-    <Steer
+    <ConfirmButton
       label="Accept"
-      question="Accept the loss?"
+      question="Confirm the mass deletion?"
       effect="The routes, endpoints and certificates that the source no longer lists stop being served at once. Accept only if they were removed on purpose."
-      run={async () => ((await call("POST /accept")).held ? "The loss is accepted." : "Nothing was held back.")}
+      run={async () => ((await call("POST /accept")).held ? "The loss is accepted." : "There was no loss to accept.")}
     />
   );
 }
@@ -62,7 +62,7 @@ function reloaded({ reload, restart, restartVIP, pending }: AdminReconfiguration
 
 export function Reload({ host }: { host: string }) {
   return (
-    <Steer
+    <ConfirmButton
       label="Reload"
       question={`Reload the configuration of ${host}?`}
       effect="The daemon reads its configuration file again. If the file has an error, nothing changes."
@@ -73,10 +73,10 @@ export function Reload({ host }: { host: string }) {
 
 export function LogLevel({ host }: { host: string }) {
   return (
-    <Steer
+    <ConfirmButton
       label="Set log level"
       question={`Set the log level of the daemon on ${host}?`}
-      effect="It holds until the next reload or restart."
+      effect="It lasts until the next reload or restart."
       choices={["debug", "info", "warn", "error"]}
       run={async (level) => `The log level is ${(await call("PUT /log-level", { body: { level } })).level}.`}
     />

@@ -7,8 +7,8 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
-	"headgate/gateway/problem"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 

@@ -17,7 +17,7 @@ interface Action {
 const Confirm = createContext<((action: Action) => void) | undefined>(undefined);
 
 /** Holds the dialog above the pages: an action often removes the button that began it. */
-export function Steering({ allowed, children }: Parent & { allowed: boolean }) {
+export function ConfirmProvider({ allowed, children }: Parent & { allowed: boolean }) {
   const [action, setAction] = useState<Action>();
   return (
     <Confirm.Provider value={allowed ? setAction : undefined}>
@@ -30,7 +30,7 @@ export function Steering({ allowed, children }: Parent & { allowed: boolean }) {
 export const useIsAdmin = () => useContext(Confirm) !== undefined;
 
 /** A button that asks before it acts. Viewers do not see it. */
-export function Steer(action: Action) {
+export function ConfirmButton(action: Action) {
   const confirm = useContext(Confirm);
   return confirm ? (
     <button type="button" onClick={() => confirm({ ...action })}>
@@ -59,7 +59,7 @@ function Confirmation({ action, onClose }: { action: Action; onClose: () => void
         </Notice>
       )}
       <div class="row">
-        <span class="grow soft">It goes into the journal.</span>
+        <span class="grow soft">This action is logged.</span>
         <button type="submit">{data || busy ? "Close" : "Cancel"}</button>
         {!data && (
           <button
