@@ -12,22 +12,16 @@ import (
 	"headgate/sync/run/daemon"
 )
 
-// unitConfig is the configuration for the commands of the proxy's unit. One with a mistake must not keep nginx from serving what
-// it served: then it is the one that was accepted last, and refused says why. Where none was, it is the default one: nothing
-// was served yet, and an nginx without listeners waits for the daemon.
+// unitConfig loads the configuration for the commands of a unit. An invalid one must not keep nginx from serving, so unitConfig
+// then returns the last accepted one, and the mistake as refused. If none was ever accepted it returns the defaults: an nginx
+// without listeners waits for the daemon.
 func unitConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 	c, refused = loadConfig(cmd, config.NoSource)
 	if refused == nil {
 		return c, nil, nil
 	}
-	file, fileErr := configFile(cmd)
-	overrides, flagErr := givenFlags(cmd)
-	if fileErr != nil || flagErr != nil {
-		return c, nil, refused // wrong usage
-	}
-	runtimeDir, runtimeFound := config.RuntimeDirOf(file, overrides)
-	stateDir, stateFound := config.StateDirOf(file, overrides)
-	if !runtimeFound || !stateFound {
+	runtimeDir, stateDir := salvageFolders(cmd)
+	if runtimeDir == "" || stateDir == "" {
 		return c, nil, refused
 	}
 	accepted := daemon.AcceptedFile(stateDir)
@@ -36,14 +30,26 @@ func unitConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 		c.RuntimeDir, c.StateDir = runtimeDir, stateDir
 		return c, refused, nil
 	}
+	overrides, _ := givenFlags(cmd) // salvageFolders has checked them
 	if c, err = assemble.Host().Load(accepted, overrides, config.NoSource); err != nil {
 		return c, nil, fmt.Errorf("%w\nthe last accepted configuration is invalid, too:\n%w", refused, err)
 	}
 	return c, refused, nil
 }
 
-// tellRefused says by what the proxy runs. refused may be nil.
-func tellRefused(log *slog.Logger, refused error) {
+// salvageFolders reads runtimeDir and stateDir from a configuration that is invalid. A folder that cannot be read is "".
+func salvageFolders(cmd *cobra.Command) (runtimeDir, stateDir string) {
+	file, fileErr := configFile(cmd)
+	overrides, flagErr := givenFlags(cmd)
+	if fileErr == nil && flagErr == nil {
+		runtimeDir, _ = config.RuntimeDirOf(file, overrides)
+		stateDir, _ = config.StateDirOf(file, overrides)
+	}
+	return runtimeDir, stateDir
+}
+
+// logRefused logs that the last accepted configuration is used, unless refused is nil.
+func logRefused(log *slog.Logger, refused error) {
 	if refused != nil {
 		log.Error("the configuration has a mistake: the proxy uses the one that was accepted last", "err", refused)
 	}

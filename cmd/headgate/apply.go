@@ -61,7 +61,7 @@ func (f *changeFlags) send(cmd *cobra.Command, r admin.Request, query url.Values
 		return err
 	}
 	if !result.Served && !result.DryRun {
-		return &exitError{exitFailed, errors.New("the change is stored, but the proxy has not confirmed it yet: see 'headgate status'")}
+		return failed(errors.New("the change is stored, but the proxy has not confirmed it yet: see 'headgate status'"))
 	}
 	return nil
 }

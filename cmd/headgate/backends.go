@@ -62,10 +62,10 @@ Exit codes:
 	return cmd
 }
 
-// asked gives the exit code of a question that was not answered.
+// asked adds the exit code to the error of a request to the daemon.
 func asked(err error) error {
 	if errors.Is(err, admin.ErrRefused) {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	return &exitError{exitUnreachable, err}
 }

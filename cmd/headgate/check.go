@@ -13,8 +13,7 @@ import (
 )
 
 func newCheck() *cobra.Command {
-	output := textOutput
-	cmd := &cobra.Command{
+	return checkCommand(&cobra.Command{
 		Use:   "check",
 		Short: "Check the configuration and this host",
 		Long: `check tests everything that the daemon needs. For each fault it prints the command that fixes it. It covers:
@@ -38,22 +37,27 @@ Exit codes:
 		Example: `  headgate check
   headgate check --config ./headgate.yaml
   headgate check -o json | jq '.lines[] | select(.verdict == "fail")'`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			report, err := runCheck(cmd, check.Run)
-			if err != nil {
-				return err
-			}
-			return showReport(cmd, report, output)
-		},
+	}, check.Run)
+}
+
+// checkCommand completes a command that runs checks and prints their report.
+func checkCommand(cmd *cobra.Command, checks func(context.Context, check.Subject) check.Report) *cobra.Command {
+	output := textOutput
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		report, err := runCheck(cmd, checks)
+		if err != nil {
+			return err
+		}
+		return printWithFaults(cmd, output, report, text.Checks, report.Count(check.Fail))
 	}
 	allConfigFlags(cmd)
 	outputFlag(cmd, &output)
 	return cmd
 }
 
-// runCheck has look examine the configuration of the command line on this host.
-func runCheck(cmd *cobra.Command, look func(context.Context, check.Subject) check.Report) (check.Report, error) {
+// runCheck loads the configuration and runs the checks. An invalid configuration is reported as a failed check.
+func runCheck(cmd *cobra.Command, checks func(context.Context, check.Subject) check.Report) (check.Report, error) {
 	overrides, err := givenFlags(cmd)
 	if err != nil {
 		return check.Report{}, usageError(err)
@@ -69,15 +73,5 @@ func runCheck(cmd *cobra.Command, look func(context.Context, check.Subject) chec
 	if file == "" {
 		file = config.DefaultFile
 	}
-	return look(cmd.Context(), check.Subject{Config: c, File: file, Version: version, Host: check.This()}), nil
-}
-
-func showReport(cmd *cobra.Command, report check.Report, as output) error {
-	if err := printAnswer(cmd.OutOrStdout(), as, report, text.Checks); err != nil {
-		return err
-	}
-	if report.Count(check.Fail) > 0 {
-		return &exitError{code: exitFailed}
-	}
-	return nil
+	return checks(cmd.Context(), check.Subject{Config: c, File: file, Version: version, Host: check.This()}), nil
 }

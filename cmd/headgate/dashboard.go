@@ -76,9 +76,7 @@ func newToken() *cobra.Command {
 For one token on many hosts, use dashboard.tokens in the configuration.`,
 		Example: "  headgate token create terraform --role admin",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
-		},
+		RunE:    needSubcommand,
 	}
 	cmd.AddCommand(newTokenCreate(), newTokenList(), newTokenRevoke())
 	return cmd

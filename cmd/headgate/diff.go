@@ -47,20 +47,13 @@ Exit codes:
 			if err != nil {
 				return usageError(err)
 			}
-			return showDiff(cmd, report, output)
+			if err := printAnswer(cmd.OutOrStdout(), output, report, text.Difference); err != nil || report.Empty() {
+				return err
+			}
+			return &exitError{code: exitFailed}
 		},
 	}
 	configFlags(cmd, "manifests", "runtime-dir")
 	outputFlag(cmd, &output)
 	return cmd
-}
-
-func showDiff(cmd *cobra.Command, report difference.Report, as output) error {
-	if err := printAnswer(cmd.OutOrStdout(), as, report, text.Difference); err != nil {
-		return err
-	}
-	if !report.Empty() {
-		return &exitError{code: exitFailed}
-	}
-	return nil
 }

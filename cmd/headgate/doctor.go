@@ -7,8 +7,7 @@ import (
 )
 
 func newDoctor() *cobra.Command {
-	output := textOutput
-	cmd := &cobra.Command{
+	return checkCommand(&cobra.Command{
 		Use:   "doctor",
 		Short: "Check this host and its network, and show how to fix each fault",
 		Long: `doctor runs all tests of 'headgate check', and adds tests of the network around this host:
@@ -32,16 +31,5 @@ Exit codes:
   3  wrong usage`,
 		Example: `  headgate doctor
   headgate doctor -o json | jq -r '.lines[] | select(.verdict == "fail") | .message + " -> " + .fix'`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			report, err := runCheck(cmd, check.Doctor)
-			if err != nil {
-				return err
-			}
-			return showReport(cmd, report, output)
-		},
-	}
-	allConfigFlags(cmd)
-	outputFlag(cmd, &output)
-	return cmd
+	}, check.Doctor)
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,7 +25,7 @@ or a reboot ends that.
 
 Then it waits until the open connections have ended, for at most --wait, and shows how many are left. Until then
 the new owner forwards them to this host, if the kernel supports it (vip.keepFlows). The host is drained even if some are
-left.` + exitCodesOfOrders,
+left.` + exitCodesOfVIPCommands,
 		Example: `  headgate drain && systemctl restart headgate-proxy && headgate undrain
   headgate drain --wait 0s`,
 		Args: cobra.NoArgs,
@@ -38,7 +37,7 @@ left.` + exitCodesOfOrders,
 			if err != nil {
 				return err
 			}
-			if err := give(cmd, c, "drain"); err != nil {
+			if err := sendVIPCommand(cmd, c, "drain", vipclient.Order{}); err != nil {
 				return err
 			}
 			return awaitConnections(cmd, c, wait)
@@ -49,20 +48,7 @@ left.` + exitCodesOfOrders,
 	return cmd
 }
 
-// give gives an order and prints what happened.
-func give(cmd *cobra.Command, c config.Config, name string) error {
-	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, vipclient.Order{})
-	if errors.Is(err, vipclient.ErrRefused) {
-		return &exitError{exitFailed, err}
-	}
-	if err != nil {
-		return &exitError{exitUnreachable, err}
-	}
-	_, err = fmt.Fprintln(cmd.OutOrStdout(), message)
-	return err
-}
-
-// awaitConnections shows how many connections to the VIPs are open until none is, for at most limit.
+// awaitConnections shows the number of open connections to the VIPs until it is zero, or limit has passed.
 func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) error {
 	s, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
 	if err != nil {
@@ -70,7 +56,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 	}
 	for _, v := range s.VIPs {
 		if string(v.Owner) == string(s.Host) {
-			return nil // new ones still come
+			return nil // this host still accepts new connections
 		}
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
@@ -79,26 +65,23 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 	left, err := p.Wait(ctx, func() (int, error) { return check.VIPConnections(c) })
 	switch {
 	case err != nil:
-		return &exitError{exitFailed, err}
+		return failed(err)
 	case left == 0:
 		err = p.End("no connection to the VIPs is open")
 	case cmd.Context().Err() != nil:
-		return &exitError{exitFailed, errors.New("interrupted; the host stays drained")}
+		return failed(errors.New("interrupted; the host stays drained"))
 	default:
 		err = p.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", left, limit)
 	}
-	if err != nil {
-		return &exitError{exitFailed, err}
-	}
-	return nil
+	return failed(err)
 }
 
 func newUndrain() *cobra.Command {
-	return order(&cobra.Command{
+	return vipCommand(&cobra.Command{
 		Use:   "undrain",
 		Short: "Let this host take VIPs again",
 		Long: `undrain ends 'headgate drain' and 'headgate vip release'. VIPs that prefer this host come back after their preempt
-delay.` + exitCodesOfOrders,
+delay.` + exitCodesOfVIPCommands,
 		Example: `  headgate undrain`,
 		Args:    cobra.NoArgs,
 	}, "undrain")

@@ -20,7 +20,7 @@ import (
 // keyFlag is a flag that stands for a key of the configuration.
 type keyFlag struct{ name, key, usage string }
 
-// keyFlags are those that are worth a name of their own; --set reaches every key.
+// keyFlags lists the keys that have a flag of their own. --set covers all keys.
 func keyFlags() []keyFlag {
 	return []keyFlag{
 		{"kubeconfig", "kubeconfig", "`file` with the credentials of the cluster to read"},

@@ -42,7 +42,7 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 && len(list.Gateways) == 0 {
-				return &exitError{exitFailed, fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them", args[0])}
+				return failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them", args[0]))
 			}
 			return printAnswer(cmd.OutOrStdout(), output, list, text.Gateways)
 		},

@@ -50,10 +50,7 @@ Exit codes:
 			} else {
 				_, err = io.WriteString(cmd.OutOrStdout(), secret.Reveal()+"\n")
 			}
-			if err != nil {
-				return &exitError{exitFailed, err}
-			}
-			return nil
+			return failed(err)
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "new `file` to write to, with mode 0600, instead of standard output")
@@ -153,7 +150,7 @@ func rotate(cmd *cobra.Command, socket string, ask func(context.Context, string)
 		return printing
 	}
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	if !r.Finished {
 		return &exitError{code: exitFailed}

@@ -10,11 +10,10 @@ import (
 	"headgate/sync/config"
 )
 
-// heedHangup decides what SIGHUP means while the daemon runs: a terminal that closed, or somebody who hopes that the
-// configuration is read again. Where the proxy ends with the daemon, the result ends, as after SIGTERM: a proxy that
-// was started for a look must not stay when its terminal is gone. Elsewhere it is reported and ignored. A process that was
-// started with SIGHUP ignored (nohup(1)) goes on ignoring it. The caller calls the function in the end.
-func heedHangup(ctx context.Context, proxy config.Proxy, log *slog.Logger) (context.Context, context.CancelFunc) {
+// handleHangup handles SIGHUP for the daemon. With proxy.stopWithDaemon it cancels the returned context, so that no proxy is left
+// behind when a terminal closes. Otherwise it logs the signal and ignores it. Under nohup(1) the signal stays ignored. The caller
+// must call the returned function.
+func handleHangup(ctx context.Context, proxy config.Proxy, log *slog.Logger) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	if signal.Ignored(syscall.SIGHUP) {
 		return ctx, cancel

@@ -18,7 +18,7 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// setupFlags are the questions of init and join that are answered by flags.
+// setupFlags are the flags that init and join share.
 type setupFlags struct {
 	config     string
 	kubeconfig string
@@ -60,8 +60,8 @@ func (f *setupFlags) beside(name string) (string, error) {
 	return filepath.Join(dir, name), nil
 }
 
-// source says where objects come from: the path of the kubeconfig, with the text to write there unless it is nil. Whoever
-// asks a person has asked already.
+// source returns the path of the kubeconfig, and the content to write there (nil if the file is already in place). Call it after
+// any prompts.
 func (f *setupFlags) source() (path string, text []byte, err error) {
 	access := f.access != setup.Access{}
 	given := 0
@@ -89,7 +89,7 @@ func (f *setupFlags) source() (path string, text []byte, err error) {
 		}
 		text, err = setup.CopyKubeconfig(absolute)
 		if filepath.Dir(absolute) == filepath.Dir(path) {
-			return absolute, nil, err // it was read to see that it can be
+			return absolute, nil, err // it was only read to validate it
 		}
 	default:
 		return "", nil, nil
@@ -115,7 +115,7 @@ func (f *setupFlags) folders() ([]string, error) {
 	return list, nil
 }
 
-// network fills in the interface and the own address where they follow from the VIPs.
+// network derives the interface and this host's address from the VIPs, unless flags give them.
 func (f *setupFlags) network(vips []string) error {
 	if len(vips) == 0 || f.iface != "" && f.address != "" {
 		return nil
@@ -177,11 +177,11 @@ Exit codes:
 
 func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := setup.Permit(f.config, f.how()); err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
 		if err := f.ask(setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr()), cmd); err != nil {
-			return &exitError{exitFailed, err}
+			return failed(err)
 		}
 	}
 	if err := f.network(f.vips); err != nil {
@@ -206,7 +206,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 		return usageError(err)
 	}
 	if err := f.write(cmd.ErrOrStderr(), c, text); err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	return nextSteps(cmd, c, f.config)
 }
@@ -289,7 +289,7 @@ func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips [
 	return err
 }
 
-// write puts the files in their places, the configuration last: it counts only when what it names is there.
+// write writes the configuration last, so that it never refers to a file that is missing.
 func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) error {
 	if kubeconfig != nil {
 		backup, err := setup.WriteSecret(c.Kubeconfig, kubeconfig, f.how())
@@ -297,7 +297,7 @@ func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) erro
 			return err
 		}
 		if backup != "" {
-			_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup) // the files count, not the words
+			_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup) // a failed message must not fail the command
 		}
 		_, _ = fmt.Fprintf(w, "wrote %s\n", c.Kubeconfig)
 	}
@@ -325,7 +325,7 @@ func (f *setupFlags) writeConfig(w io.Writer, c config.Config) error {
 	return nil
 }
 
-// nextSteps prints what is to be done: the roles to standard output, the rest to standard error.
+// nextSteps prints the RBAC manifest to standard output, and the instructions to standard error.
 func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 	var b strings.Builder
 	b.WriteString("\nNext:\n")
@@ -347,19 +347,19 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 		next("on each further host, run the line below")
 		secret, _, err := setup.KeepSecret(c.Gossip.KeyFile)
 		if err != nil {
-			return &exitError{exitFailed, err}
+			return failed(err)
 		}
 		b.WriteString(joinWarning)
 		fmt.Fprintf(&b, "headgate join %s\n", setup.JoinOf(c, secret).Reveal())
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
-		return &exitError{exitFailed, fmt.Errorf("print the next steps: %w", err)}
+		return failed(fmt.Errorf("print the next steps: %w", err))
 	}
 	if c.Kubeconfig == "" {
 		return nil
 	}
 	if _, err := cmd.OutOrStdout().Write(rbac.YAML(rbac.From(c), "headgate rbac")); err != nil {
-		return &exitError{exitFailed, fmt.Errorf("print the roles: %w", err)}
+		return failed(fmt.Errorf("print the roles: %w", err))
 	}
 	return nil
 }

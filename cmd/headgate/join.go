@@ -84,7 +84,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 		return usageError(err)
 	}
 	if err := setup.Permit(f.config, f.how()); err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	vips := joinedVIPs(j)
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
@@ -94,7 +94,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 			err = f.askInterface(cmd.Context(), t, vips)
 		}
 		if err != nil {
-			return &exitError{exitFailed, err}
+			return failed(err)
 		}
 	}
 	c, kubeconfig, err := f.compose(j, vips)
@@ -102,12 +102,12 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 		return usageError(err)
 	}
 	if err := setup.TakeSecret(c.Gossip.KeyFile, j.Secret, f.how()); err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	if err := f.write(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
-	return f.tell(cmd, c, j)
+	return f.printNextSteps(cmd, c, j)
 }
 
 func joinedVIPs(j setup.Join) []string {
@@ -137,7 +137,7 @@ func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubec
 	return c, kubeconfig, err
 }
 
-func (f *joinFlags) tell(cmd *cobra.Command, c config.Config, j setup.Join) error {
+func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, j setup.Join) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, `
 This host is set up for the group %s, with %s.
@@ -149,7 +149,7 @@ Next:
 		fmt.Fprintf(&b, "  3. add %s to gossip.members on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
-		return &exitError{exitFailed, fmt.Errorf("print: %w", err)}
+		return failed(fmt.Errorf("print: %w", err))
 	}
 	return nil
 }
@@ -168,20 +168,20 @@ func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
 	}
 	secret, err := secretInUse(cmd, c)
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	j := setup.JoinOf(c, secret)
 	if _, err := fmt.Fprintln(cmd.OutOrStdout(), j.Reveal()); err != nil {
-		return &exitError{exitFailed, fmt.Errorf("print: %w", err)}
+		return failed(fmt.Errorf("print: %w", err))
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
-		_, _ = fmt.Fprint(cmd.ErrOrStderr(), joinWarning) // the string is what counts
+		_, _ = fmt.Fprint(cmd.ErrOrStderr(), joinWarning) // a failed warning must not fail the command
 	}
 	return nil
 }
 
-// secretInUse is the secret that the hosts use now: after a rotation it is in the keyring, and the file of the configuration
-// still has the one before. The running process knows; without one the keyring goes first.
+// secretInUse returns the group's current secret. After a rotation it is in the keyring, while gossip.keyFile still has the old
+// one. The running VIP process knows which one is in use; without it, the keyring takes precedence.
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	paths := vipclient.PathsOf(c)
 	var secrets []gossip.Secret

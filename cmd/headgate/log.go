@@ -15,9 +15,8 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// newLogger writes to w, or to systemd's journal when that is wanted and standard error leads there
-// (JOURNAL_STREAM, systemd.exec(5)); elsewhere the format journal falls back to text. client-go's own log is
-// led into it. The level may be set at any time.
+// newLogger logs to w, or to systemd's journal if log.format says so and standard error is connected to it (JOURNAL_STREAM,
+// systemd.exec(5)). It also receives the log of client-go. The level may be changed at any time.
 func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) {
 	level := new(slog.LevelVar)
 	level.Set(loglevel.Of(c.Level))

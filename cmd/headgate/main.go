@@ -1,5 +1,5 @@
-// Command headgate is the edge gateway: the daemon and the tools around it. It ties the rooms together and
-// holds no logic of its own; each sub-command is a file.
+// Command headgate is the edge gateway: the daemon and the tools around it. It parses flags, calls the other packages and prints
+// their results. Each subcommand is a file.
 package main
 
 import (
@@ -18,6 +18,6 @@ var version = "unknown"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C ends us at once
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits at once
 	os.Exit(execute(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }

@@ -84,7 +84,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
 		if err := listIngresses(cmd.Context(), c, add); err != nil {
-			return &exitError{exitFailed, err}
+			return failed(err)
 		}
 	}
 	return f.translate(cmd.OutOrStdout(), input)
@@ -93,7 +93,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
 	m, err := ingresses.Translate(input, f.Options)
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	err = printAs(out, f.output, m, func(w io.Writer) error {
 		text, err := m.YAML()
@@ -103,7 +103,7 @@ func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot)
 		return err
 	})
 	if err == nil && len(m.Closed)+len(m.Lost) > 0 {
-		return &exitError{exitFailed, fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(m.Closed), len(m.Lost))}
+		return failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(m.Closed), len(m.Lost)))
 	}
 	return err
 }

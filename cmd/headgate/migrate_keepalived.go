@@ -60,19 +60,19 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	main, err := readSource(args[0], cmd.InOrStdin())
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	result, err := keepalived.Import(main, options)
 	for _, f := range result.Findings {
 		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), f); err != nil {
-			return &exitError{exitFailed, fmt.Errorf("print what was found: %w", err)}
+			return failed(fmt.Errorf("print what was found: %w", err))
 		}
 	}
 	if errors.Is(err, keepalived.ErrNothing) {
 		err = fmt.Errorf("%s: %w", args[0], err)
 	}
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	if i.out == "" {
 		_, err = cmd.OutOrStdout().Write(result.Text)
@@ -80,7 +80,7 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 		err = writeNew(i.out, result.Text)
 	}
 	if err != nil {
-		return &exitError{exitFailed, fmt.Errorf("write the configuration: %w", err)}
+		return failed(fmt.Errorf("write the configuration: %w", err))
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 func (i *keepalivedFlags) options() (keepalived.Options, error) {
 	o := keepalived.Options{ID: i.id}
 	if o.ID == "" {
-		// keepalived goes without an id, too, where the host has no name.
+		// keepalived also uses no id if the host has no name.
 		name, _ := os.Hostname()
 		o.ID, _, _ = strings.Cut(name, ".")
 	}
@@ -105,10 +105,10 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 	return o, nil
 }
 
-// readSource reads a file, or standard input for -, up to one byte more than can be imported.
+// readSource reads a file, or standard input for "-". It stops one byte past the limit, so that Import can refuse the input.
 func readSource(name string, in io.Reader) (keepalived.Source, error) {
 	if name != "-" {
-		// A pipe would be waited for, and a folder says nothing of use.
+		// Opening a named pipe would block, and reading a folder gives an unhelpful error.
 		s, err := os.Stat(name)
 		if err != nil {
 			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
@@ -130,7 +130,7 @@ func readSource(name string, in io.Reader) (keepalived.Source, error) {
 	return keepalived.Source{Name: name, Text: text}, nil
 }
 
-// includeFiles finds what an include names: relative to the file that includes it, sorted as glob(3) does.
+// includeFiles reads the files that an include pattern matches, relative to the including file and sorted as by glob(3).
 func includeFiles(from, pattern string) ([]keepalived.Source, error) {
 	if strings.ContainsAny(pattern, "{}") {
 		return nil, errors.New("braces in a file name are not expanded: write an include for each")
@@ -160,7 +160,7 @@ func includeFiles(from, pattern string) ([]keepalived.Source, error) {
 	return files, nil
 }
 
-// writeNew writes a file that is not there yet, whole or not at all.
+// writeNew creates a file, and removes it again if writing fails. It fails if the file exists.
 func writeNew(name string, text []byte) error {
 	const mode = 0o644                                                   // it holds no secret
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the administrator's file

@@ -38,14 +38,14 @@ Exit codes:
 			}
 			m, err := metallb.Translate(manifests.Decode(name, content))
 			if err != nil {
-				return &exitError{exitFailed, err}
+				return failed(err)
 			}
 			err = printAs(cmd.OutOrStdout(), output, m, func(w io.Writer) error {
 				_, err := fmt.Fprint(w, m)
 				return err
 			})
 			if err == nil && len(m.Lost) > 0 {
-				return &exitError{exitFailed, fmt.Errorf("not everything would be served: %s", m.Lost[0])}
+				return failed(fmt.Errorf("not everything would be served: %s", m.Lost[0]))
 			}
 			return err
 		},

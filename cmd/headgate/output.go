@@ -14,7 +14,7 @@ type output string
 const (
 	textOutput output = "text"
 	jsonOutput output = "json"
-	// jsonLine is JSON on one line, for what is printed again and again. No flag takes it.
+	// jsonLine is one JSON value per line, for --watch. It is not a value of -o.
 	jsonLine output = "json, a line each"
 )
 
@@ -30,7 +30,7 @@ func (o *output) Set(text string) error {
 	case textOutput, jsonOutput:
 		*o = output(text)
 		return nil
-	case jsonLine: // for commands alone
+	case jsonLine: // not for users
 	}
 	return fmt.Errorf("write text or json")
 }
@@ -39,21 +39,21 @@ func outputFlag(cmd *cobra.Command, o *output) {
 	cmd.Flags().VarP(o, "output", "o", "`format` of the output: text or json")
 }
 
-// printAs prints what a command found: for people by text, for programs what as JSON. An error has an exit code.
+// printAs prints an answer as text or as JSON. Its error has an exit code.
 func printAs(w io.Writer, as output, what any, text func(io.Writer) error) error {
 	var err error
 	if as == textOutput {
 		err = text(w)
 	} else {
 		encoder := json.NewEncoder(w)
-		encoder.SetEscapeHTML(false) // it goes to a terminal or a program, into no page
+		encoder.SetEscapeHTML(false) // the output is never HTML
 		if as == jsonOutput {
 			encoder.SetIndent("", "  ")
 		}
 		err = encoder.Encode(what)
 	}
 	if err != nil {
-		return &exitError{exitFailed, fmt.Errorf("print: %w", err)}
+		return failed(fmt.Errorf("print: %w", err))
 	}
 	return nil
 }
@@ -63,7 +63,16 @@ func printAnswer[T any](w io.Writer, as output, answer T, text func(io.Writer, T
 	return printAs(w, as, answer, func(w io.Writer) error { return text(w, answer) })
 }
 
-// sentence is a text of one line for printAs.
+// printWithFaults is printAnswer for a command that exits with 1 if its answer lists any faults.
+func printWithFaults[T any](cmd *cobra.Command, as output, answer T, text func(io.Writer, T) error, faults int) error {
+	err := printAnswer(cmd.OutOrStdout(), as, answer, text)
+	if err == nil && faults > 0 {
+		return &exitError{code: exitFailed}
+	}
+	return err
+}
+
+// sentence returns a one-line printer for printAs.
 func sentence(format string, args ...any) func(io.Writer) error {
 	return func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, format+"\n", args...)

@@ -12,14 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// proxySlice is the time slice that nginx asks the kernel for, the shortest that there is: who has a shorter one than the
-// process on the core interrupts it, and does not wait for the end of its slice (1.4 ms and more). It has no say in how much of a
-// core nginx gets.
+// proxySlice is the shortest time slice that the kernel allows. A process with a shorter slice preempts the running one instead of
+// waiting for the end of its slice (1.4 ms or more). The slice does not change nginx's share of a core.
 const proxySlice = 100 * time.Microsecond
 
-// startWithSlice runs start with the slice on its thread: what start starts from its own goroutine, and what that starts, has it.
-// The thread ends with that goroutine (the first one of a process cannot, and does nothing any more). Kernels before 6.12 take any
-// slice and do without (sched_setattr(2), sched-eevdf). An error of the kernel goes to refused, and start runs anyway.
+// startWithSlice calls start on a thread with the given time slice, which child processes inherit. The thread is not reused
+// afterwards. Kernels before 6.12 accept the slice and ignore it (sched_setattr(2), sched-eevdf). If the kernel refuses it,
+// refused gets the error and start runs anyway.
 func startWithSlice(slice time.Duration, start func() error, refused func(error)) error {
 	done := make(chan error)
 	go func() {
@@ -44,11 +43,11 @@ func setSlice(slice time.Duration) error {
 	return nil
 }
 
-// raiseSession gives the session of a process the niceness of this one, which is the unit's: where the kernel shares cores out by
-// session (autogroup, sched(7)), the niceness of nginx counts among its own processes only, and that of its session among all. A
-// negative one needs RLIMIT_NICE or CAP_SYS_NICE. Where the kernel does not group, nothing is to be done.
+// raiseSession gives the session of pid the niceness of this process, which is the unit's. With autogroup (sched(7)), only the
+// niceness of the session counts against other services. A negative value needs RLIMIT_NICE or CAP_SYS_NICE. Without autogroup the
+// function does nothing.
 func raiseSession(ctx context.Context, pid int) error {
-	// The kernel takes ten such changes a second of all processes without CAP_SYS_ADMIN.
+	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host.
 	const patience, pause = 2 * time.Second, 50 * time.Millisecond
 	attr, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
@@ -74,7 +73,7 @@ func raiseSession(ctx context.Context, pid int) error {
 	}
 }
 
-// launch starts nginx so that it goes before what else runs on the host. Where that is refused it runs anyway.
+// launch starts nginx with a raised scheduling priority, or without if the kernel refuses that.
 func launch(ctx context.Context, u *unitProxy) error {
 	refused := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
 	if err := startWithSlice(proxySlice, func() error { return u.proxy.Launch(ctx) }, refused); err != nil {

@@ -31,9 +31,7 @@ root must not execute anything in them.
 
 The commands are for proxy.mode external. The daemon runs a managed proxy itself.`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
-		},
+		RunE: needSubcommand,
 	}
 	cmd.AddCommand(newProxyBootstrap(), newProxyStart(), newProxyReload(), newProxyStop(), newProxyUpgrade(), newProxyRepair())
 	return cmd
@@ -42,23 +40,20 @@ The commands are for proxy.mode external. The daemon runs a managed proxy itself
 // stopTimeout is how long open requests may take when the proxy is stopped. The unit's TimeoutStopSec is longer.
 const stopTimeout = 10 * time.Second
 
-// proxyCommand makes a command of the unit, which is done by nginx's user.
+// proxyCommand completes a command of headgate-proxy.service, which runs as nginx's user.
 func proxyCommand(cmd *cobra.Command, run func(*cobra.Command, *unitProxy) error) *cobra.Command {
-	return commandOf(proxyPart(), cmd, run)
+	return commandOf(proxyUnit(), cmd, run)
 }
 
-func commandOf(p part, cmd *cobra.Command, run func(*cobra.Command, *unitProxy) error) *cobra.Command {
+func commandOf(as unit, cmd *cobra.Command, run func(*cobra.Command, *unitProxy) error) *cobra.Command {
 	cmd.Args = cobra.NoArgs
-	cmd.RunE = withRightsOf(p, func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = runAs(as, func(cmd *cobra.Command, _ []string) error {
 		u, err := newUnitProxy(cmd)
 		if err != nil {
 			return err
 		}
 		defer u.control.Close()
-		if err := run(cmd, u); err != nil {
-			return &exitError{exitFailed, err}
-		}
-		return nil
+		return failed(run(cmd, u))
 	})
 	configFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
@@ -72,7 +67,7 @@ type unitProxy struct {
 	control *luapush.Client
 	proxy   *nginxproc.Proxy
 	log     *slog.Logger
-	// refused is what is wrong with the configuration that the administrator wrote, and config is another one; nil: it is that.
+	// refused is the mistake in the configuration file if config is a fallback; otherwise nil.
 	refused error
 }
 
@@ -93,7 +88,7 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 	}
 	found, err := nginxproc.Detect(cmd.Context(), assemble.Search(c))
 	if err != nil {
-		return nil, &exitError{exitFailed, err}
+		return nil, failed(err)
 	}
 	u := &unitProxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("component", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
@@ -105,7 +100,7 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 }
 
 func newProxyBootstrap() *cobra.Command {
-	return commandOf(daemonPart(), &cobra.Command{
+	return commandOf(daemonUnit(), &cobra.Command{
 		Use:   "bootstrap",
 		Short: "Write the nginx.conf that nginx starts with (for ExecStartPre)",
 		Long: `bootstrap writes the configuration that nginx needs to start, unless there is one that nginx accepts. It uses the one that was
@@ -119,7 +114,7 @@ configuration of headgate has a mistake, bootstrap uses the one that the daemon 
 
 func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	ctx := cmd.Context()
-	tellRefused(u.log, u.refused)
+	logRefused(u.log, u.refused)
 	machine, err := assemble.Prepare(u.config, u.paths, u.found, time.Now())
 	if err != nil {
 		return err
@@ -129,7 +124,7 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	}
 	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, MemoryFile: u.paths.Applied})
 	if err := u.proxy.Check(ctx); err == nil && !portsLost {
-		return nil // it lies there already
+		return nil // a usable nginx.conf exists
 	}
 	kept, lost := compat.Load(u.config)
 	u.config = compat.Restore(u.config, kept).Config
@@ -166,7 +161,7 @@ func newProxyStart() *cobra.Command {
 their listeners over: no connection is refused.`,
 		Example: `  ExecStart=/usr/bin/headgate proxy start`,
 	}, func(cmd *cobra.Command, u *unitProxy) error {
-		// At each boot there are those that the daemon's nginx -t has made: that is not news.
+		// The daemon's nginx -t creates these folders at each boot, so their repair is not logged.
 		if _, err := nginxproc.OwnFolder(u.paths.Temp); err != nil {
 			return err
 		}
@@ -196,7 +191,7 @@ there is a new one.`,
 	})
 }
 
-// ownFolders gives nginx's folders of temporary files back to it. They lie in one of two places: see assemble.PlaceBodies.
+// ownFolders makes nginx the owner of its temporary folders again. See assemble.PlaceBodies for their two locations.
 func (u *unitProxy) ownFolders() error {
 	var errs []error
 	for _, dir := range []string{u.paths.Temp, u.paths.Bodies} {
@@ -262,11 +257,11 @@ Exit codes:
 		if err := asUser(cmd, args); err != nil {
 			return err
 		}
-		// While the old one still has connections, systemd follows the new one after a reload of the unit only.
+		// While the old master still has connections, systemd only learns the new main PID from a reload of the unit.
 		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		known := beforeErr == nil && afterErr == nil && before != 0
 		if !known || before != after || !runs(before) {
-			return nil // no unit, or it knows
+			return nil // there is no unit, or systemd knows the new PID
 		}
 		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
 			_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "systemd follows the new nginx only when the old one has ended: %v\n", err) // the upgrade is done

@@ -76,7 +76,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	text := rbac.YAML(options, f.command(c))
 	if f.output == jsonFormat {
 		if text, err = rbac.JSON(options); err != nil {
-			return &exitError{exitFailed, err}
+			return failed(err)
 		}
 	}
 	if f.out == "" {
@@ -85,12 +85,12 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 		err = os.WriteFile(f.out, text, 0o644) //nolint:gosec // nothing in it is secret
 	}
 	if err != nil {
-		return &exitError{exitFailed, fmt.Errorf("write the roles: %w", err)}
+		return failed(fmt.Errorf("write the roles: %w", err))
 	}
 	return nil
 }
 
-// command is what to type to get the same again.
+// command returns the command line that prints the same roles.
 func (f *rbacFlags) command(c config.Config) string {
 	text := "headgate rbac"
 	if len(c.Namespaces) > 0 {

@@ -58,23 +58,17 @@ Exit codes:
 	return cmd
 }
 
-// runtimeDir finds where the daemon answers. The file may be the one that the daemon is to refuse: then the place comes
-// from the rest, or from the default.
+// runtimeDir returns the folder of the daemon's socket. It also works with an invalid configuration, which the daemon may be about
+// to refuse.
 func runtimeDir(cmd *cobra.Command) (string, error) {
 	c, err := loadConfig(cmd, config.NoSource)
 	if err == nil {
 		return c.RuntimeDir, nil
 	}
-	file, fileErr := configFile(cmd)
-	overrides, flagErr := givenFlags(cmd)
-	if errors.Join(fileErr, flagErr) != nil {
-		return "", err
+	if dir, _ := salvageFolders(cmd); dir != "" {
+		return dir, nil
 	}
-	dir, found := config.RuntimeDirOf(file, overrides)
-	if !found {
-		return "", err
-	}
-	return dir, nil
+	return "", err
 }
 
 func writeReload(w io.Writer, r admin.Reconfiguration) error {

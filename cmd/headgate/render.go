@@ -61,13 +61,13 @@ func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	page, err := preview.Render(ctx, c)
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	if err := writePage(cmd, page, f.out, f.output); err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	if n := page.Errors(); f.strict && n > 0 {
-		return &exitError{exitFailed, fmt.Errorf("%d problems", n)}
+		return failed(fmt.Errorf("%d problems", n))
 	}
 	return nil
 }

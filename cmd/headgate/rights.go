@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -11,24 +10,23 @@ import (
 	"headgate/sync/host/account"
 )
 
-// part is one of the packaged units: whose work a command does.
-type part struct {
+// unit is a packaged systemd unit, whose user and capabilities a command needs.
+type unit struct {
 	user         string // "" is the owner of the folders
 	capabilities []int  // those of the unit
 }
 
-// The parts.
-func daemonPart() part { return part{capabilities: []int{unix.CAP_NET_BIND_SERVICE}} }
-func proxyPart() part {
-	return part{user: account.Proxy, capabilities: []int{unix.CAP_NET_BIND_SERVICE}}
+func daemonUnit() unit { return unit{capabilities: []int{unix.CAP_NET_BIND_SERVICE}} }
+func proxyUnit() unit {
+	return unit{user: account.Proxy, capabilities: []int{unix.CAP_NET_BIND_SERVICE}}
 }
-func vipPart() part {
-	return part{capabilities: []int{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}}
+func vipUnit() unit {
+	return unit{capabilities: []int{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}}
 }
 
-// whose gives the account that root must become to do that work: where stateDir and runtimeDir are another user's, that user decides what
-// lies there, programs and modules to run among it. ok is false where this is not root, or they are root's.
-func (p part) whose(cmd *cobra.Command) (a account.Account, ok bool, err error) {
+// account returns the user that root must switch to. If stateDir and runtimeDir belong to another user, that user controls the
+// programs and modules in them, so root must not run those. ok is false if no switch is needed.
+func (u unit) account(cmd *cobra.Command) (a account.Account, ok bool, err error) {
 	if os.Geteuid() != 0 {
 		return a, false, nil
 	}
@@ -39,11 +37,11 @@ func (p part) whose(cmd *cobra.Command) (a account.Account, ok bool, err error) 
 	a, ok = account.Owner(folders...)
 	switch a.Name {
 	case account.Daemon, account.Proxy:
-		if own, found := account.Find("", p.user); found {
+		if own, found := account.Find("", u.user); found {
 			a = own
 		}
 	default:
-		// Somebody's folder beside one of root's: neither could do the work alone but root.
+		// If the folders have different owners, only root can use both.
 		for _, folder := range folders {
 			owner, other := account.Owner(folder)
 			ok = ok && other && owner.UID == a.UID
@@ -52,67 +50,52 @@ func (p part) whose(cmd *cobra.Command) (a account.Account, ok bool, err error) 
 	return a, ok, nil
 }
 
-// ownFolders are runtimeDir and stateDir, also of a configuration that is refused. Nothing is read from them.
+// ownFolders returns runtimeDir and stateDir, even if the configuration is invalid.
 func ownFolders(cmd *cobra.Command) ([]string, error) {
 	c, refused := loadConfig(cmd, config.NoSource)
 	if refused == nil {
 		return []string{c.RuntimeDir, c.StateDir}, nil
 	}
-	file, fileErr := configFile(cmd)
-	overrides, flagErr := givenFlags(cmd)
-	if errors.Join(fileErr, flagErr) != nil {
-		return nil, refused
-	}
-	runtimeDir, runtimeFound := config.RuntimeDirOf(file, overrides)
-	stateDir, stateFound := config.StateDirOf(file, overrides)
-	if !runtimeFound || !stateFound {
+	runtimeDir, stateDir := salvageFolders(cmd)
+	if runtimeDir == "" || stateDir == "" {
 		return nil, refused
 	}
 	return []string{runtimeDir, stateDir}, nil
 }
 
-// withRightsOf has run do its work as the part's user, whoever types the command.
-func withRightsOf(p part, run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+type runFunc = func(*cobra.Command, []string) error
+
+// runAs runs a command as the user of a unit. If root started it, a child process does the work.
+func runAs(u unit, run runFunc) runFunc { return switchUser(u, run, runInChild) }
+
+// serveAs is runAs for a daemon. Without a terminal the process is replaced, so that systemd keeps watching the same PID.
+func serveAs(u unit, run runFunc) runFunc {
+	return switchUser(u, run, func(cmd *cobra.Command, a account.Account, u unit) error {
+		if account.HasTerminal() {
+			return runInChild(cmd, a, u)
+		}
+		return failed(a.Instead(u.capabilities))
+	})
+}
+
+func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Account, unit) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
-		a, other, err := p.whose(cmd)
+		a, other, err := u.account(cmd)
 		if err != nil {
 			return err
 		}
-		if !other {
-			return run(cmd, args)
+		if other {
+			return runAsOther(cmd, a, u)
 		}
-		return again(cmd, a, p)
+		return run(cmd, args)
 	}
 }
 
-// again runs the command line as a.
-func again(cmd *cobra.Command, a account.Account, p part) error {
-	code, err := a.Again(cmd.Context(), p.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
-	if err != nil {
-		return &exitError{exitFailed, err}
-	}
-	if code != 0 {
+// runInChild runs the same command line as a.
+func runInChild(cmd *cobra.Command, a account.Account, u unit) error {
+	code, err := a.Again(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
+	if err == nil && code != 0 {
 		return &exitError{code: code}
 	}
-	return nil
-}
-
-// lastingWithRightsOf is withRightsOf for a process that stays, and that systemd may watch.
-func lastingWithRightsOf(p part, run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		a, other, err := p.whose(cmd)
-		if err != nil {
-			return err
-		}
-		if !other {
-			return run(cmd, args)
-		}
-		if account.HasTerminal() {
-			return again(cmd, a, p)
-		}
-		if err := a.Instead(p.capabilities); err != nil {
-			return &exitError{exitFailed, err}
-		}
-		return nil
-	}
+	return failed(err)
 }

@@ -45,7 +45,7 @@ func TestWhose(t *testing.T) {
 			if err := cmd.ParseFlags([]string{"--config", file, "--runtime-dir", c.run, "--state-dir", c.state}); err != nil {
 				t.Fatal(err)
 			}
-			a, other, err := daemonPart().whose(cmd)
+			a, other, err := daemonUnit().account(cmd)
 			if err != nil || other != (c.want != 0) || other && a.UID != c.want {
 				t.Errorf("user %d, %v, %v; want %d", a.UID, other, err, c.want)
 			}

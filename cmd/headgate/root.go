@@ -37,6 +37,19 @@ func (e *exitError) Unwrap() error { return e.err }
 
 func usageError(err error) error { return &exitError{exitUsage, err} }
 
+// failed gives an error the exit code 1. It returns nil for nil.
+func failed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &exitError{exitFailed, err}
+}
+
+// needSubcommand is the RunE of a command that only holds others.
+func needSubcommand(cmd *cobra.Command, _ []string) error {
+	return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
+}
+
 // execute runs the command line and gives the exit code.
 func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
 	root := newRoot() //nolint:contextcheck // commands get the context from cobra: cmd.Context()
@@ -47,13 +60,13 @@ func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if err == nil {
 		return 0
 	}
-	code := exitUsage // what cobra itself refuses
+	code := exitUsage // errors of cobra are usage errors
 	var coded *exitError
 	if errors.As(err, &coded) {
 		code = coded.code
 	}
 	if text := err.Error(); text != "" {
-		_, _ = fmt.Fprintf(errOut, "headgate: %s\n", text) // nobody is left to tell
+		_, _ = fmt.Fprintf(errOut, "headgate: %s\n", text) // there is nowhere to report this error
 	}
 	return code
 }

@@ -32,7 +32,7 @@ Exit codes:
       --state-dir /tmp/headgate/state --runtime-dir /tmp/headgate/run
   HEADGATE_LOG_LEVEL=debug headgate run`,
 		Args: cobra.NoArgs,
-		RunE: lastingWithRightsOf(daemonPart(), func(cmd *cobra.Command, _ []string) error {
+		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
 			c, err := loadConfig(cmd, config.Source)
 			if err != nil {
 				return err
@@ -45,14 +45,14 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			ctx, done := heedHangup(cmd.Context(), c.Proxy, log)
+			ctx, done := handleHangup(cmd.Context(), c.Proxy, log)
 			defer done()
 			load := func() (config.Config, error) { return loadConfig(cmd, config.Source) }
 			if err := daemon.Run(ctx, c, daemon.Options{Version: version, Log: log, Level: level, Load: load, File: file}); err != nil {
 				if errors.As(err, new(*config.FieldError)) {
 					return usageError(err)
 				}
-				return &exitError{exitFailed, err}
+				return failed(err)
 			}
 			return nil
 		}),

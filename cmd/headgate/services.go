@@ -42,7 +42,7 @@ Exit codes:
 			}
 			if len(args) == 1 {
 				if list = list.Only(args[0]); len(list.Services) == 0 {
-					return &exitError{exitFailed, fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0])}
+					return failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
 				}
 			}
 			return printAnswer(cmd.OutOrStdout(), output, list, text.Services)

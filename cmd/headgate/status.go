@@ -64,7 +64,7 @@ Exit codes:
 			if err != nil {
 				return &exitError{exitUnreachable, fmt.Errorf("ask the daemon: %w", err)}
 			}
-			return showStatus(cmd, status, output)
+			return printWithFaults(cmd, output, status, text.Status, len(status.Degraded()))
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the status is ok")
@@ -81,14 +81,4 @@ func askStatus(ctx context.Context, runtimeDir string, wait time.Duration) (admi
 	status, err := admin.Ask(ctx, runtimeDir)
 	status.BinaryVersion = version
 	return status, err
-}
-
-func showStatus(cmd *cobra.Command, status admin.Status, as output) error {
-	if err := printAnswer(cmd.OutOrStdout(), as, status, text.Status); err != nil {
-		return err
-	}
-	if len(status.Degraded()) > 0 {
-		return &exitError{code: exitFailed}
-	}
-	return nil
 }

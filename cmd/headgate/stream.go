@@ -22,9 +22,7 @@ func newStream() *cobra.Command {
 		Long: `The stream process serves the TCP and UDP services that the kernel cannot forward alone: those with TLS passthrough, the PROXY
 protocol, retries or an access log. 'headgate services' shows its connections.`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
-		},
+		RunE: needSubcommand,
 	}
 	run := &cobra.Command{
 		Use:   "run",
@@ -36,7 +34,7 @@ After an upgrade of headgate, the process switches to the new binary once the ne
 connections. Stopping or restarting the process closes its connections.`,
 		Example: `  ExecStart=/usr/bin/headgate stream run`,
 		Args:    cobra.NoArgs,
-		RunE:    lastingWithRightsOf(proxyPart(), runStream),
+		RunE:    serveAs(proxyUnit(), runStream),
 	}
 	configFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
 	run.Flags().Bool(waitForDaemon, false, "serve nothing until the daemon sends the ports")
@@ -56,7 +54,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if asked, _ := cmd.Flags().GetBool(relay.FormatFlag); asked { // only now: a binary that cannot start must not take over
+	if asked, _ := cmd.Flags().GetBool(relay.FormatFlag); asked { // after loading the configuration: a binary that cannot start must not take over
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
 		return err
 	}
@@ -64,21 +62,18 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	tellRefused(log, refused)
+	logRefused(log, refused)
 	const maxLoops = 16
 	paths := assemble.PathsOf(c)
 	config := relay.Config{
 		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxLoops), MaxConnections: relay.Capacity(), Log: log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, Version: version,
-		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports if it hears nothing
+		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemon); !waits {
 		config.TableFile = paths.Streams
 	}
 	config.Binary, _ = os.Executable() // without it, there are no upgrades
 	runtime.GOMAXPROCS(config.Loops + 1)
-	if err := relay.Run(cmd.Context(), config); err != nil {
-		return &exitError{exitFailed, err}
-	}
-	return nil
+	return failed(relay.Run(cmd.Context(), config))
 }

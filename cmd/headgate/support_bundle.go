@@ -5,13 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"headgate/gateway/luastate"
-	"headgate/lua"
 	"headgate/sync/answers/bundle"
 	"headgate/sync/answers/check"
 	"headgate/sync/assemble"
@@ -60,8 +57,8 @@ Exit codes:
 	return cmd
 }
 
-// bundleSubject takes the configuration of the command line. One that is refused is no reason to go without a bundle: then
-// so the default paths are used, and doctor says what is wrong with it.
+// bundleSubject loads the configuration. If it is invalid, the bundle uses the default paths, and doctor's report names the
+// mistake.
 func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	file, err := configFile(cmd)
 	if err != nil {
@@ -95,15 +92,15 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return &exitError{exitFailed, fmt.Errorf("write the bundle: %w", err)}
+		return failed(fmt.Errorf("write the bundle: %w", err))
 	}
 	manifest, err := bundle.Write(cmd.Context(), f, subject)
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}
 	if err != nil {
-		_ = os.Remove(path) // half of one helps nobody
-		return &exitError{exitFailed, err}
+		_ = os.Remove(path) // leave no partial bundle
+		return failed(err)
 	}
 	for name, why := range manifest.Missing {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or incomplete: %s\n", name, why)

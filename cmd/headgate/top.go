@@ -27,10 +27,10 @@ type top struct {
 	view       text.TopView
 	interval   time.Duration
 	routes     int
-	counted    time.Time // when the connections of services were
+	counted    time.Time // when the connections of services were last counted
 }
 
-// countInterval spares the host, which walks through all tracked connections to count those of services.
+// countInterval is long because counting the connections of services scans the whole conntrack table.
 const countInterval = 10 * time.Second
 
 func newTop() *cobra.Command {
@@ -116,7 +116,7 @@ func (t *top) live(ctx context.Context, screen *os.File) error {
 	defer ticker.Stop()
 	for {
 		if err := t.draw(ctx, screen); err != nil {
-			return &exitError{exitFailed, fmt.Errorf("print: %w", err)}
+			return failed(fmt.Errorf("print: %w", err))
 		}
 		select {
 		case <-ctx.Done():
@@ -148,7 +148,8 @@ func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 	}
 }
 
-// draw writes over the last page, which does not flicker. It leaves the last column free: erasing from there would take its letter.
+// draw overwrites the previous page, to avoid flicker. It leaves the last column free, because erasing from there would delete its
+// character.
 func (t *top) draw(ctx context.Context, screen *os.File) error {
 	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
 	width, height, err := term.GetSize(int(screen.Fd()))

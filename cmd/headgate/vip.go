@@ -30,9 +30,7 @@ A VIP is configured in headgate.yaml:
   gossip: {members: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
   vip: {interface: eth0, addresses: [192.0.2.10]}`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
-		},
+		RunE: needSubcommand,
 	}
 	formerImport := newMigrateKeepalived()
 	formerImport.Use, formerImport.Hidden = "import FILE", true // its name in release 0.2
@@ -58,14 +56,14 @@ Exit codes:
 		Example: `  headgate vip run --config /etc/headgate/headgate.yaml
   headgate vip run --set vip.interface=eth0 --set vip.addresses=192.0.2.10`,
 		Args: cobra.NoArgs,
-		RunE: lastingWithRightsOf(vipPart(), runVIP),
+		RunE: serveAs(vipUnit(), runVIP),
 	}
 	configFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
 }
 
-// vipConfig refuses a configuration with a mistake, except on a host that has routes and no VIP. No other host takes over from that
-// one: after a reboot its proxy serves by the configuration that was accepted last, and needs the routes.
+// vipConfig refuses an invalid configuration, except on a host that has routes to pods and no VIP. No other member replaces such a
+// host: after a reboot its proxy uses the last accepted configuration, and needs the routes.
 func vipConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 	c, refused, err = unitConfig(cmd)
 	if err != nil || refused == nil {
@@ -96,7 +94,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	p, err := vipd.New(cmd.Context(), c, version, log)
 	if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	p.LogLevel = loglevel.Handler(level, log)
 	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
@@ -108,7 +106,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
 		return runVIP(cmd, nil)
 	} else if err != nil {
-		return &exitError{exitFailed, err}
+		return failed(err)
 	}
 	log.Info("the VIP process stopped")
 	return nil
@@ -146,21 +144,13 @@ Exit codes:
 			if s.StartedWithoutVIPs(c) {
 				s.Degraded = append(s.Degraded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
 			}
-			return showVIP(cmd, s, as)
+			return printWithFaults(cmd, as, s, text.VIPStatus, len(s.Degraded))
 		},
 	}
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &as)
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted; with -o json, one line each time")
 	return cmd
-}
-
-func showVIP(cmd *cobra.Command, s vipclient.Status, as output) error {
-	err := printAnswer(cmd.OutOrStdout(), as, s, text.VIPStatus)
-	if err == nil && len(s.Degraded) > 0 {
-		return &exitError{code: exitFailed}
-	}
-	return err
 }
 
 // clearScreen is ECMA-48: cursor home, erase all.
@@ -175,16 +165,16 @@ func watchVIP(cmd *cobra.Command, paths vipclient.Paths, as output) error {
 	w := cmd.OutOrStdout()
 	for {
 		if as == textOutput {
-			_, _ = io.WriteString(w, clearScreen) // the next write meets the same end
+			_, _ = io.WriteString(w, clearScreen) // the next write reports the error
 		}
 		s, err := vipclient.Ask(cmd.Context(), paths)
 		if err == nil {
 			err = printAnswer(w, as, s, text.VIPStatus)
 		} else if cmd.Context().Err() == nil {
-			_, err = fmt.Fprintln(w, err) // it may come back: that is what one watches for
+			_, err = fmt.Fprintln(w, err) // keep watching: the process may come back
 		}
 		if err != nil && cmd.Context().Err() == nil {
-			return &exitError{exitFailed, err}
+			return failed(err)
 		}
 		select {
 		case <-cmd.Context().Done():
@@ -194,8 +184,8 @@ func watchVIP(cmd *cobra.Command, paths vipclient.Paths, as output) error {
 	}
 }
 
-// exitCodesOfOrders is what the help of each order ends with.
-const exitCodesOfOrders = `
+// exitCodesOfVIPCommands ends the help of the commands that the VIP process carries out.
+const exitCodesOfVIPCommands = `
 
 Exit codes:
   0  done
@@ -204,28 +194,28 @@ Exit codes:
   3  wrong usage or configuration`
 
 func newVIPMove() *cobra.Command {
-	return order(&cobra.Command{
+	return vipCommand(&cobra.Command{
 		Use:   "move VIP HOST",
 		Short: "Move a VIP to another host, without refusing a connection",
 		Long: `move asks the owner of the VIP, this host or another, to give it to HOST, and waits until it is there. HOST keeps it for
-as long as it can serve it, even if another host has a higher priority. VIP is a name or an address.` + exitCodesOfOrders,
+as long as it can serve it, even if another host has a higher priority. VIP is a name or an address.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip move 192.0.2.10 edge2`,
 		Args:    named("VIP", "HOST"),
 	}, "move")
 }
 
 func newVIPRelease() *cobra.Command {
-	return order(&cobra.Command{
+	return vipCommand(&cobra.Command{
 		Use:   "release VIP",
 		Short: "Give up a VIP on this host",
 		Long: `release gives the VIP to another host, or to nobody if no other host can serve it. This host does not take it again
-until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfOrders,
+until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip release 192.0.2.10`,
 		Args:    named("VIP"),
 	}, "release")
 }
 
-// named wants one argument for each name, and no more.
+// named requires exactly one argument for each name.
 func named(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
@@ -235,8 +225,21 @@ func named(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// order makes a command that tells the VIP process what to do; its arguments are VIP and HOST.
-func order(cmd *cobra.Command, name string) *cobra.Command {
+// sendVIPCommand sends a command to the VIP process and prints the answer.
+func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, o vipclient.Order) error {
+	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, o)
+	if errors.Is(err, vipclient.ErrRefused) {
+		return failed(err)
+	}
+	if err != nil {
+		return &exitError{exitUnreachable, err}
+	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), message)
+	return err
+}
+
+// vipCommand completes a command that the VIP process carries out. Its optional arguments are VIP and HOST.
+func vipCommand(cmd *cobra.Command, name string) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := loadConfig(cmd, config.NoSource)
 		if err != nil {
@@ -249,15 +252,7 @@ func order(cmd *cobra.Command, name string) *cobra.Command {
 		if len(args) > 1 {
 			o.Host = args[1]
 		}
-		message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, o)
-		if errors.Is(err, vipclient.ErrRefused) {
-			return &exitError{exitFailed, err}
-		}
-		if err != nil {
-			return &exitError{exitUnreachable, err}
-		}
-		_, err = fmt.Fprintln(cmd.OutOrStdout(), message)
-		return err
+		return sendVIPCommand(cmd, c, name, o)
 	}
 	configFlags(cmd, "runtime-dir")
 	return cmd
@@ -277,8 +272,8 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 		Example: `  ExecStopPost=/usr/bin/headgate vip cleanup
   systemctl stop headgate-vip && headgate vip cleanup --routes`,
 		Args: cobra.NoArgs,
-		RunE: withRightsOf(vipPart(), func(cmd *cobra.Command, _ []string) error {
-			c, _, err := unitConfig(cmd) // a mistake, which the process has reported, leaves no address behind
+		RunE: runAs(vipUnit(), func(cmd *cobra.Command, _ []string) error {
+			c, _, err := unitConfig(cmd) // remove the addresses even if the configuration is invalid
 			if err != nil {
 				return err
 			}
@@ -293,7 +288,7 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 				text, err = vipd.Cleanup(c, log)
 			}
 			if err != nil {
-				return &exitError{exitFailed, err}
+				return failed(err)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), text)
 			return err

@@ -21,12 +21,12 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := loadConfig(cmd, config.NoSource)
 			if err != nil {
-				// A failed condition would be tried again and again, and a skipped one would be a start that went well:
-				// only the main process can fail a unit for good (RestartPreventExitStatus= in systemd.service(5)).
+				// systemd would retry a failed condition forever, and count a skipped one as success. Only the main process can
+				// fail a unit for good (RestartPreventExitStatus= in systemd.service(5)).
 				return nil //nolint:nilerr // see above
 			}
 			if !c.SharesAddresses() {
-				return &exitError{exitFailed, vipd.ErrNothing}
+				return failed(vipd.ErrNothing)
 			}
 			return nil
 		},

@@ -30,7 +30,7 @@ type Answer struct {
 // maxDelay bounds /delay, so that a typo holds no connection for a day.
 const maxDelay = time.Minute
 
-// Handler answers in the name of one backend.
+// Handler is one named backend.
 type Handler struct{ Name string }
 
 // ServeHTTP implements http.Handler.
@@ -55,7 +55,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.answer(w, r, status)
 }
 
-// wait is false when the request is over: its delay is not a number, or the client left.
+// wait returns false if the request is finished: its delay is not a number, or the client has left.
 func wait(w http.ResponseWriter, r *http.Request) bool {
 	ms, err := strconv.ParseUint(r.URL.Query().Get("ms"), 10, 32)
 	delay := time.Duration(ms) * time.Millisecond //nolint:gosec // 32 bits of milliseconds fit

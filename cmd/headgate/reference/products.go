@@ -73,7 +73,7 @@ func products() string {
 		if len(words) == 0 || words[0] == "" {
 			return ""
 		}
-		return "`" + strings.Join(words, "`, `") + "`"
+		return codes("", words)
 	}
 	var ofAnnotations, ofPolicies strings.Builder
 	for _, p := range snapshot.Products() {

@@ -121,17 +121,9 @@ func quoted(value string) string {
 	return value
 }
 
-// defaultOf finds the default by the path of the key.
+// defaultOf returns the default of a key as YAML.
 func defaultOf(key string) string {
-	value := reflect.ValueOf(config.Default())
-	for part := range strings.SplitSeq(key, ".") {
-		for i := range value.NumField() {
-			if value.Type().Field(i).Tag.Get("mapstructure") == part {
-				value = value.Field(i)
-				break
-			}
-		}
-	}
+	value := reflect.ValueOf(config.Default().Value(key))
 	if value.Kind() == reflect.Slice && value.Len() == 0 {
 		return "[]"
 	}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Terminal asks a person.
+// Terminal prompts the user.
 type Terminal struct {
 	in  *bufio.Reader
 	out io.Writer
@@ -22,7 +22,7 @@ type Terminal struct {
 // NewTerminal asks on out and reads answers, a line each, from in.
 func NewTerminal(in io.Reader, out io.Writer) *Terminal { return &Terminal{bufio.NewReader(in), out} }
 
-// IsTerminal reports whether a person sits at the other end of r.
+// IsTerminal reports whether r is a terminal.
 func IsTerminal(r io.Reader) bool {
 	f, ok := r.(*os.File)
 	if !ok {
@@ -35,28 +35,28 @@ func IsTerminal(r io.Reader) bool {
 // ErrNoAnswer reports that the input ended, or the person gave up (Ctrl-C), before a question was answered.
 var ErrNoAnswer = errors.New("no answer: nothing is written")
 
-// line reads one, until ctx ends. Then the read goes on, for the terminal cannot be reported: the process must end soon.
+// line reads a line, or returns when ctx ends. A read from a terminal cannot be canceled, so the process must then exit soon.
 func (t *Terminal) line(ctx context.Context) (string, error) {
 	type read struct {
 		text string
 		err  error
 	}
-	got := make(chan read, 1) // nobody may be left to take it
+	got := make(chan read, 1) // the receiver may have returned
 	go func() {
 		text, err := t.in.ReadString('\n')
 		got <- read{text, err}
 	}()
 	select {
 	case <-ctx.Done():
-		_, _ = fmt.Fprintln(t.out) // behind the question
+		_, _ = fmt.Fprintln(t.out) // end the line of the prompt
 		return "", ctx.Err()
 	case r := <-got:
 		return r.text, r.err
 	}
 }
 
-// Ask asks until check accepts the answer; an empty one is otherwise. What check says is printed. The error is ErrNoAnswer when
-// the input or ctx ends.
+// Ask prompts until check accepts the answer, and prints the errors of check. An empty answer means otherwise. Ask returns
+// ErrNoAnswer when the input or ctx ends.
 func (t *Terminal) Ask(ctx context.Context, question, otherwise string, check func(string) error) (string, error) {
 	for {
 		hint := ""
@@ -84,7 +84,7 @@ func (t *Terminal) Ask(ctx context.Context, question, otherwise string, check fu
 	}
 }
 
-// Path is the path that an answer means: "~" is the home folder, as in a shell.
+// Path expands a leading "~/", as a shell does.
 func Path(answer string) string {
 	rest, ok := strings.CutPrefix(answer, "~/")
 	home, err := os.UserHomeDir()

@@ -16,16 +16,16 @@ import (
 	"headgate/sync/gossip"
 )
 
-// Writing says what may become of files that exist.
+// Writing says whether existing files may be replaced.
 type Writing int
 
-// The ways. New writes over nothing that anybody has filled in; Replace does, and keeps a copy.
+// New never overwrites a file with content. Replace does, and keeps a backup.
 const (
 	New Writing = iota
 	Replace
 )
 
-// ErrExists reports that a file is there that must not be written over.
+// ErrExists reports a file that must not be overwritten.
 var ErrExists = errors.New("exists already")
 
 // The modes of what is written. The configuration holds no secret.
@@ -35,11 +35,11 @@ const (
 	folderMode fs.FileMode = 0o755
 )
 
-// group is whom secrets are opened to, where it exists: that of the daemon and of the VIP process.
+// groupName is the Unix group of the daemon and the VIP process. If it exists, it may read secrets.
 const groupName = "headgate"
 
-// Permit says, before anything is written, whether the configuration may be: ErrExists when it may not. A file that sets no
-// key, such as the one that comes with the package, may always be replaced.
+// Permit returns ErrExists if the configuration must not be overwritten. A file that sets no key, such as the packaged one, may
+// always be replaced.
 func Permit(path string, how Writing) error {
 	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	switch {
@@ -55,8 +55,7 @@ func Permit(path string, how Writing) error {
 	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it)", path, ErrExists)
 }
 
-// WriteConfig puts the configuration in its place, whole or not at all, and gives where a copy of what was there is, or "".
-// Permit must have allowed it.
+// WriteConfig writes the configuration atomically, and returns the path of the backup, or "". Call Permit first.
 func WriteConfig(path string, text []byte) (backup string, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // nothing in it is open but the configuration
 		return "", fmt.Errorf("make the folder of the configuration: %w", err)
@@ -78,7 +77,7 @@ func WriteConfig(path string, text []byte) (backup string, err error) {
 	return backup, nil
 }
 
-// keep writes a copy beside path, under a name that nothing has.
+// keep writes a backup next to path, under an unused name.
 func keep(path string, text []byte) (string, error) {
 	const most = 1000
 	for n := range most {
@@ -102,8 +101,8 @@ func keep(path string, text []byte) (string, error) {
 	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, most-1)
 }
 
-// WriteSecret puts a file with credentials in its place, closed to all but root and the daemon's group. Others that are there
-// already are kept as a copy with Replace, whose path it gives, and are ErrExists otherwise.
+// WriteSecret writes a file with credentials that only root and the daemon's group can read. If a different file exists, Replace
+// backs it up and returns the path of the backup; New returns ErrExists.
 func WriteSecret(path string, text []byte, how Writing) (backup string, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // the file is closed
 		return "", fmt.Errorf("make the folder: %w", err)
@@ -127,7 +126,7 @@ func WriteSecret(path string, text []byte, how Writing) (backup string, err erro
 	return backup, openToGroup(path)
 }
 
-// KeepSecret gives the secret of the hosts that lies at path, or makes one there.
+// KeepSecret returns the group's secret from path, and creates it if the file is missing.
 func KeepSecret(path string) (secret gossip.Secret, made bool, err error) {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
@@ -140,8 +139,8 @@ func KeepSecret(path string) (secret gossip.Secret, made bool, err error) {
 	return secret, true, writeSecret(path, secret)
 }
 
-// TakeSecret writes the secret of the other hosts to path. One that is there already and differs is kept as a copy with
-// Replace, and is ErrExists otherwise.
+// TakeSecret writes the secret of a join string to path. If the file has another secret, Replace backs it up; New returns
+// ErrExists.
 func TakeSecret(path string, secret gossip.Secret, how Writing) error {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
@@ -175,7 +174,7 @@ func writeSecret(path string, secret gossip.Secret) error {
 	return openToGroup(path)
 }
 
-// openToGroup lets the daemon's group read a secret, where there is such a group and we may.
+// openToGroup lets the daemon's Unix group read a secret, if that group exists and this process is root.
 func openToGroup(path string) error {
 	if err := os.Chmod(path, secretMode); err != nil {
 		return fmt.Errorf("give read access to the group %s: %w", groupName, err)

@@ -17,7 +17,7 @@ import (
 	"headgate/sync/gossip"
 )
 
-// Join is what a further host must know of the group. It holds their secret.
+// Join is what a new member must know about the group, including its secret.
 type Join struct {
 	Cluster string
 	// Peers are the addresses of the hosts, as in gossip.members.
@@ -31,8 +31,8 @@ type Join struct {
 	Secret              gossip.Secret
 }
 
-// A join string is prefix, version, ".", the payload, ".", and the beginning of the SHA-256 of all before, in hexadecimal. The
-// payload is base64url (RFC 4648 section 5) of JSON. All of its characters stand for themselves in a shell.
+// A join string is prefix, version, ".", payload, "." and a checksum: the start of the SHA-256 of what precedes it, in
+// hexadecimal. The payload is JSON in base64url (RFC 4648 section 5). No character needs quoting in a shell.
 const (
 	joinPrefix    = "headgate-join-"
 	joinVersion   = "1"
@@ -80,7 +80,7 @@ func checksum(text string) string {
 	return hex.EncodeToString(sum[:])[:checksumChars]
 }
 
-// String keeps the secret out of what is printed by mistake.
+// String hides the secret, in case a Join is printed by accident.
 func (j Join) String() string { return "join of " + j.Cluster + " [redacted]" }
 
 // GoString is like String.
@@ -91,8 +91,7 @@ var ErrJoin = errors.New("the join string cannot be used")
 
 var joinShape = regexp.MustCompile(`^headgate-join-([0-9]{1,6})\.([A-Za-z0-9_-]+)\.([0-9a-f]+)$`)
 
-// ParseJoin reads what Reveal wrote. White space within it does not count: terminals break long lines. What it gives is
-// checked: it can stand in a configuration.
+// ParseJoin parses and validates the result of Reveal. It ignores white space, because terminals wrap long lines.
 func ParseJoin(text string) (Join, error) {
 	j, err := parseJoin(text)
 	if err != nil {
@@ -139,7 +138,7 @@ func parseJoin(text string) (Join, error) {
 	return p.join()
 }
 
-// join checks what came from elsewhere by the rules of the configuration.
+// join validates the payload by the rules of the configuration.
 func (p payload) join() (Join, error) {
 	secret, err := gossip.ParseSecret(p.Secret)
 	if err != nil {

@@ -19,12 +19,11 @@ import (
 type Access struct {
 	// Server is the URL of the API server.
 	Server string
-	// TokenFile holds the token of a ServiceAccount; whoever renews it renews this file. CA holds the certificates to
-	// verify the API server with, in PEM.
+	// TokenFile holds the token of a ServiceAccount, and may be renewed in place. CA is a PEM file that verifies the API server.
 	TokenFile, CA string
 }
 
-// Kubeconfig makes the kubeconfig of an Access: the CA stands in it, the token stays in its file.
+// Kubeconfig returns a kubeconfig that embeds the CA and refers to the token file.
 func (a Access) Kubeconfig() ([]byte, error) {
 	u, err := url.Parse(a.Server)
 	if err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
@@ -68,11 +67,11 @@ func redactUser(text string) string {
 	return u.Redacted()
 }
 
-// kubeName is the one name in a kubeconfig of ours.
+// kubeName names the cluster, user and context of a generated kubeconfig.
 const kubeName = "headgate"
 
-// CopyKubeconfig gives a kubeconfig as text that can lie elsewhere: certificates and keys that it names by file stand in it,
-// the paths of token files and plug-ins are absolute.
+// CopyKubeconfig returns a kubeconfig that works in any folder: certificates and keys are embedded, and the paths of token files
+// and plug-ins are absolute.
 func CopyKubeconfig(path string) ([]byte, error) {
 	c, err := kubewatch.ReadKubeconfig(path)
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"headgate/sync/config"
 )
 
-// Interface is one of this host.
+// Interface is a network interface of this host.
 type Interface struct {
 	Name      string
-	Addresses []netip.Prefix // without those of the link
+	Addresses []netip.Prefix // without link-local addresses
 }
 
 // Interfaces are those of this host that are up and not loopback, in the order of the kernel.
@@ -67,8 +67,8 @@ func InterfaceOf(all []Interface, vip string) (string, error) {
 // ErrNoAddress reports that an interface has no address that other hosts could use.
 var ErrNoAddress = errors.New("no address by which the other hosts reach this one: give --address")
 
-// OwnAddress chooses the address of the interface that is advertised to the other hosts: the first of the family of the first VIP that
-// is no VIP itself.
+// OwnAddress chooses the address to advertise to the other members: the first one of the interface that has the family of the
+// first VIP and is not a VIP itself.
 func OwnAddress(all []Interface, name string, vips []string) (string, error) {
 	taken := map[netip.Addr]bool{}
 	ipv6 := false

@@ -1,7 +1,6 @@
-// Package setup makes the first configuration of a host: it puts answers to a few questions, or a join string from another
-// host, into a short and commented headgate.yaml with the files that it names. It writes over nothing without being told to,
-// keeps a copy of what it replaces, and asks neither the cluster nor the other hosts. `headgate init` and `headgate join` run
-// it.
+// Package setup writes the first configuration of a host for `headgate init` and `headgate join`: a short, commented headgate.yaml
+// and the files that it refers to. It overwrites files only on request, keeps backups, and contacts neither the cluster nor other
+// hosts.
 package setup
 
 import (
@@ -34,7 +33,7 @@ type Answers struct {
 	KeyFile string
 }
 
-// Compose makes the configuration of the answers, which is checked.
+// Compose builds and validates the configuration.
 func (a Answers) Compose() (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig, c.Manifests, c.Standalone = a.Kubeconfig, a.Manifests, a.Standalone
@@ -53,7 +52,7 @@ func (a Answers) Compose() (config.Config, error) {
 	return a.finish(c)
 }
 
-// CheckHosts looks at the answers to two questions alone: VIPs, and the addresses or names of the other hosts.
+// CheckHosts validates only the VIPs and the addresses or names of the other members.
 func CheckHosts(vips, peers []string) error {
 	usual := config.Default()
 	_, err := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: usual.Gossip.KeyFile, VIPs: vips, Peers: peers}.Compose()
@@ -106,7 +105,7 @@ func distinct(list []string) []string {
 	return out
 }
 
-// explain puts the errors of a configuration into one, in words of its keys: there is no file yet.
+// explain joins the errors of a configuration, one per line.
 func explain(err error) error {
 	var joined interface{ Unwrap() []error }
 	if err == nil || !errors.As(err, &joined) {
@@ -123,7 +122,7 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), port)
 }
 
-// Text writes the file: what differs from the defaults, with a line on each part. Equal configurations give equal bytes.
+// Text returns the file: the keys that differ from the defaults, with a comment on each section. The result is deterministic.
 func Text(c config.Config) []byte {
 	usual := config.Default()
 	var b bytes.Buffer

@@ -6,39 +6,24 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"headgate/sync/answers/explain"
 )
 
 // Explanation prints the outcome of a request and its reason, then how it is routed, one fact per line.
 func Explanation(w io.Writer, e explain.Explanation) error {
-	p := &explainPage{}
+	p := &explainPage{page{labelWidth: 12, control: '�'}}
 	p.result(e)
 	p.routing(e)
-	p.peers(e)
+	p.endpoints(e)
 	p.certificate(e.Certificate)
 	for i, problem := range e.Problems {
 		p.line(onlyFirst(i, "problems"), "%s", problem.Line())
 	}
-	if _, err := io.WriteString(w, p.text.String()); err != nil {
-		return fmt.Errorf("write the explanation: %w", err)
-	}
-	return nil
+	return p.write(w)
 }
 
-type explainPage struct{ text strings.Builder }
-
-// line writes a fact. What a client or an object named may hold anything: it stays on its line.
-func (p *explainPage) line(label, format string, args ...any) {
-	text := strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return '�'
-		}
-		return r
-	}, fmt.Sprintf(format, args...))
-	p.text.WriteString(strings.TrimRight(fmt.Sprintf("%-12s %s", label, text), " ") + "\n")
-}
+type explainPage struct{ page }
 
 func onlyFirst(i int, label string) string {
 	if i > 0 {
@@ -77,7 +62,7 @@ func (p *explainPage) routing(e explain.Explanation) {
 		p.line("listener", "%s", e.Listener)
 	}
 	if g := e.Gateway; g != nil {
-		p.line("gateway", "%s, listener %s%s", g.Name, g.Listener, word(g.ListenerSet == "", "", " of ListenerSet "+g.ListenerSet))
+		p.line("gateway", "%s, listener %s%s", g.Name, g.Listener, choose(g.ListenerSet == "", "", " of ListenerSet "+g.ListenerSet))
 	}
 	if e.Host != nil {
 		name := e.Host.Name
@@ -130,7 +115,7 @@ func (p *explainPage) profile(x *explain.Profile) {
 	p.line("profile", "%s", text)
 }
 
-func (p *explainPage) peers(e explain.Explanation) {
+func (p *explainPage) endpoints(e explain.Explanation) {
 	u := e.Upstream
 	if u == nil {
 		return
@@ -173,7 +158,7 @@ func (p *explainPage) certificate(c *explain.Certificate) {
 	}
 }
 
-// filters names what happens to the request on its way, for people.
+// filters lists the filters of the request, including a redirect or rewrite.
 func filters(e explain.Explanation) []string {
 	list := slices.Clone(e.Filters)
 	if e.Location != "" {

@@ -37,27 +37,27 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 		}
 		fmt.Fprintln(w, "  "+strings.Join(cells, "\t"))
 	}
-	fmt.Fprintln(w, admin.OneLine(fmt.Sprintf("Gateway %s, class %s: %s", withOrigin(g.Name, g.Origin), g.Class, gatewayVerdict(g.Verdict))))
+	fmt.Fprintln(w, admin.OneLine(fmt.Sprintf("Gateway %s, class %s: %s", withOrigin(g.Name, g.Origin), g.Class, stateWithReasons(g.Verdict))))
 	if g.OnHosts {
 		row("on the addresses of the edge hosts")
 	}
 	for _, a := range g.Addresses {
-		row("address " + a.Value + word(a.Refused == "", "", " is not used: "+a.Refused))
+		row("address " + a.Value + choose(a.Refused == "", "", " is not used: "+a.Refused))
 	}
 	for _, set := range g.ListenerSets {
 		if set.State == gateways.NotServing {
-			row("ListenerSet " + set.Name + ": " + gatewayVerdict(set.Verdict))
+			row("ListenerSet " + set.Name + ": " + stateWithReasons(set.Verdict))
 		}
 	}
 	for _, policy := range g.Policies {
 		if policy.State != gateways.Serving {
-			row("BackendTLSPolicy " + policy.Name + ": " + gatewayVerdict(policy.Verdict))
+			row("BackendTLSPolicy " + policy.Name + ": " + stateWithReasons(policy.Verdict))
 		}
 	}
 	fmt.Fprintln(w)
 	row("LISTENER", "PORT", "HOSTNAME", "ROUTES", "STATE")
 	for _, l := range g.Listeners {
-		row(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"), fmt.Sprint(l.AttachedRoutes), gatewayVerdict(l.Verdict))
+		row(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"), fmt.Sprint(l.AttachedRoutes), stateWithReasons(l.Verdict))
 	}
 	if g.RouteCount == 0 {
 		return
@@ -65,17 +65,17 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 	fmt.Fprintln(w)
 	row("ROUTE", "LISTENERS", "STATE")
 	for _, r := range g.Routes {
-		row(r.Kind+" "+withOrigin(r.Name, r.Origin), cmp.Or(strings.Join(r.Listeners, ", "), "-"), gatewayVerdict(r.Verdict))
+		row(r.Kind+" "+withOrigin(r.Name, r.Origin), cmp.Or(strings.Join(r.Listeners, ", "), "-"), stateWithReasons(r.Verdict))
 	}
 	if more := g.RouteCount - len(g.Routes); more > 0 {
 		row(fmt.Sprintf("and %d more: headgate gateways %s", more, g.Name))
 	}
 }
 
-func withOrigin(name, origin string) string { return name + word(origin == "", "", " ("+origin+")") }
+func withOrigin(name, origin string) string { return name + choose(origin == "", "", " ("+origin+")") }
 
-// gatewayVerdict gives each message once: one fault often makes several conditions false.
-func gatewayVerdict(v gateways.Verdict) string {
+// stateWithReasons gives each message once: one fault often makes several conditions false.
+func stateWithReasons(v gateways.Verdict) string {
 	parts := []string{string(v.State)}
 	for _, c := range v.Conditions {
 		if !slices.Contains(parts, c.Message) {

@@ -11,32 +11,28 @@ import (
 
 // GossipStatus prints members and keys, starting with what is wrong.
 func GossipStatus(w io.Writer, s gossip.Status) error {
-	var b strings.Builder
-	line := func(label, format string, args ...any) {
-		fmt.Fprintf(&b, "%-11s %s\n", label, fmt.Sprintf(format, args...))
-	}
+	p := &page{labelWidth: 11, control: ' '}
 	if s.Clash != "" {
-		line("REFUSED", "%s", s.Clash)
+		p.line("REFUSED", "%s", s.Clash)
 	}
 	for _, c := range s.Conditions {
-		line("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
+		p.line("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
 	}
-	line("host", "%s at %s, group %s", s.Host, s.Address, s.Cluster)
+	p.line("host", "%s at %s, group %s", s.Host, s.Address, s.Cluster)
 	for _, m := range s.Members {
-		line("member", "%s at %s", m.Name, m.Address)
+		p.line("member", "%s at %s", m.Name, m.Address)
 	}
 	for i, id := range s.Keys {
 		if i == 0 {
-			line("key", "%s in use", id)
+			p.line("key", "%s in use", id)
 			continue
 		}
-		line("key", "%s accepted: the rotation is not finished", id)
+		p.line("key", "%s accepted: the rotation is not finished", id)
 	}
 	for _, r := range s.Retired {
-		line("key", "%s retired at %s", r.ID, r.At.UTC().Format(time.RFC3339))
+		p.line("key", "%s retired at %s", r.ID, r.At.UTC().Format(time.RFC3339))
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	return p.write(w)
 }
 
 // Rotation prints the result of a key rotation for each host.

@@ -22,7 +22,7 @@ func gossipStatus(t *testing.T) {
 	}
 	want := `REFUSED     an older one
 problem     WrongKey 10.0.0.3 for 0s: another key
-host        a at , group 
+host        a at , group
 member      b at 10.0.0.2:7946
 key         11111111 in use
 key         22222222 accepted: the rotation is not finished

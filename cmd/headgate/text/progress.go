@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// Progress shows how many connections are still open. The zero value but for W is ready.
+// Progress shows how many connections are still open. Only W must be set.
 type Progress struct {
 	W io.Writer
-	// Overwrite says that W is a terminal: one line is written over and over. Elsewhere each change is a line.
+	// Overwrite reuses one line, for a terminal. Otherwise each change is a new line.
 	Overwrite bool
 
 	last int // what was shown last; 0: nothing
@@ -23,8 +23,7 @@ const (
 	eraseLine = "\r\x1b[K"
 )
 
-// Wait counts again and again until nothing is left, and shows it. It gives what is left when ctx ends, and ctx's end is no
-// error.
+// Wait shows the count until it is zero or ctx ends, and returns the last count. The end of ctx is not an error.
 func (p *Progress) Wait(ctx context.Context, count func() (int, error)) (left int, err error) {
 	ticker := time.NewTicker(countPeriod)
 	defer ticker.Stop()

@@ -14,8 +14,8 @@ import (
 
 // Status prints the status of the host, starting with what is wrong.
 func Status(w io.Writer, s admin.Status) error {
-	t := &statusPage{now: s.Time}
-	t.verdict(s)
+	t := &statusPage{page{labelWidth: 13, control: ' '}, s.Time}
+	t.summary(s)
 	t.source(s)
 	t.revision(s)
 	t.proxy(s)
@@ -24,21 +24,13 @@ func Status(w io.Writer, s admin.Status) error {
 	t.health(s.Health)
 	t.activity(s)
 	t.problems(s.Problems)
-	_, err := io.WriteString(w, t.text.String())
-	if err != nil {
-		return fmt.Errorf("write status: %w", err)
-	}
-	return nil
+	return t.write(w)
 }
 
-// statusPage collects lines; durations are relative to now.
+// statusPage shows times relative to now.
 type statusPage struct {
-	text strings.Builder
-	now  time.Time
-}
-
-func (p *statusPage) line(label, format string, args ...any) {
-	fmt.Fprintf(&p.text, "%-13s %s\n", label, fmt.Sprintf(format, args...))
+	page
+	now time.Time
 }
 
 func (p *statusPage) ago(t time.Time) string {
@@ -55,7 +47,7 @@ func (p *statusPage) since(t time.Time) string {
 	return " for " + p.now.Sub(t).Round(time.Second).String()
 }
 
-func (p *statusPage) verdict(s admin.Status) {
+func (p *statusPage) summary(s admin.Status) {
 	why := s.Degraded()
 	if len(why) == 0 {
 		p.line("headgate", "ok")
@@ -70,14 +62,16 @@ func (p *statusPage) verdict(s admin.Status) {
 
 func (p *statusPage) source(s admin.Status) {
 	p.line("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
-		word(s.Source.Synced, "synced", "NOT SYNCED"), word(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
+		choose(s.Source.Synced, "synced", "NOT SYNCED"), choose(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
 	if c := s.ConfigMap; c != nil {
-		p.line("configmap", "%s changes %s", c.Name, word(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
+		p.line("configmap", "%s changes %s", c.Name, choose(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
 	}
 }
 
-// word picks one of two words.
-func word(yes bool, ifSo, ifNot string) string { return map[bool]string{true: ifSo, false: ifNot}[yes] }
+// choose is the conditional operator for strings.
+func choose(yes bool, ifSo, ifNot string) string {
+	return map[bool]string{true: ifSo, false: ifNot}[yes]
+}
 
 func (p *statusPage) revision(s admin.Status) {
 	p.line("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
@@ -123,7 +117,7 @@ func (p *statusPage) proxy(s admin.Status) {
 	}
 }
 
-// process is left out where it has nothing to do.
+// process prints nothing for a process that is not needed.
 func (p *statusPage) process(label string, x *admin.Process) {
 	switch {
 	case x == nil:
@@ -149,7 +143,7 @@ func short(hash string) string {
 	return hash
 }
 
-// health is left out where nothing is checked.
+// health prints nothing if there are no active health checks.
 func (p *statusPage) health(h admin.Health) {
 	if h.Up+h.Down+h.Unknown == 0 {
 		return
@@ -176,7 +170,7 @@ func (p *statusPage) activity(s admin.Status) {
 			p.line("", "it FAILED: %s", admin.OneLine(r.Error))
 		}
 	}
-	p.line("state log", "revision %d, %s, %s", s.StateLog.Revision, size(s.StateLog.SizeBytes), word(s.StateLog.Error == "", "healthy", "FAILING"))
+	p.line("state log", "revision %d, %s, %s", s.StateLog.Revision, size(s.StateLog.SizeBytes), choose(s.StateLog.Error == "", "healthy", "FAILING"))
 }
 
 func (p *statusPage) problems(problems []admin.Problem) {

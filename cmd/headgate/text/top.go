@@ -59,7 +59,7 @@ func (v TopView) Fit(page string) string {
 	return fitted.String()
 }
 
-// room returns how many of n items a section shows, so that the routes stay on the screen.
+// rows returns how many of n items a section shows, so that the routes stay on the screen.
 func (v TopView) rows(n int) int {
 	if v.Height == 0 {
 		return n
@@ -126,7 +126,7 @@ func percent(share float64) string {
 	return fmt.Sprintf("%.1f%%", 100*share)
 }
 
-// latency claims no more than the first and the last bucket know.
+// latency shows only a bound for values in the first or last bucket of the histogram.
 func latency(ms float64) string {
 	switch {
 	case ms == 0:
@@ -150,11 +150,11 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	}
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
-		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), h.Health, word(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
+		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), h.Health, choose(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
 	}
 	shown := v.rows(len(o.VIPs))
 	for _, vip := range o.VIPs[:shown] {
-		fmt.Fprintf(w, "VIP\t%s\t%s%s\n", admin.OneLine(vip.Name), word(vip.Owner != "", "at "+admin.OneLine(vip.Owner), "NO OWNER"), lasting(vip.Since))
+		fmt.Fprintf(w, "VIP\t%s\t%s%s\n", admin.OneLine(vip.Name), choose(vip.Owner != "", "at "+admin.OneLine(vip.Owner), "NO OWNER"), lasting(vip.Since))
 	}
 	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
@@ -185,7 +185,7 @@ func (v TopView) routes(w io.Writer, t traffic.Traffic) {
 	}
 	if len(routes) == 0 {
 		if t.Unavailable == "" {
-			fmt.Fprintf(w, "\nNo %s in the last half minute.\n", word(v.Failing, "errors", "requests"))
+			fmt.Fprintf(w, "\nNo %s in the last half minute.\n", choose(v.Failing, "errors", "requests"))
 		}
 		return
 	}
@@ -193,6 +193,6 @@ func (v TopView) routes(w io.Writer, t traffic.Traffic) {
 	for _, r := range routes {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", perSecond(r.Rate), percent(r.ErrorShare), percent(r.ClientErrorShare),
 			latency(r.P50Ms), latency(r.P99Ms), admin.OneLine(cmp.Or(r.Host, "*")),
-			admin.OneLine(word(r.Service != "", r.Service+":"+r.Port, "-")), admin.OneLine(cmp.Or(r.Object, "(no route)")))
+			admin.OneLine(choose(r.Service != "", r.Service+":"+r.Port, "-")), admin.OneLine(cmp.Or(r.Object, "(no route)")))
 	}
 }

@@ -13,8 +13,8 @@ import (
 
 // VIPStatus prints what is wrong first, then who owns which VIP and why, then how the hosts see each other.
 func VIPStatus(w io.Writer, s vipclient.Status) error {
-	p := &vipPage{now: s.Time}
-	p.verdict(s)
+	p := &vipPage{page{labelWidth: 13, control: ' '}, s.Time}
+	p.summary(s)
 	for _, v := range s.VIPs {
 		p.vip(v)
 	}
@@ -29,27 +29,13 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	p.services(s.Services)
 	p.flows(s.Flows)
 	p.recent(s.Recent)
-	if _, err := io.WriteString(w, p.text.String()); err != nil {
-		return fmt.Errorf("write status: %w", err)
-	}
-	return nil
+	return p.write(w)
 }
 
-// vipPage collects lines; times are relative to now.
+// vipPage shows times relative to now, in milliseconds below a second.
 type vipPage struct {
-	text strings.Builder
-	now  time.Time
-}
-
-func (p *vipPage) line(label, format string, args ...any) {
-	// Nothing that others said may begin a line of its own or steer the terminal.
-	text := strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f {
-			return ' '
-		}
-		return r
-	}, fmt.Sprintf(format, args...))
-	fmt.Fprintf(&p.text, "%-13s %s\n", label, text)
+	page
+	now time.Time
 }
 
 func (p *vipPage) ago(t time.Time) string {
@@ -59,8 +45,8 @@ func (p *vipPage) ago(t time.Time) string {
 	return p.age(t) + " ago"
 }
 
-// lasting says how long something has been so; "" when that is unknown.
-func (p *vipPage) lasting(t time.Time) string {
+// since returns " for" and the time since t, or "" if t is unknown.
+func (p *vipPage) since(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
@@ -75,7 +61,7 @@ func (p *vipPage) age(t time.Time) string {
 	return d.Round(time.Second).String()
 }
 
-func (p *vipPage) verdict(s vipclient.Status) {
+func (p *vipPage) summary(s vipclient.Status) {
 	if len(s.Degraded) == 0 {
 		p.line("vip", "ok")
 	} else {
@@ -137,7 +123,7 @@ func (p *vipPage) vip(v speaker.VIPStatus) {
 	p.line("VIP", "%s: owner %s, term %d", v.Name, owner, v.Term)
 	const most = 4
 	p.line("", "%s%s", strings.Join(v.Addresses[:min(len(v.Addresses), most)], ", "), more(len(v.Addresses)-most))
-	p.line("", "here %s%s, because %s; priority %d; %s", v.State, p.lasting(v.Since), v.Reason, v.Priority, v.Wants)
+	p.line("", "here %s%s, because %s; priority %d; %s", v.State, p.since(v.Since), v.Reason, v.Priority, v.Wants)
 	if v.Manual {
 		p.line("", "moved here by the administrator: it stays while this host can serve it")
 	}
@@ -198,7 +184,7 @@ func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
 			state += ", " + w.word
 		}
 	}
-	p.line("member", "%s: %s%s", member.Host, state, p.lasting(member.Since))
+	p.line("member", "%s: %s%s", member.Host, state, p.since(member.Since))
 	for _, detector := range d.Detectors {
 		lost := ""
 		if detector.Lost {

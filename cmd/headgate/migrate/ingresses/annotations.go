@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// translated are the annotations that this package looks at. It reports by itself the values that it cannot translate.
+// translated lists the annotations that this package handles. It reports their untranslatable values itself.
 var translated = regexp.MustCompile(`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
 	`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
 	`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
@@ -59,7 +59,7 @@ func advice(name string) string {
 	return "Gateway API has no field for it"
 }
 
-// guard says why a path is not open to everybody, or gives "".
+// guard returns the reason why access to a path is restricted, or "".
 func guard(c *claim.Claim, p *claim.Path) string {
 	switch f := p.Filters; {
 	case c.Invalid != "":

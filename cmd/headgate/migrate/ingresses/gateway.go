@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// What one object may hold.
+// The limits of the CRDs for one object.
 const (
 	maxListeners = 64
 	maxRules     = 16

@@ -57,7 +57,7 @@ func (t *translation) hosts(claims []*claim.Claim) []*host {
 	})
 	each(func(c *claim.Claim, from *claim.Host, h *host) { t.addPath(h, path{from.Fallback, c}) })
 	for _, h := range all {
-		t.judge(h)
+		t.applyToHost(h)
 	}
 	each(func(c *claim.Claim, from *claim.Host, h *host) {
 		for _, a := range from.Aliases {
@@ -101,8 +101,8 @@ func (h *host) readTLS(c *claim.Claim) {
 	}
 }
 
-// judge finds what one path means for the whole host.
-func (t *translation) judge(h *host) {
+// applyToHost applies the settings of a path that affect its whole host.
+func (t *translation) applyToHost(h *host) {
 	regex := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
 		switch {

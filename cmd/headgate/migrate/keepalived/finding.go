@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Place is a line of a file. The zero value is the whole of it.
+// Place is a line of a file. The zero value means the whole file.
 type Place struct {
 	File string
 	Line int // from 1
@@ -21,7 +21,7 @@ func (p Place) String() string { return p.File + ":" + strconv.Itoa(p.Line) }
 // Kind says how much a finding matters.
 type Kind int
 
-// The kinds: something is missing now; something is there and works differently; nothing has to be done.
+// In order: a feature is missing; a feature works differently; no action is needed.
 const (
 	LeftOut Kind = iota
 	Differs
@@ -40,7 +40,7 @@ func (k Kind) String() string {
 	}
 }
 
-// Finding is something of the file that the configuration lacks, or that means something else there. It holds no secret.
+// Finding describes a part of the file that is not translated, or that behaves differently. It holds no secret.
 type Finding struct {
 	Kind    Kind
 	Places  []Place // sorted; empty: about the whole file
@@ -72,11 +72,11 @@ func (f Finding) String() string {
 
 const (
 	maxPlaces   = 8   // lines that one finding names
-	maxFindings = 200 // a file of mistakes must not cost a terminal
+	maxFindings = 200 // keeps a broken file from flooding the terminal
 	maxShown    = 64  // characters of a name
 )
 
-// findings collects; the same one of several lines is reported once.
+// findings reports equal findings of several lines once.
 type findings struct {
 	list  []Finding
 	index map[string]int // by kind and message
@@ -132,7 +132,7 @@ func comparePlaces(a, b Place) int {
 
 var simpleName = regexp.MustCompile(`^[A-Za-z0-9_.:@/%+-]+$`)
 
-// shown is a name of the file for a message or a comment: in one line, and not longer than a name is.
+// shown makes a name from the file safe for a message or comment: one line of limited length.
 func shown(name string) string {
 	if len(name) > maxShown {
 		name = name[:maxShown] + "..."

@@ -11,7 +11,7 @@ import (
 	"headgate/sync/config"
 )
 
-// group is what becomes one of vip.groups: addresses on one interface that move together.
+// group becomes an entry of vip.groups: addresses on one interface that move together.
 type group struct {
 	iface     string
 	from      []*instance // at least one; one unless they are of a vrrp_sync_group
@@ -25,7 +25,7 @@ func (g *group) main() *instance {
 	})
 }
 
-// What headgate shares at most; sync/config checks the same.
+// The limits for VIPs, as in sync/config.
 const (
 	maxGroups    = 64
 	maxAddresses = 2000
@@ -55,10 +55,10 @@ func (t *translator) config() config.Config {
 	return c
 }
 
-// groups are those of all instances, in the order of the file: one of each interface that they or their vrrp_sync_group use.
+// groups returns one group for each interface of an instance or vrrp_sync_group, in the order of the file.
 func (t *translator) groups() []*group {
 	type key struct {
-		set   int // of a sync group from 0, or below for an instance alone
+		set   int // index of the sync group; negative for an instance without one
 		iface string
 	}
 	sets := t.membership()
@@ -160,7 +160,7 @@ func (t *translator) nameOf(g *group, taken map[string]bool) string {
 	}
 }
 
-// plain leaves of a name what that of a VIP may hold, and not more than fits.
+// plain reduces a name to the characters and length that the name of a VIP allows.
 func plain(name string) string {
 	const most = 24
 	out := []byte("")
@@ -177,7 +177,7 @@ func plain(name string) string {
 	return string(out) + "x"[:ending(out)]
 }
 
-// ending is 1 where the name would end with something that it must not end with.
+// ending returns 1 if the name would end with a character that is not allowed there.
 func ending(name []byte) int {
 	if len(name) == 0 || name[len(name)-1] == '-' {
 		return 1
@@ -185,7 +185,7 @@ func ending(name []byte) int {
 	return 0
 }
 
-// written is an address the way headgate.yaml has it: without a prefix when that is the address itself.
+// written formats an address for headgate.yaml, without a prefix length for /32 and /128.
 func written(p netip.Prefix) string {
 	if p.Bits() == p.Addr().BitLen() {
 		return p.Addr().String()
@@ -204,7 +204,7 @@ func origin(g *group) string {
 	return text
 }
 
-// compare says what the group does in another way than its instances did.
+// compare reports where the group behaves differently from its instances.
 func (t *translator) compare(g *group) {
 	i := g.main()
 	for _, other := range g.from {
@@ -226,7 +226,7 @@ func (t *translator) compare(g *group) {
 	}
 }
 
-// delays writes preempt_delay 0, which a group cannot say: there it means what vip says.
+// delays handles preempt_delay 0. An entry of vip.groups cannot express it, because there 0 inherits from vip.
 func (t *translator) delays(v *config.VIP, groups []*group) {
 	zero := slices.ContainsFunc(groups, func(g *group) bool { d := g.main().delay; return d != nil && *d == 0 })
 	none := slices.ContainsFunc(groups, func(g *group) bool { return g.main().delay == nil && g.main().nopreempt.Line == 0 })
@@ -245,7 +245,7 @@ func (t *translator) delays(v *config.VIP, groups []*group) {
 	}
 }
 
-// hoist writes what all groups have in common once.
+// hoist moves the settings that all groups share up into vip.
 func hoist(v *config.VIP) {
 	if len(v.Groups) == 0 {
 		return
@@ -280,7 +280,7 @@ func hoist(v *config.VIP) {
 	}
 }
 
-// gossip makes the list of hosts, sorted: so it is the same on all of them.
+// gossip builds the list of members, sorted so that it is the same on all hosts.
 func (t *translator) gossip(c *config.Config) {
 	slices.SortFunc(t.hosts, netip.Addr.Compare)
 	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.isVIP(c, a) })
@@ -308,7 +308,7 @@ func (t *translator) gossip(c *config.Config) {
 	}
 }
 
-// isVIP reports, and notes, that an address of a host is one that moves between them.
+// isVIP reports whether the address of a member is a VIP, and adds a finding if so.
 func (t *translator) isVIP(c *config.Config, host netip.Addr) bool {
 	shared := slices.ContainsFunc(c.VIP.Groups, func(g config.VIPGroup) bool {
 		return slices.ContainsFunc(g.Addresses, func(text string) bool {

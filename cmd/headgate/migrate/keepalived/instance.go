@@ -115,7 +115,7 @@ func (t *translator) instanceKeyword(i *instance, s *statement) {
 	}
 }
 
-// off is a BOOL that says no; without a word it says yes.
+// off reports whether a BOOL is false. A BOOL without a value is true.
 func off(word string) bool { return word == "off" || word == "false" || word == "no" }
 
 func (t *translator) state(i *instance, s *statement) {
@@ -196,8 +196,8 @@ func (t *translator) peers(i *instance, s *statement) {
 	}
 }
 
-// host adds an address of a host to those that gossip. keepalived reads it up to a - or a /, whatever follows there
-// (inet_stosockaddr in its lib/utils.c): people write the prefix of the interface, too.
+// host adds the address of a member. Like keepalived, it ignores everything after "-" or "/" (inet_stosockaddr in lib/utils.c);
+// people often append the prefix length.
 func (t *translator) host(i *instance, at Place, text string) {
 	first, _, ranged := strings.Cut(text, "-")
 	if !ranged {
@@ -221,7 +221,7 @@ func (t *translator) host(i *instance, at Place, text string) {
 	t.hosts = append(t.hosts, a)
 }
 
-// whyNoHost says what is wrong with it. keepalived takes none of these but a link-local address.
+// whyNoHost says why an address is invalid for a member. Of these, keepalived accepts only a link-local address.
 func whyNoHost(text string) string {
 	_, portErr := netip.ParseAddrPort(text)
 	_, err := netip.ParseAddr(text)
@@ -236,7 +236,7 @@ func whyNoHost(text string) string {
 	return "a global unicast one is wanted"
 }
 
-// hostName has a letter somewhere: else it is an address with a mistake.
+// hostName requires a letter, so that it does not match a mistyped address.
 var hostName = regexp.MustCompile(`^[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*$`)
 
 func (t *translator) addresses(i *instance, s *statement) {

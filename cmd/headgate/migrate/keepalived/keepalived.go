@@ -1,7 +1,7 @@
-// Package keepalived turns a keepalived.conf (keepalived.conf(5) of version 2.2.7) into the sections gossip and vip of a
-// headgate.yaml, and reports everything that has no counterpart there or means something else. It reads no file, asks no
-// kernel and runs no script: `headgate migrate keepalived` hands it the text, and a reader of included files if it may follow them.
-// Every value is read as a type before it is written; no text of the file gets into the result as it stands.
+// Package keepalived translates a keepalived.conf (keepalived.conf(5) of version 2.2.7) into the sections gossip and vip of
+// headgate.yaml, and reports everything that has no counterpart or behaves differently. It reads no file and runs no script:
+// `headgate migrate keepalived` passes it the text, and optionally a reader for included files. Every value is parsed into a type,
+// so no text of the file reaches the result verbatim.
 package keepalived
 
 import (
@@ -18,7 +18,7 @@ type Source struct {
 	Text []byte
 }
 
-// Options say how to read. The zero value follows no include and takes no line of a configuration id.
+// Options control reading. The zero value follows no include and has no configuration id.
 type Options struct {
 	// ID is what lines that begin with @ are compared to, as keepalived's -i; "" fits none.
 	ID string
@@ -28,7 +28,7 @@ type Options struct {
 	Peers []netip.Addr
 }
 
-// Result is what happened to a file.
+// Result is the translation of a file.
 type Result struct {
 	// Config is the default configuration with the imported sections; Config.Check accepts it.
 	Config config.Config

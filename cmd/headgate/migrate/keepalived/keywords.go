@@ -2,13 +2,13 @@ package keepalived
 
 import "strings"
 
-// remark says what happens to a keyword. An empty say: nothing, because headgate does that anyway.
+// remark is the finding for a keyword. An empty say means that headgate behaves that way anyway.
 type remark struct {
 	kind Kind
 	say  string
 }
 
-// option is a word behind an address, and how many words belong to it.
+// option is a keyword after an address, with the number of its arguments.
 type option struct {
 	kind   Kind
 	say    string
@@ -16,7 +16,7 @@ type option struct {
 	usual  string // the value that changes nothing
 }
 
-// table puts the words of each line under its remark.
+// table maps each listed keyword to its remark.
 func table(words map[string]remark) map[string]remark {
 	all := make(map[string]remark, len(words))
 	for names, r := range words {

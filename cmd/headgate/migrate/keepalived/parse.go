@@ -34,7 +34,7 @@ func (s *statement) values() []string {
 	return list
 }
 
-// maxDepth is beyond what keepalived knows blocks within blocks for (virtual_server, real_server, a check, url).
+// maxDepth exceeds the deepest nesting that keepalived has (virtual_server, real_server, a check, url).
 const maxDepth = 16
 
 // parse makes a tree of lines. A block may begin on the line of its keyword or on the next one.
@@ -89,7 +89,7 @@ func enter(open []*statement) (deeper []*statement, mistake string) {
 
 var braced = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
-// brace is where the first { or } stands that is neither in double quotes nor a part of ${…}; the length when there is none.
+// brace returns the index of the first { or } outside double quotes and ${…}, or the length of the text.
 func brace(text string) int {
 	quoted := false
 	for i := 0; i < len(text); i++ {
@@ -110,7 +110,7 @@ func brace(text string) int {
 	return len(text)
 }
 
-// split makes words: white space is between them, double quotes are around those that hold some.
+// split splits at white space outside double quotes.
 func split(text string) (words []string, mistake string) {
 	for {
 		text = strings.TrimLeft(text, " \t\r")
@@ -130,7 +130,7 @@ func split(text string) (words []string, mistake string) {
 	}
 }
 
-// upTo is where one of the characters stands without a backslash in front; the length when none does.
+// upTo returns the index of the first unescaped one of the characters, or the length of the text.
 func upTo(text, characters string) int {
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {

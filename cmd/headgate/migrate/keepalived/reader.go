@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// SyntaxError is a file that is not keepalived's. It shows nothing of the file: there may be a password in it.
+// SyntaxError reports a file that is not a valid keepalived.conf. It quotes nothing, because the file may hold a password.
 type SyntaxError struct {
 	Place   Place
 	Message string
@@ -24,7 +24,7 @@ func (e *SyntaxError) Error() string {
 	return e.Place.String() + ": " + e.Message
 }
 
-// What a file may cost. The largest that people wrote for keepalived have a few thousand lines.
+// Limits on the input. The largest real files have a few thousand lines.
 const (
 	// MaxBytes bounds a file together with all that it includes.
 	MaxBytes      = 1 << 20
@@ -79,7 +79,7 @@ func (r *reader) file(s Source, depth int) error {
 	return r.work(r.definitions(raw), s.Name, depth)
 }
 
-// clean removes comments. What no text editor writes is an error.
+// clean removes comments. Control characters are an error.
 func clean(s Source) ([]line, error) {
 	var lines []line
 	for i, b := range bytes.Split(s.Text, []byte("\n")) {
@@ -173,9 +173,9 @@ func (r *reader) condition(l line) (ours bool, text string) {
 	return (id[:end] == r.id && r.id != "") != negated, strings.TrimLeft(id[end:], " \t")
 }
 
-// work does what the lines say: those that a parameter of several lines stands for are worked on in its place.
+// work processes lines in order. The lines of a multi-line parameter are processed in its place.
 func (r *reader) work(queue []line, file string, depth int) error {
-	slices.Reverse(queue) // the next one is the last: what is put in front is appended
+	slices.Reverse(queue) // used as a stack: the next line is the last element
 	for len(queue) > 0 {
 		l := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]

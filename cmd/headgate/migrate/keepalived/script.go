@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// The mistakes of a script's line.
+// The errors in the line of a script.
 var (
 	errQuote  = errors.New("a quote without its partner")
 	errEscape = errors.New("a backslash at the end")
@@ -35,7 +35,7 @@ func readCommand(raw string) (command, error) {
 	return command{argv, words[2:]}, nil
 }
 
-// arguments splits at white space; single quotes are around what holds some.
+// arguments splits at white space outside single quotes.
 func arguments(text string) ([]string, error) {
 	var argv []string
 	for {

@@ -11,7 +11,7 @@ import (
 	"headgate/sync/config"
 )
 
-// text writes the sections gossip and vip: what differs from the defaults. origins say of each group what it was.
+// text writes the keys of gossip and vip that differ from the defaults. origins names the source of each group.
 func text(c config.Config, origins []string) []byte {
 	var b bytes.Buffer
 	usual := config.Default()

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// translator makes instances of blocks, and of these the configuration.
+// translator turns blocks into instances, and instances into the configuration.
 type translator struct {
 	findings  *findings
 	scripts   map[string]*checkScript
@@ -15,7 +15,7 @@ type translator struct {
 	sets      []*syncGroup
 	usual     string // default_interface
 	hosts     []netip.Addr
-	told      bool    // who the hosts are: by Options.Peers
+	told      bool    // Options.Peers names the members
 	multicast []Place // of instances without unicast_peer
 	notify    notification
 	origins   []string // of each group, for the text
@@ -113,9 +113,9 @@ func (t *translator) script(s *statement) {
 }
 
 var (
-	// proxyName is a proxy that headgate takes the place of: a check of it has a counterpart that is always on.
+	// proxyName matches the proxies that headgate replaces. Checks of them are built in.
 	proxyName = regexp.MustCompile(`(?i)(^|[^a-z])(nginx|openresty|haproxy)([^a-z]|$)`)
-	// localURL is what a check asks that wants an answer over HTTP from this host.
+	// localURL matches the URL of an HTTP check against this host.
 	localURL = regexp.MustCompile(`(?i)\bhttps?://(localhost|127\.[0-9.]+|\[::1\])([:/ ]|$)`)
 )
 
@@ -206,5 +206,5 @@ func (t *translator) hook(s *statement, of string) {
 	}
 }
 
-// safeProgram is what sync/config lets vip.notify begin with.
+// safeProgram matches the program paths that sync/config allows for vip.notify.
 var safeProgram = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)
