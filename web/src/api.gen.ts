@@ -342,7 +342,7 @@ export interface Operations {
     body: undefined;
     response: AuditEntryPage;
   };
-  /** Hosts, VIPs, the traffic of the last hour, and what needs a person: as headgate top. */
+  /** Hosts, VIPs, the traffic of the last hour, and what needs attention: as headgate top. */
   getOverview: {
     method: "GET";
     path: "/overview";
@@ -468,7 +468,7 @@ export interface Events {
   revision: AdminRevision;
   /** Somebody changed something, or tried to. */
   audit: AuditEntry;
-  /** Hosts, VIPs, the traffic of the last hour, and what needs a person: as headgate top. */
+  /** Hosts, VIPs, the traffic of the last hour, and what needs attention: as headgate top. */
   overview: OverviewOverview;
   /** A push or a reload. A push that needed a reload repeats the id of that reload. */
   change: ChangesEntry;

@@ -96,7 +96,7 @@ func TestStringsThatAreRefused(t *testing.T) {
 		{"newer", sealed("2", "{}"), "of version 2, and this headgate reads version 1: install the same version"},
 		{"too long", strings.Repeat("x", maxJoin+1), "16385 characters"},
 		{"no JSON", sealed("1", "hello"), "its content is invalid"},
-		{"two objects", sealed("1", "{} {}"), "something behind"},
+		{"two objects", sealed("1", "{} {}"), "trailing data"},
 		{"unknown field", payload(`"mtu" => "mut"`), "its content is invalid"},
 		{"no secret", payload(secretText + " => short"), "no secret in it"},
 		{"no hosts", payload(`["10.0.0.11"] => []`), "names 0 hosts"},

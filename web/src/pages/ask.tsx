@@ -5,9 +5,9 @@ import { parseRequest } from "../curl";
 import { count } from "../format";
 import { linkTo } from "../location";
 import { Card, Failure, Heading, Notice } from "../parts/basics";
+import { useIsAdmin } from "../parts/confirm";
 import { Diff, whyReload } from "../parts/diff";
 import { Problems } from "../parts/problems";
-import { useIsAdmin } from "../parts/confirm";
 import type { View } from "../parts/table";
 import { Explanation } from "./explanation";
 
