@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/model"
+	"headgate/test/seed"
 )
 
 func route(kind model.PathType, path string) *model.Route {
@@ -213,7 +213,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 func TestOrderOfListsDoesNotMatter(t *testing.T) {
 	m := testModel(20)
 	want := NewEncoder().Encode(m)
-	rand.Shuffle(len(m.Hosts), func(i, j int) { m.Hosts[i], m.Hosts[j] = m.Hosts[j], m.Hosts[i] })
+	seed.Rand(t).Shuffle(len(m.Hosts), func(i, j int) { m.Hosts[i], m.Hosts[j] = m.Hosts[j], m.Hosts[i] })
 	slices.Reverse(m.Certificates)
 	if diff := cmp.Diff(want, NewEncoder().Encode(m)); diff != "" {
 		t.Errorf("-want +got\n%s", diff)

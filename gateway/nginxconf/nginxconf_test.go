@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"flag"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/test/goldenconf"
+	"headgate/test/seed"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -188,7 +188,7 @@ func TestGolden(t *testing.T) {
 			}
 			shuffled := c.model
 			shuffled.Listeners = slices.Clone(shuffled.Listeners)
-			rand.Shuffle(len(shuffled.Listeners), func(i, j int) {
+			seed.Rand(t).Shuffle(len(shuffled.Listeners), func(i, j int) {
 				shuffled.Listeners[i], shuffled.Listeners[j] = shuffled.Listeners[j], shuffled.Listeners[i]
 			})
 			again, err := Render(&shuffled, l)

@@ -3,7 +3,6 @@ package addr_test
 import (
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"os"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"headgate/test/netns"
+	"headgate/test/seed"
 	"headgate/vip/addr"
 )
 
@@ -51,9 +51,9 @@ func child(state string) error {
 func TestKilledAtAnyMoment(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds = 20
-	left := 0
+	left, random := 0, seed.Rand(t)
 	for round := range rounds {
-		h.KillAfter(t, childState, h.state, time.Duration(5+rand.IntN(60))*time.Millisecond)
+		h.KillAfter(t, childState, h.state, time.Duration(5+random.IntN(60))*time.Millisecond)
 		for _, p := range h.Addresses(t, iface) {
 			if p == host4 || p == host6 {
 				continue

@@ -3,7 +3,6 @@ package flows_test
 import (
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/netip"
 	"os"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"headgate/test/netns"
+	"headgate/test/seed"
 	"headgate/vip/flows"
 )
 
@@ -66,9 +66,9 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	e := newEdge(t, lan, "edge", v4.fresh, v4)
 	e.AddAddress(t, iface, v6.fresh)
 	const rounds = 25
-	left := 0
+	left, random := 0, seed.Rand(t)
 	for range rounds {
-		e.KillAfter(t, childState, e.state, time.Duration(5+rand.IntN(60))*time.Millisecond)
+		e.KillAfter(t, childState, e.state, time.Duration(5+random.IntN(60))*time.Millisecond)
 		left += e.onlyWhatExpires(t)
 	}
 	if left == 0 {

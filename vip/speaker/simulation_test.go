@@ -10,21 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/seed"
 	"headgate/vip/election"
 )
 
-// How many schedules the simulation tries; HEADGATE_TEST_SCHEDULES asks for more, HEADGATE_TEST_SEED for one.
+// How many schedules the simulation tries; HEADGATE_TEST_SCHEDULES asks for another number.
 const schedules = 30
 
 func seeds(t *testing.T) (first, n uint64) {
 	t.Helper()
-	if one := os.Getenv("HEADGATE_TEST_SEED"); one != "" {
-		seed, err := strconv.ParseUint(one, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return seed, 1
-	}
 	n = schedules
 	if testing.Short() {
 		n /= 5
@@ -35,7 +29,7 @@ func seeds(t *testing.T) (first, n uint64) {
 			t.Fatal(err)
 		}
 	}
-	return rand.Uint64() >> 1, n
+	return seed.Of(t), n
 }
 
 // fault is something that may happen to the world.
@@ -235,7 +229,7 @@ func TestRandomSchedules(t *testing.T) {
 			}
 		})
 		if !ok {
-			t.Fatalf("HEADGATE_TEST_SEED=%d shows it again", seed)
+			t.Fatalf("HEADGATE_TEST_SEED=%d begins with this schedule", seed)
 		}
 	}
 	t.Logf("%d schedules; two owners at most for %v", n, longest)
@@ -277,7 +271,7 @@ func TestAlwaysAnOwner(t *testing.T) {
 			w.atPeace()
 		})
 		if !ok {
-			t.Fatalf("HEADGATE_TEST_SEED=%d shows it again", seed)
+			t.Fatalf("HEADGATE_TEST_SEED=%d begins with this schedule", seed)
 		}
 	}
 }
