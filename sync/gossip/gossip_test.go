@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -130,12 +131,11 @@ func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 // The peer list is tried for ever: a host that comes later, or again under another address, is joined.
 func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 	s := NewSecret()
-	port := freePort(t)
-	later := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port)
+	later := reserve(t)
 	a := start(t, host{"a", s, func(c *Config) {
 		c.Peers = []string{"edge.test"}
 		c.Lookup = lookup(t, later.Addr())
-		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), port)
+		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), later.Port())
 	}})
 	netns.Eventually(t, patience, "the absence is told", func() bool { return a.has(Unreachable, "connection refused") })
 	at := func(c *Config) { c.Bind = later }
@@ -151,14 +151,25 @@ func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 	}
 }
 
-func freePort(t *testing.T) uint16 {
+// reserve gives an address at which a host may come and go. Until the test ends its port is held at another address of loopback,
+// so the kernel gives it to no socket that listens everywhere, and to no other call. Nobody else binds to this address.
+func reserve(t *testing.T) netip.AddrPort {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for {
+		tcp, err := net.Listen("tcp", "127.0.0.4:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = tcp.Close() })
+		udp, err := net.ListenPacket("udp", tcp.Addr().String())
+		if err == nil {
+			t.Cleanup(func() { _ = udp.Close() })
+			return netip.AddrPortFrom(netip.MustParseAddr("127.0.0.3"), tcp.Addr().(*net.TCPAddr).AddrPort().Port())
+		}
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			t.Fatal(err)
+		}
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).AddrPort().Port()
 }
 
 func lookup(t *testing.T, ips ...netip.Addr) func(context.Context, string) ([]netip.Addr, error) {
@@ -397,11 +408,9 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 func TestAHostThatWasAwayDuringARotation(t *testing.T) {
 	s := NewSecret()
 	folder := t.TempDir()
-	port := freePort(t)
-	at := func(c *Config) {
-		c.Keyring, c.Bind = filepath.Join(folder, "keyring"), netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port)
-	}
-	away := fmt.Sprintf("127.0.0.1:%d", port)
+	address := reserve(t)
+	at := func(c *Config) { c.Keyring, c.Bind = filepath.Join(folder, "keyring"), address }
+	away := address.String()
 	a := start(t, host{"a", s, func(c *Config) { c.Peers = []string{away} }})
 	b := start(t, host{name: "b", secret: s}, a)
 	c := start(t, host{"c", s, at}, a, b)
