@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"strings"
 	"sync"
@@ -85,13 +84,12 @@ func (a *apiServer) answerLease(method string, body []byte) (int, any) {
 func (a *apiServer) answerEvent(method, name string, body []byte) (int, any) {
 	now := time.Now()
 	a.writes = append(a.writes, now)
-	maps.DeleteFunc(a.events, func(name string, _ *eventsv1.Event) bool { return !a.expires[name].After(now) })
 	event := &eventsv1.Event{}
 	if method == http.MethodPatch {
 		if a.noPatch {
 			return http.StatusForbidden, metav1.StatusReasonForbidden
 		}
-		if event = a.events[name]; event == nil {
+		if event = a.events[name]; !a.expires[name].After(now) {
 			return http.StatusNotFound, metav1.StatusReasonNotFound
 		}
 	}
@@ -100,7 +98,7 @@ func (a *apiServer) answerEvent(method, name string, body []byte) (int, any) {
 		panic(err)
 	}
 	if method == http.MethodPost {
-		if a.events[event.Name] != nil {
+		if a.expires[event.Name].After(now) {
 			return http.StatusConflict, metav1.StatusReasonAlreadyExists
 		}
 		event.TypeMeta = metav1.TypeMeta{Kind: "Event", APIVersion: "events.k8s.io/v1"}
