@@ -42,7 +42,7 @@ func defaultTracing() Tracing {
 
 var (
 	percentage = regexp.MustCompile(`^(100(\.0{1,4})?|[0-9]{1,2}(\.[0-9]{1,4})?)%$`)
-	spanText   = regexp.MustCompile(`^\PC{1,256}$`)
+	spanText   = regexp.MustCompile(`^(\PC{1,16}){1,16}$`) // 1 to 256; compiling {1,256} would take 10 MB at each start
 )
 
 // Sampling returns what the proxy needs to know; the zero value if tracing is off.
