@@ -1,7 +1,6 @@
 package vip
 
 import (
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"testing"
@@ -9,6 +8,7 @@ import (
 
 	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
+	"headgate/test/seed"
 	"headgate/test/vip/lab"
 )
 
@@ -27,7 +27,7 @@ func speakerKilled(t *testing.T, proxy *lab.Proxy) {
 	e.came(t, "the speaker is killed", 1)
 	owner.StartVIP(t)
 	e.Settled(t)
-	pass(t, time.Second)
+	time.Sleep(time.Second) // time for a move that must not come
 	e.came(t, "and starts again", 1)
 	e.known(t, other)
 }
@@ -42,7 +42,7 @@ func underWay(t *testing.T, proxy *lab.Proxy) {
 		other := e.Other(owner)
 		const some = 10
 		for _, ip := range []netip.Addr{lab.Web4(), lab.Web6()} {
-			pass(t, lifetime) // the other host's own second chance is over
+			time.Sleep(lifetime) // the other host's own second chance is over
 			opened := lab.Open(t, e.Client, ip, some)
 			wall := lab.OpenOnly(t, e.Client)
 			opening := lab.Open(t, e.Client, ip, some)
@@ -92,11 +92,11 @@ func alone(t *testing.T, proxy *lab.Proxy) {
 	for range 2 {
 		h.KillVIP(t)
 		h.Cleanup(t)
-		pass(t, lifetime)
+		time.Sleep(lifetime) // an address that could expire has done so
 		h.StartVIP(t)
 		e.Settled(t)
 		h.StopVIP(t)
-		pass(t, lifetime)
+		time.Sleep(lifetime) // likewise
 		h.StartVIP(t)
 		e.Settled(t)
 	}
@@ -112,11 +112,12 @@ func killedAtRandom(t *testing.T, proxy *lab.Proxy) {
 	e := pair(t, proxy)
 	e.mark(t)
 	const kills = 12
+	random := seed.Rand(t)
 	for range kills {
-		h := e.Hosts[rand.N(len(e.Hosts))] //nolint:gosec // any
-		pass(t, rand.N(700*time.Millisecond))
+		h := e.Hosts[random.IntN(len(e.Hosts))]
+		pause(random, 700*time.Millisecond)
 		h.KillVIP(t)
-		pass(t, rand.N(200*time.Millisecond))
+		pause(random, 200*time.Millisecond)
 		h.StartVIP(t)
 	}
 	e.known(t, e.Settled(t))
@@ -134,23 +135,27 @@ func killedAroundMoves(t *testing.T, proxy *lab.Proxy) {
 	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("preemptDelay: 300ms")})
 	e.Hosts[0].Settings = append(e.Hosts[0].Settings, "priority: 150")
 	e.Start(t)
-	e.ask(t)
+	// These clients give up before they would send a request again and learn that its connection is gone.
+	e.clients = []*lab.Client{lab.NewClient(t, e.Client, lab.Web4(), 2*time.Millisecond), lab.NewClient(t, e.Client, lab.Web6(), 4*time.Millisecond)}
+	e.served(t)
+	e.mark(t)
 	const rounds = 24
+	random := seed.Rand(t)
 	for range rounds {
 		preferred, other := e.Hosts[0], e.Hosts[1]
 		netns.Eventually(t, lab.Patience, "the preferred host has the VIP", func() bool {
 			return preferred.Owner() == preferred.Name && other.Owner() == preferred.Name && e.alone(preferred)
 		})
 		preferred.KillVIP(t)
-		pass(t, rand.N(300*time.Millisecond))
+		pause(random, 300*time.Millisecond)
 		preferred.SpawnVIP(t)
-		pass(t, rand.N(900*time.Millisecond))
+		pause(random, 900*time.Millisecond)
 		victim := preferred
-		if preferred.Owner() != "" && rand.N(2) == 0 { //nolint:gosec // any
+		if preferred.Owner() != "" && random.IntN(2) == 0 {
 			victim = other
 		}
 		victim.KillVIP(t)
-		pass(t, rand.N(300*time.Millisecond))
+		pause(random, 300*time.Millisecond)
 		victim.SpawnVIP(t)
 	}
 	for _, d := range e.noticed(t) {
@@ -172,14 +177,13 @@ func stoppedAndContinued(t *testing.T, proxy *lab.Proxy) {
 	e.mark(t)
 	owner.FreezeVIP(t)
 	e.taken(t, other, "the speaker hangs")
-	for begun := time.Now(); time.Since(begun) < 7500*time.Millisecond; pass(t, 100*time.Millisecond) {
-		if !e.alone(other) {
-			t.Fatalf("meanwhile %v have the VIP", e.kernel.Holders(lab.Web4()))
-		}
+	time.Sleep(7500 * time.Millisecond) // it hangs for 10 s in all
+	if !e.alone(other) {
+		t.Fatalf("meanwhile %v have the VIP", e.kernel.Holders(lab.Web4()))
 	}
 	owner.ThawVIP(t)
 	e.Settled(t)
-	pass(t, time.Second)
+	time.Sleep(time.Second) // time for a move that must not come
 	e.single(t, "the speaker hung for 10 s", 1)
 	e.known(t, other)
 	e.recovered(t, "the speaker hung for 10 s")
@@ -195,7 +199,7 @@ func clockJumps(t *testing.T, proxy *lab.Proxy) {
 	for _, later := range []time.Duration{time.Hour, -time.Hour, 0} {
 		for _, h := range []*lab.Host{owner, other} {
 			h.SetClock(t, later)
-			pass(t, lifetime)
+			time.Sleep(lifetime) // an address that is no longer refreshed has expired
 			e.unnoticed(t, h.Name+"'s clock is set")
 			e.single(t, h.Name+"'s clock is set", 0)
 			for _, h := range e.Hosts {

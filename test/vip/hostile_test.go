@@ -31,7 +31,7 @@ func sameName(t *testing.T, proxy *lab.Proxy) {
 	}
 	a.StartVIP(t)
 	e.taken(t, a, "a start")
-	pass(t, 1500*time.Millisecond) // of two that start within a second either may be taken for the older one
+	time.Sleep(1500 * time.Millisecond) // of two that start within a second either may be taken for the older one
 	e.mark(t)
 	b.GossipName = a.Name
 	b.StartVIP(t)
@@ -39,7 +39,7 @@ func sameName(t *testing.T, proxy *lab.Proxy) {
 		s := b.Status(t)
 		return !s.Ready && strings.Contains(strings.Join(s.Degraded, "\n"), a.Name)
 	})
-	pass(t, time.Second)
+	time.Sleep(time.Second) // time for a move that must not come
 	e.single(t, "two hosts have one name", 0)
 	b.StopVIP(t)
 	b.GossipName = b.Name
@@ -64,7 +64,7 @@ func wrongKey(t *testing.T, proxy *lab.Proxy) {
 	netns.Eventually(t, lab.Patience, "the host says that its key is another one", func() bool {
 		return strings.Contains(strings.Join(b.Status(t).Degraded, "\n"), "key")
 	})
-	pass(t, time.Second)
+	time.Sleep(time.Second) // time for a move that must not come
 	e.single(t, "a host has another key", 0)
 	if s := b.Status(t); s.VIPs[0].Occupant != a.Namespace.HardwareAddr(t, lab.Interface).String() {
 		t.Errorf("occupant %q", s.VIPs[0].Occupant)
@@ -205,7 +205,8 @@ func forgedHeartbeats(t *testing.T, proxy *lab.Proxy) {
 	owner.KillBoth(t)
 	e.taken(t, other, "the owner dies")
 	frames := tape.all()
-	for begun := time.Now(); time.Since(begun) < time.Second; pass(t, 5*time.Millisecond) {
+	for begun := time.Now(); time.Since(begun) < time.Second; {
+		time.Sleep(5 * time.Millisecond) // the pace of the replay
 		for i, f := range frames[:50] {
 			forged := append([]byte(nil), f...)
 			if i%2 == 1 { // another counter: no recording, and not sealed by anybody

@@ -1,13 +1,13 @@
 package vip
 
 import (
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"headgate/test/netns"
+	"headgate/test/seed"
 	"headgate/test/vip/lab"
 )
 
@@ -17,11 +17,11 @@ func rotationInterrupted(t *testing.T, proxy *lab.Proxy) {
 	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("nopreempt: true")})
 	e.Start(t)
 	const rounds = 10
-	cut := 0
+	cut, random := 0, seed.Rand(t)
 	for range rounds {
 		e.mark(t)
 		owner := e.Settled(t)
-		by := e.Hosts[rand.N(len(e.Hosts))] //nolint:gosec // any
+		by := e.Hosts[random.IntN(len(e.Hosts))]
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -31,10 +31,10 @@ func rotationInterrupted(t *testing.T, proxy *lab.Proxy) {
 		keyring := filepath.Join(by.Dir(), "state", "gossip.keyring")
 		before := read(t, keyring)
 		netns.Eventually(t, lab.Patience, "the rotation begins", func() bool { return read(t, keyring) != before })
-		pass(t, rand.N(8*time.Millisecond))
+		pause(random, 8*time.Millisecond)
 		by.KillVIP(t)
 		<-ended
-		pass(t, rand.N(400*time.Millisecond))
+		pause(random, 400*time.Millisecond)
 		by.StartVIP(t)
 		e.Settled(t)
 		if by != owner {
@@ -46,7 +46,7 @@ func rotationInterrupted(t *testing.T, proxy *lab.Proxy) {
 				break
 			}
 		}
-		finisher := e.Hosts[rand.N(len(e.Hosts))] //nolint:gosec // any
+		finisher := e.Hosts[random.IntN(len(e.Hosts))]
 		if out, err := finisher.Command(t, "gossip", "rotate-key", "--finish"); err != nil {
 			t.Fatalf("finish on %s: %v\n%s", finisher.Name, err, out)
 		}

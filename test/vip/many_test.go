@@ -89,7 +89,7 @@ func socketGarbage(t *testing.T, proxy *lab.Proxy) {
 			t.Errorf("%q gives %v and %q, want %q", c.arguments, err, out, c.want)
 		}
 	}
-	pass(t, time.Second)
+	time.Sleep(time.Second) // time for a move that must not come
 	e.unnoticed(t, "garbage on the admin socket")
 	e.single(t, "garbage on the admin socket", 0)
 	if s := owner.Status(t); s.Stalls > 0 || len(s.Degraded) > 0 {

@@ -65,7 +65,7 @@ func blocked(t *testing.T, proxy *lab.Proxy) {
 	netns.Eventually(t, lab.Patience, "both miss each other", func() bool {
 		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
-	pass(t, 2*time.Second)
+	time.Sleep(2 * time.Second) // time for a move that must not come
 	for _, w := range walls {
 		w.Dropped(t)
 	}
@@ -80,7 +80,7 @@ func blocked(t *testing.T, proxy *lab.Proxy) {
 	if now := e.Settled(t); now != owner {
 		t.Errorf("%s has the VIP after the heal, want %s", now.Name, owner.Name)
 	}
-	pass(t, time.Second)
+	time.Sleep(time.Second) // likewise
 	e.single(t, "and pass again", 0)
 }
 
@@ -110,7 +110,7 @@ func oneWay(t *testing.T, proxy *lab.Proxy) {
 	if !owner.Status(t).Members[0].Alive {
 		t.Error("the owner does not hear the other one")
 	}
-	pass(t, 2*time.Second)
+	time.Sleep(2 * time.Second) // time for the other one to take the VIP
 	netns.Eventually(t, lab.Patience, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
 	e.Switch.Set(end(owner), end(other), netns.Fault{})
 	e.taken(t, e.Settled(t), "the cable is whole")
@@ -124,7 +124,7 @@ func lossAndDuplicates(t *testing.T, proxy *lab.Proxy) {
 	e.mark(t)
 	e.Switch.Set(end(owner), end(other), bad)
 	e.Switch.Set(end(other), end(owner), bad)
-	pass(t, 5*time.Second)
+	time.Sleep(5 * time.Second) // time for a move that must not come
 	e.single(t, "a fifth is lost and a fifth comes twice", 0)
 	old := uint64(0)
 	for _, d := range other.Status(t).Detectors[0].Detectors {
@@ -155,7 +155,7 @@ func busy(t *testing.T, proxy *lab.Proxy) {
 		})
 	}
 	e.mark(t)
-	pass(t, 5*time.Second)
+	time.Sleep(5 * time.Second) // time for a move that must not come
 	e.single(t, "eight processes want the CPU", 0)
 	for _, h := range e.Hosts {
 		for _, p := range h.Status(t).Detectors {

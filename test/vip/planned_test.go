@@ -1,13 +1,13 @@
 package vip
 
 import (
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
 	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
+	"headgate/test/seed"
 	"headgate/test/vip/lab"
 )
 
@@ -68,7 +68,8 @@ func rollingRestart(t *testing.T, proxy *lab.Proxy) {
 // The VIP goes from host to host in any order, the next move at any distance from the one before, while proxies are upgraded. No
 // client waits in vain, and what is open goes on, wherever it was opened.
 func anyPath(t *testing.T, proxy *lab.Proxy) {
-	const moves, upgradeEvery, most, forever = 30, 4, 200 * time.Millisecond, 10 * time.Second
+	const moves, upgradeEvery, most = 30, 4, 200 * time.Millisecond
+	random := seed.Rand(t)
 	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("nopreempt: true")})
 	for _, h := range e.Hosts {
 		h.Upgradable = true
@@ -76,18 +77,18 @@ func anyPath(t *testing.T, proxy *lab.Proxy) {
 	e.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999") // each is used again soon, while a host remembers it
 	e.Start(t)
 	clients := []*lab.Client{
-		lab.NewPatientClient(t, e.Client, lab.Web4(), 2*time.Millisecond, forever),
-		lab.NewPatientClient(t, e.Client, lab.Web6(), 4*time.Millisecond, forever),
+		lab.NewPatientClient(t, e.Client, lab.Web4(), 2*time.Millisecond, answerLimit),
+		lab.NewPatientClient(t, e.Client, lab.Web6(), 4*time.Millisecond, answerLimit),
 	}
 	var flows []*lab.Flows
 	owner := e.Settled(t)
 	e.mark(t)
 	move := func() {
-		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+rand.IntN(len(e.Hosts)-1))%len(e.Hosts)] //nolint:gosec // any other
+		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+random.IntN(len(e.Hosts)-1))%len(e.Hosts)] // any other
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, lab.Patience, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
 		owner = next
-		pass(t, rand.N(most)) //nolint:gosec // likewise
+		pause(random, most)
 	}
 	for range moves / 2 {
 		flows = append(flows, lab.OpenFlows(t, e.Client, lab.Web4(), 1), lab.OpenFlows(t, e.Client, lab.Web6(), 1))
@@ -101,7 +102,7 @@ func anyPath(t *testing.T, proxy *lab.Proxy) {
 	}
 	for i := range moves / 2 {
 		if i%upgradeEvery == 0 {
-			e.Hosts[rand.IntN(len(e.Hosts))].UpgradeProxy(t) //nolint:gosec // likewise
+			e.Hosts[random.IntN(len(e.Hosts))].UpgradeProxy(t)
 		}
 		move()
 	}
@@ -128,7 +129,7 @@ func startAtOnce(t *testing.T, proxy *lab.Proxy) {
 		h.AwaitVIP(t)
 	}
 	owner := e.Settled(t)
-	pass(t, 2*time.Second)
+	time.Sleep(2 * time.Second) // time for a second owner that must not come
 	e.single(t, "a start at once", 1)
 	e.taken(t, owner, "a start at once")
 }

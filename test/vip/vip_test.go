@@ -4,6 +4,7 @@
 package vip
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"headgate/test/netns"
 	"headgate/test/product"
+	"headgate/test/seed"
 	"headgate/test/vip/lab"
 )
 
@@ -23,6 +25,7 @@ func TestVIP(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "vip")
 	proxy := lab.Assemble(t, headgate)
+	t.Run("busy machine", func(t *testing.T) { busy(t, proxy) }) // alone: it takes all of the CPU
 	for _, c := range []struct {
 		name string
 		test func(t *testing.T, proxy *lab.Proxy)
@@ -46,7 +49,6 @@ func TestVIP(t *testing.T) {
 		{"heartbeats and gossip blocked", blocked},
 		{"one way lost", oneWay},
 		{"loss and duplicates", lossAndDuplicates},
-		{"busy machine", busy},
 		{"two hosts of one name", sameName},
 		{"wrong key", wrongKey},
 		{"key rotation interrupted", rotationInterrupted},
@@ -89,6 +91,13 @@ func TestVIP(t *testing.T) {
 	}
 }
 
+const (
+	// answerLimit is how long a client waits for an answer. What takes longer hangs, however busy the machine is.
+	answerLimit = 10 * time.Second
+	// aftermath is how long clients are still watched after an event.
+	aftermath = 300 * time.Millisecond
+)
+
 // edge is a lab with clients.
 type edge struct {
 	*lab.Lab
@@ -130,7 +139,8 @@ func pair(t *testing.T, proxy *lab.Proxy) *edge {
 func (e *edge) ask(t *testing.T) {
 	t.Helper()
 	e.clients = []*lab.Client{
-		lab.NewClient(t, e.Client, lab.Web4(), 2*time.Millisecond), lab.NewClient(t, e.Client, lab.Web6(), 4*time.Millisecond),
+		lab.NewPatientClient(t, e.Client, lab.Web4(), 2*time.Millisecond, answerLimit),
+		lab.NewPatientClient(t, e.Client, lab.Web6(), 4*time.Millisecond, answerLimit),
 	}
 	e.served(t)
 	e.mark(t)
@@ -162,19 +172,18 @@ func (e *edge) mark(t *testing.T) {
 	e.marked = e.kernel.Mark(t)
 }
 
-// pass lets time pass.
-func pass(t *testing.T, d time.Duration) {
-	t.Helper()
-	begun := time.Now()
-	netns.Eventually(t, d+lab.Patience, "time passes", func() bool { return time.Since(begun) >= d })
+// pause makes the next step come at a random instant within the limit.
+func pause(random *rand.Rand, limit time.Duration) {
+	time.Sleep(seed.Duration(random, limit)) // the delay is the input of the test
 }
 
 // noticed is what the clients have noticed since mark until they are served again.
 func (e *edge) noticed(t *testing.T) []lab.Damage {
 	t.Helper()
-	pass(t, lab.Flying)
+	time.Sleep(aftermath) // no event says that nothing more will happen
 	var all []lab.Damage
 	for _, c := range e.clients {
+		c.Land(t)
 		attempts, good := c.Cut(t), 0
 		netns.Eventually(t, lab.Patience, "clients are served again", func() bool {
 			for _, a := range c.Cut(t) {
@@ -186,16 +195,16 @@ func (e *edge) noticed(t *testing.T) []lab.Damage {
 			}
 			return good > 10
 		})
-		all = append(all, lab.Assess(attempts))
+		all = append(all, lab.Assess(slices.DeleteFunc(attempts, func(a lab.Attempt) bool { return a.Began.Before(e.marked) })))
 	}
 	return all
 }
 
-// unnoticed asserts that no client was refused since mark.
+// unnoticed asserts that no attempt of a client has failed since mark.
 func (e *edge) unnoticed(t *testing.T, what string) {
 	t.Helper()
 	for _, d := range e.noticed(t) {
-		if d.Refused > 0 || d.Lasting || d.Attempts == 0 {
+		if d.Failed > 0 || d.Attempts == 0 {
 			t.Errorf("%s: %+v, want that nobody notices", what, d)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -33,14 +34,15 @@ type Client struct {
 	stop     chan struct{}
 	ended    chan struct{}
 
-	mu       sync.Mutex // guards attempts and failure
+	mu       sync.Mutex // guards what follows
 	attempts []Attempt
-	failure  error // of the client itself
+	landed   time.Time // all attempts that began before have ended
+	failure  error     // of the client itself
 
 	// Owned by the goroutine.
 	epoll int
 	open  map[int]*connection
-	queue []*connection // the oldest first; done ones, too
+	queue []*connection // those under way, the oldest first
 }
 
 type connection struct {
@@ -70,7 +72,8 @@ func NewClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval time.Du
 	return NewPatientClient(t, n, ip, interval, attemptLimit)
 }
 
-// NewPatientClient is NewClient with attempts that may take longer: on a busy machine what hangs can be distinguished from what is slow.
+// NewPatientClient is NewClient with more time for the answer, which a busy proxy may need. Connecting gets no more time: the kernels
+// do it however busy the machine is, and a lost SYN is sent again only after a second. So each lost SYN is a failed attempt.
 func NewPatientClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval, limit time.Duration) *Client {
 	t.Helper()
 	const port = 80
@@ -108,6 +111,17 @@ func (c *Client) Cut(t testing.TB) []Attempt {
 	return all
 }
 
+// Land waits until the attempts that are under way have ended. New ones go on.
+func (c *Client) Land(t testing.TB) {
+	t.Helper()
+	now := time.Now()
+	netns.Eventually(t, c.limit+Patience, "the attempts under way end", func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.landed.After(now) || c.failure != nil
+	})
+}
+
 // Finish begins no more attempts, waits for those under way, and gives all since the last Cut.
 func (c *Client) Finish(t testing.TB) []Attempt {
 	t.Helper()
@@ -116,7 +130,7 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 	return c.Cut(t)
 }
 
-// Flying is how long an attempt may be under way; a Cut after that has all that began before.
+// Flying is how long an attempt of NewClient may be under way; a Cut after that has all that began before.
 const Flying = attemptLimit + 50*time.Millisecond
 
 func (c *Client) run() error {
@@ -166,8 +180,8 @@ func (c *Client) run() error {
 
 // wait is the timeout of epoll, in milliseconds.
 func wait(next time.Time) int {
-	if time.Until(next) > 0 {
-		return 1
+	if left := time.Until(next); left > 0 {
+		return max(1, int(left.Milliseconds()))
 	}
 	return 0
 }
@@ -230,21 +244,33 @@ func (c *Client) send(conn *connection) {
 	}
 }
 
+// expire ends the attempts that have taken too long.
 func (c *Client) expire() {
-	for len(c.queue) > 0 {
-		oldest := c.queue[0]
-		if !oldest.done {
-			if time.Since(oldest.began) < c.limit {
-				return
-			}
-			what := noAnswer
-			if !oldest.sent {
-				what = noConnection
-			}
-			c.end(oldest, what)
+	landed := time.Now()
+	for _, conn := range c.queue {
+		switch age := landed.Sub(conn.began); {
+		case conn.done || age < attemptLimit:
+		case !conn.connected():
+			c.end(conn, noConnection)
+		case age >= c.limit:
+			c.end(conn, noAnswer)
 		}
-		c.queue = c.queue[1:]
 	}
+	if c.queue = slices.DeleteFunc(c.queue, func(conn *connection) bool { return conn.done }); len(c.queue) > 0 {
+		landed = c.queue[0].began
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.landed = landed
+}
+
+// connected asks the kernel where no request was sent yet: this thread may not have run for a while.
+func (conn *connection) connected() bool {
+	if conn.sent {
+		return true
+	}
+	_, err := unix.Getpeername(conn.fd)
+	return err == nil
 }
 
 // end gives a connection up. It leaves no TIME_WAIT here: ports would run out.
@@ -265,7 +291,7 @@ func (c *Client) note(conn *connection, why string) {
 // Damage is what a client noticed.
 type Damage struct {
 	Attempts, Failed int
-	// Refused are those of Failed that were not just without an answer for too long, as a busy machine's may be.
+	// Refused are those of Failed that ended with an error, and not in silence.
 	Refused int
 	// Outage runs from the beginning of the first attempt that failed to the end of the first success that began after
 	// the last failure had begun; 0 without a failure. Where nothing succeeded any more it runs to the end, and Lasting is true.
