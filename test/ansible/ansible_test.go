@@ -6,6 +6,7 @@ package ansible
 import (
 	"bytes"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,6 +20,8 @@ import (
 )
 
 var binary string // of headgate
+
+var withNewest = flag.Bool("newest", false, "use the newest ansible-core that the collection supports, not the distribution's, which is the oldest")
 
 func TestMain(m *testing.M) { product.Main(m, &binary) }
 
@@ -61,6 +64,9 @@ func TestTheLinterFindsNothing(t *testing.T) {
 	}
 }
 
+// frugal saves CPU time: by default Ansible polls its workers each millisecond, and compresses each module that it sends.
+const frugal = "[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n"
+
 // site is a control node: an inventory, and what each run of a playbook needs.
 type site struct {
 	t     *testing.T
@@ -71,24 +77,21 @@ type site struct {
 	programs string
 }
 
-// releases runs a test with the oldest and with the newest ansible-core that the collection supports.
-func releases(t *testing.T, test func(t *testing.T, programs string)) {
-	t.Helper()
-	t.Run("oldest ansible-core", func(t *testing.T) { test(t, "") })
-	t.Run("newest ansible-core", func(t *testing.T) { test(t, newest.Folder(t)) })
-}
-
 func newSite(t *testing.T, hosts ...string) *site {
 	t.Helper()
 	s := &site{t: t, dir: collections(t, "ansible-playbook"), hosts: hosts, vars: map[string]any{
 		"ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3", "edge_binary": binary, "edge_group": "root",
 	}}
+	if *withNewest {
+		s.programs = newest.Folder(t)
+	}
 	var inventory strings.Builder
 	inventory.WriteString("edge:\n  hosts:\n")
 	for _, h := range hosts {
 		fmt.Fprintf(&inventory, "    %s: {ansible_connection: local}\n", h)
 	}
 	write(t, filepath.Join(s.dir, "inventory.yml"), inventory.String())
+	write(t, filepath.Join(s.dir, "ansible.cfg"), frugal)
 	s.standInForSystemd()
 	return s
 }

@@ -47,11 +47,8 @@ func edge(t *testing.T) *site {
 	return s
 }
 
-func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) { releases(t, writesWhatHeadgateAccepts) }
-
-func writesWhatHeadgateAccepts(t *testing.T, programs string) {
+func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	s := edge(t)
-	s.programs = programs
 	dry := s.play("configure.yml", "--limit", "edge1", "--check", "--diff")
 	s.succeeds(dry)
 	if left, _ := os.ReadDir(filepath.Join(s.dir, "edge1")); len(left) != 0 {
@@ -120,11 +117,8 @@ func (s *site) modes(want map[string]os.FileMode) {
 
 // What changed is taken by the running daemon where it can be; the VIP process, whose restart moves addresses, is restarted
 // for its own keys alone; and what headgate refuses never replaces what it accepted.
-func TestAChangeRestartsWhatReadsIt(t *testing.T) { releases(t, aChangeRestartsWhatReadsIt) }
-
-func aChangeRestartsWhatReadsIt(t *testing.T, programs string) {
+func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 	s := edge(t)
-	s.programs = programs
 	file := filepath.Join(s.dir, "edge1", "headgate.yaml")
 	set := s.asForADaemonHere()
 	s.succeeds(s.play("configure.yml", "--limit", "edge1"))
@@ -215,9 +209,7 @@ func (s *site) runDaemon(file string) {
 }
 
 // Each host of the inventory is a mistake; all are made in one run.
-func TestMistakesAreNamed(t *testing.T) { releases(t, mistakesAreNamed) }
-
-func mistakesAreNamed(t *testing.T, programs string) {
+func TestMistakesAreNamed(t *testing.T) {
 	cases := map[string]struct {
 		vars map[string]any
 		says string
@@ -235,7 +227,6 @@ func mistakesAreNamed(t *testing.T, programs string) {
 		hosts = append(hosts, name)
 	}
 	s := newSite(t, hosts...)
-	s.programs = programs
 	if err := os.Mkdir(filepath.Join(s.dir, "host_vars"), 0o755); err != nil { //nolint:gosec // nothing secret
 		t.Fatal(err)
 	}

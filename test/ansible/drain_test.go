@@ -40,12 +40,7 @@ func configOf(t *testing.T, h *lab.Host) string {
 }
 
 func TestDrainMovesTheAddressAndUndrainLetsItBack(t *testing.T) {
-	releases(t, drainMovesTheAddressAndUndrainLetsItBack)
-}
-
-func drainMovesTheAddressAndUndrainLetsItBack(t *testing.T, programs string) {
 	s, l := edgeOfTwo(t)
-	s.programs = programs
 	owner := l.Settled(t)
 	r := s.play("headgate.edge.drain", "--limit", owner.Name)
 	s.succeeds(r)

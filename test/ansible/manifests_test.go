@@ -11,13 +11,11 @@ import (
 	"headgate/test/product"
 )
 
-func TestTheRoleAppliesManifests(t *testing.T) { releases(t, appliesManifests) }
-
-func appliesManifests(t *testing.T, programs string) {
+func TestTheRoleAppliesManifests(t *testing.T) {
 	g := product.NewGateway(t, "")
 	g.Start(binary)
 	s := newSite(t, "edge1")
-	s.programs, s.vars["edge_config_file"] = programs, g.Config
+	s.vars["edge_config_file"] = g.Config
 	write(t, filepath.Join(s.dir, "ready.yml"), strings.Replace(onlyConfigure, "configure", "ready", 1))
 	s.succeeds(s.play("ready.yml"))
 	write(t, filepath.Join(s.dir, "apply.yml"), strings.Replace(onlyConfigure, "configure", "manifests", 1))
