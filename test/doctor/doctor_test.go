@@ -42,6 +42,7 @@ const (
 func network(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	t.Helper()
 	product.LookAt(t, "vip")
+	t.Parallel() // most of the time they wait for answers that do not come
 	lan := netns.NewLAN(t)
 	host := func(number int) *edge {
 		e := &edge{netns.New(t), fmt.Sprintf("10.9.0.%d", number), t.TempDir()}

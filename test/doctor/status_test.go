@@ -150,6 +150,7 @@ func connect(t *testing.T, from *netns.Namespace, address string) {
 }
 
 func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
+	t.Parallel()
 	h := newHost(t)
 	h.serve(t, 5000)
 	h.says(t, "status --wait=1ms", 2, "no headgate daemon answers")
