@@ -18,6 +18,7 @@ const signedVersion = "999.0.0"
 
 // TestAnsibleInstallsTheRPM runs the tasks of the RHEL family with a file and with a URL, unsigned and signed.
 func TestAnsibleInstallsTheRPM(t *testing.T) {
+	variantOf(t, "TestAnsibleSetsUpAndUpgradesTwoHosts")
 	if runApart(t) {
 		return
 	}

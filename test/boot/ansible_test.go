@@ -65,7 +65,9 @@ func newControl(t *testing.T, l lab, hosts ...*host) *control {
 	c.write(t, "inventory.json", map[string]any{"edge": map[string]any{
 		"hosts": addresses, "vars": map[string]any{"ansible_user": "root", "ansible_python_interpreter": "/usr/bin/python3"},
 	}})
-	if err := shell(t.Context(), c.dir, `echo open-sesame > password && ssh-keygen -q -t ed25519 -N '' -f id`); err != nil {
+	// By default Ansible polls its workers each millisecond, and compresses each module that it sends.
+	if err := shell(t.Context(), c.dir, `printf '[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n' > ansible.cfg
+		echo open-sesame > password && ssh-keygen -q -t ed25519 -N '' -f id`); err != nil {
 		t.Fatal(err)
 	}
 	c.trust(t)

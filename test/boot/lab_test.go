@@ -24,8 +24,9 @@ import (
 )
 
 var (
-	debian  = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
-	release = flag.String("from", "0.2", "the release of headgate that is upgraded: 0.1 or 0.2")
+	debian   = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
+	release  = flag.String("from", "0.2", "the release of headgate that is upgraded: 0.1 or 0.2")
+	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
 // The versions of the packages: that of the release, and that of this tree.
@@ -104,7 +105,7 @@ func runApart(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release)
+	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release, fmt.Sprint("-variants=", *variants))
 	if end, ok := t.Deadline(); ok { // earlier than this process, so that its output is shown
 		cmd.Args = append(cmd.Args, "-test.timeout="+(time.Until(end)*95/100).String())
 	}
@@ -112,14 +113,24 @@ func runApart(t *testing.T) bool {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = cmd.Run()
-	t.Logf("in its own process:\n%s", &out)
 	switch {
 	case err != nil:
-		t.Fatal(err)
+		t.Fatalf("in its own process: %v\n%s", err, &out)
+	case strings.Contains(out.String(), "--- SKIP: "+t.Name()+" "):
+		t.Skipf("skipped in its own process:\n%s", &out)
 	case !strings.Contains(out.String(), "--- PASS: "+t.Name()+" "):
-		t.Skip("it was skipped there")
+		t.Fatalf("its own process did not run it:\n%s", &out)
 	}
+	t.Logf("in its own process, with %s of CPU time:\n%s", (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Round(time.Second), &out)
 	return true
+}
+
+// variantOf skips a test that repeats another one with another package or proxy, unless -variants asks for it.
+func variantOf(t *testing.T, other string) {
+	t.Helper()
+	if !*variants {
+		t.Skipf("it is a variant of %s: make test-boot and make test-matrix run it", other)
+	}
 }
 
 // lab is the folder of what the hosts of a test share.

@@ -119,6 +119,7 @@ func (h *host) openRestyBeside(t *testing.T, l lab) {
 
 // TestAnOpenRestyThatRanBefore is left alone, named with the command that stops it, and needs no nginx beside it.
 func TestAnOpenRestyThatRanBefore(t *testing.T) {
+	variantOf(t, "TestAnNginxThatRanBefore")
 	if runApart(t) {
 		return
 	}

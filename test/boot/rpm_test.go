@@ -43,6 +43,7 @@ func TestTheRPMOnAHost(t *testing.T) {
 
 // TestUpgradeOfTheRPM goes from a real release to this tree, back, and up again.
 func TestUpgradeOfTheRPM(t *testing.T) {
+	variantOf(t, "TestUpgradeOfAPair")
 	if runApart(t) {
 		return
 	}
