@@ -19,13 +19,15 @@ VERSION := $(shell packaging/version.sh)
 # (lint, vulncheck): builds with other flags share no cache with each other.
 PLAIN := CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false"
 TOOL := go tool -modfile=tools/go.mod
-# golangci-lint runs vet.
-GOTEST := go test -vet=off -race -shuffle=on
+
+# Property tests get the seed of all other random tests (test/seed). To rapid, 0 means a fresh one.
+export RAPID_SEED := $(subst random,0,$(or $(HEADGATE_TEST_SEED),1))
+RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' -- '*_test.go' | xargs dirname | sort -u | sed 's|^|./|')
 
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
-.PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-chaos-long test-protection-long check lint unit arch lua-lint lua-test shell-lint generate \
+.PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach bench-l4
 
@@ -45,12 +47,8 @@ package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same byte
 
 test: ## run every test; installs and builds what is missing (root, Debian)
 	@scripts/install-deps.sh test
-	@$(MAKE) build testcluster testflannel testcollector
-	@$(MAKE) lint lua-test generate-check tidy-check vulncheck
-	@scripts/test-go.sh
-	@$(MAKE) test-conformance TESTS=$(if $(filter true,$(CI)),all,quick)
+	@scripts/test-all.sh
 
-# The suite has time-outs that may not be raised, so nothing runs beside it.
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
 	@scripts/install-deps.sh test
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
@@ -59,22 +57,29 @@ test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
 	@scripts/install-deps.sh test
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m ./test/boot -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m ./test/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
 
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
 	@scripts/install-deps.sh test
 	@scripts/test-kernel.sh $(KERNEL)
 
-test-matrix: ## run the tests on the other supported systems, too: Debian's kernels 6.1 and 6.12, a booted Debian 13, the upgrade from 0.1
-	@$(MAKE) test-kernel KERNEL=6.1
+test-matrix: ## run the variants that `make test` leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, release 0.1
 	@$(MAKE) test-kernel KERNEL=6.12
 	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/doctor -run TestFirewalls -all-firewalls
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/ansible -skip Linter -newest
+	@$(MAKE) test-boot TESTS='RPM|OpenResty'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
 
+test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
+	@scripts/install-deps.sh test
+	for _ in $$(seq $(or $(ROUNDS),10)); do \
+		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(PLAIN) go test -vet=off -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
+	done
+
 test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
 	@scripts/install-deps.sh test
-	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(GOTEST) -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/chaos
+	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(PLAIN) go test -vet=off -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/chaos
 
 test-protection-long: ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
 	@scripts/install-deps.sh test
@@ -82,11 +87,13 @@ test-protection-long: ## test with fresh seeds that protected paths stay protect
 
 check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: under two minutes)
 
-lint: lua-lint shell-lint web-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
-	$(PLAIN) $(TOOL) golangci-lint run --allow-parallel-runners ./...
-	cd test/testflannel && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
-	cd test/testcollector && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
-	cd test/testconformance && $(PLAIN) "$$(cd ../.. && $(PLAIN) $(TOOL) -n golangci-lint)" run --allow-parallel-runners --disable forbidigo ./...
+lint: lua-lint shell-lint web-lint go-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
+
+go-lint:
+	export $(PLAIN); lint="$$($(TOOL) -n golangci-lint) run --allow-parallel-runners"; status=0; \
+	$$lint ./... || status=1; \
+	for module in testflannel testcollector testconformance; do (cd test/$$module && $$lint --disable forbidigo ./...) || status=1; done; \
+	exit $$status
 
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi

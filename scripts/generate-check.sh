@@ -7,8 +7,8 @@ cd "$(dirname "$0")/.."
 
 fingerprint() {
   git ls-files -co --exclude-standard -z | sort -zu | while IFS= read -r -d '' file; do
-    [ ! -f "$file" ] || sha256sum "$file"
-  done
+    [ ! -f "$file" ] || printf '%s\0' "$file"
+  done | xargs -0 sha256sum
 }
 
 before=$(fingerprint)

@@ -48,7 +48,8 @@ for ((i = 0; i < ${#suite[@]}; i += 2)); do
   fi
 done
 [ -n "$(ls "$binaries")" ] || { echo "test-kernel: PACKAGES='$PACKAGES' matches no package in $0" >&2; exit 2; }
-if [ -d "$binaries/test" ]; then
-  go build -ldflags '-s -w' -o "$binaries/headgate" ./cmd/headgate
+if [ -d "$binaries/test" ] && [ -z "${HEADGATE_TEST_BINARY:-}" ]; then
+  export HEADGATE_TEST_BINARY=$binaries/headgate
+  go build -ldflags '-s -w' -o "$HEADGATE_TEST_BINARY" ./cmd/headgate
 fi
-HEADGATE_TEST_BINARY=$binaries/headgate scripts/on-kernel.sh "$kernel" scripts/test-kernel.sh --in-guest "$binaries" "${TESTS:-}"
+scripts/on-kernel.sh "$kernel" scripts/test-kernel.sh --in-guest "$binaries" "${TESTS:-}"

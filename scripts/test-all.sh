@@ -1,0 +1,85 @@
+#!/usr/bin/env bash
+# Runs the stages of `make test`, goes on after a failure, and prints what took how long. CONTRIBUTING.md explains the order.
+set -uo pipefail
+cd -P "$(dirname "$0")/.." || exit
+
+# These only compute. They start no goroutines, but for the two tests in $concurrent.
+pure='^\./(gateway/.*|cmd/headgate/(migrate/.*|reference|text)|sync/(answers/difference|config.*)|vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation)|lua|web|test/(arch|seed))$'
+concurrent=(-run '^Test(ManySecretsAtOnceEqualOneByOne|Run)$' ./gateway/compose ./vip/speaker)
+# The rest of test/ drives the binary or nginx from outside, where the race detector would watch only the harness.
+raced='^\./test/(cli|cli/endtoend|cluster|detect|netns|script)$'
+# These depend on real heartbeats, or have time-outs that may not be raised.
+quiet='^\./test/(vip|detect|conformance)$'
+longest=(./test/{boot,cni,chaos,cluster,nginx,cli,hostile,acceptance,ansible,protection})
+
+all=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's/^headgate/./') || exit
+mapfile -t computing < <(grep -E "$pure" <<<"$all")
+mapfile -t units < <(grep -vE "$pure|^\./test/" <<<"$all")
+mapfile -t waiting < <({ printf '%s\n' "${longest[@]}"; grep '^\./test/' <<<"$all"; } | grep -vE "$pure|$quiet" | awk '!seen[$0]++')
+
+times=$(mktemp -d)
+trap 'rm -rf "$times"' EXIT
+export HEADGATE_TEST_BINARY=$PWD/bin/headgate
+export GORACE=atexit_sleep_ms=0 # a second for each process otherwise
+seed=${HEADGATE_TEST_SEED:-1}
+# The flags of `make build`, so that the tree is compiled twice and no more: with them, and with the race detector.
+plain=(env CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false')
+test=(go test -vet=off -count=1 -shuffle="${seed/random/on}" -timeout 40m -parallel 4 -exec "'$PWD/scripts/timed.sh' '$times/packages' .")
+# It acts only within one session where the kernel has autogroups, so nothing here may start a new one.
+low=(nice -n 10)
+
+stage() { scripts/timed.sh "$times/stages" "$@"; }
+# background is "&", but Ctrl-C still ends the command.
+background() { (trap - INT QUIT && "$@") & }
+
+compute() {
+  stage lint "${low[@]}" make --keep-going lint
+  stage 'pure packages' "${low[@]}" "${plain[@]}" "${test[@]}" "${computing[@]}"
+  stage 'Lua, go.mod, vulnerabilities' "${low[@]}" make --keep-going lua-test tidy-check vulncheck
+}
+
+race_units() {
+  stage 'packages with goroutines' "${test[@]}" -race -p 2 "${units[@]}"
+  stage 'goroutines of pure packages' "${test[@]}" -race "${concurrent[@]}"
+}
+
+package() {
+  if [[ $1 =~ $raced ]]; then "${test[@]}" -race "$1"; else "${plain[@]}" "${test[@]}" "$1"; fi ||
+    echo "$1" >>"$times/failed"
+}
+
+three_at_a_time() (
+  background race_units
+  for name in "${waiting[@]}"; do
+    while [ "$(jobs -rp | wc -l)" -ge 3 ]; do wait -n; done
+    background package "$name"
+  done
+  wait
+)
+
+stage build make build testcluster testflannel testcollector || exit
+stage 'generated files' make generate-check # alone: it rewrites files that the other stages read
+stage 'build with the race detector' go list -race -export -f '{{""}}' "${units[@]}" ./test/cluster/harness || exit
+
+if [ "$(dpkg --print-architecture)" = amd64 ]; then
+  background stage kernel "${low[@]}" make test-kernel
+else
+  echo "skipped: the tests under Debian's kernel run only on amd64"
+fi
+background compute
+compilers=$!
+three_at_a_time
+wait "$compilers"
+
+(background package ./test/detect && package ./test/vip && wait)
+stage conformance make test-conformance TESTS="$([ "${CI:-}" = true ] && echo all || echo quick)"
+wait
+
+table() { awk '{ printf "%6d s %6d s  ", $1, $2; $1 = $2 = $3 = ""; print substr($0, 4) }'; }
+printf '\n  wall      CPU    stage\n' && table <"$times/stages"
+printf '\n  wall      CPU    slowest packages\n' && sort -rn "$times/packages" | sed -n 1,20p | table
+printf '\n%d min %d s in all\n' $((SECONDS / 60)) $((SECONDS % 60))
+awk '$3 != 0' "$times/stages" | cut -d' ' -f4- >>"$times/failed"
+[ -s "$times/failed" ] || exit 0
+sed 's/^/FAILED: /' "$times/failed"
+exit 1
