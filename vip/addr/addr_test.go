@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -427,6 +428,8 @@ func (h *host) watch() func(what string) {
 
 func TestChangesOfOthersAreTold(t *testing.T) {
 	h := newHost(t, host4)
+	// Older kernels report the carrier of a new cable up to a second later, and that is a change.
+	netns.Eventually(t, limit, "the link has its carrier", func() bool { return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0 })
 	changed := h.watch()
 	h.apply(on(vip4), on(vip6))
 	longer := on(vip4)
