@@ -94,7 +94,7 @@ func (u *upstreamBuild) noteWays(c reach.Choice, nodePorts int) {
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
 	switch b := u.backend; {
 	case len(c.Unreached) > 0:
-		p.Reason, p.Warning, p.Message = problem.PodsUnreachable, !c.Hopeless, u.unreachedMessage(c)
+		p.Reason, p.Warning, p.Message = problem.PodsUnreachable, !c.AllDown, u.unreachedMessage(c)
 	case b.Mode != model.ReachNodePort:
 		return
 	case b.NodePort == 0:
@@ -117,7 +117,7 @@ func (u *upstreamBuild) unreachedMessage(c reach.Choice) string {
 		nodes += fmt.Sprintf(" and %d more nodes", len(c.Unreached)-most)
 	}
 	meanwhile := "they get no requests"
-	if c.Hopeless {
+	if c.AllDown {
 		meanwhile = "they are tried all the same"
 	}
 	pods := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"

@@ -1,6 +1,6 @@
-// Package fairshare divides what there is only so much of: memory of the proxy, places in nginx.conf, watches. As long as there is
-// enough for all, everybody gets what they ask for, however much that is. Where there is not, whoever asks for no more than a fair share
-// still gets all of it, and the others get the same (max-min fairness): nobody can take anything away from the modest by asking for more.
+// Package fairshare divides a limited resource among owners: memory of the proxy, profiles in nginx.conf, watches. While there is
+// enough, every owner gets what it asks for. Otherwise an owner that asks for at most a fair share gets all of it, and the others
+// get equal shares (max-min fairness). Asking for more never takes anything from a small owner.
 package fairshare
 
 import (
@@ -8,17 +8,16 @@ import (
 	"slices"
 )
 
-// Unlimited is the level where there is enough for all.
+// Unlimited is the level if there is enough for all.
 const Unlimited = math.MaxInt64
 
-// reserve is the part of the room that nobody gets alone: a sixteenth. Whoever comes later and is modest finds it free, and takes
-// nothing from anybody.
+// reserve keeps a sixteenth of the capacity from any single owner, so that a small owner that comes later displaces nobody.
 const reserve = 16
 
-// Most is how much of the room one gets alone.
+// Most returns the most that a single owner can get.
 func Most(room int64) int64 { return room - room/reserve }
 
-// Level is the most that each may have so that all together get no more than room. It is Unlimited where everybody gets what they ask for.
+// Level returns the largest share per owner at which the sum does not exceed room, or Unlimited if all demands fit.
 func Level(asked []int64, room int64) int64 {
 	asked = slices.Clone(asked)
 	slices.Sort(asked)
@@ -33,31 +32,31 @@ func Level(asked []int64, room int64) int64 {
 	return Unlimited
 }
 
-// Item is one thing that somebody asks for.
+// Item is one demand of an owner.
 type Item struct {
 	Owner string
-	// Size is what it takes.
+	// Size is its cost when it is served.
 	Size int64
-	// Closed is what it takes when it is not served, but kept closed. It is no more than Size.
+	// Closed is its cost when it only answers with an error. It is at most Size.
 	Closed int64
 }
 
-// Verdict is what happens to an Item.
+// Verdict is the result for an Item.
 type Verdict byte
 
 const (
-	// Served is for what gets what it takes.
+	// Served items get their Size.
 	Served Verdict = iota
-	// Closed is for what is kept closed.
+	// Closed items get their Closed size.
 	Closed
-	// Left is for what is left out altogether.
+	// Left items get nothing.
 	Left
 )
 
 // Divide gives each of the items, the oldest first, its verdict; nil where all are served.
 //
-// Of an owner who asks for more than the fair share, the youngest items are closed. Where not even that is enough, the owner gets nothing served: what would have been
-// meant for an item that is left out could reach another one of the owner that was never meant for it.
+// If an owner asks for more than the fair share, its newest items are closed. If even that does not fit, none of its items is
+// served, because requests for an omitted item could otherwise reach another item of that owner.
 func Divide(items []Item, room int64) []Verdict {
 	owners := map[string]*owner{}
 	for _, i := range items {
@@ -90,10 +89,10 @@ func Divide(items []Item, room int64) []Verdict {
 	return verdicts
 }
 
-// owner is what somebody asks for in all.
+// owner sums the demands of one owner.
 type owner struct {
 	size, closed int64
-	left         int64 // of the share, when all that is not served yet is closed
+	left         int64 // what remains of the share if all items not yet served are closed
 }
 
 func (o *owner) divide(i Item, level int64) Verdict {

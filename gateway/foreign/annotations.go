@@ -29,7 +29,7 @@ func NewReader(prefix string) *Reader {
 func (r *Reader) Read(on claim.Key, in map[string]string) []Finding {
 	var findings []Finding
 	for name, value := range in {
-		if f, found := r.judge(on.Kind, name, value); found && (on.Kind != "Ingress" || f.ours || !r.servedToo(name, in)) {
+		if f, found := r.classify(on.Kind, name, value); found && (on.Kind != "Ingress" || f.ours || !r.servedToo(name, in)) {
 			f.On, f.Field = on, annotations.Field(name)
 			findings = append(findings, f)
 		}
@@ -65,7 +65,7 @@ func describe(name, product string) string {
 	return fmt.Sprintf("annotation %s (%s)", problem.Quote(name), product)
 }
 
-func (r *Reader) judge(kind, name, value string) (Finding, bool) {
+func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 	if name == annotations.Policies {
 		return Finding{What: "annotation " + name, ours: true}, strings.TrimSpace(value) != ""
 	}

@@ -1,6 +1,6 @@
-// Package foreign finds access control that an author has asked for and that headgate does not enforce: the annotations and policies
-// of snapshot.Products, and annotations of ours on an object that does not serve them. It words the problems; the sources close the
-// paths. It is pure.
+// Package foreign finds access control that an author has asked for and that headgate does not enforce: the annotations and
+// policies of snapshot.Products, and headgate's annotations on an object that does not support them. It writes the problems; the
+// sources close the paths. It is pure.
 package foreign
 
 import (
@@ -18,7 +18,7 @@ type Effect uint8
 // The effects.
 const (
 	Closes   Effect = iota
-	Accepted        // it would close them, but for snapshot.IgnoreForeign or the configuration
+	Accepted        // it would close them, but snapshot.IgnoreForeign or the configuration accepts the risk
 	Exposes         // it checks no client, but may have kept the backend private
 	Tunes           // it restricts nothing
 )

@@ -1,5 +1,5 @@
-// Package forward turns the streams of a model into what the kernel has to know of them, and spreads their peers over hash slots in
-// the same way on all hosts. Its types travel between the daemon and the VIP process. It touches no kernel.
+// Package forward turns the streams of a model into forwarding rules for the kernel, and spreads their peers over hash slots in
+// the same way on all hosts. The daemon sends its types to the VIP process. It is pure.
 package forward
 
 import (
@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Key is where clients connect. The unspecified address means all addresses of the host, except service addresses.
+// Key is the address that clients connect to. The unspecified address means all addresses of the host, except service addresses.
 type Key struct {
 	Address   netip.AddrPort  `json:"address"`
 	Transport model.Transport `json:"transport"`
@@ -64,7 +64,7 @@ func (s *Service) Has(peer netip.AddrPort) bool {
 	return found
 }
 
-// Desired is all that the VIP process is asked for.
+// Desired is everything that the VIP process should forward.
 type Desired struct {
 	Services map[Key]*Service
 	// Addresses are the service addresses, each with its interface; "" is the one whose network holds the address.
@@ -137,7 +137,7 @@ func disjoint(all []netip.Prefix, like netip.Addr) []netip.Prefix {
 	return list
 }
 
-// Figures are what the kernel of one host has counted for a service. They outlive restarts of headgate, but not a reboot.
+// Figures are the statistics of a service in the kernel of one host. They survive restarts of headgate, but not a reboot.
 type Figures struct {
 	// Error says why the service is not served as desired.
 	Error string `json:"error,omitempty"`

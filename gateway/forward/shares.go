@@ -13,7 +13,7 @@ type Share struct {
 	Peers []Peer `json:"peers,omitempty"`
 }
 
-// setPeers gives each backend an equal part of the most peers that the service may have.
+// setPeers divides the service's limit of peers equally among its backends.
 func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most int) {
 	s.Peers, s.Shares = nil, nil
 	for _, b := range backends {

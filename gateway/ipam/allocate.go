@@ -14,13 +14,13 @@ import (
 // MaxAddresses is how many addresses the edge hosts can share.
 const MaxAddresses = 2000
 
-// Config is what the administrator says about addresses.
+// Config holds the administrator's settings for addresses.
 type Config struct {
 	Pools []Pool
 	// MetalLBNamespace is where IPAddressPools count; "" means nowhere.
 	MetalLBNamespace string
-	// ByStatus makes the status of the objects the record that all hosts agree on: an address is served once it stands there.
-	// Without it, an address is served at once.
+	// ByStatus makes the status of the objects the record that all hosts agree on: an address is served once it is in the status.
+	// Otherwise an address is served at once.
 	ByStatus bool
 	// ByHash chooses by a hash of the name instead of the lowest free address, for hosts that have no common record.
 	ByHash bool
@@ -36,16 +36,16 @@ type Input struct {
 	// Previous are the leases of the last allocation.
 	Previous   []Lease
 	Namespaces []*snapshot.Namespace
-	// Reserved says who has an address that must not be given out, such as "node a".
+	// Reserved maps addresses that must not be assigned to their owners, such as "node a".
 	Reserved map[netip.Addr]string
-	// VIPs go only to those who ask for the very address.
+	// VIPs are assigned only to objects that ask for that exact address.
 	VIPs []netip.Addr
 }
 
 // Lease is what one object has. The field names are part of the format of last-good.json.
 type Lease struct {
 	Owner claim.Key
-	// Assigned belong into the status. Served differ from them until they stand there.
+	// Assigned are the addresses for the status. Served differs from them until the status has them.
 	Assigned, Served []model.ServiceAddress
 }
 
@@ -58,9 +58,9 @@ func (l Lease) Equal(o Lease) bool {
 type request struct {
 	*claim.Claim
 	previous Lease
-	held     []model.ServiceAddress // from before; nobody else gets these
+	held     []model.ServiceAddress // from the previous lease; no other request gets these
 	assigned []model.ServiceAddress
-	foreign  bool // its status is somebody else's
+	foreign  bool // another controller wrote its status
 	done     bool
 }
 
@@ -81,8 +81,8 @@ type allocator struct {
 	problems   []problem.Problem
 }
 
-// Allocate returns a lease for each claim, in their order, except for those whose status is somebody else's. An object keeps its
-// addresses until it asks for others that it can have.
+// Allocate returns a lease for each claim, in their order, except for claims whose status another controller wrote. An object
+// keeps its addresses until it asks for others that it can have.
 func Allocate(in Input) ([]Lease, []problem.Problem) {
 	a := &allocator{
 		Input: in, holders: map[netip.Addr][]*request{}, shared: map[string][]netip.Addr{}, others: map[netip.Addr]string{},
@@ -169,7 +169,7 @@ func (a *allocator) recognize(r *request, address netip.Addr) (model.ServiceAddr
 	return model.ServiceAddress{Address: address}, given && address.IsGlobalUnicast()
 }
 
-// renewOffer goes first for those whose addresses may be on their way into the status, so that these are not offered twice.
+// renewOffer runs first, for addresses that may be about to appear in a status, so that they are not offered twice.
 func (a *allocator) renewOffer(r *request) {
 	if len(r.previous.Assigned) == 0 {
 		return

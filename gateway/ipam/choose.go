@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// choose finds the addresses that a request should have, and takes none of them. The error says what to write instead.
+// choose finds the addresses that a request should have, without reserving them. The error says what to write instead.
 func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
 	if len(r.held) == 0 && a.PerNamespace > 0 && len(a.tenants[r.Meta.Namespace]) >= a.PerNamespace {
 		return nil, fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
@@ -154,7 +154,7 @@ func (a *allocator) admits(pool *Pool, r *request) error {
 	return nil
 }
 
-// owner names who has an address outside of headgate's leases, or is "".
+// owner returns the owner of an address outside headgate's leases, or "".
 func (a *allocator) owner(address netip.Addr) string {
 	return cmp.Or(a.others[address], a.Reserved[address])
 }

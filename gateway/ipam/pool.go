@@ -27,7 +27,7 @@ type Pool struct {
 	Ranges []Range
 	// Interface is "" for the one whose network holds the address.
 	Interface string
-	// Manual gives addresses only to those who ask for the pool or for one of its addresses.
+	// Manual assigns addresses only to objects that ask for the pool or for one of its addresses.
 	Manual bool
 	// AvoidBuggyIPs leaves out IPv4 addresses that end in .0 or .255.
 	AvoidBuggyIPs bool
@@ -70,7 +70,7 @@ func (p *Pool) has(family snapshot.Family) bool {
 	return slices.ContainsFunc(p.Ranges, func(r Range) bool { return snapshot.FamilyOf(r.First) == family })
 }
 
-// addresses yields those of one family. Each range is walked once round from the offset.
+// addresses yields those of one family. Each range starts at the offset and wraps around.
 func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		for _, r := range p.Ranges {
@@ -86,7 +86,7 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 	}
 }
 
-// comparePools orders by priority, and puts pools for some before those for all, as MetalLB does.
+// comparePools orders by priority, and puts restricted pools before unrestricted ones, as MetalLB does.
 func comparePools(a, b Pool) int {
 	rank := func(p *Pool) int {
 		return cmp.Or(p.Priority, math.MaxInt-min(1, len(p.Namespaces)+len(p.NamespaceSelectors)+len(p.Selectors)))
@@ -94,7 +94,7 @@ func comparePools(a, b Pool) int {
 	return cmp.Compare(rank(&a), rank(&b))
 }
 
-// Range holds both of its ends, which are of one family.
+// Range includes both of its ends, which are of one family.
 type Range model.AddressRange
 
 // ParseRange reads an address, a CIDR, or two addresses with a hyphen between them.

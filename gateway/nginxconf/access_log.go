@@ -19,8 +19,8 @@ func (c conf) accessLogs(w *writer) {
 	w.lines("")
 }
 
-// combinedFormat begins as nginx's own format does: what is not there is "-". A map makes text of what is missing, so it
-// must say so itself. Of a request line that is not HTTP nothing is written: it may be the rest of a body.
+// combinedFormat starts like nginx's combined format, with "-" for missing values. A map turns a missing value into an empty
+// string, so the maps write the "-" themselves. A request line that is not HTTP is not logged: it may be the rest of a body.
 func combinedFormat(w *writer) {
 	w.lines(
 		`map "$request_uri $server_protocol" $headgate_logged_request {`,
@@ -42,8 +42,8 @@ func combinedFormat(w *writer) {
 	)
 }
 
-// jsonFormat writes one object a line. What nginx always has as a number stands without quotes; what it reports on
-// peers is a list as text where there were several tries.
+// jsonFormat writes one object per line. Values that are always numbers have no quotes. Upstream values are strings, because they
+// are lists after a retry.
 func jsonFormat(w *writer) {
 	w.lines(
 		`map $request_uri $headgate_logged_uri {`,

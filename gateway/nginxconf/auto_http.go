@@ -2,8 +2,9 @@ package nginxconf
 
 import "slices"
 
-// autoHTTP declares what proxy_pass gets in profiles that follow the scheme of the connection. The router chooses a pool for TLS.
-// Over http its name is replaced, because a pool must not mix connections with and without TLS; a target behind the name stays.
+// autoHTTP declares the argument of proxy_pass for profiles that use the scheme of the client's connection. The router chooses a
+// TLS pool. For http the pool's name is replaced, because a pool must not mix connections with and without TLS; a request target
+// after the name is kept.
 func (c conf) autoHTTP(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.AutoHTTP }) {
 		return

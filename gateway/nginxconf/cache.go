@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Cache saves rendering after a change that is only pushed: each profile takes a part of a millisecond. The zero value is ready.
-// It is not safe for concurrent use.
+// Cache avoids rendering again after a change that is only pushed: each profile takes a fraction of a millisecond. The zero value
+// is ready. It is not safe for concurrent use.
 type Cache struct {
 	from   *renderInput
 	config Config
@@ -20,7 +20,7 @@ type renderInput struct {
 	logPhase bool
 }
 
-// Render gives what the function Render gives. The caller must not change that.
+// Render is like the function Render. The caller must not change the result.
 func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
 	in := &renderInput{*m, l, m.LogPhase()}
 	in.model.Profiles = profilesOf(m)

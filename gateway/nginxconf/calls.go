@@ -2,7 +2,7 @@ package nginxconf
 
 import "slices"
 
-// callsSocket is where Lua sends the requests of its own that need HTTP/2 or verified TLS (calls.lua).
+// callsSocket receives the requests that Lua itself makes and that need HTTP/2 or verified TLS (calls.lua).
 const callsSocket = "calls.sock"
 
 // callsServer has the locations of the profiles with Calls. Lua has written all headers of these requests.
@@ -33,5 +33,5 @@ func (c conf) callsServer(w *writer) {
 
 // largerHeaders makes room for a request that the gateway has lengthened.
 func (c conf) largerHeaders(w *writer) {
-	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), inBytes(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
+	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), formatSize(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
 }

@@ -38,7 +38,7 @@ func errorPages(w *writer, p profile) {
 	}
 }
 
-// errorLocations writes one location for each status in use, because nginx forgets the status on the way there.
+// errorLocations writes one location for each status in use, because nginx loses the status in the internal redirect.
 func (c conf) errorLocations(w *writer) {
 	var statuses []int
 	for _, p := range c.profiles {

@@ -7,9 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// ExplainSocket is where `headgate explain` asks what happens to requests that a listener of that scheme gets.
-// It speaks as the listener does (TLS included), after a header of the PROXY protocol that names client
-// and listener.
+// ExplainSocket is the socket through which `headgate explain` simulates requests to a listener of that scheme. It speaks the
+// listener's protocol, including TLS, after a PROXY protocol header that names client and listener.
 func (l Layout) ExplainSocket(s model.Scheme) string {
 	name := "explain.sock"
 	if s == model.HTTPS {
@@ -18,12 +17,11 @@ func (l Layout) ExplainSocket(s model.Scheme) string {
 	return filepath.Join(filepath.Dir(l.ControlSocket), name)
 }
 
-// explainedSocket is the peer of every request that is explained: it says what a real one would get.
+// explainedSocket is the backend of every explained request. It reports what a real backend would receive.
 const explainedSocket = "explained.sock"
 
-// explainServers write the listeners' twins. What decides about a request is the same text as theirs: the
-// router's phase, the certificate's, the caps of the profiles. Only the peer is another one, and nobody
-// waits for a body that is announced and not sent.
+// explainServers writes a copy of each listener's server, with the same router phase, certificate phase and body limits. Only the
+// backend differs, and the copy does not wait for a body that is announced but not sent.
 func (c conf) explainServers(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.explained.text}, literal("max_fails=0"))
@@ -52,9 +50,8 @@ func (c conf) explainServers(w *writer) {
 	}, "server")
 }
 
-// explainedClient has nginx take the client's address from the header of the PROXY protocol. Where proxies are trusted, that
-// address stands at the end of X-Forwarded-For instead (luapush.Explainer): whoever sent the request is its last hop, and
-// nginx goes on from there as it does for a listener.
+// explainedClient makes nginx take the client's address from the PROXY protocol header. If proxies are trusted, that address is
+// the last entry of X-Forwarded-For instead (luapush.Explainer), and nginx evaluates the header as it does for a listener.
 func (c conf) explainedClient(w *writer) {
 	for _, p := range c.settings.TrustedProxies {
 		if c.addressFromForwardedFor() {

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// firewall is what a profile needs of ModSecurity, checked.
+// firewall holds the validated ModSecurity settings of a profile.
 type firewall struct {
 	module        path
 	rules         []path

@@ -22,9 +22,9 @@ func (c conf) forwardingSwitches(w *writer) {
 	}
 }
 
-// cleared takes the forwarding headers away where nobody is trusted. A header that is set to nothing costs no request anything: nginx looks each one up in
-// any case. Where some clients are trusted, and where a location has headers of its own, Lua does it (forwarding.lua): a variable for each
-// would cost all requests more, and the headers of gRPC have no room for so many.
+// cleared removes the forwarding headers if no proxy is trusted. Setting a header to "" costs nothing per request, because nginx
+// looks up each header anyway. If some clients are trusted, or a location sets its own headers, Lua removes them instead: a
+// variable for each would slow down all requests, and gRPC has no room for so many headers.
 func cleared() []header {
 	var headers []header
 	for _, h := range forwardingHeaders() {
@@ -33,8 +33,8 @@ func cleared() []header {
 	return headers
 }
 
-// clientPort is the port that clients of a listener use: the published one where no listener of the scheme has it, for
-// then something between leads from that one to this.
+// clientPort returns the port that clients of a listener connect to. If no listener of the scheme has the published port,
+// something in between forwards it to this listener, so the published port is returned.
 func (c conf) clientPort(l model.Listener) number {
 	published := c.settings.HTTPPort
 	if l.Scheme == model.HTTPS {
@@ -49,8 +49,8 @@ func (c conf) clientPort(l model.Listener) number {
 	return number(published)
 }
 
-// forwardedPorts declares the port that a client of a trusted proxy used: what the proxy says, else what stands in the host that it says,
-// else that of the scheme that it says. $headgate_port is the port that is sent to peers, whoever asks.
+// forwardedPorts declares the port that the client of a trusted proxy used: the forwarded port, else the port of the forwarded
+// host, else the default of the forwarded scheme. $headgate_port is the port that backends get for any client.
 func (c conf) forwardedPorts(w *writer) {
 	w.block(func() {
 		w.lines("default $server_port;")

@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// outgrows reports whether a chunked body can outgrow its room on disk, and nginx's 500 for that can be turned into 507. Error pages of
-// the route go first, and interception would also replace the 500 of a peer.
+// outgrows reports whether a chunked body can exceed its disk space, and nginx's 500 for that can be turned into 507. Error pages
+// of the route take precedence, and interception would also replace the 500 of a peer.
 func (c conf) outgrows(p profile) bool {
 	const internalError = 500
 	return c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams() &&

@@ -43,7 +43,7 @@ func (c conf) sharesSocket(l model.Listener) bool {
 	})
 }
 
-// gatewayPorts tell Lua where no host of an Ingress is served, also before the push that follows a reload.
+// gatewayPorts lists for Lua the ports that serve no Ingress. Lua needs them even before the push that follows a reload.
 func (c conf) gatewayPorts() []name {
 	var all []name
 	for _, l := range c.listeners {
@@ -54,7 +54,7 @@ func (c conf) gatewayPorts() []name {
 	return all
 }
 
-// seesHellos reports whether a listener of a Gateway needs the phase of the ClientHello.
+// seesHellos reports whether a listener of a Gateway needs the ClientHello phase.
 func seesHellos(g *model.Gateways) bool {
 	return g != nil && slices.ContainsFunc(g.Listeners, func(l *model.PortListener) bool { return l.Stream || l.Clients != nil })
 }

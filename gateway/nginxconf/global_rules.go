@@ -20,7 +20,7 @@ func (c conf) ruleSwitches(w *writer) {
 	}
 }
 
-// headerFilter writes the phase that sees the headers of responses, if anything needs it. last are the calls of the location itself.
+// headerFilter writes the header filter phase, if anything needs it. last are the calls of the location itself.
 func (c conf) headerFilter(w *writer, last literal) {
 	var calls literal
 	if c.settings.StrictAnswers {
@@ -85,7 +85,7 @@ func (c conf) customFormat(w *writer) {
 	w.directive("log_format headgate", values...)
 }
 
-// withGlobalHeaders lays the administrator's request headers over headgate's own.
+// withGlobalHeaders overrides headgate's own request headers with those of the administrator.
 func (c conf) withGlobalHeaders(headers []header) []header {
 	set := func(n name, v value) {
 		if at := slices.IndexFunc(headers, func(h header) bool { return strings.EqualFold(string(h.name), string(n)) }); at >= 0 {

@@ -10,14 +10,14 @@ type header struct {
 	value value
 }
 
-// peerHeaders are what the peer gets over any protocol, as ingress-nginx has it.
+// peerHeaders are the headers that a peer gets over any protocol, as in ingress-nginx.
 func (c conf) peerHeaders() []header {
 	host, scheme, port := literal("$headgate_host"), literal("$scheme"), value(literal("$server_port"))
 	switch {
 	case c.trusts():
 		host, scheme, port = "$headgate_best_host", "$headgate_scheme", literal("$headgate_port")
 	case c.listener != nil:
-		// What is known here need not be looked up for each request.
+		// Constants save a lookup for each request.
 		scheme, port = schemeOf(c.listener.Scheme), c.clientPort(*c.listener)
 	}
 	return c.withGlobalHeaders([]header{

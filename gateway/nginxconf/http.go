@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// checkHTTP checks again every text of the settings that is written without quotes.
+// checkHTTP validates again every setting that is written without quotes.
 func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
 	c.http = cmp.Or(s, model.DefaultHTTP())
 	h := c.http
@@ -41,8 +41,8 @@ func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
 	return nil
 }
 
-// inBytes writes a size in the largest unit that divides it.
-func inBytes(n int64) value {
+// formatSize writes a size in the largest unit that divides it.
+func formatSize(n int64) value {
 	switch {
 	case n > 0 && n%(1<<20) == 0:
 		return join{number(n >> 20), literal("m")}
@@ -52,8 +52,8 @@ func inBytes(n int64) value {
 	return number(n)
 }
 
-// inTime writes a duration, rounded up to seconds.
-func inTime(d time.Duration) value {
+// formatDuration writes a duration, rounded up to seconds.
+func formatDuration(d time.Duration) value {
 	switch {
 	case d >= time.Hour && d%time.Hour == 0:
 		return join{number(d / time.Hour), literal("h")}
@@ -74,11 +74,11 @@ func asNames(checked []string) []value {
 // clientSettings writes the limits of clients' connections and requests.
 func (c conf) clientSettings(w *writer) {
 	h := c.http
-	w.directive("keepalive_timeout", inTime(h.KeepAliveTimeout))
+	w.directive("keepalive_timeout", formatDuration(h.KeepAliveTimeout))
 	w.directive("keepalive_requests", number(h.KeepAliveRequests))
-	w.directive("client_header_buffer_size", inBytes(h.HeaderBufferBytes))
-	w.directive("client_header_timeout", inTime(h.HeaderTimeout))
-	w.directive("large_client_header_buffers", number(h.LargeHeaderBuffers), inBytes(h.LargeHeaderBufferBytes))
+	w.directive("client_header_buffer_size", formatSize(h.HeaderBufferBytes))
+	w.directive("client_header_timeout", formatDuration(h.HeaderTimeout))
+	w.directive("large_client_header_buffers", number(h.LargeHeaderBuffers), formatSize(h.LargeHeaderBufferBytes))
 	w.lines("client_body_buffer_size 8k;")
 	w.directive("http2_max_concurrent_streams", number(h.MaxConcurrentStreams))
 	if h.Underscores {
@@ -122,13 +122,14 @@ func (c conf) tls(w *writer) {
 	w.directive("ssl_ciphers", name(t.Ciphers))
 	w.directive("ssl_ecdh_curve", name(t.Curves))
 	if t.SessionCacheBytes > 0 {
-		// A new name empties the cache. A resumed session would keep the verdict of previous authorities and revocation lists.
-		w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":"), inBytes(t.SessionCacheBytes)})
+		// A new name empties the cache. A resumed session would keep the result of a verification with outdated authorities and
+		// revocation lists.
+		w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":"), formatSize(t.SessionCacheBytes)})
 	}
-	w.directive("ssl_session_timeout", inTime(t.SessionTimeout))
+	w.directive("ssl_session_timeout", formatDuration(t.SessionTimeout))
 	// Hosts that verify clients rely on a default server without tickets (tlsServer.handshake).
 	w.lines(onOff("ssl_session_tickets", t.SessionTickets && c.hostTLS.sessions == ""))
-	w.directive("ssl_buffer_size", inBytes(t.BufferBytes))
+	w.directive("ssl_buffer_size", formatSize(t.BufferBytes))
 	w.lines("")
 }
 
@@ -138,8 +139,8 @@ const keepNone = literal("keepalive_requests 1;")
 func (c conf) keepConnections(w *writer, idle time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))
-		w.directive("keepalive_time", inTime(p.Time))
-		w.directive("keepalive_timeout", inTime(idle))
+		w.directive("keepalive_time", formatDuration(p.Time))
+		w.directive("keepalive_timeout", formatDuration(idle))
 		w.directive("keepalive_requests", number(p.Requests))
 	} else {
 		w.lines(keepNone)

@@ -10,15 +10,15 @@ func (c conf) hasHTTP3() bool {
 	return slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.HTTP3 })
 }
 
-// listenQUIC opens the listener's port for HTTP/3, too: the same server answers, with all that it says. Each worker has a
-// socket of its own (reuseport), for the kernel would hand the packets of one connection to any worker otherwise.
+// listenQUIC also opens the listener's port for HTTP/3, in the same server. Each worker has its own socket (reuseport); otherwise
+// the kernel would spread the packets of one connection over all workers.
 func (c conf) listenQUIC(w *writer, l model.Listener) {
 	if l.HTTP3 {
 		w.directive("listen", address(l.Address), literal("default_server"), literal("quic"), literal("reuseport"))
 	}
 }
 
-// offerHTTP3 tells clients of HTTP/1.1 and HTTP/2 where they find it (RFC 7838), in place of what a peer says of itself.
+// offerHTTP3 advertises HTTP/3 to clients of HTTP/1.1 and HTTP/2 (Alt-Svc, RFC 7838), and replaces the Alt-Svc of a peer.
 func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	if l.HTTP3 {
 		w.lines("proxy_hide_header Alt-Svc;")
@@ -26,8 +26,8 @@ func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	}
 }
 
-// hostMap declares the host that peers get, as the client wrote it. HTTP/3 has no Host header, and of :authority nginx
-// keeps the name alone: the port is the one that the client uses, unless it is that of https.
+// hostMap declares the Host that peers get, as the client wrote it. HTTP/3 has no Host header, and nginx drops the port of
+// :authority, so the client's port is appended unless it is 443.
 func (c conf) hostMap(w *writer) {
 	if !c.hasHTTP3() {
 		w.lines(`map "" $headgate_host { default $http_host; }`)
@@ -47,5 +47,5 @@ func (c conf) hostMap(w *writer) {
 	}, "map $server_port $headgate_authority")
 }
 
-// httpsPort is what a URL of https leaves out.
+// httpsPort is the default port of https URLs.
 const httpsPort = number(443)

@@ -12,7 +12,7 @@ import (
 // identity is a checked model.Identity.
 type identity struct {
 	id          name
-	certificate *path // nil: none is shown
+	certificate *path // nil: no client certificate is sent
 	key         path
 	ca          *path // nil: nothing is verified
 	depth       number
@@ -23,7 +23,7 @@ type identity struct {
 	files       []File
 }
 
-// File is a file that nginx.conf names: it must lie there before nginx reads the configuration.
+// File is a file that nginx.conf refers to. It must exist before nginx reads the configuration.
 type File struct {
 	Path    string
 	Content model.Secret // PEM
@@ -34,7 +34,7 @@ var (
 	errNoTLSDir   = errors.New("there is no folder for its PEM files")
 )
 
-// newIdentity checks what build has checked, and writes nothing that does not pass. The PEM itself is read by nginx.
+// newIdentity validates again what compose has validated. The PEM itself is parsed by nginx.
 func newIdentity(i *model.Identity, dir path) (*identity, error) {
 	out := &identity{id: name(i.ID), depth: max(1, number(i.Depth)), serverName: i.ServerName}
 	if i.ID == "" || strings.Trim(string(i.ID), "0123456789abcdef") != "" {
@@ -80,8 +80,8 @@ func (i *identity) pool(p model.Protocol) value {
 	return join{literal("headgate_"), name(p), literal("_"), i.id}
 }
 
-// directives writes how a peer is spoken to over TLS; module is "proxy" or "grpc". nginx 1.22 leaves TLS 1.3 out of
-// its default versions.
+// directives writes the TLS settings towards a peer; module is "proxy" or "grpc". nginx 1.22 leaves TLS 1.3 out of its default
+// versions.
 func (i *identity) directives(w *writer, module literal) {
 	protocols := []value{literal("TLSv1.2"), literal("TLSv1.3")}
 	if i != nil && len(i.protocols) > 0 {

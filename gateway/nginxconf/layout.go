@@ -17,8 +17,8 @@ var ErrLayout = errors.New("layout")
 // from detection, never from objects of the cluster. Paths are absolute and hold no control
 // character and none of "'\;{}$` — Render refuses others.
 type Layout struct {
-	// HTTP2Directive and HTTP3 are what nginx can (nginxproc.Features): http2 is a directive, and no longer a word of listen;
-	// there are listeners of QUIC. Without the latter, Listener.HTTP3 is left out of the text.
+	// HTTP2Directive and HTTP3 are features of nginx (nginxproc.Features): http2 is a directive instead of a parameter of listen,
+	// and QUIC listeners exist. Without HTTP3, Listener.HTTP3 is ignored.
 	HTTP2Directive, HTTP3 bool
 	// NoThreads is set if nginx does not know thread_pool.
 	NoThreads bool
@@ -38,16 +38,17 @@ type Layout struct {
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int
 
-	// PIDFile and TempDir (bodies and answers too large for memory) lie in the runtime directory.
-	// nginx creates the sub-directories of TempDir. PIDFile is "" where nginx gets it on its command line.
+	// PIDFile and TempDir (for bodies that are too large for memory) are in the runtime directory. nginx creates the
+	// subdirectories of TempDir. PIDFile is "" if nginx gets it on its command line.
 	PIDFile, TempDir string
-	// ControlSocket lies in a directory of mode 0750: nginx makes its sockets world-writable. Further
-	// sockets lie beside it; see Sockets.
+	// ControlSocket is in a directory of mode 0750, because nginx makes its sockets world-writable. The other sockets are in the
+	// same directory; see Sockets.
 	ControlSocket string
 	// ErrorLog is a file or "stderr". AccessLog is a file; "" turns it off.
 	ErrorLog, AccessLog string
-	// ErrorQueue is a file in memory that takes nginx's messages about requests, which hold their queries. Lua writes them to the error
-	// log without (error_log.lua). Daemon and workers must both be able to write to it. "": they go to the error log as they are.
+	// ErrorQueue is a file in memory that receives nginx's messages about requests, which contain their queries. Lua copies them
+	// to the error log without the queries (error_log.lua). The daemon and the workers must both be able to write to it. With "",
+	// the messages go to the error log unchanged.
 	ErrorQueue string
 	// AccessLogFormat says how lines of AccessLog look.
 	AccessLogFormat AccessLogFormat
@@ -64,22 +65,21 @@ type Layout struct {
 	// handshakes for which no other one is found. Required with a listener of scheme https.
 	DefaultCertificate, DefaultKey string
 
-	// KeepProfiles are rendered besides those that the model uses. Handing in the ProfileList of the
-	// configuration that is running keeps routes of the old state served between a reload and the
-	// push that follows it.
+	// KeepProfiles are rendered in addition to those of the model. Pass the ProfileList of the running configuration, so that the
+	// routes of the old state stay served between a reload and the following push.
 	KeepProfiles []model.Profile
-	// KeepIdentities and KeepFastCGI are what KeepProfiles name; the model's own go first.
+	// KeepIdentities and KeepFastCGI are what KeepProfiles refer to. Those of the model take precedence.
 	KeepIdentities []*model.Identity
 	KeepFastCGI    []*model.FastCGI
 	// TLSDir is the folder of Config.Files. A profile with a TLS identity is refused without one.
 	TLSDir string
-	// KeepLogPhase writes the phase at the end of requests though the model has no need of it: the configuration
-	// that is running has it (Config.LogPhase).
+	// KeepLogPhase writes the log phase even if the model does not need it, because the running configuration has it
+	// (Config.LogPhase).
 	KeepLogPhase bool
 	// KeepPassthrough does the same for Config.Passthrough.
 	KeepPassthrough bool
-	// Private leaves the model's listeners out of the text: nobody reaches this nginx but through its
-	// sockets. For `headgate explain --manifests`.
+	// Private omits the model's listeners, so that this nginx is only reachable through its unix sockets. It is for `headgate
+	// explain --manifests`.
 	Private bool
 }
 
@@ -92,8 +92,8 @@ const (
 	AccessLogJSON     AccessLogFormat = "json" // one object a line
 )
 
-// Sockets are the unix sockets that nginx makes. Where nginx was killed they stay behind, and
-// whoever starts it must remove them first.
+// Sockets lists the unix sockets that nginx creates. A killed nginx leaves them behind, and they must be removed before the next
+// start.
 func (l Layout) Sockets() []string {
 	beside := func(name string) string { return filepath.Join(filepath.Dir(l.ControlSocket), name) }
 	return []string{
@@ -102,8 +102,8 @@ func (l Layout) Sockets() []string {
 	}
 }
 
-// unavailableSocket is where requests go whose upstream lost its last peer between the router and
-// the balancer: a server that answers 503. The balancer itself can only say 500.
+// unavailableSocket is a server that answers 503. It gets the requests whose upstream lost its last peer between the router and
+// the balancer, because the balancer itself can only answer 500.
 const (
 	unavailableSocket      = "unavailable.sock"
 	unavailableHTTP2Socket = "unavail-h2.sock"

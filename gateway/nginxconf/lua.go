@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// The sizes of the dicts beside the state. A peer that was used costs them about 250 bytes: 10,000 peers take a
-// quarter of peersBytes. The metrics of a route that was used take 1.5 KiB: metricsBytes holds those of 40,000 routes.
-// What does not fit is counted as dropped and breaks no request.
+// The sizes of the other shared dicts. A peer that was used takes about 250 bytes: 10,000 peers take a quarter of peersBytes. The
+// metrics of a route that was used take 1.5 KiB: metricsBytes holds 40,000 routes. What does not fit is counted as dropped, and
+// fails no request.
 const (
 	peersBytes   = literal("16m")
 	metricsBytes = literal("64m")
 	// clientsBytes holds the peers of 60,000 client addresses that are bound to one.
 	clientsBytes = literal("16m")
-	// These three drop what was used least recently: of 250,000 counters of limits, of 60,000 checked passwords and nonces, and of
-	// about 60,000 answers of authentication servers.
+	// These three evict the least recently used entry. They hold 250,000 rate limit counters, 60,000 checked passwords and nonces,
+	// and about 60,000 answers of authentication servers.
 	limitsBytes   = literal("32m")
 	loginsBytes   = literal("8m")
 	verdictsBytes = literal("16m")

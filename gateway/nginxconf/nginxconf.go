@@ -1,8 +1,7 @@
-// Package nginxconf turns the model into the text of nginx.conf: listeners, the control socket and
-// one named location per profile. Only hosts with TLS settings of their own are named in it, and nothing
-// from a Kubernetes object stands in it unparsed: every value is a number, a size, an address, a checked name, a
-// constant of this package, or a path of the Layout, which the administrator chose and Render checks.
-// The package does no I/O; sync/nginx/nginxproc writes, tests and loads the text.
+// Package nginxconf renders the model as nginx.conf: listeners, the control socket and one named location per profile. Only hosts
+// with TLS settings of their own appear in it. Nothing from a Kubernetes object is written unparsed: every value is a number, a
+// size, an address, a validated name, a constant of this package, or a path of the Layout, which the administrator chose and
+// Render validates. The package does no I/O; sync/nginx/nginxproc writes, tests and loads the text.
 package nginxconf
 
 import (
@@ -21,8 +20,8 @@ import (
 type Config struct {
 	// Text is nginx.conf, byte-exact for equal inputs.
 	Text []byte
-	// Generation is a hash of the text (16 hex digits). It stands in the text once, so that a worker
-	// can report which text it was started with.
+	// Generation is a hash of the text (16 hex digits). It appears in the text once, so that a worker can report which text it was
+	// started with.
 	Generation string
 	// Profiles maps the name of each profile's location to the hash of its text. The default
 	// profile is not among them: it is inlined and part of Globals.
@@ -36,8 +35,8 @@ type Config struct {
 	HostTLS model.HostTLS
 	// Files hold the certificates of Identities: the text names them. Sorted by path.
 	Files []File
-	// Refused reports on profiles of the model that are not in the text why they cannot be written, by name: their
-	// parts are missing, or not what their types promise. Build lets none come this far.
+	// Refused says, by name, why profiles of the model could not be written: their parts are missing or invalid. compose should
+	// never produce such a profile.
 	Refused map[string]string
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string
@@ -54,7 +53,7 @@ type Config struct {
 // has a name too, but no named location: it is inlined.
 func ProfileName(p model.Profile) string { return p.Name() }
 
-// generationMark stands for the generation while its hash is computed; it has the same length.
+// generationMark is the placeholder for the generation while the hash is computed. It has the same length.
 const generationMark = "0000000000000000"
 
 // Render writes nginx.conf. The error names a field of Layout that cannot be written safely or is
@@ -84,7 +83,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 
 	text := c.text(generationMark)
 	generation := shortHash(text)
-	// A path of the layout may hold as many zeros, but no quote.
+	// The quotes tell the placeholder from a path of the layout, which may contain as many zeros but no quote.
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
 	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough, Globals: c.globals()}
@@ -121,11 +120,11 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 	slices.SortFunc(c.Files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })
 }
 
-// globals hashes the text without the parts that have a reason for a reload of their own.
+// globals hashes the text without the parts that have their own reason for a reload.
 func (c conf) globals() string {
 	c.profiles, c.logPhase, c.hostTLS = nil, false, hostTLS{}
 	c.passthrough = false
-	// One of each scheme: what is the same in all servers counts.
+	// One listener of each scheme covers what all servers have in common.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
 	c.luaDir, c.luaBuild = path{"/lua"}, "0"
 	c.settings.StateMemoryBytes = minStateBytes

@@ -28,7 +28,7 @@ func (c conf) controlServer(w *writer) {
 	}, "server")
 }
 
-// unavailableServers answer for peers that are not there, in each of the protocols in which that can be said.
+// unavailableServers answer 503 in place of missing peers, one server for each protocol.
 func (c conf) unavailableServers(w *writer) {
 	c.unavailableServer(w, c.unavailable)
 	uses := func(protocols ...model.Protocol) bool {

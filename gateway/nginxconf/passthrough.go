@@ -17,7 +17,7 @@ func (c conf) passthroughSocket() path {
 	return path{filepath.Join(filepath.Dir(c.control.text), "passthrough.sock")}
 }
 
-// passthroughPhase stands in each https server: newer releases of nginx select the server before they run it.
+// passthroughPhase is written in each https server, because newer releases of nginx select the server before they run it.
 func (c conf) passthroughPhase(w *writer) {
 	if c.passthrough {
 		w.lines(`ssl_client_hello_by_lua_block { headgate.pass_through() }`)

@@ -39,9 +39,9 @@ func (c conf) pools(w *writer) {
 	c.securedPools(w)
 }
 
-// poolName is what balancer.lua calls the i-th pool. For each request nginx compares the name with those of all
-// upstreams in turn, the lengths first: they differ, so that most comparisons end there (1 % of a request). Names are
-// short because nginx goes through each letter several times.
+// poolName returns the name of the i-th pool, as the balancer in Lua computes it. For each request nginx compares the name with
+// those of all upstreams, the lengths first. Different lengths end most comparisons early, which saves 1 % of a request. Names are
+// short because nginx scans them several times.
 func poolName(i int) value {
 	return join{number(i / 10), number(i % 10), literal("_http"), literal(strings.Repeat("_", i%poolLengths))}
 }

@@ -13,7 +13,7 @@ import (
 // profile is a model.Profile whose parts were found and can be written.
 type profile struct {
 	model.Profile
-	identity *identity // nil: nothing is shown to peers, nothing asked of them
+	identity *identity // nil: no client certificate, and peers are not verified
 	fastcgi  fastcgi
 	firewall *firewall // nil: requests are not inspected
 }
@@ -29,7 +29,7 @@ type parts struct {
 	modSecurity, coreRules string // see Layout
 }
 
-// newParts collects the parts of the model and those that are kept; the model's go first.
+// newParts collects the parts of the model and the kept ones. Those of the model take precedence.
 func newParts(m *model.Model, l Layout, tlsDir path) parts {
 	p := parts{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
 	p.modSecurity, p.coreRules = l.ModSecurity, l.CoreRules
@@ -77,8 +77,8 @@ func (ps parts) resolve(p model.Profile) (profile, error) {
 	return r, fmt.Errorf("no request is proxied over %q", p.Protocol)
 }
 
-// collectProfiles gives the profiles that need a location, sorted by name, each once, and why those of the model
-// that are not among them are not. What is kept and cannot be written any more is left out silently.
+// collectProfiles returns the distinct profiles that need a location, sorted by name, and the reasons why profiles of the model
+// were refused. A kept profile that can no longer be written is dropped silently.
 func collectProfiles(m *model.Model, keep []model.Profile, ps parts) (profiles []profile, refused map[string]string) {
 	byName := map[string]profile{}
 	refused = map[string]string{}
@@ -141,9 +141,8 @@ func (c conf) profile(w *writer, p profile) {
 	c.retries(w, p)
 }
 
-// directives writes what a location says. client_max_body_size counts for bodies of unknown length in every
-// location, but for a Content-Length only where nginx itself chose the location: the router checks
-// the length for the named ones.
+// directives writes the body of a location. client_max_body_size applies to bodies of unknown length in every location, but to a
+// Content-Length only if nginx itself chose the location. For named locations the router checks the length.
 func (c conf) directives(w *writer, p profile) {
 	switch p.Protocol {
 	case model.ProtocolGRPC, model.ProtocolGRPCS:
@@ -175,10 +174,11 @@ func (c conf) proxied(w *writer, p profile) {
 		w.lines("proxy_pass $headgate_auto;")
 		return
 	}
-	w.lines("proxy_pass https://$hg_pool;") // with the target of the request behind it, where nginx would write another one
+	w.lines("proxy_pass https://$hg_pool;") // Lua appends the request target if nginx would otherwise change it
 }
 
-// ownHeaders reports that its location inherits none: Lua takes away there what only trusted proxies may send (forwarding.lua).
+// ownHeaders reports whether the profile's location inherits no headers. Lua then removes those that only trusted proxies may send
+// (forwarding.lua).
 func (p profile) ownHeaders() bool {
 	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
 }
@@ -214,7 +214,7 @@ func (c conf) grpc(w *writer, p profile) {
 	w.directive("grpc_pass", join{literal("grpcs://"), p.pool()})
 }
 
-// timeouts writes those that hold where a route names none, for modules whose defaults differ from ours.
+// timeouts writes headgate's default timeouts, for modules whose own defaults differ.
 func timeouts(w *writer, module literal) {
 	w.lines(module+"_connect_timeout 5s;", module+"_send_timeout 60s;", module+"_read_timeout 60s;")
 }
@@ -230,9 +230,9 @@ const (
 
 func kib(size uint16) number { return cmp.Or(number(size), defaultBufferKiB) }
 
-// buffering writes the buffers of the answer. nginx refuses the whole file when they do not fit together, so what is
-// out of proportion is brought into it: two buffers at least, a busy part between one buffer and all but one, a
-// temporary file not below one buffer (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
+// buffering writes the response buffers. nginx refuses the whole file if their sizes are inconsistent, so they are clamped: at
+// least two buffers, a busy size between one buffer and all but one, and a temporary file of at least one buffer
+// (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
 func buffering(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
 	size, count := kib(p.BufferSize), max(2, cmp.Or(number(p.Buffers), defaultBuffers))
@@ -285,7 +285,7 @@ func nextUpstream(w *writer, module literal, p profile) {
 	w.directive(module+"_next_upstream", conditions...)
 }
 
-// requestBody writes how much body there may be, how much of it is kept in memory, and how long a client may pause in it.
+// requestBody writes the size limit, the memory buffer and the read timeout of request bodies.
 func (c conf) requestBody(w *writer, p profile) {
 	if space := c.settings.BodySpaceBytes; p.BodyClass == model.BodyUnlimited && !p.Streams() && space > 0 {
 		w.directive("client_max_body_size", number(space)) // nothing else stops a chunked body before the disk is full
@@ -331,7 +331,7 @@ type param struct {
 	value value
 }
 
-// newFastCGI checks what build has checked, and writes nothing that does not pass.
+// newFastCGI validates again what compose has validated.
 func newFastCGI(f *model.FastCGI) (fastcgi, error) {
 	var out fastcgi
 	if f.Index != "" {
@@ -363,12 +363,12 @@ func (f fastcgi) sets(n name) bool {
 	return slices.ContainsFunc(f.params, func(p param) bool { return p.name == n })
 }
 
-// fastCGIPool is the one pool of FastCGI: a connection ends with its request, as in ingress-nginx. To keep it would
-// hold one of the few processes of a PHP-FPM busy with nothing.
+// fastCGIPool is the only FastCGI pool. Its connections end with their request, as in ingress-nginx: an idle one would occupy one
+// of the few processes of a PHP-FPM.
 const fastCGIPool = literal("headgate_fastcgi")
 
-// fastCGI speaks FastCGI to the peer. A request header of a client reaches it as HTTP_…, unless a parameter of that
-// name is set here: so the headers that say who the client is, and "Proxy", are.
+// fastCGI proxies to a FastCGI peer. A client's request header arrives as HTTP_… unless a parameter of that name is set, so the
+// headers that identify the client, and "Proxy", are set here.
 func (c conf) fastCGI(w *writer, p profile) {
 	buffering(w, "fastcgi", p)
 	w.lines("fastcgi_ignore_headers X-Accel-Redirect;")

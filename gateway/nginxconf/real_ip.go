@@ -55,7 +55,7 @@ func (c conf) amongTrusted(w *writer, address, variable literal) {
 	}, "geo "+address+" "+variable)
 }
 
-// trustedSenders declares whose X-Forwarded-* headers are believed, and what follows from a PROXY header.
+// trustedSenders declares whose X-Forwarded-* headers are trusted, and the variables that follow from a PROXY header.
 func (c conf) trustedSenders(w *writer) {
 	if c.settings.UseForwardedHeaders {
 		c.amongTrusted(w, c.sender(), "$headgate_trusted")

@@ -6,11 +6,11 @@ import (
 	"headgate/gateway/redact"
 )
 
-// namedText matches a directive with a name and a quoted text, which is how headers and FastCGI parameters stand in the file, and the
-// only way in which free text gets there besides the format of the log.
+// namedText matches a directive with a name and a quoted text, the form of headers and FastCGI parameters. Apart from the log
+// format, no other free text gets into the file.
 var namedText = regexp.MustCompile(`(?m)^(\s*(\w+) \$?([^\s"$=]+) ")((?:[^"\\\n]|\\.)*)(".*;)$`)
 
-// Redacted gives nginx.conf for people: the values of headers and parameters are hidden, unless they are harmless.
+// Redacted returns nginx.conf for display: the values of headers and parameters are hidden, unless they are harmless.
 func Redacted(text []byte, hide redact.Hider) []byte {
 	return namedText.ReplaceAllFunc(text, func(line []byte) []byte {
 		m := namedText.FindStringSubmatch(string(line))

@@ -1,6 +1,6 @@
 package nginxconf
 
-// retrySocket is where a worker sees whether nginx retries what failed over a kept connection that the peer had closed
+// retrySocket lets a worker test whether nginx retries a request that failed on a keepalive connection closed by the peer
 // (spare_try.lua).
 const retrySocket = "retry.sock"
 

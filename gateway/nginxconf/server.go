@@ -53,8 +53,8 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 
 const refusedPage = literal("error_page 502 = @headgate_refused;")
 
-// refusedRetry gives the client the error that there was: where the balancer refuses a retry, nginx knows none but 502
-// (ngx_http_upstream_connect, NGX_BUSY). The balancer marks those that followed a time-out (peers.lua, TIMED_OUT).
+// refusedRetry restores the original error. When the balancer refuses a retry, nginx always answers 502
+// (ngx_http_upstream_connect, NGX_BUSY), so the balancer marks the refusals that followed a timeout (TIMED_OUT in Lua).
 func refusedRetry(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
@@ -64,8 +64,8 @@ func refusedRetry(w *writer) {
 	)
 }
 
-// cookieHeader sends the cookie of a sticky session; where there is none it is empty, and nginx leaves an empty
-// header out. A level that adds a header inherits none from above: this stands wherever one is added.
+// cookieHeader sends the cookie of a sticky session. Without one its value is empty, and nginx omits the header. A level with an
+// add_header inherits none, so this is repeated wherever a header is added.
 const cookieHeader = literal("add_header Set-Cookie $headgate_cookie always;")
 
 func (c conf) certificates(w *writer) {
@@ -74,9 +74,9 @@ func (c conf) certificates(w *writer) {
 	w.lines(`ssl_certificate_by_lua_block { headgate.choose_certificate() }`)
 }
 
-// router is the one phase that every request enters. server_rewrite is the cheapest one (1.07 of static
-// nginx, as access; rewrite and set cost 1.09) and runs before nginx chooses the location, so that
-// a request for the default profile just goes on into "location /".
+// router is the only phase that every request enters. server_rewrite is the cheapest (1.07 times static nginx, like access;
+// rewrite and set cost 1.09). It runs before nginx chooses the location, so a request for the default profile simply continues in
+// "location /".
 func (c conf) router(phase literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
 	if c.trusts() {
@@ -117,7 +117,7 @@ func (c conf) listenTCP(w *writer, l model.Listener) {
 	w.directive("listen", values...)
 }
 
-// hsts is native, so that it costs no Lua phase and stands on errors and redirects too. The router decides for which hosts.
+// hsts uses add_header, which costs no Lua phase and also covers errors and redirects. The router decides which hosts get it.
 func (c conf) hsts(w *writer) {
 	if c.settings.HSTS.Enabled {
 		w.lines("proxy_hide_header Strict-Transport-Security;", "add_header Strict-Transport-Security $headgate_hsts always;")

@@ -18,7 +18,7 @@ func (p profile) pushedTLS() bool {
 	return p.Supervised && (p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS)
 }
 
-// peerTLS writes how a peer is spoken to over TLS; module is "proxy" or "grpc".
+// peerTLS writes the TLS settings towards a peer; module is "proxy" or "grpc".
 func (p profile) peerTLS(w *writer, module literal) {
 	p.identity.directives(w, module)
 	if p.Supervised {
@@ -52,7 +52,7 @@ func failedTries(w *writer, p profile) {
 	w.lines("recursive_error_pages on;", "error_page 502 504 = "+p.retryLocation()+";")
 }
 
-// retries writes the twin of a supervised location. It runs no steps, and keeps the variables that they have set.
+// retries writes the retry location of a supervised profile. It runs no filters, and keeps the variables that they have set.
 func (c conf) retries(w *writer, p profile) {
 	if !p.Supervised || !p.Steps {
 		return

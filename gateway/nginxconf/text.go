@@ -70,7 +70,8 @@ func (c conf) main(w *writer) {
 		w.directive("error_log", c.errorLog, literal("notice"))
 	}
 	w.lines("pcre_jit on;")
-	// A second thread makes libc and the kernel take locks for every request, so it waits for the first route that may need it.
+	// A second thread makes libc and the kernel take locks for every request, so the pool is only declared once a route may need
+	// it.
 	if !c.noThreads && c.mayHashPasswords() {
 		w.lines("thread_pool headgate_passwords threads=1;")
 	}
@@ -133,7 +134,7 @@ func (c conf) base(w *writer) {
 	c.accessLogs(w)
 }
 
-// bodyTimeout is how long a client may send nothing of its body.
+// bodyTimeout is the longest pause between two reads of a request body.
 func (c conf) bodyTimeout() time.Duration {
 	return cmp.Or(c.settings.ClientBodyTimeout, time.Minute)
 }

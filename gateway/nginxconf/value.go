@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// value is what may stand in a directive. Each type can hold nothing that is syntax to nginx.
+// value is an argument of a directive. No type that implements it can hold nginx syntax.
 type value interface{ appendTo([]byte) []byte }
 
-// literal is text of this package. Functions take it where only constants belong: a string variable
-// does not convert to it by itself.
+// literal is a constant of this package. A string variable does not convert to it implicitly, so a parameter of this type only
+// takes constants.
 type literal string
 
 func (l literal) appendTo(b []byte) []byte { return append(b, l...) }
@@ -96,8 +96,8 @@ func parseName(s string) (name, error) {
 	return name(s), nil
 }
 
-// quoted is text without control characters and unknown variables, checked before: in quotes nothing else of it is syntax, and
-// nginx reads \" and \\ as what they stand for (ngx_conf_read_token).
+// quoted is text that was checked for control characters and unknown variables. Nothing else is syntax inside quotes, and nginx
+// unescapes \" and \\ (ngx_conf_read_token).
 type quoted string
 
 func (q quoted) appendTo(b []byte) []byte {

@@ -19,8 +19,8 @@ type Delta struct {
 	Delete []string
 	// Drop are hashes of bodies that no pointer names any more.
 	Drop []string
-	// TooLarge are pointers whose body is larger than the proxy takes (luastate.MaxValueBytes). What
-	// it holds under them stays, as with Keep. They do not count for Empty.
+	// TooLarge are pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies, as with Keep. They do not
+	// count for Empty.
 	TooLarge []string
 }
 
@@ -42,8 +42,7 @@ func (d Delta) Empty() bool {
 
 // Changes computes the delta that turns a dict with pointers and bodies into state.
 //
-// An object with Keep (or one that is too large) stands for whatever is under its pointer: that stays, and where nothing is,
-// nothing is pushed.
+// An object with Keep, or one that is too large, leaves its pointer as it is. If the pointer does not exist, nothing is pushed.
 func Changes(pointers map[string]string, bodies map[string]int, state luastate.State) Delta {
 	var d Delta
 	wanted := make(map[string]struct{}, len(state.Objects)) // hashes that stay
@@ -145,7 +144,7 @@ func (d Delta) Records(revision uint64) []luastate.Record {
 	return rs
 }
 
-// Apply makes the change to pointers and bodies in place, as the proxy did when it acknowledged it.
+// Apply updates pointers and bodies in place, as the proxy did when it acknowledged the delta.
 func (d Delta) Apply(pointers map[string]string, bodies map[string]int) {
 	for _, b := range d.Add {
 		bodies[b.Hash] = len(b.Data)

@@ -18,7 +18,7 @@ const (
 	bodyKeyBytes     = len("body/") + hashBytes
 )
 
-// MaxStateBytes is where the growth of the dict ends (1 TiB): beyond it the estimate must be wrong.
+// MaxStateBytes bounds the dict (1 TiB). A larger estimate must be wrong.
 const MaxStateBytes = int64(1) << 40
 
 func entryBytes(key, value int) int64 {
@@ -39,7 +39,7 @@ func needBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 		sum += entryBytes(len(o.Pointer), hashBytes)
 		size := len(o.Body)
 		if o.Keep || size > luastate.MaxValueBytes {
-			size = 0 // what is there stays; its size is in the quarter
+			size = 0 // the old body stays; the added quarter covers it
 		}
 		sum += entryBytes(bodyKeyBytes, size)
 	}
@@ -67,12 +67,12 @@ func HeldBytes(pointers map[string]string, bodies map[string]int, least int64) i
 	return size
 }
 
-// refusedGrowth bounds the growth after a refused push: a dict this many times larger than the
-// estimate was not refused for its size, and doubling it for ever would take the host's memory.
+// refusedGrowth bounds the growth after a refused push. A dict this many times larger than the estimate was not refused for its
+// size, and doubling it forever would exhaust the host's memory.
 const refusedGrowth = 8
 
-// stateBytes is the size that the dict should have: what it has, doubled until the state fits, and
-// doubled once when the proxy refused a push for want of memory. It never shrinks.
+// stateBytes returns the size that the dict should have: the current one, doubled until the state fits, and doubled once more if
+// the proxy refused a push for lack of memory. It never shrinks.
 func stateBytes(a Applied, d Desired, delta Delta) int64 {
 	size := max(a.StateBytes, d.StateBytes, slabPageBytes)
 	need := needBytes(a.Bodies, d.State, delta)

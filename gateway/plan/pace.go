@@ -8,16 +8,17 @@ import (
 )
 
 const (
-	// Turn is how long new settings wait at most when their namespace has had its share of reloads: those that wait go together.
+	// Turn is the longest wait of new settings whose namespace has used its share of reloads. All waiting settings share one
+	// reload.
 	Turn = 10 * time.Minute
-	// remembered is how long a reload counts for those who caused it.
-	remembered = time.Hour
+	// reloadWindow is how long a reload counts against the namespaces that caused it.
+	reloadWindow = time.Hour
 )
 
-// Pace shares out the reloads that new settings of Ingresses cause. Each leaves a load of the configuration behind whose workers last as long as
-// their connections, such as WebSockets, and there is a bound on those loads: beyond it the oldest connections end. The reloads that a
-// namespace caused within an hour may have left as many of them as there are places free: alone it gets half. Further ones wait for
-// their turn. Where no connection lasts, nothing waits. The zero value is ready.
+// Pace rate-limits the reloads that new settings of Ingresses cause. Each reload leaves a generation of old workers that lives as
+// long as its connections, such as WebSockets. The number of generations is limited, and beyond the limit the oldest connections
+// are cut. Within an hour, a namespace may cause as many lasting generations as there are free places, so alone it gets half.
+// Further reloads wait for a Turn. Without long connections nothing waits. The zero value is ready.
 type Pace struct{ caused []caused }
 
 type caused struct {
@@ -25,9 +26,10 @@ type caused struct {
 	by []string // namespaces
 }
 
-// Wait is how long a reload waits that these namespaces ask for, while draining loads have connections, of the most that may; 0: it is due.
+// Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
+// now.
 func (p *Pace) Wait(asking []string, draining, most int, now time.Time) time.Duration {
-	p.caused = slices.DeleteFunc(p.caused, func(c caused) bool { return now.Sub(c.at) >= remembered })
+	p.caused = slices.DeleteFunc(p.caused, func(c caused) bool { return now.Sub(c.at) >= reloadWindow })
 	for _, namespace := range asking {
 		if min(p.count(namespace), draining) < most-draining {
 			return 0
@@ -68,15 +70,14 @@ func Asking(m *model.Model, lacks func(model.Profile) bool) []string {
 type Waiting struct {
 	Source model.Source
 	Host   model.HostName
-	// Served reports that it is served with its previous settings; else it answers 503.
+	// Served is set if it is served with its previous settings. Otherwise it answers 503.
 	Served bool
 }
 
 const waits = "its new settings wait for a reload of nginx"
 
-// Postpone gives a model that does without the profiles that the proxy lacks. A route that asks for one keeps the profile that it had
-// before, and everything else of it is as m has it. One that had none answers 503, and so does one whose previous profile cannot run
-// its access control. m is not changed.
+// Postpone returns a copy of m that needs no profile that the proxy lacks. A route that asks for one keeps its previous profile,
+// and is otherwise as in m. It answers 503 if it had no profile, or if the previous one cannot run its access control.
 func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Model, []Waiting) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
@@ -121,7 +122,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 	return &next, waiting
 }
 
-// previousRoute is what the model before had for the same path of the same Ingress; nil where that was not served.
+// previousRoute returns the route of the previous model for the same path of the same Ingress, or nil if that was not served.
 func previousRoute(before *model.Model, host model.HostName, r *model.Route) *model.Route {
 	if before == nil {
 		return nil

@@ -1,6 +1,5 @@
-// Package plan compares what the proxy was seen to have with what it should have, and says what to
-// do: nothing, a push (with its records), or a reload (with its reasons) before the push. It is
-// pure: it touches nothing, and equal inputs give equal plans. sync/reconcile runs what it says.
+// Package plan compares the observed state of the proxy with the desired one, and decides what to do: nothing, a push (with its
+// records), or a reload (with its reasons) before the push. It is pure. sync/reconcile carries out the plan.
 package plan
 
 import (
@@ -17,15 +16,15 @@ type Reason string
 
 // The reasons, in the order in which a plan lists them.
 const (
-	// FirstStart: nobody knows what configuration the proxy runs, or it runs none.
+	// FirstStart: the proxy's configuration is unknown, or it has none.
 	FirstStart Reason = "first-start"
-	// LuaVersion: the proxy runs other Lua files, or another schema, than this binary brought.
+	// LuaVersion: the proxy's Lua files or schema differ from those of this binary.
 	LuaVersion Reason = "lua-version"
-	// Listener: an address to listen on came, went or changed, or the first host has its TLS passed through.
+	// Listener: a listener was added, removed or changed, or the first host uses TLS passthrough.
 	Listener Reason = "listener"
 	// NewProfile: a route needs a combination of native directives that is not in nginx.conf.
 	NewProfile Reason = "new-profile"
-	// NewIdentity: peers are spoken to with a TLS certificate, CA, name or setting that is not in nginx.conf.
+	// NewIdentity: TLS to peers needs a certificate, CA, name or setting that is not in nginx.conf.
 	NewIdentity Reason = "new-identity"
 	// HostTLS: the client authorities or the ciphers of a host changed.
 	HostTLS Reason = "host-tls"
@@ -52,8 +51,8 @@ type Applied struct {
 	Bodies map[string]int
 	// Known is false when Pointers and Bodies may differ from what the dict holds.
 	Known bool
-	// State is what Pointers and Bodies were brought to, so that Diff need only look at what differs from it. The zero
-	// value: all is looked at. It counts only while Known.
+	// State is the state that Pointers and Bodies reflect, so that Diff only examines what differs from it. With the zero value,
+	// or unless Known is set, Diff examines everything.
 	State luastate.State
 	// Revision is the committed one.
 	Revision uint64
@@ -95,9 +94,8 @@ type Plan struct {
 // Nothing reports that the proxy is as it should be.
 func (p Plan) Nothing() bool { return len(p.Reload) == 0 && !p.Push }
 
-// Diff plans the way from applied to desired. When Applied.Known is false the delta is computed
-// against whatever Applied holds, and Push is set even for an empty delta: its commit is what makes
-// the state known.
+// Diff plans the change from applied to desired. If Applied.Known is false, the delta is computed against whatever Applied holds,
+// and Push is set even for an empty delta, because its commit makes the state known.
 func Diff(a Applied, d Desired) Plan {
 	p := Plan{Delta: a.changes(d.State)}
 	p.StateBytes = stateBytes(a, d, p.Delta)
@@ -122,7 +120,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 		add(NewProfile, profile)
 		add(NewIdentity, identity)
 		add(HostTLS, len(ChangedHandshakes(a.Config.HostTLS, d.Config.HostTLS)) > 0)
-		// One that is needed no more costs a little until the next reload, and less than that.
+		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.
 		add(LogPhase, d.Config.LogPhase && !a.Config.LogPhase)
 		add(GlobalSetting, a.Config.Globals != d.Config.Globals)
 	}
@@ -134,7 +132,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 	return rs
 }
 
-// newProfiles reports whether a profile is new for itself, and whether one is for its identity. It ignores those that are
+// newProfiles reports whether there is a new profile, and whether one is new because of its identity. It ignores profiles that are
 // no longer used: they cost nothing until the next reload.
 func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {

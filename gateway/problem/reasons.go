@@ -3,11 +3,11 @@ package problem
 // Reason says what is wrong with an object. It is the Reason of the Event that its author gets.
 type Reason string
 
-// The reasons. An object that is served all the same has Problem.Warning set.
+// The reasons. If the object is served anyway, Problem.Warning is set.
 const (
 	// UnreadableInput: an input is not an object at all, such as a broken YAML file.
 	UnreadableInput Reason = "UnreadableInput"
-	// DoubtfulInput: an input could be read, but should be written otherwise, such as an old API version.
+	// DoubtfulInput: an input could be read, but should be changed, such as one with an old API version.
 	DoubtfulInput Reason = "DoubtfulInput"
 	// ClassNotFound: spec.ingressClassName names our class, and no such IngressClass exists.
 	ClassNotFound Reason = "ClassNotFound"
@@ -17,9 +17,9 @@ const (
 	ClassMissing Reason = "ClassMissing"
 	// InvalidAnnotation: the value of an annotation cannot be read.
 	InvalidAnnotation Reason = "InvalidAnnotation"
-	// UnknownAnnotation: an annotation under our prefix that nobody knows.
+	// UnknownAnnotation: an annotation under headgate's prefix is unknown.
 	UnknownAnnotation Reason = "UnknownAnnotation"
-	// UnusedAnnotation: an annotation that does nothing beside the others, or with this Service.
+	// UnusedAnnotation: an annotation has no effect in combination with the others, or with this Service.
 	UnusedAnnotation Reason = "UnusedAnnotation"
 	// Unsupported: an object asks for something that headgate does not serve, such as Lua in a snippet.
 	Unsupported Reason = "Unsupported"
@@ -41,11 +41,11 @@ const (
 	OverriddenSetting Reason = "OverriddenSetting"
 	// NoRules: an Ingress has neither rules nor a default backend.
 	NoRules Reason = "NoRules"
-	// HostConflict: an older object holds what this one wants to say about a host.
+	// HostConflict: an older object has already made this setting for the host.
 	HostConflict Reason = "HostConflict"
 	// PathConflict: an older object holds the same path of a host.
 	PathConflict Reason = "PathConflict"
-	// ClosedForProtection: requests fail, because a check that is asked for them cannot be served.
+	// ClosedForProtection: requests fail, because the access control that applies to them cannot be served.
 	ClosedForProtection Reason = "ClosedForProtection"
 	// ProtectionNotInForce: another object gets the requests that this one protects, or the reverse, and they are served.
 	ProtectionNotInForce Reason = "ProtectionNotInForce"
@@ -63,9 +63,9 @@ const (
 	InvalidExternalName Reason = "InvalidExternalName"
 	// UnresolvedExternalName: spec.externalName of a service does not resolve.
 	UnresolvedExternalName Reason = "UnresolvedExternalName"
-	// AllPeersDown: the health check of an upstream fails for all of its peers; they are used all the same.
+	// AllPeersDown: the health check of an upstream fails for all of its peers; they are used anyway.
 	AllPeersDown Reason = "AllPeersDown"
-	// AddressRefused: an upstream address stands on the deny-list.
+	// AddressRefused: an upstream address is on the deny-list.
 	AddressRefused Reason = "AddressRefused"
 	// PodsUnreachable: pods of a Service answer neither directly nor through a NodePort.
 	PodsUnreachable Reason = "PodsUnreachable"
@@ -83,11 +83,11 @@ const (
 	InvalidUsers Reason = "InvalidUsers"
 	// InvalidCertificate: a TLS Secret holds no usable certificate and key.
 	InvalidCertificate Reason = "InvalidCertificate"
-	// CertificateMismatch: a certificate is not made for the host; the default certificate is served.
+	// CertificateMismatch: a certificate is not valid for the host; the default certificate is served.
 	CertificateMismatch Reason = "CertificateMismatch"
-	// CertificateExpired: a certificate's time is over; it is served all the same.
+	// CertificateExpired: a certificate has expired; it is served anyway.
 	CertificateExpired Reason = "CertificateExpired"
-	// CertificateNotYetValid: a certificate's time has not come; it is served all the same.
+	// CertificateNotYetValid: a certificate is not valid yet; it is served anyway.
 	CertificateNotYetValid Reason = "CertificateNotYetValid"
 	// TLSHostUnused: spec.tls names a host that no rule of the Ingress names, or none for a rule that serves any.
 	TLSHostUnused Reason = "TLSHostUnused"
@@ -99,7 +99,7 @@ const (
 	TooManyPaths Reason = "TooManyPaths"
 	// HealthChecksLate: a namespace needs more health checks at the same time than its share.
 	HealthChecksLate Reason = "HealthChecksLate"
-	// TooManyEndpoints: a Service has more endpoints than there is room for; the others get its requests.
+	// TooManyEndpoints: a Service exceeds its limit of endpoints; only those within the limit get requests.
 	TooManyEndpoints Reason = "TooManyEndpoints"
 	// AllocationFailed: a load balancer cannot get the addresses that it asks for.
 	AllocationFailed Reason = "AllocationFailed"
@@ -117,6 +117,6 @@ const (
 	PortConflict Reason = "PortConflict"
 	// TooManyPorts: a namespace has more TCP and UDP ports than it may.
 	TooManyPorts Reason = "TooManyPorts"
-	// ConfigRejected: nginx does not accept what the routes ask of it.
+	// ConfigRejected: nginx refuses the configuration that the routes need.
 	ConfigRejected Reason = "ConfigRejected"
 )

@@ -17,7 +17,7 @@ type Backend struct {
 	Endpoints []Endpoint
 }
 
-// Terms are what a Service says about the ways to one of its ports.
+// Terms are the settings of a Service that decide how one of its ports is reached.
 type Terms struct {
 	Upstream   model.UpstreamID
 	Mode       model.ReachMode
@@ -65,14 +65,14 @@ func (t *Terms) wantsPods() bool { return t.Mode != model.ReachNodePort || t.Nod
 
 func (t *Terms) allowsNodePort() bool { return t.Mode != model.ReachPod && t.NodePort != 0 }
 
-// use is an endpoint of a backend, as its node lists it.
+// use is an endpoint of a backend, in the list of its node.
 type use struct {
 	address          netip.AddrPort
 	terms            *Terms
 	draining, byHand bool
 }
 
-// takeBackends updates the lists of the nodes, and touches only those whose endpoints have changed.
+// takeBackends updates the endpoint lists of the nodes whose endpoints have changed.
 func (p *Planner) takeBackends(next []*Backend) {
 	snapshot.EachChange(p.backends, next, (*Backend).key, func(key snapshot.Key, old, b *Backend) {
 		var gone, added []Endpoint

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// check is the probe of one way to one node.
+// check is the probe of one node by one method.
 type check struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
@@ -17,11 +17,11 @@ type check struct {
 	// connection since any target last did.
 	sample int
 	failed []netip.AddrPort
-	// connected is set once a target has accepted a connection. A reset can also come from a firewall on the way.
+	// connected is set once a target has accepted a connection. A reset can also come from a firewall in between.
 	connected bool
-	// rejected is set from a rejection until the way works. A node sends one ICMP error a second, so most rounds time out.
+	// rejected is set from a rejection until the probe succeeds. A node sends one ICMP error a second, so most rounds time out.
 	rejected bool
-	// udpOnly is set if nothing behind the way listens for TCP, so that a reset is all that can be expected.
+	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly  bool
 	nextTurn time.Time // of other candidates; the prober tries new targets at once
 	result   Probe     // without attempts before the first round
@@ -47,7 +47,7 @@ func (c *check) saw(outcome Outcome) bool {
 	return slices.ContainsFunc(c.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether the next rounds may show that the way works, and that only the pods tried so far are closed.
+// searching reports whether further candidates may still succeed, because only the pods tried so far may be closed.
 func (c *check) searching() bool {
 	if c.accepted() {
 		return !c.result.Up
@@ -68,8 +68,8 @@ func (p *Planner) stop(c *check) {
 	*c = check{stale: true}
 }
 
-// aim sets what a check may connect to. Targets stay as long as they are candidates and the way works.
-func (p *Planner) aim(c *check, key ProbeKey, uses []use) {
+// setCandidates sets what a check may connect to. Targets stay while they are candidates and the probe succeeds.
+func (p *Planner) setCandidates(c *check, key ProbeKey, uses []use) {
 	if c.key != key || len(uses) == 0 {
 		p.stop(c)
 	}
@@ -96,7 +96,7 @@ func (p *Planner) aim(c *check, key ProbeKey, uses []use) {
 const sampledBackends = 4 * MaxProbeTargets
 
 // candidatesOf puts one endpoint of each namespace first, and then one of each backend, because a NetworkPolicy closes these as a
-// whole. Pods that are ending are not probed: their silence says nothing about the way.
+// whole. Terminating pods are not probed: their silence says nothing about the network.
 func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
 	var ofNamespaces, ofBackends, rest []netip.AddrPort
 	listed, namespaces, backends := make(map[netip.AddrPort]bool, len(uses)), map[string]bool{}, make(map[*Terms]bool, len(uses))
@@ -110,7 +110,7 @@ func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
 		case !backends[u.terms]:
 			list = &ofBackends
 		}
-		if len(*list) < mostOfANode {
+		if len(*list) < maxPerNode {
 			*list, listed[u.address], backends[u.terms] = append(*list, u.address), true, true
 		}
 	}
@@ -134,8 +134,8 @@ func (p *Planner) target(c *check, list []netip.AddrPort) {
 	}
 }
 
-// verdict reads the result of a check. If no target accepted a connection, the next round gets the next candidates.
-func (p *Planner) verdict(c *check) State {
+// evaluate reads the result of a check. If no target accepted a connection, the next round gets the next candidates.
+func (p *Planner) evaluate(c *check) State {
 	if !c.active() {
 		c.result = Probe{}
 		return Pending

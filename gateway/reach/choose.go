@@ -10,12 +10,12 @@ import (
 // Choice is where the requests of a backend go.
 type Choice struct {
 	Peers []Peer
-	// Unreached are the living nodes with ready pods that are reached in no way, sorted.
+	// Unreached are the live nodes whose ready pods cannot be reached by any method, sorted.
 	Unreached []string
 	// Rejected is set if one of them rejects the connections.
 	Rejected bool
-	// Hopeless is set if no peer is reachable. They are kept then: probes can be wrong, and a 503 helps nobody.
-	Hopeless bool
+	// AllDown is set if no peer is reachable. They are then kept, because probes can be wrong and the alternative is a 503.
+	AllDown bool
 }
 
 // Peer is a pod, or the NodePort of a node.
@@ -55,8 +55,8 @@ func (t *Table) Choose(b *Backend) Choice {
 		}
 	}
 	c.Rejected = slices.ContainsFunc(c.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
-	c.Hopeless = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
-	if !c.Hopeless {
+	c.AllDown = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
+	if !c.AllDown {
 		best := t.bestReady(peers)
 		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.State == Down || !p.Draining && t.rank(p) < best })
 	}
@@ -64,7 +64,7 @@ func (t *Table) Choose(b *Backend) Choice {
 	return c
 }
 
-// reach finds the way to one endpoint.
+// reach finds the method for one endpoint.
 func (t *Table) reach(b *Backend, e Endpoint) Peer {
 	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
 	n := t.Nodes[e.Node]
@@ -125,18 +125,18 @@ func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
 			out = append(out, v6)
 			continue
 		}
-		merit4, merit6 := t.merit(out[i]), t.merit(v6)
+		preference4, preference6 := t.preference(out[i]), t.preference(v6)
 		switch {
-		case merit4 == merit6 && merit4 <= meritDefaultRoute && v6.Way == WayDirect:
+		case preference4 == preference6 && preference4 <= meritDefaultRoute && v6.Way == WayDirect:
 			out = append(out, v6) // nothing says which family works: retries find out
-		case merit6 > merit4 || merit6 == merit4 && b.PreferIPv6:
+		case preference6 > preference4 || preference6 == preference4 && b.PreferIPv6:
 			out[i] = v6
 		}
 	}
 	return out
 }
 
-// How promising a peer is, in rising order.
+// The preference for a peer, in rising order.
 const (
 	meritDown = iota
 	meritNoRoute
@@ -147,7 +147,7 @@ const (
 	meritPod
 )
 
-func (t *Table) merit(p Peer) int {
+func (t *Table) preference(p Peer) int {
 	a := p.Address.Addr()
 	switch {
 	case p.State == Down:

@@ -8,7 +8,7 @@ import (
 // Reason says why an address is refused.
 type Reason string
 
-// The reasons, in the order in which they are looked for. Allowed is the zero value.
+// The reasons, in the order in which they are checked. Allowed is the zero value.
 const (
 	Allowed     Reason = ""
 	Invalid     Reason = "not an address"
@@ -23,14 +23,14 @@ const (
 	Denied      Reason = "in a denied network"
 )
 
-// Config says what is refused besides what always is.
+// Config lists what is refused in addition to the built-in rules.
 type Config struct {
 	// AllowLoopback accepts 127.0.0.0/8 and ::1. The zero value refuses them.
 	AllowLoopback bool
 	// Deny refuses more networks.
 	Deny []netip.Prefix
-	// Allow makes exceptions from LinkLocal, VIP, Own, Gateway, APIServer and Denied, never from Unspecified, Loopback
-	// and Multicast: no honest upstream has such an address.
+	// Allow makes exceptions from LinkLocal, VIP, Own, Gateway, APIServer and Denied, never from Unspecified, Loopback and
+	// Multicast: no legitimate upstream has such an address.
 	Allow []netip.Prefix
 	// Own are the addresses of this host, its virtual ones included.
 	Own []netip.Addr
@@ -91,8 +91,8 @@ func (l *List) IsEdge(a netip.Addr) bool {
 	return vip || edge || own && !a.IsLoopback()
 }
 
-// Refuse says why requests must not be sent to a, whatever the port, or Allowed. An IPv4 address that is written as IPv6, or
-// that a NAT64 gateway would reach (RFC 6052 section 2.1), is judged as the IPv4 address it is.
+// Refuse says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052 section
+// 2.1) is checked as the IPv4 address that it contains.
 func (l *List) Refuse(a netip.Addr) Reason {
 	if !a.IsValid() {
 		return Invalid

@@ -10,14 +10,14 @@ import (
 // guard is the deny-list for routes. It is stricter than that for peers, because a route diverts all traffic of the host:
 // upstreams.allow makes exceptions only from upstreams.deny.
 type guard struct {
-	list     *List
-	podCIDRs []netip.Prefix
-	networks []netip.Prefix // connected or reserved
-	vital    []vital        // sorted
+	list      *List
+	podCIDRs  []netip.Prefix
+	networks  []netip.Prefix // connected or reserved
+	essential []essential    // sorted
 }
 
-// vital is an address that the host must go on reaching as it does.
-type vital struct {
+// essential is an address whose route must not change, such as that of the default gateway.
+type essential struct {
 	address netip.Addr
 	what    Reason
 }
@@ -33,7 +33,7 @@ func (p *Planner) newGuard() *guard {
 	}
 	protect := func(what Reason, addresses ...netip.Addr) {
 		for _, a := range addresses {
-			g.vital = append(g.vital, vital{plain(a), what})
+			g.essential = append(g.essential, essential{plain(a), what})
 		}
 	}
 	protect(VIP, slices.Collect(maps.Keys(list.vips))...)
@@ -47,7 +47,7 @@ func (p *Planner) newGuard() *guard {
 	for _, n := range p.sorted {
 		protect(Reason("the address of node "+n.object.Name), n.sites[ipv4].address, n.sites[ipv6].address)
 	}
-	slices.SortStableFunc(g.vital, func(a, b vital) int { return a.address.Compare(b.address) })
+	slices.SortStableFunc(g.essential, func(a, b essential) int { return a.address.Compare(b.address) })
 	return g
 }
 
@@ -57,9 +57,9 @@ func (g *guard) refuse(to netip.Prefix) string {
 	if to.Bits() < shortest(to) {
 		return fmt.Sprintf("it is larger than a /%d", shortest(to))
 	}
-	at, _ := slices.BinarySearchFunc(g.vital, to.Addr(), func(v vital, a netip.Addr) int { return v.address.Compare(a) })
-	if at < len(g.vital) && to.Contains(g.vital[at].address) {
-		return fmt.Sprintf("it covers %s, %s", g.vital[at].address, g.vital[at].what)
+	at, _ := slices.BinarySearchFunc(g.essential, to.Addr(), func(v essential, a netip.Addr) int { return v.address.Compare(a) })
+	if at < len(g.essential) && to.Contains(g.essential[at].address) {
+		return fmt.Sprintf("it covers %s, %s", g.essential[at].address, g.essential[at].what)
 	}
 	if i := slices.IndexFunc(g.networks, to.Overlaps); i >= 0 {
 		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.networks[i])

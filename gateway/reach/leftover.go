@@ -9,8 +9,8 @@ import (
 // leftover is a route that no path wants any more. It stays while endpoints depend on it, and then for the time to drain.
 type leftover struct {
 	route  Route
-	needed bool      // at the last look
-	until  time.Time // of the next look; zero before the first
+	needed bool      // at the last check
+	until  time.Time // of the next check; zero before the first
 }
 
 // setRoutes replaces the routes of a path by a copy of next.
@@ -29,7 +29,7 @@ func (p *Planner) setRoutes(pa *path, next []Route) {
 	pa.routes, p.routesChanged, p.unsettled = slices.Clone(next), true, true
 }
 
-// adopt takes over the routes of the daemon before. Only the VIP process knows all of them.
+// adopt takes over the routes of the previous daemon. Only the VIP process knows all of them.
 func (p *Planner) adopt() {
 	if p.adopted {
 		return
@@ -48,7 +48,7 @@ func (p *Planner) adopt() {
 	}
 }
 
-// sweep removes the leftovers that are drained or in the way.
+// sweep removes the leftovers that are drained or harmful.
 func (p *Planner) sweep() {
 	var due prefixMap[*leftover]
 	for to, l := range p.leftovers {

@@ -4,7 +4,7 @@ import "net/netip"
 
 // This file holds the plain data that passes between this package and those that touch the network.
 
-// Desired is what the kernel of this host should have. The daemon sends it to the VIP process, which keeps it on disk.
+// Desired is what the kernel of this host should have. The daemon sends it to the VIP process, which stores it on disk.
 type Desired struct {
 	// Routes has at most one entry for each destination.
 	Routes []Route `json:"routes,omitempty"`
@@ -45,7 +45,7 @@ type Observed struct {
 	Unavailable string
 	// Routes has an entry for each desired route that has been dealt with, by its destination.
 	Routes map[netip.Prefix]RouteState
-	// Neighbours has an entry for each watched address with a verdict.
+	// Neighbours has an entry for each watched address whose state is known.
 	Neighbours map[netip.Addr]Neighbour
 }
 
@@ -65,7 +65,8 @@ func (o Observed) Installed(r Route) bool {
 // Neighbour says whether a node answers ARP or neighbor solicitations.
 type Neighbour string
 
-// The verdicts. There is none before the first answer, for an address that is on no connected network, and while its link is down.
+// The neighbour states. There is none before the first answer, for an address that is on no connected network, and while its link
+// is down.
 const (
 	NeighbourUnknown Neighbour = ""
 	NeighbourAlive   Neighbour = "alive"
@@ -111,8 +112,8 @@ type ForeignRoute struct {
 	Discards bool `json:"discards,omitempty"`
 }
 
-// ProbeKey names what a probe judges: one way to one node in one family. The prober only compares keys. A new key has no verdict
-// and is probed at once, so Path should change whenever older results say nothing any more.
+// ProbeKey identifies a probe: one method for one node in one family. The prober only compares keys. A new key has no result and
+// is probed at once, so Path should change whenever older results become meaningless.
 type ProbeKey struct {
 	Node string
 	IPv6 bool
@@ -122,7 +123,8 @@ type ProbeKey struct {
 // MaxProbeTargets is how many endpoints are tried for one key.
 const MaxProbeTargets = 3
 
-// Probe is the verdict on a key. A round succeeds if any target accepts or refuses the connection: both prove the way there and back.
+// Probe is the result for a key. A round succeeds if any target accepts or refuses the connection: both prove that packets travel
+// in both directions.
 type Probe struct {
 	// Up is decided by the first round alone, and afterwards by several rounds in a row.
 	Up bool `json:"up"`

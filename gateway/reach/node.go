@@ -30,7 +30,7 @@ type node struct {
 	dead      bool           // silent in all families
 	cut       bool           // this host's link to it is down
 	lostSince time.Time
-	// state is what is true, good the last state in which something was up, and shown what the table has.
+	// state is the current state, good the last one in which something was up, and shown the one in the Table.
 	state, good, shown *NodeState
 }
 
@@ -51,9 +51,9 @@ func (n *node) refuse(field, message string) {
 	n.problems = append(n.problems, Problem{Node: n.object, Field: field, Refused: true, Message: message})
 }
 
-// mostOfANode bounds the routes to single pods and the candidates for probes that EndpointSlices can cause on one node. A node runs
-// 110 pods by default.
-const mostOfANode = 1024
+// maxPerNode bounds the routes to single pods and the probe candidates that EndpointSlices can cause on one node. A node runs 110
+// pods by default.
+const maxPerNode = 1024
 
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
@@ -63,7 +63,7 @@ type destination struct {
 	stray   bool   // outside the blocks of its node
 	lender  *node  // the other node in whose block it lies
 	uses    []use
-	// blocker says why the route is not there although the path uses routes, and waiting that it is on its way.
+	// blocker says why the route is missing although the path uses routes. waiting is set while it is being added.
 	blocker string
 	waiting bool
 }
@@ -134,7 +134,7 @@ func (p *Planner) destinations(n *node) []destination {
 		}
 	}
 	for _, u := range n.uses {
-		if to := p.destinationOf(n, u); to.IsValid() && (len(all) < mostOfANode || !to.IsSingleIP()) {
+		if to := p.destinationOf(n, u); to.IsValid() && (len(all) < maxPerNode || !to.IsSingleIP()) {
 			d := add(to)
 			d.uses = append(d.uses, u)
 		}
@@ -172,9 +172,9 @@ func (n *node) runs(a netip.Addr) bool {
 	return false
 }
 
-// judge updates the state of a node.
-func (p *Planner) judge(n *node) {
-	p.listen(n)
+// updateNode updates the state of a node.
+func (p *Planner) updateNode(n *node) {
+	p.readNeighbours(n)
 	next := NodeState{Dead: n.dead, Avoid: !n.object.Ready || n.object.Excluded, Pods: p.spans[:0]}
 	for i := range n.paths {
 		pa := &n.paths[i]
@@ -193,7 +193,7 @@ func (p *Planner) judge(n *node) {
 	slices.SortStableFunc(next.Pods, func(a, b Span) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
 	p.spans = next.Pods
 	for f := range families {
-		next.Addresses[f], next.NodePorts[f] = n.sites[f].address, p.judgeNodePort(n, f, &next)
+		next.Addresses[f], next.NodePorts[f] = n.sites[f].address, p.updateNodePort(n, f, &next)
 	}
 	if !next.equal(n.state) {
 		n.state = new(next)
@@ -201,8 +201,8 @@ func (p *Planner) judge(n *node) {
 	}
 }
 
-// judgeNodePort probes the NodePorts of a node only while a backend needs them.
-func (p *Planner) judgeNodePort(n *node, f family, pods *NodeState) State {
+// updateNodePort probes the NodePorts of a node only while a backend needs them.
+func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 	s, c := &n.sites[f], &n.ports[f]
 	if !s.hop.usable() || n.dead || n.silent[f] || n.cut {
 		p.stop(c)
@@ -217,10 +217,10 @@ func (p *Planner) judgeNodePort(n *node, f family, pods *NodeState) State {
 		for i, u := range uses {
 			uses[i].address = netip.AddrPortFrom(s.address, u.terms.NodePort)
 		}
-		p.aim(c, ProbeKey{n.object.Name, f == ipv6, string(WayNodePort) + " " + s.address.String()}, uses)
-		c.stale = spare // so that it is aimed once more when that is over
+		p.setCandidates(c, ProbeKey{n.object.Name, f == ipv6, string(WayNodePort) + " " + s.address.String()}, uses)
+		c.stale = spare // so that its candidates are updated when it is no longer a spare
 	}
-	state := p.verdict(c)
+	state := p.evaluate(c)
 	if state == Up && !c.connected && !c.udpOnly {
 		return Down // a reset comes from the node itself: nothing forwards the port
 	}
@@ -240,15 +240,15 @@ func (p *Planner) needNodePort(n *node, f family, pods *NodeState) []use {
 	return uses
 }
 
-// mostSpares is enough to survive the loss of one or two.
-const mostSpares = 3
+// maxSpares is enough to survive the loss of one or two.
+const maxSpares = 3
 
 // findSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
 func (p *Planner) findSpares() bool {
 	var spares []string
 	var ports [families][]use
 	for _, n := range p.sorted {
-		if len(spares) < mostSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
+		if len(spares) < maxSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
 			spares = append(spares, n.object.Name)
 		}
 		for f := range families {

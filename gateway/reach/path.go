@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	// trialIntervals is how many probe intervals pass before a route that did not help is tried again. It doubles, at most mostDoublings times.
-	trialIntervals, mostDoublings = 3, 5
+	// trialIntervals is how many probe intervals pass before a route that did not help is tried again. It doubles, at most maxDoublings times.
+	trialIntervals, maxDoublings = 3, 5
 	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap it is back sooner.
 	repairTime = 3 * time.Second
-	// mostRoutes is where routes to single pods end. The VIP process refuses a Desired with twice as many entries.
-	mostRoutes = 1 << 16
+	// maxRoutes bounds the routes to single pods. The VIP process refuses a Desired with twice as many entries.
+	maxRoutes = 1 << 16
 )
 
-// path is the way to some destinations of one node in one family. It begins with what the host's own routes do, and moves on to routes
-// of headgate's when probes fail.
+// path leads to some destinations of one node in one family. It first uses the host's own routes, and switches to routes of
+// headgate's when probes fail.
 type path struct {
 	family       family
 	given        bool // see node.given
@@ -56,7 +56,7 @@ func (pa *path) stateOf(d *destination) State {
 	return pa.state
 }
 
-// follow takes a path one step further.
+// follow advances the state machine of a path.
 func (p *Planner) follow(n *node, pa *path) {
 	switch {
 	case len(pa.destinations) == 0:
@@ -91,7 +91,7 @@ func (p *Planner) follow(n *node, pa *path) {
 	}
 }
 
-// rejects reports whether the node itself turns connections to its pods away. On a route of the host, a router may have done so.
+// rejects reports whether the node itself rejects connections to its pods. On a route of the host, a router may have done so.
 func (pa *path) rejects() bool { return pa.routed() && pa.check.rejected }
 
 func (pa *path) routed() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
@@ -101,10 +101,10 @@ func (p *Planner) canRoute(n *node, pa *path) bool {
 		slices.ContainsFunc(pa.destinations, func(d destination) bool { return d.refused == "" })
 }
 
-// needsRoutes reports whether it is clear without a probe that the host's own routes will not do.
+// needsRoutes reports whether it is clear without a probe that the host's own routes do not work.
 func (p *Planner) needsRoutes(n *node, pa *path) bool {
 	for i := range pa.destinations {
-		if p.leftovers[pa.destinations[i].to] != nil { // of the daemon before, or of this node before it was added again
+		if p.leftovers[pa.destinations[i].to] != nil { // of the previous daemon, or of this node before it was added again
 			return true
 		}
 	}
@@ -123,7 +123,7 @@ func (p *Planner) needsRoutes(n *node, pa *path) bool {
 	return pa.trials == 0 && !pa.hostWorked && p.evidence[pa.hostRoute().To] == Down
 }
 
-// route sets the way of a path and the routes that it wants.
+// route sets the method of a path and the routes that it needs.
 func (p *Planner) route(n *node, pa *path) {
 	h, via := pa.hostRoute(), n.sites[pa.family].route
 	way := WayExisting
@@ -177,13 +177,13 @@ func (p *Planner) obstacle(pa *path, d *destination) string {
 	if holder := p.holders[d.to]; holder != nil && holder != pa {
 		return "another node has the same address"
 	}
-	if d.stray && len(p.holders)+len(p.leftovers) >= mostRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
+	if d.stray && len(p.holders)+len(p.leftovers) >= maxRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
 		return "this host has too many routes to single pods"
 	}
 	return ""
 }
 
-// progress says how far the VIP process is with a route.
+// progress says whether the VIP process has installed a route.
 func (p *Planner) progress(r Route) (failure string, waiting bool) {
 	switch o := p.in.Observed.Routes[r.To]; {
 	case o.Route == r:
@@ -203,7 +203,7 @@ func (p *Planner) repairing(pa *path) bool {
 	return p.before(pa.brokenSince.Add(repairTime))
 }
 
-// probe judges the pods whose route is in place.
+// probe checks the pods whose route is installed.
 func (p *Planner) probe(n *node, pa *path) State {
 	c := &pa.check
 	if !pa.brokenSince.IsZero() && p.repairing(pa) {
@@ -222,16 +222,16 @@ func (p *Planner) probe(n *node, pa *path) State {
 				uses = append(uses, d.uses...)
 			}
 		}
-		p.aim(c, ProbeKey{n.object.Name, pa.family == ipv6, fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)}, uses)
+		p.setCandidates(c, ProbeKey{n.object.Name, pa.family == ipv6, fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)}, uses)
 	}
-	state := p.verdict(c)
+	state := p.evaluate(c)
 	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked && (!c.udpOnly || p.canRoute(n, pa) && p.routeIsLikely(n, pa)) {
 		return Down
 	}
 	return state
 }
 
-// fail moves on to the other way, if there is one.
+// fail switches to the other method, if there is one.
 func (p *Planner) fail(n *node, pa *path) {
 	first := pa.state != Down
 	pa.state = Down
@@ -249,7 +249,7 @@ func (p *Planner) fail(n *node, pa *path) {
 		for _, r := range routes {
 			delete(p.leftovers, r.To)
 		}
-		pa.nextTrial = p.in.Now.Add(trialIntervals * p.in.Options.ProbeInterval << min(pa.trials, mostDoublings))
+		pa.nextTrial = p.in.Now.Add(trialIntervals * p.in.Options.ProbeInterval << min(pa.trials, maxDoublings))
 		pa.own, p.unsettled = false, true
 		pa.trials++
 	}
@@ -262,7 +262,7 @@ func (p *Planner) routeIsLikely(n *node, pa *path) bool {
 }
 
 // gatherEvidence says for each route of the host whether it leads to pods: Up if it does for some node, Down if only routes of
-// headgate's do. Nodes without pods to probe go by that.
+// headgate's do. Nodes without pods to probe use that result.
 func (p *Planner) gatherEvidence() map[netip.Prefix]State {
 	evidence := map[netip.Prefix]State{}
 	for _, n := range p.sorted {

@@ -44,10 +44,10 @@ type Plan struct {
 	// Desired is nil until the VIP process has said which routes there are: they may be carrying traffic.
 	Desired *Desired
 	Targets map[ProbeKey][]netip.AddrPort
-	// Recheck are probes that should not wait for their turn.
+	// Recheck are probes that should run at once.
 	Recheck  []ProbeKey
 	Problems []Problem
-	// Waiting is set while the verdict of a probe, or a route to pods, is outstanding.
+	// Waiting is set while the result of a probe, or a route to pods, is outstanding.
 	Waiting bool
 	// Next is when to plan again although nothing has changed; zero: never.
 	Next time.Time
@@ -105,8 +105,8 @@ func NewPlanner() *Planner {
 	}
 }
 
-// mostRounds bounds how often the nodes are judged for one plan. Four rounds are the usual maximum.
-const mostRounds = 8
+// maxRounds bounds how often the nodes are updated for one plan. Four rounds are the usual maximum.
+const maxRounds = 8
 
 // Plan takes the next step. It looks at every node, but only at the endpoints of those where something has changed.
 func (p *Planner) Plan(in Input) Plan {
@@ -141,10 +141,10 @@ func (in *Input) movedSince(old *Input) bool {
 }
 
 func (p *Planner) settle() {
-	for p.round = range mostRounds {
+	for p.round = range maxRounds {
 		p.unsettled = false
 		for _, n := range p.sorted {
-			p.judge(n)
+			p.updateNode(n)
 		}
 		before := p.evidence
 		p.evidence = p.gatherEvidence()

@@ -186,7 +186,7 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.settle()
 	w.drops = pods
 	w.expect(allRoutes, allPods)
-	if c := w.choice(); !c.Hopeless || len(c.Unreached) != 3 || len(w.plan.Desired.Unreachable) != 3 {
+	if c := w.choice(); !c.AllDown || len(c.Unreached) != 3 || len(w.plan.Desired.Unreachable) != 3 {
 		t.Errorf("without a NodePort: %+v, %+v", c, w.plan.Desired)
 	}
 	w.web.NodePort = 30000
@@ -270,7 +270,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 				t.Helper()
 				w.expect(allRoutes, allPods)
 				w.expectWay("n1", way, why)
-				if c := w.choice(); c.Rejected != rejected || c.Hopeless != rejected || w.plan.Desired.LowerPriority != "" {
+				if c := w.choice(); c.Rejected != rejected || c.AllDown != rejected || w.plan.Desired.LowerPriority != "" {
 					t.Fatalf("%+v, %+v", c, w.plan.Desired)
 				}
 			}

@@ -47,7 +47,7 @@ type ServiceReport struct {
 	Upstream model.UpstreamID `json:"upstream"`
 	Mode     model.ReachMode  `json:"mode"`
 	Peers    []Peer           `json:"peers"`
-	// Unreached are living nodes with pods that are reached in no way. Unreachable is set if that holds for all peers.
+	// Unreached are live nodes whose pods cannot be reached by any method. Unreachable is set if that holds for all peers.
 	Unreached   []string `json:"unreached,omitempty"`
 	Unreachable bool     `json:"unreachable,omitempty"`
 }
@@ -104,7 +104,7 @@ func (n *node) lists(pa *path) bool {
 	return len(pa.destinations) > 0 || !pa.given && len(n.given(f).destinations) == 0 && n.ports[f].active()
 }
 
-// outcome is the way that requests take.
+// outcome returns the method that requests use.
 func (n *node) outcome(pa *path) (Way, State) {
 	state := Down
 	for i := range pa.destinations {
@@ -119,7 +119,7 @@ func (n *node) outcome(pa *path) (Way, State) {
 	return cmp.Or(pa.way, WayNone), state
 }
 
-// Report describes the last plan, but for the Services: see Table.Describe.
+// Report describes the last plan, without the Services; see Table.Describe.
 func (p *Planner) Report() Report {
 	r := Report{Mode: cmp.Or(p.in.Options.Mode, model.ReachAuto), Frozen: p.frozen, Nodes: []NodeReport{}}
 	for _, u := range p.in.Snapshot.Unread {
@@ -252,12 +252,12 @@ func (p *Planner) whyNoRoute(n *node, pa *path) string {
 		"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.in.Options.VXLANPort)
 }
 
-// Describe says how the peers that an upstream has in the end are reached.
+// Describe says how the final peers of an upstream are reached.
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	c := t.Choose(b)
 	r := ServiceReport{Upstream: u.ID, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
 	if !u.Reserve {
-		r.Unreached, r.Unreachable = c.Unreached, c.Hopeless
+		r.Unreached, r.Unreachable = c.Unreached, c.AllDown
 	}
 	chosen := make(map[netip.AddrPort]Peer, len(c.Peers))
 	for _, peer := range c.Peers {

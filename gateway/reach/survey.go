@@ -36,7 +36,7 @@ func hopsOf(h Host) prefixMap[hop] {
 	return hops
 }
 
-// site is where a node is in one family, seen from this host.
+// site is the location of a node in one family, relative to this host.
 type site struct {
 	address netip.Addr // for NodePorts; zero if the node has none
 	hop     hop        // to address
@@ -89,7 +89,7 @@ func (p *Planner) survey() {
 	p.routesChanged, p.targetsChanged = true, true
 }
 
-// listNodes keeps what is known of the nodes that stay.
+// listNodes updates the list of nodes, and keeps the state of those that remain.
 func (p *Planner) listNodes(objects []*snapshot.Node) {
 	old := p.nodes
 	p.nodes, p.sorted = map[string]*node{}, make([]*node, len(objects))

@@ -22,9 +22,9 @@ func (s State) rank() int { return slices.Index([]State{Down, Pending, Up}, s) }
 type Table struct {
 	// Nodes keep their pointers from one table to the next while they stay equal.
 	Nodes map[string]*NodeState `json:"nodes,omitempty"`
-	// Spares are the nodes whose NodePort serves where that of the pods' own nodes does not.
+	// Spares are the nodes whose NodePort is used when that of a pod's own node is down.
 	Spares []string `json:"spares,omitempty"`
-	// Blocked is set if probes fail and none succeeds: pods that are not probed yet will hardly answer either.
+	// Blocked is set if probes fail and none succeeds: pods that are not probed yet will probably not answer either.
 	Blocked bool `json:"blocked,omitempty"`
 	// Routed are the destinations of the host's own routes, outside the blocks of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
@@ -35,7 +35,7 @@ type NodeState struct {
 	Dead bool `json:"dead,omitempty"`
 	// Avoid is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
 	Avoid bool `json:"avoid,omitempty"`
-	// Rejects is set if the node turns connections to its pods away, as some CNIs do for a NetworkPolicy.
+	// Rejects is set if the node rejects connections to its pods, as some CNIs do for a NetworkPolicy.
 	Rejects bool `json:"rejects,omitempty"`
 	// Pods has the longest prefixes first. An endpoint in none of them is not probed, and used as it is.
 	Pods []Span `json:"pods,omitempty"`
@@ -51,10 +51,10 @@ type Span struct {
 	State State        `json:"state"`
 }
 
-// Way is how packets get to a peer.
+// Way is the method by which packets reach a peer. It is named after its JSON field.
 type Way string
 
-// The ways.
+// The methods.
 const (
 	WayExisting Way = "existing" // a route that others made, or a connected network
 	WayDefault  Way = "default"  // the default route

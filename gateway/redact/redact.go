@@ -1,5 +1,6 @@
-// Package redact hides what authors wrote, unless it is known to be harmless: values of headers and parameters, credentials in URLs,
-// and regular expressions that may hold them. Its users decide in the same way about their fields: what is not marked is hidden.
+// Package redact hides what authors wrote, unless it is known to be harmless: values of headers and parameters, credentials in
+// URLs, and regular expressions that may hold them. Callers treat their own fields the same way: what is not marked harmless is
+// hidden.
 package redact
 
 import (
@@ -11,10 +12,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// Mark stands in the place of a hidden value.
+// Mark replaces a hidden value.
 const Mark = "[redacted]"
 
-// Hider gives what is shown in the place of a secret.
+// Hider returns the replacement for a secret.
 type Hider func(secret string) string
 
 // Blank is the Hider that says nothing about the secret.
@@ -25,8 +26,8 @@ var (
 	onlyHidden = regexp.MustCompile(`^\[redacted( [0-9a-f]{32})?\]$`)
 )
 
-// Digest is the Hider for comparisons between processes. A short secret can be guessed from its digest, so people get only what
-// WithoutDigests leaves. What is already hidden stays as it is.
+// Digest is the Hider for comparisons between processes. A short secret can be guessed from its digest, so output for users must
+// pass through WithoutDigests. A value that is already hidden stays as it is.
 func Digest(secret string) string {
 	if onlyHidden.MatchString(secret) {
 		return secret
@@ -47,7 +48,7 @@ var (
 		`document-root|redirect-status|script-(filename|name))$`)
 	// harmlessValue matches switches, and values that consist of variables.
 	harmlessValue = regexp.MustCompile(`^(|0|1|true|false|on|off|always|never|([:/?|, -]*\$\{\w+\})+)$`)
-	// userinfo also matches a password with a "/" in it, which a port cannot be taken for.
+	// userinfo also matches a password that contains "/", unless it could be a port.
 	userinfo = regexp.MustCompile(`^([^/?#]*//)([^/]*|[^/:]*:[^/]*[^/0-9][^/]*/.*)@`)
 	// pathEnd matches the start of a fragment, and of a query that was written in a field for a path. The groups mark the place.
 	pathEnd = regexp.MustCompile(`#()|%3[Ff]()[\w.-]+=`)
@@ -128,7 +129,7 @@ func Pattern(pattern string) string {
 	return Mark
 }
 
-// Verdict is PCRE's message about a pattern, without the quotes of it unless Pattern keeps it.
+// Verdict returns PCRE's message about a pattern. Quotations of the pattern are removed, unless Pattern keeps it.
 func Verdict(pattern, verdict string) string {
 	if ofPath.MatchString(pattern) {
 		return verdict

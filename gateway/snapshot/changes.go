@@ -24,8 +24,8 @@ func EachChange[T any](old, next []*T, key func(*T) Key, change func(key Key, ol
 	}
 }
 
-// withoutEqualEnds cuts off what both lists begin and end with: of 10,000 objects, few change at a time, and to compare
-// a pointer takes a tenth of comparing a key.
+// withoutEqualEnds removes the common prefix and suffix of two lists. Few of 10,000 objects change at a time, and comparing
+// pointers is ten times as fast as comparing keys.
 func withoutEqualEnds[T any](old, next []*T) (oldRest, nextRest []*T) {
 	if len(old) == len(next) && (len(old) == 0 || &old[0] == &next[0]) {
 		return nil, nil
@@ -51,7 +51,7 @@ func compareHeads[T any](old, next []*T, key func(*T) Key) int {
 	return key(old[0]).Compare(key(next[0]))
 }
 
-// SortedBy gives the list in the order of its keys: itself, or a copy where it is in another one.
+// SortedBy returns the list sorted by key: the list itself if it already is, or else a copy.
 func SortedBy[T any](list []*T, key func(*T) Key) []*T {
 	compare := func(a, b *T) int { return key(a).Compare(key(b)) }
 	if !slices.IsSortedFunc(list, compare) {

@@ -8,27 +8,26 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 )
 
-// ClasslessAnnotation stands on the Lease that the edge hosts of a cluster share. It lists the Ingresses that name no class and
-// are served anyway, as "namespace/name" with a space between two.
+// ClasslessAnnotation is set on the Lease that the edge hosts share. It lists the Ingresses that name no class and are served
+// anyway, as "namespace/name" separated by spaces.
 const ClasslessAnnotation = "headgate.io/served-without-class"
 
 const (
 	// maxClassless bounds the list, in bytes: an object may have 256 KiB of annotations.
 	maxClassless = 200 << 10
-	// leaseSilence is how old a Lease may be whose last holder still counts as running: an upgrade of all hosts takes less.
+	// leaseSilence is the age up to which the last holder of a Lease counts as running. An upgrade of all hosts takes less.
 	leaseSilence = time.Hour
 )
 
-// Classless is what the edge hosts of a cluster have noted for one another about Ingresses that name no class, so that all of
-// them serve the same ones.
+// Classless is the shared record of the served Ingresses that name no class, so that all edge hosts serve the same ones.
 type Classless struct {
-	// All reports that a release is at work which notes none of them: it serves all where the default class is its own.
+	// All is set while an older release runs that records none of them. It serves all if the default class is its own.
 	All bool
 	// Served are those that a host serves, sorted.
 	Served []Key
 }
 
-// FromLease reads what is noted on the Lease. It is never nil.
+// FromLease reads the record from the Lease. The result is never nil.
 func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
 	text, noted := in.Annotations[ClasslessAnnotation]
 	if !noted {
@@ -45,7 +44,7 @@ func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
 	return c
 }
 
-// ClasslessText is the value of ClasslessAnnotation for sorted keys, and how many of them found no room in it.
+// ClasslessText returns the value of ClasslessAnnotation for sorted keys, and the number of keys that did not fit.
 func ClasslessText(keys []Key) (text string, left int) {
 	var b strings.Builder
 	for i, key := range keys {

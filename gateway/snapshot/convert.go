@@ -21,7 +21,7 @@ import (
 // lastApplied repeats the whole object in an annotation; nobody here reads it.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// ServicePrefix stands before the names of the annotations of a Service that are kept.
+// ServicePrefix is the prefix of the Service annotations that are kept.
 const ServicePrefix = "headgate.io/"
 
 // defaultClientIP is what the API server writes where sessionAffinityConfig names no timeout
@@ -334,7 +334,7 @@ func value[T any](p *T) T {
 	return *p
 }
 
-// intern gives one shared copy of s. Copies that nobody holds any more are collected.
+// intern returns a shared copy of s. Unused copies are garbage collected.
 func intern(s string) string {
 	if s == "" {
 		return ""

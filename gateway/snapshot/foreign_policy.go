@@ -51,8 +51,8 @@ func (k Kind) Foreign() bool { return k.Feature == ForeignPolicies }
 // BareName is the value of kind in a manifest.
 func (k Kind) BareName() string { return strings.TrimSuffix(k.Name, "."+k.Group) }
 
-// ForeignKind looks up the policy that a manifest is meant to be. The version does not matter, and a group with a mistake does not hide it,
-// but that of another project does: Linkerd has an AuthorizationPolicy, too.
+// ForeignKind looks up the policy kind that a manifest is meant to be. It ignores the version and tolerates a misspelt group, but
+// not the group of another project: Linkerd has an AuthorizationPolicy, too.
 func ForeignKind(apiVersion, name string) (Kind, bool) {
 	group, _, _ := strings.Cut(apiVersion, "/")
 	kinds := slices.DeleteFunc(foreignKinds(), func(k Kind) bool {
@@ -109,7 +109,7 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 type rawPolicy map[string]any
 
 func (k PolicyKind) read(product string, in rawPolicy) *ForeignPolicy {
-	meta := fitting[metav1.ObjectMeta](in["metadata"])
+	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
 	spec := map[string]any{}
 	for _, field := range slices.Sorted(maps.Keys(in)) {
@@ -144,13 +144,13 @@ func (k PolicyKind) read(product string, in rawPolicy) *ForeignPolicy {
 
 // selectedGateway returns the name of the Gateway whose pods a selector of workloads names, or "".
 func selectedGateway(selector any) string {
-	s := fitting[struct{ MatchLabels, Labels map[string]string }](selector)
+	s := decodeLeniently[struct{ MatchLabels, Labels map[string]string }](selector)
 	const standard, istio = GatewayGroup + "/gateway-name", "istio.io/gateway-name"
 	return cmp.Or(s.MatchLabels[standard], s.MatchLabels[istio], s.Labels[standard], s.Labels[istio])
 }
 
-// fitting decodes what fits into a T, in any case of letters, and ignores the errors about the rest.
-func fitting[T any](value any) (out T) {
+// decodeLeniently decodes the fields that fit into a T, in any letter case, and ignores errors in the rest.
+func decodeLeniently[T any](value any) (out T) {
 	if text, err := json.Marshal(value); err == nil {
 		_ = json.Unmarshal(text, &out)
 	}
@@ -187,7 +187,7 @@ func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
 	if name, ok := entry.(string); ok {
 		return PolicyTarget{Name: name}, name != ""
 	}
-	ref := fitting[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
+	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
 	switch ofGatewayAPI := strings.HasPrefix(ref.Group, "gateway.net"); {
 	case ref.Kind == "Service" && k.onServices:
@@ -198,7 +198,7 @@ func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
 	if t.Name != "" {
 		return t, true
 	}
-	written := fitting[metav1.LabelSelector](entry)
+	written := decodeLeniently[metav1.LabelSelector](entry)
 	if selector, err := metav1.LabelSelectorAsSelector(&written); err == nil {
 		t.Selector = selector.String()
 	}

@@ -7,7 +7,7 @@ import "slices"
 type Kept struct {
 	// Ingresses are the versions that are served in place of a newer, broken one, or whose paths stay closed beside it.
 	Ingresses []*Ingress
-	// Classless are the Ingresses without a class that are served because they were before; nil: nobody has noted them yet.
+	// Classless are the Ingresses without a class that stay served because they were before; nil if that was never recorded.
 	Classless []Key
 	// PortMaps are the last good entries of tcp-services and udp-services.
 	PortMaps []*ConfigMap `json:",omitempty"`

@@ -19,8 +19,8 @@ func (m *Meta) Metadata() *Meta { return m }
 type List interface {
 	// New returns a pointer to an empty API object, to decode into.
 	New() any
-	// Trim converts an API object of the type that New returns. The result is nil for an object that is of no use;
-	// the error then says why, if its author should know.
+	// Trim converts an API object of the type that New returns. The result is nil for an unusable object; the error then says why,
+	// if its author should know.
 	Trim(api any) (Object, error)
 	// All yields the objects in s.
 	All(s *Snapshot) iter.Seq[Object]

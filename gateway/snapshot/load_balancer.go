@@ -11,10 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// FieldManager stands in managedFields of what headgate writes.
+// FieldManager is headgate's name in managedFields.
 const FieldManager = "headgate"
 
-// The annotations of others that are kept of a Service of type LoadBalancer.
+// The annotations of other controllers that are kept for a Service of type LoadBalancer.
 const (
 	MetalLBPrefix          = "metallb.io/"
 	OldMetalLBPrefix       = "metallb.universe.tf/"

@@ -23,7 +23,7 @@ type Node struct {
 	// Excluded is true for a node whose NodePorts load balancers should not use: it has the label
 	// node.kubernetes.io/exclude-from-external-load-balancers (kubeadm puts it on the control plane), or is being deleted.
 	Excluded bool
-	// What the CNI has noted in the annotations; nil where it has noted nothing.
+	// What the CNI wrote into the annotations; nil if it wrote nothing.
 	Flannel *FlannelNode
 	Calico  *CalicoNode
 	OVN     *OVNNode

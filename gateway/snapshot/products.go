@@ -10,7 +10,7 @@ import (
 // them. It reads them so that it does not serve openly what they protect.
 type Product struct {
 	Name string
-	// Prefixes stand before the names of its annotations.
+	// Prefixes are the prefixes of its annotations.
 	Prefixes []string
 	// Annotations restrict access, or name something that may. "*" at the end matches any rest.
 	Annotations []string
@@ -154,7 +154,7 @@ func gatewayControllers() []Product {
 	}}
 }
 
-// hasMoreThan takes any other field for a restriction, also a new or a misspelt one, unless it only turns one off.
+// hasMoreThan treats any other field as a restriction, even a new or misspelt one, unless it only turns one off.
 func hasMoreThan(tuning string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		for field, value := range spec {

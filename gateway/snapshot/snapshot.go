@@ -76,12 +76,12 @@ type Snapshot struct {
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
 	// A name that is missing has not been asked yet.
 	Resolutions []*Resolution
-	// Verdicts are those of the active health checks that the last build asked for, sorted by upstream and
-	// address. A peer without one is taken for well.
+	// Verdicts are the results of the active health checks that the last build asked for, sorted by upstream and address. A peer
+	// without a result is assumed healthy.
 	Verdicts []Verdict
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault
-	// Classless is what the hosts that serve the same cluster have noted for one another; nil: nothing.
+	// Classless is the record that the edge hosts share; nil if there is none.
 	Classless *Classless
 }
 
@@ -111,10 +111,10 @@ type Meta struct {
 	// Created is metadata.creationTimestamp; for a manifest without one, the first time the object
 	// was seen (persisted by the source). It orders conflicting definitions: the oldest wins.
 	Created time.Time
-	// Origin says where a manifest object stands ("shop.yaml:12"); "" for the API.
+	// Origin is the position of an object in a manifest ("shop.yaml:12"); "" for objects from the API.
 	Origin string
-	// Draft is set while the manifest of the object has a mistake: it is what could be read of that, with the same Meta. It only says what is
-	// protected, and is never served. The object itself is the last good version, or the draft if there is none.
+	// Draft is set while the object's manifest has a mistake. It holds what could be read, with the same Meta. It is only used to
+	// find what is protected, and is never served. The object itself is the last good version, or the draft if there is none.
 	Draft Object `json:"-"`
 }
 
@@ -259,14 +259,14 @@ type Resolution struct {
 	Err       string
 }
 
-// Verdict is what the active health check says of one peer of an upstream.
+// Verdict is the result of the active health check for one peer of an upstream.
 type Verdict struct {
 	Upstream string // model.UpstreamID
 	Address  netip.AddrPort
 	Down     bool
 }
 
-// Fault is an input that is not an object, or not a good one: it costs itself only.
+// Fault is an input that is not a valid object. It affects no other object.
 type Fault struct {
 	Origin  string // "shop.yaml:12"
 	Kind    string // as far as known

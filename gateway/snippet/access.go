@@ -46,7 +46,7 @@ func (b block) address(d directive) error {
 		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; write the address there or in denylist-source-range")
 	}
 	b.scope.Access = append(b.scope.Access, rule)
-	b.say("%s %s", d.Name, d.Args[0])
+	b.summarize("%s %s", d.Name, d.Args[0])
 	return nil
 }
 
@@ -82,7 +82,7 @@ func (b block) limitExcept(d directive) (err error) {
 
 func (b block) internal(directive) error {
 	b.scope.Internal = true
-	b.say("answer 404, except after a rewrite or as an error page")
+	b.summarize("answer 404, except after a rewrite or as an error page")
 	return nil
 }
 
@@ -131,7 +131,7 @@ func (b block) limitRate(d directive) error {
 		limit.Undelayed = limit.Burst
 	}
 	b.scope.Rates = append(b.scope.Rates, limit)
-	b.say("rate limit: %d requests in %d s for each %s, burst %d", limit.Requests, limit.Seconds, limit.Key, limit.Burst)
+	b.summarize("rate limit: %d requests in %d s for each %s, burst %d", limit.Requests, limit.Seconds, limit.Key, limit.Burst)
 	return nil
 }
 
@@ -144,7 +144,7 @@ func (b block) limitInFlight(d directive) error {
 		return err
 	}
 	b.scope.InFlight = append(b.scope.InFlight, limit)
-	b.say("at most %d requests in flight for each %s", limit.Requests, limit.Key)
+	b.summarize("at most %d requests in flight for each %s", limit.Requests, limit.Key)
 	return nil
 }
 
@@ -158,6 +158,6 @@ func (b block) limitStatus(d directive) error {
 	} else {
 		b.scope.InFlightStatus = status
 	}
-	b.say("status over the limit: %d", status)
+	b.summarize("status over the limit: %d", status)
 	return nil
 }

@@ -32,17 +32,17 @@ func (b block) set(d directive) error {
 		return err
 	}
 	b.act(model.Action{Verb: model.DoSet, Name: name, Value: value, Escape: d.Name == "set_escape_uri"})
-	b.say("set $%s", name)
+	b.summarize("set $%s", name)
 	return nil
 }
 
 func (b block) stop(directive) error {
 	b.act(model.Action{Verb: model.DoBreak})
-	b.say("skip the remaining rewrites")
+	b.summarize("skip the remaining rewrites")
 	return nil
 }
 
-// parseStatus leaves out those that nginx uses for faults of TLS and of the request's head.
+// parseStatus refuses the statuses that nginx uses internally for errors in TLS and request headers.
 func parseStatus(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 200 || n > 599 || n >= 494 && n <= 497 {
@@ -67,9 +67,9 @@ func (b block) answer(d directive) (err error) {
 	}
 	if isRedirect(a.Status) && a.Value != "" {
 		a.Verb = model.DoRedirect
-		b.say("redirect (%d) to %s", a.Status, withoutQuery(args[1]))
+		b.summarize("redirect (%d) to %s", a.Status, withoutQuery(args[1]))
 	} else {
-		b.say("answer %d", a.Status)
+		b.summarize("answer %d", a.Status)
 	}
 	b.act(a)
 	return nil
@@ -108,9 +108,9 @@ func (b block) rewrite(d directive) error {
 	}
 	b.act(a)
 	if a.Status != 0 {
-		b.say("redirect (%d) %s to %s", a.Status, d.Args[0], withoutQuery(path))
+		b.summarize("redirect (%d) %s to %s", a.Status, d.Args[0], withoutQuery(path))
 	} else {
-		b.say("rewrite %s to %s", d.Args[0], path)
+		b.summarize("rewrite %s to %s", d.Args[0], path)
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (b block) errorPage(d directive) (err error) {
 		return err
 	}
 	b.scope.ErrorPages, b.Statuses = append(b.scope.ErrorPages, rule), append(b.Statuses, rule.Statuses...)
-	b.say("error page for %s: %s", strings.Join(statuses, ", "), withoutQuery(target))
+	b.summarize("error page for %s: %s", strings.Join(statuses, ", "), withoutQuery(target))
 	return nil
 }
 
@@ -213,7 +213,7 @@ func (b block) proxyPass(d directive) (err error) {
 	}
 	if b.scope.Target, err = b.template(parts[1]); b.scope.Target != "" {
 		b.Rules.Routes = true
-		b.say("ask the backend for %s", withoutQuery(parts[1]))
+		b.summarize("ask the backend for %s", withoutQuery(parts[1]))
 	}
 	return err
 }

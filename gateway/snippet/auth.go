@@ -18,7 +18,7 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 	}
 	var headers []model.TemplateHeader
 	for _, d := range list {
-		if idleInAuth(d) {
+		if ineffectiveInAuth(d) {
 			continue
 		}
 		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
@@ -33,8 +33,8 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 	return headers, nil
 }
 
-// idleInAuth reports whether a directive asks for what happens anyway. auth_request_set sets nothing in this place.
-func idleInAuth(d directive) bool {
+// ineffectiveInAuth reports whether a directive only asks for the default. auth_request_set has no effect in an auth-snippet.
+func ineffectiveInAuth(d directive) bool {
 	switch d.Name + " " + strings.Join(d.Args, " ") {
 	case "proxy_set_header Content-Length ", "proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off", "proxy_ssl_server_name on":
 		return !d.HasBlock

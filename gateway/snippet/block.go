@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// level is a set of places in which a directive can stand.
+// level is a set of contexts in which a directive is allowed.
 type level uint8
 
 const (
@@ -84,8 +84,8 @@ func (b block) translate(d directive) error {
 	return k.read(b, d)
 }
 
-// say adds a line to the summary.
-func (b block) say(format string, args ...any) {
+// summarize adds a line to the summary.
+func (b block) summarize(format string, args ...any) {
 	b.Rules.Summary = append(b.Rules.Summary, b.line(fmt.Sprintf(format, args...)))
 }
 
@@ -113,7 +113,7 @@ func (b block) location(d directive) error {
 	}
 	inner.read(d.Block)
 	b.Rules.Routes = true
-	// A location whose content is lost is served as if it were not there.
+	// A location whose content cannot be translated is served as if it did not exist.
 	lost := slices.ContainsFunc(b.failures[failed:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
 	l.Proxies = l.Match != "@" && !answersAll(d.Block) && (lost || slices.ContainsFunc(d.Block, expectsBackend))
 	b.scope.Locations = append(b.scope.Locations, l)

@@ -115,8 +115,8 @@ func settingKinds() []kind {
 	}
 }
 
-// idleKind lists directives that clients and backends do not miss.
-func idleKind() kind {
+// ineffectiveKind lists directives that have no visible effect on clients or backends.
+func ineffectiveKind() kind {
 	return kind{
 		"server_tokens log_not_found etag http2_push http2_push_preload port_in_redirect server_name_in_redirect chunked_transfer_encoding " +
 			"sendfile tcp_nodelay tcp_nopush gzip_disable gzip_buffers gzip_http_version gzip_static proxy_cache_bypass proxy_no_cache " +
@@ -130,7 +130,7 @@ func translatedKinds() []kind { return slices.Concat(requestKinds(), responseKin
 
 var kindsByName = sync.OnceValue(func() map[string]kind { //nolint:gochecknoglobals // never changed, and needed for every snippet
 	byName := map[string]kind{}
-	for _, k := range append(translatedKinds(), idleKind()) {
+	for _, k := range append(translatedKinds(), ineffectiveKind()) {
 		for name := range strings.FieldsSeq(k.names) {
 			byName[name] = k
 		}
@@ -213,7 +213,7 @@ func Directives() []Support {
 	for _, k := range translatedKinds() {
 		add(k.names, "translated", k.difference, "TestSnippetCases")
 	}
-	add(idleKind().names, "no effect", idleKind().difference, "TestUntranslatedDirectives")
+	add(ineffectiveKind().names, "no effect", ineffectiveKind().difference, "TestUntranslatedDirectives")
 	for _, r := range refusals() {
 		why := r.why.Error()
 		add(r.names, "reported", strings.ToUpper(why[:1])+why[1:]+".", "TestUntranslatedDirectives")

@@ -12,7 +12,7 @@ type harmless string
 
 func (h harmless) Error() string { return string(h) }
 
-// remark is said of a directive that is served, but perhaps not as its author expects.
+// remark is a warning about a directive that is served, but perhaps not as its author expects.
 type remark string
 
 func (r remark) Error() string { return string(r) }
@@ -70,7 +70,7 @@ var (
 	guardName = regexp.MustCompile(`(?i)^(deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
 		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|js_(access|content)|perl|Sec(Rule|Action)|` +
 		`modsecurity(_rules.*)?|(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|.*(waf|jwt|oidc).*)$`)
-	// routing matches conditions on what is asked for, as opposed to who asks.
+	// routing matches conditions on the requested resource, as opposed to the client.
 	routing = regexp.MustCompile(`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
 		`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
 	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
@@ -90,7 +90,7 @@ func restricts(d directive) bool {
 		strings.Contains(d.Lua, "ngx.exit") || slices.ContainsFunc(d.Block, restricts)
 }
 
-// notASCII finds what copying from a web page leaves around a name.
+// notASCII finds invisible or typographic characters that were pasted in around a name.
 func notASCII(r rune) bool { return r <= ' ' || r > '~' }
 
 func diverts(d directive) bool {

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// noteForgeable notes a variable that a condition or a limit may depend on, if it holds a header that only proxies should send.
-// Those see what the client sent (lua/headgate/filter/snippet/claims.lua).
+// noteForgeable records a variable that a condition or limit may depend on, if it holds a header that only proxies should send.
+// Conditions and limits see what the client sent (lua/headgate/filter/snippet/claims.lua).
 func (x *translation) noteForgeable(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
 	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.at.Name) {

@@ -44,9 +44,9 @@ func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
 	}
 	*list = append(*list, rule)
 	if rule.Value == "" {
-		b.say("remove request header %s", rule.Name)
+		b.summarize("remove request header %s", rule.Name)
 	} else {
-		b.say("set request header %s", rule.Name)
+		b.summarize("set request header %s", rule.Name)
 	}
 }
 
@@ -78,7 +78,7 @@ func (b block) addHeader(d directive) error {
 	}
 	rule.Always = len(d.Args) == 3
 	b.scope.Add = append(b.scope.Add, rule)
-	b.say("add response header %s%s", shown(rule), map[bool]string{false: " (not to errors)"}[rule.Always])
+	b.summarize("add response header %s%s", shown(rule), map[bool]string{false: " (not to errors)"}[rule.Always])
 	return nil
 }
 
@@ -144,10 +144,10 @@ func (b block) moreHeaders(d directive) error {
 		case wrong != nil:
 		case value == "":
 			b.scope.Set = append(b.scope.Set, rule)
-			b.say("remove response header %s", rule.Name)
+			b.summarize("remove response header %s", rule.Name)
 		default:
 			b.scope.Set = append(b.scope.Set, rule)
-			b.say("set response header %s", shown(rule))
+			b.summarize("set response header %s", shown(rule))
 		}
 	}
 	return err
@@ -160,12 +160,12 @@ func (b block) hideHeader(d directive) error {
 	rule, err := b.header(d.Args[0], "")
 	if err == nil {
 		b.scope.Hide = append(b.scope.Hide, rule.Name)
-		b.say("hide the backend's header %s", rule.Name)
+		b.summarize("hide the backend's header %s", rule.Name)
 	}
 	return err
 }
 
-// passHeader has work only with the headers that nginx hides.
+// passHeader only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
 		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": $upstream_http_" + strings.ReplaceAll(name, "-", "_")}})
@@ -181,7 +181,7 @@ func (b block) expires(d directive) (err error) {
 		}
 	}
 	if b.scope.Expires, err = b.template(value); err == nil {
-		b.say("cache time: %s", value)
+		b.summarize("cache time: %s", value)
 	}
 	return err
 }
@@ -215,7 +215,7 @@ func (b block) cookieFlags(d directive) (err error) {
 	}
 	if rule.Pattern, err = b.pattern("~*", name); err == nil {
 		b.scope.Cookies = append(b.scope.Cookies, rule)
-		b.say("cookie flags: %s", strings.Join(d.Args, " "))
+		b.summarize("cookie flags: %s", strings.Join(d.Args, " "))
 	}
 	return err
 }
@@ -231,7 +231,7 @@ func (b block) replace(d directive) error {
 		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes", model.MaxReplacements, longest)
 	}
 	b.scope.Replace, b.Tuning.Replace = append(b.scope.Replace, [2]model.Template{from, to}), true
-	b.say("replace %q in the response body", d.Args[0])
+	b.summarize("replace %q in the response body", d.Args[0])
 	return nil
 }
 

@@ -40,7 +40,8 @@ func secLines(text string) []directive {
 	return list
 }
 
-// readModSecurity translates modsecurity-snippet. Its lines do not depend on one another, so only a lost rule that refuses closes.
+// readModSecurity translates modsecurity-snippet. Its lines are independent, so only an untranslated rule that denies requests
+// closes the paths.
 func (x *translation) readModSecurity() {
 	if strings.TrimSpace(x.in.ModSecurity) == "" {
 		return
@@ -77,12 +78,12 @@ func (b block) secDirective(d directive) error {
 	switch value := strings.Trim(text, `"'`); {
 	case name == "secruleengine" && slices.Contains([]string{"on", "off", "detectiononly"}, value):
 		b.Engine = value
-		b.say("rule engine: %s", value)
+		b.summarize("rule engine: %s", value)
 	case name == "secruleremovebyid":
 		return b.skipRules(strings.Fields(value))
 	case name == "include" && value == "/etc/nginx/owasp-modsecurity-crs/nginx-modsecurity.conf":
 		b.CoreRules = true
-		b.say("OWASP Core Rule Set: on")
+		b.summarize("OWASP Core Rule Set: on")
 	case name == "include" && value == "/etc/nginx/modsecurity/modsecurity.conf", name == "secrequestbodyaccess" && value == "on",
 		value == "off" && slices.Contains([]string{"secauditengine", "secresponsebodyaccess", "secstatusengine"}, name):
 	case refusingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
@@ -108,6 +109,6 @@ func (b block) skipRules(words []string) error {
 		}
 		b.Tuning.SkippedRules += ids[1] + "-" + cmp.Or(ids[2], ids[1]) + " "
 	}
-	b.say("skip rules %s", strings.Join(words, " "))
+	b.summarize("skip rules %s", strings.Join(words, " "))
 	return nil
 }

@@ -65,7 +65,7 @@ func (b block) setting(d directive, annotation, value, title string) {
 // flagsInPath matches the usual way to add flags to cookies from before nginx had proxy_cookie_flags.
 var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 
-// like makes the kind of a directive that takes the same value as an annotation.
+// like returns the kind of a directive that takes the same value as an annotation.
 func like(names, annotation, title string) kind {
 	return kind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", forAll(func(b block, d directive) error {
 		value := strings.Join(d.Args, " ")
@@ -116,7 +116,7 @@ func (b block) accessLog(d directive) error {
 		return harmless("there is one access log; ask the administrator, who sets accessLog in headgate.yaml")
 	}
 	b.scope.NoLog = true
-	b.say("access log: off")
+	b.summarize("access log: off")
 	return nil
 }
 
@@ -128,7 +128,7 @@ func toggle(title string, set func(block, model.Toggle)) reader {
 			return harmless("the value is wrong; write on or off")
 		}
 		set(b, value)
-		b.say("%s: %s", title, d.Args[0])
+		b.summarize("%s: %s", title, d.Args[0])
 		return nil
 	}
 }
@@ -143,7 +143,7 @@ func (b block) clientTimeout(d directive) error {
 		into, title = &b.Tuning.SendSeconds, "send time-out"
 	}
 	*into = uint32(min(max(length, time.Second), day) / time.Second)
-	b.say("%s: %ds", title, *into)
+	b.summarize("%s: %ds", title, *into)
 	return nil
 }
 
@@ -151,7 +151,7 @@ func (b block) gzipLevel(d directive) error {
 	n, err := parseNumber(d.Args[0], 1, 9)
 	if err == nil {
 		b.Tuning.GzipLevel = uint32(n)
-		b.say("compression level: %d", n)
+		b.summarize("compression level: %d", n)
 	}
 	return err
 }
@@ -164,7 +164,7 @@ func (b block) gzipMinLength(d directive) error {
 	}
 	if err == nil {
 		b.Tuning.GzipMinBytes = uint32(max(n, 1))
-		b.say("smallest compressed response: %d bytes", n)
+		b.summarize("smallest compressed response: %d bytes", n)
 	}
 	return err
 }
@@ -181,6 +181,6 @@ func (b block) gzipWords(d directive) (err error) {
 			err = harmless(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
 		}
 	}
-	b.say("%s: %s", title, strings.Join(into.Of(words), " "))
+	b.summarize("%s: %s", title, strings.Join(into.Of(words), " "))
 	return err
 }

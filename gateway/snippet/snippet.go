@@ -21,7 +21,7 @@ const (
 	ModSecurity   = "modsecurity-snippet"
 )
 
-// Bounds of one snippet, and of what is said about one Ingress.
+// Limits on one snippet, and on the findings for one Ingress.
 const (
 	maxBytes      = 64 << 10
 	maxDirectives = 2000
@@ -31,10 +31,10 @@ const (
 	maxSummary    = 60
 )
 
-// Ingress is what the translation needs to know of one.
+// Ingress is what the translation needs to know about an Ingress.
 type Ingress struct {
 	Server, Configuration, ModSecurity string
-	// Annotations are all that it has. Those of Typed are read.
+	// Annotations are all annotations of the Ingress. Only those listed by Typed are read.
 	Annotations map[string]string
 	// Ignore turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
 	Ignore         bool
@@ -55,7 +55,7 @@ type Finding struct {
 	Closes, Invalid, Remark bool
 }
 
-// Setting is a directive that says what an annotation says.
+// Setting is a directive that is equivalent to an annotation.
 type Setting struct {
 	Source, Directive string
 	Global            bool
@@ -66,7 +66,7 @@ type Setting struct {
 	Required bool
 }
 
-// Result is what the snippets of one Ingress became.
+// Result is the translation of the snippets of one Ingress.
 type Result struct {
 	Rules    model.Rules
 	Tuning   model.Tuning
@@ -174,7 +174,7 @@ func parseBounded(text string) ([]directive, error) {
 	return list, err
 }
 
-// translation is the work on one Ingress.
+// translation holds the state while one Ingress is translated.
 type translation struct {
 	Result
 	definitions

@@ -11,7 +11,7 @@ import (
 // TypedPrefix begins the names of the typed annotations.
 const TypedPrefix = "headgate.io/"
 
-// Annotation is a typed way to say what snippets often say. Each line of its value becomes directives; no text is parsed twice.
+// Annotation is a typed replacement for a common snippet. Each line of its value becomes directives; no text is parsed twice.
 type Annotation struct {
 	Name, Values, Doc, Example string
 	level                      level

@@ -25,11 +25,11 @@ var (
 		`upstream_(addr|status|cache_status|(connect|header|response)_time))$`)
 	// shadowable are built in, but nothing outside the snippet depends on them; $args is written through.
 	shadowable = regexp.MustCompile(`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
-	// steering are variables by which ingress-nginx is told what to do.
-	steering = regexp.MustCompile(`^(proxy_(alternative_upstream_name|host)|limit_rate|(force_(no_)?)?ssl_redirect)$`)
+	// controlVariables are those that control ingress-nginx itself.
+	controlVariables = regexp.MustCompile(`^(proxy_(alternative_upstream_name|host)|limit_rate|(force_(no_)?)?ssl_redirect)$`)
 )
 
-// definitions are the names that directives can refer to, wherever they stand.
+// definitions are the names that directives can refer to, wherever they are defined.
 type definitions struct {
 	kinds         map[string]kind
 	declared      map[string]bool
@@ -93,7 +93,7 @@ func (x *translation) settable(written string) (string, error) {
 	if !oneVariable.MatchString(written) {
 		return "", errors.New("the first argument is not a variable; write $name")
 	}
-	if _, derived := x.tables[name]; derived || steering.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
+	if _, derived := x.tables[name]; derived || controlVariables.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
 		return "", fmt.Errorf("$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
 	}
 	return name, nil
@@ -172,6 +172,6 @@ func (b block) fromAuth(d directive) error {
 		b.program.FromAuth = map[string]model.Template{}
 	}
 	b.program.FromAuth[name] = value
-	b.say("set $%s from the answer of auth-url", name)
+	b.summarize("set $%s from the answer of auth-url", name)
 	return nil
 }

@@ -46,7 +46,7 @@ func (s *scanner) take(n int) string {
 	return taken
 }
 
-// through takes everything up to and including end, or the rest.
+// through consumes everything up to and including end, or the rest.
 func (s *scanner) through(end string) {
 	_, rest, _ := strings.Cut(s.text, end)
 	s.take(len(s.text) - len(rest))

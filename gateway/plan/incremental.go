@@ -2,28 +2,28 @@ package plan
 
 import "headgate/gateway/luastate"
 
-// changes computes what Changes does. From one state to the next, of 25,000 objects, few differ: two sorted lists of
-// which nearly all are the same in memory are compared in a small part of the time that the maps take.
+// changes computes the same as Changes, faster. Few of 25,000 objects differ between two states, so it merges two sorted lists and
+// compares pointers instead of looking up maps.
 func (a Applied) changes(next luastate.State) Delta {
 	if !a.Known || len(a.State.Objects) == 0 {
 		return Changes(a.Pointers, a.Bodies, next)
 	}
-	s := since{applied: a, loose: map[string]struct{}{}, added: map[string]struct{}{}}
+	s := merge{applied: a, loose: map[string]struct{}{}, added: map[string]struct{}{}}
 	s.compare(next.Objects)
 	s.drop(next.Objects)
 	s.delta.sort()
 	return s.delta
 }
 
-// since is the work of Applied.changes.
-type since struct {
+// merge holds the state of Applied.changes.
+type merge struct {
 	applied Applied
 	delta   Delta
 	added   map[string]struct{} // hashes of delta.Add
 	loose   map[string]struct{} // hashes that a pointer named and does not any more
 }
 
-func (s *since) compare(next []*luastate.Object) {
+func (s *merge) compare(next []*luastate.Object) {
 	last := s.applied.State.Objects
 	for _, o := range next {
 		for len(last) > 0 && last[0] != o && last[0].Pointer < o.Pointer {
@@ -37,7 +37,7 @@ func (s *since) compare(next []*luastate.Object) {
 		}
 		if tooLarge(o) {
 			s.delta.TooLarge = append(s.delta.TooLarge, o.Pointer)
-		} else if !same && !o.Keep { // else what is there stays
+		} else if !same && !o.Keep { // otherwise the old body stays
 			s.set(o)
 		}
 	}
@@ -46,7 +46,7 @@ func (s *since) compare(next []*luastate.Object) {
 	}
 }
 
-func (s *since) set(o *luastate.Object) {
+func (s *merge) set(o *luastate.Object) {
 	if _, there := s.applied.Bodies[o.Hash]; !there {
 		if _, twice := s.added[o.Hash]; !twice {
 			s.added[o.Hash] = struct{}{}
@@ -63,7 +63,7 @@ func (s *since) set(o *luastate.Object) {
 	}
 }
 
-func (s *since) remove(o *luastate.Object) {
+func (s *merge) remove(o *luastate.Object) {
 	if have, ok := s.applied.Pointers[o.Pointer]; ok { // one that was to be kept may never have been there
 		s.delta.Delete = append(s.delta.Delete, o.Pointer)
 		s.loose[have] = struct{}{}
@@ -71,11 +71,11 @@ func (s *since) remove(o *luastate.Object) {
 }
 
 // drop finds the bodies that no pointer names any more.
-func (s *since) drop(next []*luastate.Object) {
+func (s *merge) drop(next []*luastate.Object) {
 	if len(s.loose) == 0 {
 		return
 	}
-	// To look up each hash of the state would take most of the time of a plan.
+	// A filter by bucket avoids a lookup for each hash of the state, which would take most of the time of a plan.
 	var maybe [1 << 10]bool
 	for hash := range s.loose {
 		maybe[bucket(hash)%len(maybe)] = true

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// together is how far apart the verdicts on nodes that were lost at the same moment can be, besides the probe interval.
-const together = 5 * time.Second
+// lossWindow is how far apart nodes that were lost at the same moment can be detected, besides the probe interval.
+const lossWindow = 5 * time.Second
 
-// witnesses is how many ready nodes are watched even without served pods, so that the death of the only node with pods is not taken
-// for the loss of the whole cluster.
-const witnesses = 5
+// referenceNodes is how many ready nodes are watched even without served pods, so that the failure of the only node with pods is
+// not mistaken for the loss of the whole cluster.
+const referenceNodes = 5
 
 // watched lists the addresses whose neighbour state is wanted.
 func (p *Planner) watched() []netip.Addr {
@@ -24,7 +24,7 @@ func (p *Planner) watched() []netip.Addr {
 		if n.object.Ready {
 			ready++
 		}
-		wanted := len(n.uses) > 0 || n.object.Ready && (n.dead || ready <= witnesses)
+		wanted := len(n.uses) > 0 || n.object.Ready && (n.dead || ready <= referenceNodes)
 		for f := range families {
 			if a := n.sites[f].neighbour; wanted && a.IsValid() {
 				list = append(list, a)
@@ -35,8 +35,8 @@ func (p *Planner) watched() []netip.Addr {
 	return slices.Compact(list)
 }
 
-// listen takes in the neighbour states of a node.
-func (p *Planner) listen(n *node) {
+// readNeighbours updates a node from the kernel's neighbour states.
+func (p *Planner) readNeighbours(n *node) {
 	alive := false
 	n.cut = false
 	for f := range families {
@@ -92,8 +92,8 @@ func (p *Planner) liveness(n *node) State {
 	return Pending
 }
 
-// freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that the cluster, too, has given up do
-// not count.
+// freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that the cluster also reports as not
+// ready do not count.
 func (p *Planner) freeze() {
 	lost, judged := 0, 0
 	for _, n := range p.sorted {
@@ -130,10 +130,10 @@ func (s *NodeState) serves() bool {
 
 // held reports whether a lost node keeps its peers because of a freeze. One that died earlier stays out.
 func (p *Planner) held(n *node) bool {
-	return p.frozen != "" && n.good != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-together-p.in.Options.ProbeInterval))
+	return p.frozen != "" && n.good != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
 }
 
-// toShow is the state that the table gets.
+// toShow returns the state for the Table.
 func (p *Planner) toShow(n *node) *NodeState {
 	switch {
 	case p.held(n):
@@ -144,7 +144,7 @@ func (p *Planner) toShow(n *node) *NodeState {
 	return n.state
 }
 
-// unreachable lists what connections should not wait for.
+// unreachable lists the addresses whose stalled connections should be aborted.
 func (p *Planner) unreachable() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.sorted {
@@ -154,7 +154,7 @@ func (p *Planner) unreachable() []netip.Prefix {
 		for i := range n.paths {
 			pa := &n.paths[i]
 			for k := range pa.destinations {
-				if d := &pa.destinations[k]; pa.state == Down && d.refused == "" && d.blocker == "" && (!d.stray || len(list) < mostRoutes/2) {
+				if d := &pa.destinations[k]; pa.state == Down && d.refused == "" && d.blocker == "" && (!d.stray || len(list) < maxRoutes/2) {
 					list = append(list, d.to)
 				}
 			}
