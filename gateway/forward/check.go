@@ -27,15 +27,15 @@ func (s *Service) Check() error {
 	case s.Address.Port() == 0 || !Routable(ip) && !ip.IsUnspecified():
 		return fmt.Errorf("the kernel cannot forward from %s: use a port on a routable unicast address", s.Address)
 	case len(s.Peers) > MaxPeers || len(s.Sources) > MaxSources:
-		return fmt.Errorf("the limits are %d peers and %d source ranges", MaxPeers, MaxSources)
+		return fmt.Errorf("the limits are %d endpoints and %d source ranges", MaxPeers, MaxSources)
 	case !s.sharesFit():
-		return fmt.Errorf("the limits are %d backends, each with a weight, and %d peers over all of them", maxShares, MaxPeers)
+		return fmt.Errorf("the limits are %d backends, each with a weight, and %d endpoints over all of them", maxShares, MaxPeers)
 	case s.Affinity != 0 && (s.Affinity < time.Second || s.Affinity > maxAffinity):
 		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
 	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) || !slices.Equal(s.Sources, disjoint(s.Sources, ip)):
 		return errors.New("the source ranges are not sorted, disjoint networks of the service's address family")
 	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
-		return errors.New("the peers are not sorted")
+		return errors.New("the endpoints are not sorted")
 	}
 	return nil
 }

@@ -43,9 +43,9 @@ func httpKeys() []Key {
 		{"block.cidrs", "list of CIDRs, at most 8000", "Clients that get 403 on every host, whatever an Ingress allows.", "[203.0.113.0/24]", ByReload},
 		{"block.userAgents", "list of patterns", "Values of User-Agent that get 403 on every host. A pattern is a whole value in any case, ~ and a regular expression, or ~* and one that ignores case.", "[\"~*badbot\"]", ByReload},
 		{"block.referers", "list of patterns", "Values of Referer that get 403 on every host, written like block.userAgents.", "", ByReload},
-		{"upstreamKeepAlive.connections", "0–2048", "Idle connections to peers that a worker keeps in each of its 64 pools; 0 keeps none.", "", ByReload},
-		{"upstreamKeepAlive.requests", "1 or more", "Requests over one connection to a peer.", "", ByReload},
-		{"upstreamKeepAlive.time", "1s–576h", "Age after which a connection to a peer gets no more requests.", "", ByReload},
-		{"upstreamKeepAlive.timeout", "1s–576h", "How long an idle connection to a peer is kept.", "", ByReload},
+		{"upstreamKeepAlive.connections", "0–2048", "Idle connections to endpoints that a worker keeps in each of its 64 pools; 0 keeps none.", "", ByReload},
+		{"upstreamKeepAlive.requests", "1 or more", "Requests over one connection to an endpoint.", "", ByReload},
+		{"upstreamKeepAlive.time", "1s–576h", "Age after which a connection to an endpoint gets no more requests.", "", ByReload},
+		{"upstreamKeepAlive.timeout", "1s–576h", "How long an idle connection to an endpoint is kept.", "", ByReload},
 	}, ingressDefaultKeys()...)
 }

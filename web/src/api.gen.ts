@@ -34,7 +34,7 @@ export interface Operations {
     body: undefined;
     response: DaemonPeersPage;
   };
-  /** The peers of one upstream, as `headgate backends UPSTREAM`. */
+  /** The endpoints of one upstream, as `headgate backends UPSTREAM`. */
   getPeers: {
     method: "GET";
     path: "/peers/{upstream}";
@@ -403,7 +403,7 @@ export interface Operations {
     body: undefined;
     response: DaemonGatewaysPage;
   };
-  /** The ports of Services that are served; those with pods that are out come first. */
+  /** The ports of Services that are served; those with unhealthy pods come first. */
   listUpstreams: {
     method: "GET";
     path: "/upstreams";
@@ -415,7 +415,7 @@ export interface Operations {
     body: undefined;
     response: PeersUpstreamPage;
   };
-  /** The pods of one upstream, with their load, and why some are out. */
+  /** The pods of one upstream, with their load, and why some get no requests. */
   listPods: {
     method: "GET";
     path: "/pods";

@@ -9,30 +9,30 @@ return {
         "Time from the first byte of a request to the last byte of its answer, without tunnels "
         .. "(101)." },
     { "headgate_proxy_upstream_duration_seconds", "histogram", "host, kind, ingress, service, port",
-        "Time from the connection to the last peer that was tried to the last byte of its answer, "
+        "Time from the connection to the last endpoint tried to the last byte of its answer, "
         .. "without tunnels (101)." },
     { "headgate_proxy_received_bytes_total", "counter", "host, kind, ingress, service, port",
         "Bytes of requests, with their headers." },
     { "headgate_proxy_sent_bytes_total", "counter", "host, kind, ingress, service, port",
         "Bytes of answers, with their headers." },
     { "headgate_proxy_retries_total", "counter", "upstream",
-        "Further attempts at another peer after one failed." },
+        "Further attempts at another endpoint after one failed." },
     { "headgate_proxy_retries_denied_total", "counter", "upstream",
         "Retries that were not made because the retry budget was used up." },
     { "headgate_proxy_ejections_total", "counter", "upstream",
-        "Peers that were ejected because they failed several times in a row." },
+        "Endpoints that were ejected because they failed several times in a row." },
     { "headgate_proxy_returns_total", "counter", "upstream",
-        "Ejected peers that get requests again." },
+        "Ejected endpoints that get requests again." },
     { "headgate_proxy_refusals_total", "counter", "upstream, reason",
         "Requests that got 503 because of a limit of their upstream: too many in flight (limit), "
-        .. "or no peer became free in time (queue)." },
+        .. "or no endpoint became free in time (queue)." },
     { "headgate_proxy_upstream_peers", "gauge", "upstream, state",
-        "Peers of the upstreams that were used recently or have an ejected peer: all, ejected, "
+        "Endpoints of the upstreams that were used recently or have an ejected one: all, ejected, "
         .. "down by a health check." },
     { "headgate_proxy_upstream_requests", "gauge", "upstream",
-        "Requests in flight to the peers of an upstream, where they are counted." },
+        "Requests in flight to the endpoints of an upstream, where they are counted." },
     { "headgate_proxy_upstream_panic", "gauge", "upstream",
-        "1 while so many peers are out that all of them are used." },
+        "1 while so many endpoints are down or ejected that all of them are used." },
     { "headgate_proxy_connections", "gauge", "state", "Connections of clients." },
     { "headgate_proxy_connections_accepted_total", "counter", "",
         "Connections that were accepted since nginx started, including those of the daemon." },

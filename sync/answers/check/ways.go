@@ -32,7 +32,7 @@ func (r *run) ways(ctx context.Context) bool {
 func (r *run) judgeWays(report reach.Report) {
 	const look = "headgate reach"
 	if report.Frozen != "" {
-		r.fail("check the link of this host to the nodes", "%s: their peers are kept, and the VIP priority is lowered", report.Frozen)
+		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and the VIP priority is lowered", report.Frozen)
 	}
 	for _, note := range report.Notes {
 		r.warn(look, "%s", note)
@@ -49,7 +49,7 @@ func (r *run) judgeWays(report reach.Report) {
 		}
 	}
 	for _, way := range slices.Sorted(maps.Keys(working)) {
-		r.ok("pods are reached by the way %q on %s", way, firstFew(working[way]))
+		r.ok("pods are reached by the method %q on %s", way, firstFew(working[way]))
 	}
 	if len(down) > 0 {
 		r.warn(look, "pods are not reached on %s", firstFew(down))
@@ -61,7 +61,7 @@ func (r *run) judgeWays(report reach.Report) {
 	}
 	if len(lost) > 0 {
 		r.fail("open the pod network to this host, or give these Services the type NodePort; headgate reach shows the probes",
-			"no peer answers for %s", firstFew(lost))
+			"no endpoint answers for %s", firstFew(lost))
 	}
 	if len(working)+len(down) == 0 {
 		r.ok("there is no served pod to probe yet")

@@ -110,7 +110,7 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 		e.Filters = append(e.Filters, services.Targets(s)...)
 	}
 	if upstream.ClientIP > 0 {
-		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to a peer for %s", upstream.ClientIP))
+		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to an endpoint for %s", upstream.ClientIP))
 	}
 	if service.Upstream != "" {
 		e.Upstream = &Upstream{ID: service.Upstream, Peers: []luapush.Peer{}}

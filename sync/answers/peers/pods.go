@@ -146,7 +146,7 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 		case peer.Draining && e.Terminating:
 			p.State, p.Why = Draining, "it is terminating, and keeps only its sticky sessions"
 		case peer.Draining:
-			p.State, p.Why = Draining, "it gets new requests only if no other peer is left"
+			p.State, p.Why = Draining, "it gets new requests only if no other endpoint is left"
 		}
 		pods[i] = p
 	}
@@ -188,7 +188,7 @@ func leftOut(r *compose.Result, u *model.Upstream, endpoints []snapshot.Endpoint
 		case indirect:
 			p.State, p.Why = Indirect, "requests go through a NodePort or the ClusterIP; see `headgate reach`"
 		default:
-			p.State, p.Why = Unused, "this host cannot reach it (see `headgate reach`), or its namespace has too many peers"
+			p.State, p.Why = Unused, "this host cannot reach it (see `headgate reach`), or its namespace has too many endpoints"
 		}
 		pods = append(pods, p)
 	}

@@ -44,7 +44,7 @@ func counted(read func(*Traffic, setter)) func(Service, setter) {
 
 func families() []family {
 	return []family{
-		perPort("headgate_service_ready_peers", "Peers of a TCP or UDP port that neither drain nor fail their health check.",
+		perPort("headgate_service_ready_peers", "Endpoints of a TCP or UDP port that neither drain nor fail their health check.",
 			func(s Service, set setter) { set(uint64(s.Ready)) }),
 		perPort("headgate_service_open_connections", "Open TCP connections or UDP flows through this host.",
 			counted(func(t *Traffic, set setter) { set(t.Active) })),
@@ -57,12 +57,12 @@ func families() []family {
 				set(t.ReceivedBytes, "received")
 				set(t.SentBytes, "sent")
 			}), "direction"),
-		perPort("headgate_service_drops_total", "Packets or connections that reached no peer, by reason: denied (source ranges), no_peer.",
+		perPort("headgate_service_drops_total", "Packets or connections that reached no endpoint, by reason: denied (source ranges), no_peer.",
 			counted(func(t *Traffic, set setter) {
 				set(t.Denied, "denied")
 				set(t.Drops-t.Denied, "no_peer")
 			}), "reason"),
-		{"headgate_service_states", "TCP and UDP ports by state: serving, refusing (no peer), failed (on this host); pending counts load balancers without any.",
+		{"headgate_service_states", "TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host); pending counts load balancers without any.",
 			[]string{"state"}, func(l List, set setter) {
 				counts := map[State]uint64{Serving: 0, Refusing: 0, Failed: 0, Pending: 0}
 				for _, s := range l.Services {

@@ -210,7 +210,7 @@ func Features(s *model.Stream) []string {
 		{len(s.Certificates) > 0, fmt.Sprintf("terminates TLS with the Secrets %v", s.Certificates)},
 		{s.AcceptProxy, "expects the PROXY protocol"},
 		{s.SendProxy != 0, fmt.Sprintf("sends the PROXY protocol v%d", s.SendProxy)},
-		{s.Retry, "tries another peer if connecting fails"},
+		{s.Retry, "tries another endpoint if connecting fails"},
 		{s.AccessLog, "logs connections"},
 	} {
 		if f.on {

@@ -157,18 +157,18 @@ func daemonMetrics() []metric {
 		{"headgate_nginx_dict_free_bytes", "Free pages of the shared memory for pushed state.", gauge, "", single(func(s Status) float64 { return float64(s.Proxy.DictFreeBytes) })},
 		{"headgate_statelog_size_bytes", "Size of the state log.", gauge, "", single(func(s Status) float64 { return float64(s.StateLog.SizeBytes) })},
 		{"headgate_statelog_healthy", "0 while the state log cannot be written; traffic is not affected.", gauge, "", single(func(s Status) float64 { return truth(s.StateLog.Error == "") })},
-		{"headgate_health_peers", "Peers with an active health check, by result: up, down, unknown (treated as up).", gauge, "state", func(s Status, set func(string, float64)) {
+		{"headgate_health_peers", "Endpoints with an active health check, by result: up, down, unknown (treated as up).", gauge, "state", func(s Status, set func(string, float64)) {
 			set("up", float64(s.Health.Up))
 			set("down", float64(s.Health.Down))
 			set("unknown", float64(s.Health.Unknown))
 		}},
-		{"headgate_health_all_down", "Upstreams whose peers all fail their health check, and are all used.", gauge, "", single(func(s Status) float64 { return float64(len(s.Health.AllDown)) })},
+		{"headgate_health_all_down", "Upstreams whose endpoints all fail their health check, and are all used.", gauge, "", single(func(s Status) float64 { return float64(len(s.Health.AllDown)) })},
 		{"headgate_health_checks_total", "Active health checks by outcome: succeeded, failed, void (the daemon did not get to run, or had no descriptors or ports left).", counter, "outcome", func(s Status, set func(string, float64)) {
 			set("succeeded", float64(s.Health.Succeeded))
 			set("failed", float64(s.Health.Failed))
 			set("void", float64(s.Health.Void))
 		}},
-		{"headgate_health_transitions_total", "Peers whose health check changed its result, by the new one: down, up.", counter, "to", func(s Status, set func(string, float64)) {
+		{"headgate_health_transitions_total", "Endpoints whose health check changed its result, by the new one: down, up.", counter, "to", func(s Status, set func(string, float64)) {
 			set("down", float64(s.Health.WentDown))
 			set("up", float64(s.Health.CameUp))
 		}},
@@ -197,7 +197,7 @@ func daemonMetrics() []metric {
 			set("installed", float64(s.Reach.Routes))
 			set("missing", float64(s.Reach.MissingRoutes))
 		}},
-		{"headgate_reach_frozen", "1 while more than half of the nodes are lost: their peers are kept, and the VIP priority is lowered.", gauge, "", single(func(s Status) float64 { return truth(s.Reach.Frozen != "") })},
+		{"headgate_reach_frozen", "1 while more than half of the nodes are lost: their endpoints are kept, and the VIP priority is lowered.", gauge, "", single(func(s Status) float64 { return truth(s.Reach.Frozen != "") })},
 		{"headgate_build_problems", "Current problems of objects, by reason.", gauge, "reason", func(s Status, set func(string, float64)) {
 			byReason := map[string]int{}
 			for _, p := range s.Problems {
@@ -210,7 +210,7 @@ func daemonMetrics() []metric {
 		{"headgate_build_hosts", "Hosts that are served.", gauge, "", single(func(s Status) float64 { return float64(s.Counts.Hosts) })},
 		{"headgate_build_routes", "Routes that are served.", gauge, "", single(func(s Status) float64 { return float64(s.Counts.Routes) })},
 		{"headgate_build_upstreams", "Upstreams that are served.", gauge, "", single(func(s Status) float64 { return float64(s.Counts.Upstreams) })},
-		{"headgate_build_peers", "Peers of all upstreams.", gauge, "", single(func(s Status) float64 { return float64(s.Counts.Peers) })},
+		{"headgate_build_peers", "Endpoints of all upstreams.", gauge, "", single(func(s Status) float64 { return float64(s.Counts.Peers) })},
 		{"headgate_build_certificates", "Certificates that are served.", gauge, "", single(func(s Status) float64 { return float64(s.Counts.Certificates) })},
 		{"headgate_build_certificate_expiry_timestamp_seconds", fmt.Sprintf("When a certificate expires, in Unix time; the %d that expire first.", maxCertificates), gauge, "certificate", func(s Status, set func(string, float64)) {
 			for _, c := range s.Certificates[:min(len(s.Certificates), maxCertificates)] {

@@ -271,7 +271,7 @@ func (s Status) Degraded() []string {
 	}
 	add(s.LossGuard.TooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
 		seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
-	add(s.Reach.Frozen != "", "%s: their peers are kept, and the VIP priority is lowered; check its link, and see `headgate reach`", s.Reach.Frozen)
+	add(s.Reach.Frozen != "", "%s: their endpoints are kept, and the VIP priority is lowered; check its link, and see `headgate reach`", s.Reach.Frozen)
 	add(s.LastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
 	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
 	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)

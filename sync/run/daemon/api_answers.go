@@ -25,7 +25,7 @@ func (d *daemon) answerOperations() []api.Operation {
 		}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", d.listProblems),
 		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate backends`.", d.listPeers),
-		api.Read("getPeers", "GET /peers/{upstream...}", "The peers of one upstream, as `headgate backends UPSTREAM`.", d.getPeers),
+		api.Read("getPeers", "GET /peers/{upstream...}", "The endpoints of one upstream, as `headgate backends UPSTREAM`.", d.getPeers),
 		api.Read("getReach", "GET /reach", "How pods are reached, as `headgate reach`.", func(context.Context, api.None) (reach.Report, error) {
 			report, err := d.reachReport()
 			return report, withStatus(http.StatusServiceUnavailable, err)

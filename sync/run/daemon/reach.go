@@ -25,7 +25,7 @@ func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time
 func (d *daemon) reachReport() (reach.Report, error) {
 	result := d.loop.Status().Result
 	if result == nil {
-		return reach.Report{}, errors.New("the daemon has not read the source and probed the pods yet; routes and peers stay as they were: see headgate status")
+		return reach.Report{}, errors.New("the daemon has not read the source and probed the pods yet; routes and endpoints stay as they were: see headgate status")
 	}
 	r := d.ways.Report()
 	r.Services = result.Services()
