@@ -1,6 +1,5 @@
-// Package assemble translates the administrator's configuration into what each room needs: paths,
-// settings of the model, options of the build, the layout of nginx.conf; and what the rooms report about themselves
-// into one status. It decides where things lie and nothing else; sync/run/daemon hands its results around.
+// Package assemble translates the configuration into what each component needs: paths, settings of the model, options of the build, and the
+// layout of nginx.conf. It also combines the components' reports into one status. sync/run/daemon passes the results on.
 package assemble
 
 import (
@@ -175,20 +174,20 @@ func Lacking(c config.Config, can nginxproc.Features) (lacks []Lack) {
 	return lacks
 }
 
-// Lack is a key that is on in vain.
+// Lack is a key that is turned on, but that the proxy does not support.
 type Lack struct {
 	Key, Feature string
 	Served       string // instead
 	Needed       string
 }
 
-// LossGuard says which loss is absurd.
+// LossGuard returns the limits of the loss guard.
 func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
 	return lossguard.Limits{Share: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), Hold: time.Duration(g.Hold), Controllers: c.ControllerNames}
 }
 
-// Identity names what is read: what was served of something else says nothing about it.
+// Identity names the source, so that the loss guard ignores the sizes of another one.
 func Identity(c config.Config) string {
 	if c.Kubeconfig != "" {
 		return "cluster " + c.Kubeconfig + " " + strings.Join(c.Namespaces, ",")
@@ -196,12 +195,12 @@ func Identity(c config.Config) string {
 	return "manifests " + strings.Join(c.Manifests, ",")
 }
 
-// FolderSigns says how folders of manifests are, in the words of the guard.
+// FolderSigns translates the health of folders for the loss guard.
 func FolderSigns(h manifests.Health) lossguard.Signs {
 	return lossguard.Signs{Healthy: h.Healthy, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
 }
 
-// ClusterSigns says how a cluster is, in the words of the guard.
+// ClusterSigns translates the health of a cluster for the loss guard.
 func ClusterSigns(h kubewatch.Health) lossguard.Signs {
 	return lossguard.Signs{Healthy: h.Healthy && h.Kubeconfig == "", Elsewhere: true, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
 }

@@ -12,13 +12,12 @@ import (
 	"headgate/internal/statefile"
 )
 
-// PlaceBodies has nginx write bodies and answers that are too large for memory to the disk: nginx.conf names folders in the runtime
-// directory, which is in memory, and these become links to p.Bodies. An nginx that runs already, and may not write there, keeps what it
-// has until it is started again. Whoever starts nginx calls it. Where its workers cannot reach p.Bodies the folders stay in memory: the
-// error wraps ErrBodies.
+// PlaceBodies makes nginx buffer large bodies on disk. nginx.conf names folders in the runtime directory, which is in memory, and these become
+// links to p.Bodies. Whoever starts nginx calls it. A running nginx that may not write there keeps its folders until it restarts. If the
+// workers cannot reach p.Bodies, the folders stay in memory, and the error wraps ErrBodies.
 func PlaceBodies(p Paths, worker Account) error {
 	if worker.User != "" {
-		// They pass through; what lies there has modes of its own.
+		// The workers only pass through; the files there have their own modes.
 		if err := os.Chown(filepath.Dir(p.Bodies), -1, worker.GID); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
 		}

@@ -7,8 +7,8 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// ClusterHealth reports on a cluster in the words of the status. A kubeconfig that cannot be used, or a read
-// that the role does not allow, counts as unhealthy: what is served may be old.
+// ClusterHealth translates the health of a cluster for the status. An unusable kubeconfig or a forbidden read counts as unhealthy, because
+// what is served may be outdated.
 func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 	var errs []string
 	for _, e := range append([]string{h.LastError, h.Kubeconfig}, h.Forbidden...) {

@@ -9,9 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shareErrorQueue makes the file through which nginx hands on its messages about requests. Daemon and proxy both open it, nginx -t does
-// so for either, and neither may be locked out by the other's. As with nginx's sockets, the folder protects it: the daemon may give no file
-// to anybody (SystemCallFilter=).
+// shareErrorQueue creates the file through which nginx passes on its messages about requests. Both the daemon's and the proxy's user open it,
+// at least in nginx -t, so both must be able to write it. The folder protects it, because the daemon may not chown (SystemCallFilter=).
 func shareErrorQueue(path string) error {
 	const mode = 0o666
 	const flags = os.O_CREATE | os.O_WRONLY | os.O_APPEND | unix.O_NOFOLLOW | unix.O_NONBLOCK // root follows no link of the workers' user

@@ -28,7 +28,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 	}
 	pid := p.PID
 	if c.Proxy.Mode == config.External {
-		// It stands on nginx's command line: the daemon, another user, may not write that file, and nginx -t would.
+		// The path is on nginx's command line instead. The daemon's nginx -t would write the file, and its user may not.
 		pid = ""
 	}
 	return nginxconf.Layout{

@@ -31,9 +31,8 @@ type Account struct {
 // accounts are the users that distributions make for nginx, tried in this order.
 func accounts() []string { return []string{"www-data", "nginx", "nobody"} }
 
-// Worker finds the account: the configured one, which must exist, or the distribution's. A managed proxy of
-// a daemon that is not root runs as the daemon, and beside such a daemon an external one is not root either, as its unit
-// says; then there is none.
+// Worker finds the account of nginx's workers: the configured one, which must exist, or the distribution's. If the daemon is not root, nginx
+// is not either, and the result is the zero value.
 func Worker(c config.Config) (Account, error) {
 	if os.Geteuid() != 0 && (c.Proxy.Mode == config.Managed || c.Proxy.User == "") {
 		return Account{}, nil
@@ -63,8 +62,8 @@ func Worker(c config.Config) (Account, error) {
 	return Account{}, fmt.Errorf("none of the users %v exists on this host: write proxy.user", names)
 }
 
-// MakeFolders makes the folders that daemon and proxy need, so that the proxy's workers reach their own and
-// nobody else the sockets. They may exist; then only their mode is set.
+// MakeFolders creates the folders of daemon and proxy, so that the workers reach theirs and nobody else reaches the sockets. Existing ones
+// only get their mode.
 func MakeFolders(c config.Config, p Paths, worker Account) error {
 	type folder struct {
 		key    string // of the configuration
@@ -92,11 +91,11 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 					return fmt.Errorf("%s: open the folder to the proxy: %w", f.key, err)
 				}
 			}
-			continue // what exists was made by whoever may
+			continue // it exists, and was made by a user who may
 		}
 		err := os.Chmod(f.path, f.mode)
 		if errors.Is(err, unix.EROFS) {
-			continue // it is as it was when it could be written; what cannot be kept there is reported by its owner
+			continue // it is read-only now; its users report what they cannot store
 		}
 		if err != nil {
 			return fmt.Errorf("%s: protect the folder: %w", f.key, err)
@@ -110,9 +109,9 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 	return nil
 }
 
-// share lets the group of a folder write to it, where the folder around it hands its group on: so the package has it, whose nginx is
-// another user of that group. systemd does not make these folders (RuntimeDirectory=, StateDirectory=): it would do so as root, and
-// give away what a link of the daemon's user leads to.
+// share makes a folder writable for its group if the parent has the set-group-ID bit, as in the package, where nginx is another user of that
+// group. systemd must not create these folders (RuntimeDirectory=, StateDirectory=): as root it would chown whatever a link of the daemon's
+// user points to.
 func share(path string) error {
 	const group = 0o070
 	info, err := os.Stat(path)
@@ -144,8 +143,8 @@ func CheckBinary(path string) error {
 	return nil
 }
 
-// Host says what this host lacks of what the configuration may ask for. A socket is asked for rather than
-// /proc/net/if_inet6: that file is there, and empty, where IPv6 is only switched off on the interfaces.
+// Host reports what this host lacks. It tests IPv6 with a socket, because /proc/net/if_inet6 also exists, empty, where IPv6 is only turned off
+// on the interfaces.
 func Host() config.Host {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -155,8 +154,8 @@ func Host() config.Host {
 	return config.Host{}
 }
 
-// Search says where to look for the proxy of c: where several are installed, the one that Prepare was given since the host was
-// booted is taken again. What was installed meanwhile would not understand what runs, nor the other way round.
+// Search says where to look for the proxy. If several are installed, the one that Prepare chose since the last boot is preferred, because
+// another one would not understand the running configuration.
 func Search(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
 	if text, err := account.ReadOwned(PathsOf(c).Binary); err == nil {

@@ -16,7 +16,7 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// Reports is what the rooms report about themselves at one moment.
+// Reports is what the components report about themselves at one time.
 type Reports struct {
 	Loop        reconcile.Status
 	Process     nginxproc.Condition
@@ -151,7 +151,7 @@ func problems(list []problem.Problem) []admin.Problem {
 	return out
 }
 
-// Problem is one for people.
+// Problem converts a problem for the status.
 func Problem(p problem.Problem) admin.Problem {
 	return admin.Problem{
 		Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name, Origin: p.Object.Origin,

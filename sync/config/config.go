@@ -201,7 +201,7 @@ type HealthChecks struct {
 	Concurrency int `mapstructure:"concurrency"`
 }
 
-// LossGuard says which sudden loss of a troubled source is not believed, and when what is served is too old.
+// LossGuard says which mass deletion is held back, and when the served state is too old.
 type LossGuard struct {
 	Share   int      `mapstructure:"share"` // percent
 	Minimum int      `mapstructure:"minimum"`

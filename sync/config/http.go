@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// HTTP holds the limits and habits of all HTTP listeners.
+// HTTP holds the limits and behaviour of all HTTP listeners.
 type HTTP struct {
 	HeaderBufferSize      Size     `mapstructure:"headerBufferSize"`
 	LargeHeaderBuffers    int      `mapstructure:"largeHeaderBuffers"`

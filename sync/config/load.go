@@ -73,9 +73,8 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	return c, nil
 }
 
-// unrelated leaves out the errors about keys of which others report already: a value that could not be read is missing,
-// and what follows from that is not a mistake of its own. Where something is wrong already, an error about no key is
-// viper's own word for it.
+// unrelated drops the errors about keys that already have one, because a value that could not be read causes further errors. It also drops
+// viper's own error without a key if there are others.
 func unrelated(errs, told []*FieldError) []*FieldError {
 	if len(told) == 0 {
 		return errs
@@ -227,7 +226,7 @@ func (l *loading) place(key string) string {
 	return ""
 }
 
-// checkSource holds Kubeconfig and Manifests against each other.
+// checkSource checks Kubeconfig and Manifests together.
 func (l *loading) checkSource(c *Config) []*FieldError {
 	switch {
 	case c.Standalone && (c.Kubeconfig != "" || len(c.Manifests)+len(c.Namespaces) > 0):

@@ -44,8 +44,7 @@ func parseBool(text string) (any, error) {
 	return nil, fmt.Errorf("%q is neither true nor false", text)
 }
 
-// parsePrefix reads a CIDR and refuses one with bits beyond its length: 10.0.0.1/8 is more often a slip
-// than a wish for all of 10.0.0.0/8.
+// parsePrefix reads a CIDR, and refuses host bits: 10.0.0.1/8 is more likely a mistake than a request for all of 10.0.0.0/8.
 func parsePrefix(text string) (netip.Prefix, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
 		return netip.Prefix{}, fmt.Errorf("%q is an address: write %s/%d for this one, or a network such as 10.0.0.0/8", text, a, a.BitLen())

@@ -8,9 +8,8 @@ import (
 	"headgate/gateway/textfile"
 )
 
-// RuntimeDirOf finds runtimeDir where the configuration as a whole is refused, so that the daemon that runs with an older one
-// can be asked: in overrides, the environment or the file, else the default. found is false when what stands there cannot be
-// used either.
+// RuntimeDirOf finds runtimeDir in an invalid configuration, so that a daemon that runs with an older one can be asked. It looks at overrides,
+// the environment, the file and the default. found is false if that value is invalid, too.
 func RuntimeDirOf(file string, overrides []Override) (dir string, found bool) {
 	return folderOf("runtimeDir", func(c *Config) *string { return &c.RuntimeDir }, file, overrides)
 }
@@ -20,7 +19,7 @@ func StateDirOf(file string, overrides []Override) (dir string, found bool) {
 	return folderOf("stateDir", func(c *Config) *string { return &c.StateDir }, file, overrides)
 }
 
-// folderOf finds the value of a key, whose field of a Config field gives.
+// folderOf finds the value of a key. field selects its field of a Config.
 func folderOf(key string, field func(*Config) *string, file string, overrides []Override) (dir string, found bool) {
 	for _, o := range overrides {
 		if text, isText := o.Value.(string); o.Key == key && isText {
@@ -46,7 +45,7 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 	return *field(&c), true
 }
 
-// foldersIn reads two keys of a file that may be wrong in every other, or no YAML at all: "".
+// foldersIn reads the two folders from a file that may otherwise be invalid. They are "" if it is not YAML.
 func foldersIn(file string) Config {
 	text, err := os.ReadFile(file) //nolint:gosec // the administrator's file
 	if err != nil {

@@ -284,8 +284,7 @@ func (v *checker) lossGuard(g *LossGuard) {
 	}
 }
 
-// metrics keeps the listener on loopback: the numbers reveal names of hosts and services, and the listener
-// asks nobody who they are.
+// metrics keeps the listener on loopback, because the metrics reveal names of hosts and Services, and it has no authentication.
 func (v *checker) metrics(m *Metrics) {
 	if m.Listen == "" {
 		return

@@ -7,19 +7,18 @@ import (
 	"time"
 )
 
-// Two hosts of one name: the younger process refuses to serve, the older goes on. memberlist alone would let both
-// believe that they are members.
+// If two hosts have one name, the younger process refuses to serve. memberlist alone would treat both as members.
 
 const (
-	// clashTies is within which difference of age the instance decides: ages are read at either end of an exchange.
+	// clashTies is the difference in age below which the instance number decides, because the two ages are read at different times.
 	clashTies = time.Second
-	// clashYoung is until which age a host that sees its name taken refuses before it has asked the other one.
+	// clashYoung is the age until which a host that sees its name taken refuses to serve even before it has asked the other one.
 	clashYoung = 30 * time.Second
 	// clashTries is how many unanswered questions in a row mean that the other one is gone.
 	clashTries = 3
 )
 
-// clash is what is known of another process of our name.
+// clash is what is known of another process with our name.
 type clash struct {
 	address string // where it was seen; "": nowhere
 	asked   int    // unanswered questions
@@ -27,7 +26,7 @@ type clash struct {
 	message string
 }
 
-// rivalSeen is another process of our name, as it says.
+// rivalSeen is what another process with our name reports about itself.
 type rivalSeen struct {
 	address  string
 	instance uint64
@@ -47,8 +46,7 @@ func (g *Gossip) Clash() string {
 
 func (g *Gossip) refused() bool { return g.Clash() != "" }
 
-// suspectRival takes that memberlist heard of our name at another address: an earlier address of ours, or a rival. It
-// does not block.
+// suspectRival notes that memberlist saw our name at another address, which may be an earlier one of ours. It does not block.
 func (g *Gossip) suspectRival(at netip.AddrPort) {
 	g.mu.Lock()
 	if g.clash.address == "" {
@@ -63,7 +61,7 @@ func (g *Gossip) suspectRival(at netip.AddrPort) {
 	poke(g.changed)
 }
 
-// rival judges another process of our name that has proven to have the secret.
+// rival decides a clash with another process that has proven to know the secret.
 func (g *Gossip) rival(r rivalSeen) {
 	ours := rivalSeen{instance: g.instance, age: g.age(), refused: g.refused()}
 	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own", r.address, g.cfg.Host)
@@ -82,8 +80,8 @@ func (g *Gossip) rival(r rivalSeen) {
 	poke(g.changed)
 }
 
-// loses is the same question on both sides, with opposite answers. One that has refused stays so while the other serves;
-// that also ends a tie that was judged differently by the two.
+// loses gives opposite answers on the two sides. A process that has refused keeps refusing while the other serves, which also settles a tie
+// that the two judged differently.
 func loses(ours, theirs rivalSeen) bool {
 	if ours.refused != theirs.refused {
 		return ours.refused
@@ -94,7 +92,7 @@ func loses(ours, theirs rivalSeen) bool {
 	return ours.instance < theirs.instance
 }
 
-// watchRivals asks a rival again and again, until it is gone or has another name.
+// watchRivals polls the other process until it is gone or has another name.
 func (g *Gossip) watchRivals(ctx context.Context) {
 	for {
 		g.mu.Lock()

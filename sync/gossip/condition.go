@@ -34,7 +34,7 @@ const (
 	JoinFailed Kind = "JoinFailed"
 )
 
-// Condition is something wrong that is still so.
+// Condition is a current fault.
 type Condition struct {
 	Kind Kind `json:"kind"`
 	// Peer is the address, the configured name (Unresolved) or the host (UDPBlocked).
@@ -46,9 +46,9 @@ type Condition struct {
 }
 
 const (
-	// maxConditions bounds what made-up sources can fill.
+	// maxConditions bounds the memory that forged sources can fill.
 	maxConditions = 32
-	// conditionLog is the least time between two lines about one condition whose words change.
+	// conditionLog is the shortest time between two log lines about one condition whose message changes.
 	conditionLog = time.Minute
 	// conditionLife is how long a condition stays that nothing renews.
 	conditionLife = time.Minute
@@ -59,7 +59,7 @@ type conditionKey struct {
 	peer string
 }
 
-// conditions reports each once when it begins and once when it ends, and counts.
+// conditions logs each condition when it begins and when it ends, and counts them.
 type conditions struct {
 	log *slog.Logger
 
@@ -133,7 +133,7 @@ func (c *conditions) list() []Condition {
 	now := time.Now()
 	for _, known := range c.now {
 		told := known.Condition
-		// By the clock as it is now, which may have been set since.
+		// Convert to the current wall clock, which may have been set since.
 		told.Since, told.Last = now.Add(told.Since.Sub(now)), now.Add(told.Last.Sub(now))
 		list = append(list, told)
 	}

@@ -36,11 +36,11 @@ const (
 	maxName        = 63
 )
 
-// greeting is who speaks. Unless something sealed goes with it, it is a claim.
+// greeting identifies the sender. It is unproven unless a sealed message comes with it.
 type greeting struct {
 	Cluster string `json:"cluster"`
 	Host    string `json:"host"`
-	KeyID   string `json:"key"` // from the client: with which it seals; from the server: which is in use
+	KeyID   string `json:"key"` // the key that the client seals with, or that the server uses
 	// Retired is when the client's key was retired, RFC 3339; from a server that knows it.
 	Retired string `json:"retired,omitempty"`
 	// Verdict is the server's.
@@ -258,7 +258,7 @@ func (g *Gossip) serve(conn net.Conn) {
 	var random [randomBytes]byte
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	if _, err := conn.Write(random[:]); err != nil {
-		return // the peer went; it asks again
+		return // the peer has gone, and will ask again
 	}
 	e, err := readFrame(conn)
 	if err != nil {

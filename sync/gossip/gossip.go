@@ -1,8 +1,8 @@
-// Package gossip keeps the list of the hosts that share VIPs: memberlist, wrapped. It is encrypted with a key derived from
-// one secret, bound to the name of the cluster, joins the configured peers for ever, rotates keys without a gap, and
-// names every peer that it cannot talk to, and why.
+// Package gossip keeps the list of the hosts that share VIPs, using memberlist. Traffic is encrypted with a key that is derived from one
+// secret and bound to the group's name. It keeps rejoining the configured hosts, rotates keys without a gap, and reports each host that it
+// cannot talk to, with the reason.
 //
-// It is for membership and for small metadata. It does not say fast that a host has died; that is vip/detect's.
+// It is for membership and small metadata. Fast failure detection is in vip/detect.
 package gossip
 
 import (
@@ -148,7 +148,7 @@ type Member struct {
 // Gossip is the membership. All methods may be called from any goroutine.
 type Gossip struct {
 	cfg        Config
-	instance   uint64 // of this process: two of one name differ in it
+	instance   uint64 // a random number that tells two processes with one name apart
 	begun      time.Time
 	address    netip.AddrPort // advertised to the others
 	list       *memberlist.Memberlist
@@ -171,8 +171,8 @@ type Gossip struct {
 	clash   clash
 }
 
-// New opens the port, and begins to answer: memberlist cannot open it otherwise. A port that is taken is an error that
-// names it. Run joins the peers and closes everything; where it is never called, Close does.
+// New opens the port and starts answering, because memberlist cannot do one without the other. Run joins the peers and closes everything. If
+// Run is never called, call Close.
 func New(cfg Config) (*Gossip, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
@@ -230,8 +230,8 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// memberlistConfig departs from the defaults where two to five hosts on one LAN want it: Lifeguard's patience would slow
-// the verdicts of two hosts, and a dead host's name must be free for its next address.
+// memberlistConfig tunes the defaults for two to five hosts on one LAN. Lifeguard's timeouts would slow down failure detection between two
+// hosts, and a dead host's name must be free for its next address.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name, conf.Label, conf.Transport = g.cfg.Host, g.cfg.Cluster, t
@@ -278,8 +278,7 @@ func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, 
 // Address is what is advertised to the others.
 func (g *Gossip) Address() netip.AddrPort { return g.address }
 
-// Close ends what New began. A host that runs leaves first, unless its name is another's: leaving would take that
-// one away.
+// Close stops the Gossip. The host leaves the group first, unless another process has its name, which that would remove.
 func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
@@ -296,7 +295,7 @@ func (g *Gossip) Close() error {
 	return nil
 }
 
-// Run joins the peers, for ever, until ctx ends; then it leaves and closes. It returns nil, or what closing met.
+// Run keeps joining the peers until ctx ends, and then leaves and closes. It returns the error of Close.
 func (g *Gossip) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { g.keepJoining(ctx) })
@@ -306,7 +305,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return g.Close()
 }
 
-// Joined is closed when every configured peer was tried once: whoever is there is known then.
+// Joined is closed once every configured peer has been tried, so all reachable ones are known.
 func (g *Gossip) Joined() <-chan struct{} { return g.joined }
 
 // Changed says that Members, Clash or the secrets changed. Capacity 1; never closed.
@@ -341,14 +340,14 @@ func (g *Gossip) SetMeta(meta []byte) error {
 	return nil
 }
 
-// keepTelling gives memberlist new metadata; it may block there.
+// keepTelling passes new metadata to memberlist, which may block.
 func (g *Gossip) keepTelling(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-g.metaSet:
-			_ = g.list.UpdateNode(leaveLimit) // late only: gossip goes on by itself
+			_ = g.list.UpdateNode(leaveLimit) // only a timeout; gossip spreads it anyway
 		}
 	}
 }

@@ -19,7 +19,7 @@ type Caller struct {
 	Host string
 }
 
-// Agreement is what came of a Hello.
+// Agreement is the result of a Hello.
 type Agreement struct {
 	// Host, Cluster and KeyID are what the peer says of itself: authentic if Agrees, else a claim.
 	Host, Cluster, KeyID string

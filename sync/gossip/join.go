@@ -74,7 +74,7 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	return list
 }
 
-// join says hello first: it says why a join cannot work, and brings the key in use after an absence.
+// join begins with a hello, which says why a join cannot work, and fetches the current key after an absence.
 func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 	peer := at.String()
 	who, a, err := g.exchange(ctx, peer, request{Op: opHello})
@@ -110,7 +110,7 @@ func unreachable(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// rootOf leaves out what stands in the condition already.
+// rootOf strips the parts of an error that the condition already has.
 func rootOf(err error) error {
 	for {
 		next := errors.Unwrap(err)
@@ -121,7 +121,7 @@ func rootOf(err error) error {
 	}
 }
 
-// heed says what the peer's verdict means for us, fetches keys, and says whether to go on.
+// heed handles the peer's verdict, takes over its keys, and reports whether to go on.
 func (g *Gossip) heed(peer string, who greeting, a answer) bool {
 	ours := g.ring.Load()
 	switch who.Verdict {

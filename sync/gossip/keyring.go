@@ -120,7 +120,7 @@ func (k *keyring) retire(id string, at time.Time) {
 	k.Retired = k.Retired[max(0, len(k.Retired)-maxRetired):]
 }
 
-// keep gives the keyring with the secrets; those that fall out are retired, those that come back are not.
+// keep returns the keyring with exactly these secrets. Removed ones are retired, and returning ones are no longer.
 func (k keyring) keep(secrets []Secret, now time.Time) keyring {
 	next := keyring{Secrets: secrets, Retired: slices.Clone(k.Retired), Seed: k.Seed, Turn: k.Turn}
 	for _, s := range k.Secrets {

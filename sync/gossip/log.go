@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// memberlist writes lines such as "[ERR] memberlist: Decrypt packet failed: … from=10.0.0.3:7946". Some of them are
-// conditions and become such; the others go to slog, none more often than once in linePause.
+// lines passes memberlist's log lines, such as "[ERR] memberlist: Decrypt packet failed: … from=10.0.0.3:7946", to slog. Some become
+// conditions instead. Each kind of line is logged at most once in linePause.
 type lines struct {
 	log  *slog.Logger
 	note func(Kind, string, string)
@@ -64,7 +64,7 @@ func (l *lines) write(level slog.Level, text string) {
 	}
 }
 
-// lineLevel gives memberlist's words our meaning: its errors are of single packets and probes, and are retried.
+// lineLevel lowers memberlist's levels, because its errors are about single packets and probes, which are retried.
 func lineLevel(word string) slog.Level {
 	switch word {
 	case "WARN", "ERR", "ERROR":
@@ -73,7 +73,7 @@ func lineLevel(word string) slog.Level {
 	return slog.LevelDebug // members that come and go are reported by their own lines
 }
 
-// condition turns lines that mean one into it.
+// condition turns a line into a condition, if it describes one.
 func (l *lines) condition(text string) bool {
 	if m := udpPattern.FindStringSubmatch(text); m != nil {
 		l.note(UDPBlocked, m[1], "the host answers by TCP and not by UDP: let UDP pass on the gossip port")
@@ -94,7 +94,7 @@ func (l *lines) condition(text string) bool {
 	return false
 }
 
-// hostOf leaves out the port, which a client has by chance.
+// hostOf strips the client's random port.
 func hostOf(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

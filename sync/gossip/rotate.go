@@ -209,7 +209,7 @@ func (g *Gossip) perform(r request) answer {
 	return answer{}
 }
 
-// The steps, pure. Doing one twice is the same as doing it once.
+// The steps of a rotation. They are pure and idempotent.
 
 func accept(k keyring, s Secret) (keyring, error) {
 	switch {
@@ -272,7 +272,7 @@ func (g *Gossip) catchUp(a answer) error {
 	})
 }
 
-// change is the one way to another ring: file first, then memberlist, then whoever derives keys from it.
+// change makes every change of the keyring: first in the file, then in memberlist, then for those who derive keys from it.
 func (g *Gossip) change(step func(keyring) (keyring, error)) error {
 	g.ringMu.Lock()
 	defer g.ringMu.Unlock()

@@ -30,7 +30,7 @@ type RetiredKeyID struct {
 	At time.Time `json:"at"`
 }
 
-// Status says how it is.
+// Status returns the current status.
 func (g *Gossip) Status() Status {
 	ring := g.ring.Load()
 	s := Status{
@@ -86,7 +86,7 @@ func (g *Gossip) Handler() http.Handler {
 // rotationLimit is enough for the timeouts of all hosts in all steps.
 const rotationLimit = 2 * time.Minute
 
-// toTheEnd makes a rotation go on when the command that asked for it was interrupted: half of one helps nobody.
+// toTheEnd lets a rotation finish even if the command that asked for it is interrupted.
 func toTheEnd(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), rotationLimit)
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// transport is memberlist's own, with a look at what comes in: packets and streams of another cluster are reported with
-// their sender, and our control streams are taken out.
+// transport wraps that of memberlist. It reports packets and streams of another group with their sender, and diverts our control streams.
 type transport struct {
 	*memberlist.NetTransport
 	label   string
@@ -46,7 +45,7 @@ func newTransport(cfg Config, logger *log.Logger) (*transport, error) { //nolint
 	}, nil
 }
 
-// bindError says what to do; memberlist hands on the words of the kernel only.
+// bindError adds a remedy to the kernel's error.
 func bindError(cfg Config, err error) error {
 	err = fmt.Errorf("listen for gossip on %s (TCP and UDP): %w", cfg.Bind, err)
 	switch {
@@ -140,7 +139,7 @@ func (t *transport) passStreams() {
 // labelByte begins what memberlist sends under a label; the length and the label follow.
 const labelByte = 244
 
-// look reads the first bytes of a stream, and passes it to whom it belongs.
+// look reads the first bytes of a stream, and passes it to memberlist or to the control handler.
 func (t *transport) look(conn net.Conn) {
 	finished := make(chan struct{})
 	defer close(finished)
@@ -199,7 +198,7 @@ func labelOf(head []byte) string {
 	return string(head[2 : 2+int(head[1])])
 }
 
-// looked is a stream with the bytes that were read of it put back.
+// looked is a stream whose first bytes have been put back.
 type looked struct {
 	net.Conn
 	head []byte

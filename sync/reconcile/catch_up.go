@@ -9,7 +9,7 @@ import (
 // CatchUp has Run's goroutine look at the proxy and apply the newest snapshot now. It returns the status after that, and what
 // the pass had to leave for later; "" if nothing. A pass that has failed keeps its back-off. The error is ErrBusy when ctx ends first.
 func (l *Loop) CatchUp(ctx context.Context) (s Status, pending string, err error) {
-	answer := make(chan caughtUp, 1) // so that the loop never waits for who asked
+	answer := make(chan caughtUp, 1) // buffered, so that the loop never waits for the caller
 	select {
 	case l.catchUps <- answer:
 	case <-ctx.Done():

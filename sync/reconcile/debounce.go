@@ -2,8 +2,8 @@ package reconcile
 
 import "time"
 
-// debouncer decides when a change is looked at. The first one after a quiet time is at once; those
-// that follow within window of a pass, or of each other, are gathered, for at most maxDelay.
+// debouncer decides when changes cause a pass. The first change after a quiet time does so at once. Changes within window of a pass, or of
+// each other, are collected for at most maxDelay.
 type debouncer struct {
 	window, maxDelay time.Duration
 
@@ -20,7 +20,7 @@ func (d *debouncer) change(now time.Time) {
 	d.lastPending = now
 }
 
-// due is when the pending changes are looked at; zero when there are none.
+// due is the time of the pass for the pending changes; zero if there are none.
 func (d *debouncer) due() time.Time {
 	switch {
 	case d.firstPending.IsZero():
@@ -35,13 +35,13 @@ func (d *debouncer) due() time.Time {
 	return quiet
 }
 
-// passed notes that a pass began (what was pending is in it) or ended (the window runs from there).
+// passed notes that a pass has begun, which covers all pending changes, or has ended, which starts the window.
 func (d *debouncer) passed(now time.Time) {
 	d.lastPass = now
 	d.firstPending, d.lastPending = time.Time{}, time.Time{}
 }
 
-// The back-off after the world's faults: the API, nginx, the kernel.
+// The back-off after failures of the API server, nginx or the kernel.
 const (
 	firstRetry = 100 * time.Millisecond
 	lastRetry  = 10 * time.Second
@@ -63,7 +63,7 @@ func (b *backOff) fail(now time.Time) time.Duration {
 // soon asks for another try without counting a failure.
 func (b *backOff) soon(now time.Time, wait time.Duration) { b.at = now.Add(wait) }
 
-// clear forgets the pending try, reset the failures, too.
+// clear cancels the pending retry. reset forgets the failures.
 func (b *backOff) clear() { b.at = time.Time{} }
 func (b *backOff) reset() { b.wait = 0 }
 

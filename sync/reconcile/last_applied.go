@@ -6,10 +6,9 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// LastApplied renders the configuration that was applied last, again for this binary and host: with it a proxy
-// serves the state in the log before any daemon runs. It uses Layout, Settings, Listeners, Ports and MemoryFile of cfg. Where
-// nothing was applied yet, ok is false, and the configuration is one that nobody reaches but through its control
-// socket.
+// LastApplied renders the last applied configuration again for this binary and host, so that a proxy can serve the state log before a daemon
+// runs. It uses Layout, Settings, Listeners, Ports and MemoryFile of cfg. If nothing was applied yet, ok is false, and the configuration has
+// no public listeners.
 func LastApplied(cfg Config) (c nginxproc.Conf, ok bool, err error) {
 	l := &Loop{cfg: cfg, rejected: map[string]bool{}}
 	if l.memory, err = readMemory(cfg.MemoryFile); err != nil {

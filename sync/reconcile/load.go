@@ -26,7 +26,7 @@ type failedLoad struct {
 const (
 	firstReloadWait = time.Second
 	lastReloadWait  = 5 * time.Minute
-	// takenWait is for an address that somebody is about to free. A try starts no worker.
+	// takenWait applies while an address is taken. It is short, because such an attempt starts no worker.
 	takenWait = 5 * time.Second
 )
 
@@ -43,7 +43,7 @@ func (f *failedLoad) note(generation string, err error, now time.Time) {
 	f.until = now.Add(f.wait)
 }
 
-// lately gives why a configuration failed, while it is not to be tried again.
+// lately returns the error of a configuration that must not be retried yet, or nil.
 func (f *failedLoad) lately(generation string) error {
 	if f.generation != generation || !time.Now().Before(f.until) {
 		return nil
@@ -72,7 +72,7 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout.KeepProfiles = keep
 	kept := l.keptParts()
 	layout.KeepIdentities, layout.KeepFastCGI = kept.identities, kept.fastcgi
-	// Before the first push the proxy serves what it had, or what the log holds.
+	// Before the first push, the proxy serves its old state or that of the state log.
 	layout.KeepLogPhase = l.served == nil && l.memory.LogPhase
 	layout.KeepPassthrough = l.result == nil && l.memory.Passthrough
 	return layout
@@ -89,13 +89,13 @@ func (l *Loop) keptProfiles() []model.Profile {
 	})
 }
 
-// parts are what profiles name.
+// parts are the objects that profiles refer to.
 type parts struct {
 	identities []*model.Identity
 	fastcgi    []*model.FastCGI
 }
 
-// keptParts are what the kept profiles name.
+// keptParts are the objects that the kept profiles refer to.
 func (l *Loop) keptParts() parts {
 	if l.served == nil {
 		return l.memory.parts()
@@ -103,24 +103,23 @@ func (l *Loop) keptParts() parts {
 	return l.parts
 }
 
-// startFromLog starts a proxy for the state in the log: no source is complete yet, so the
-// configuration is the remembered one, rendered again for this binary and host.
+// startFromLog starts a proxy for the state log. No source is complete yet, so it renders the stored configuration again for this binary and
+// host.
 func (l *Loop) startFromLog(ctx context.Context) error {
 	listeners, _ := l.rememberedListeners()
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.memory.HostTLS}
 	if l.memory.Generation != "" {
 		m.Settings.DefaultProfile = l.memory.Default
 	}
-	// What a dict has grown to holds while its proxy lives; a new one is as large as configured, or as
-	// its state needs.
+	// A grown dict lasts only as long as its proxy. A new one has the configured size, or what its state needs.
 	pointers, bodies := l.cfg.StateLog.Held()
 	size := plan.HeldBytes(pointers, bodies, m.Settings.StateMemoryBytes)
 	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: size})
 }
 
-// reload has nginx run the configuration of m. Where nginx does not accept it, the profiles at fault are looked for: while
-// the proxy can be pushed to, beside the loop (the error is errSearching unless there is another reason to reload), else at
-// once, and they are rejected (errRebuild).
+// reload has nginx run the configuration of m. If nginx refuses it, the faulty profiles are searched for. While the proxy takes pushes, the
+// search runs in the background, and the error is errSearching unless there is another reason to reload. Otherwise it runs at once, rejects
+// them, and the error is errRebuild.
 func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	if !l.configured() {
 		l.endSearch() // it was for a proxy that is gone
@@ -138,7 +137,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	err = l.load(ctx, config, m, p)
 	var refused *nginxproc.ConfError
 	if !errors.As(err, &refused) {
-		clear(l.cleared) // nobody is suspected any more
+		clear(l.cleared) // no profile is under suspicion any more
 		return err
 	}
 	if l.configured() {
@@ -151,15 +150,14 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	return err
 }
 
-// giveUp notes that nginx does not accept a configuration, and that nothing can be left out of it.
+// giveUp notes that nginx refuses a configuration, and that leaving out profiles does not help.
 func (l *Loop) giveUp(generation string, reasons []plan.Reason, err error) {
 	now := time.Now()
 	l.failed.note(generation, err, now)
 	l.noteReload(Reload{Time: now, Reasons: reasons, Err: err})
 }
 
-// load has nginx run a configuration. What nginx -t does not accept (*nginxproc.ConfError) is not noted as a failure: who is at
-// fault may be found.
+// load has nginx run a configuration. A *nginxproc.ConfError is not noted as a failure, because a search may find its cause.
 func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model, p plan.Plan) error {
 	started := time.Now()
 	l.beats.Add(1)
@@ -179,7 +177,7 @@ func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model
 		l.loaded(config, m, p)
 		return l.settle(ctx, config)
 	case errors.Is(err, nginxproc.ErrNotRunning), errors.Is(err, nginxproc.ErrSocketGone):
-		// It lies ready: whoever starts nginx starts it with this.
+		// The file is on disk, and the next start of nginx will use it.
 		l.keepMemory(config, m, p)
 	default:
 		l.failed.note(config.Generation, err, time.Now())
@@ -199,7 +197,7 @@ func (l *Loop) loaded(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.keepMemory(config, m, p)
 }
 
-// confOf is a configuration as nginxproc takes it.
+// confOf converts a configuration for nginxproc.
 func confOf(c nginxconf.Config) nginxproc.Conf {
 	conf := nginxproc.Conf{Text: c.Text, Generation: c.Generation}
 	for _, f := range c.Files {
@@ -208,19 +206,17 @@ func confOf(c nginxconf.Config) nginxproc.Conf {
 	return conf
 }
 
-// The times of settle: around a reload, workers of the old load answer for about a tenth of a second.
+// The timeouts of settle. After a reload, old workers answer for about a tenth of a second.
 const (
 	settleTimeout = 5 * time.Second
 	leaveTimeout  = time.Second
 	settlePeriod  = 10 * time.Millisecond
 )
 
-// settle waits until a worker answers that runs config, with this binary's Lua files: what is asked
-// or pushed from then on meets the new load. Where none does, whoever looks next finds that out: the
-// only error is the end of ctx.
+// settle waits until a worker answers that runs config with this binary's Lua files, so that later calls reach the new workers. If none does,
+// the next observation finds that out. The only error is the end of ctx.
 //
-// Then it waits for the workers of the load before to take no more connections: they know neither new settings nor the profiles
-// that routes may need which are pushed next.
+// It then waits until the old workers stop accepting connections, because they lack the settings and profiles that the next push may need.
 func (l *Loop) settle(ctx context.Context, config nginxconf.Config) error {
 	answers := func(s luapush.State) bool {
 		return s.Generation == config.Generation && s.LuaBuild == l.cfg.Layout.LuaBuild
@@ -260,10 +256,10 @@ type takenError struct {
 // Error implements error.
 func (e *takenError) Error() string { return e.message }
 
-// Unwrap gives what nginx made of it.
+// Unwrap returns the error of nginxproc.
 func (e *takenError) Unwrap() error { return e.cause }
 
-// explainTaken puts what to do first where err says that an address of listeners is taken.
+// explainTaken rewords an error about taken addresses, so that it names the configuration key to change.
 func explainTaken(err error, listeners []model.Listener) error {
 	var failed *nginxproc.ReloadError
 	if !errors.As(err, &failed) || len(failed.Taken) == 0 {

@@ -1,8 +1,7 @@
-// Package reconcile is the one loop: a change marks the state dirty, a pass takes the newest snapshot,
-// has it built, plans the way from what the proxy was seen to have to what it should have, and goes
-// that way: a reload when there must be one, then the state log, then the push. It owns all applied
-// state and the revision counter. What to serve is decided in gateway/, how to move it in the other
-// rooms of sync/; this one knows the order, when to wait, when to try again and what to report.
+// Package reconcile is the daemon's control loop. After a change, a pass builds the newest snapshot, compares the result with the observed
+// state of the proxy, and applies the difference: a reload if one is needed, then the state log, then the push. The loop owns the applied
+// state and the revision counter. gateway/ decides what to serve, and other packages of sync/ do the I/O; this one decides order, waiting,
+// retries and what to report.
 package reconcile
 
 import (
@@ -45,10 +44,9 @@ type Checker interface {
 	Delayed() []string
 }
 
-// Named reads objects that a source does not read by itself, as soon as they are named; *kubewatch.Source does. They stand in
-// its snapshots.
+// Named fetches objects that a source reads only on demand, and adds them to its snapshots; *kubewatch.Source does.
 type Named interface {
-	// Want gives true once all is known of them that can be; the source's Changed signals when that may be.
+	// Want reports whether all of them have been looked up. The source's Changed signals when that may have happened.
 	Want([]snapshot.Key) bool
 }
 
@@ -64,14 +62,14 @@ type Builder interface {
 // Proxy runs nginx; *nginxproc.Proxy does.
 type Proxy interface {
 	Changed() <-chan struct{}
-	// Adopt takes over a proxy that runs already, Resume also starts one where that is ours to do.
+	// Adopt takes over a running proxy. Resume also starts one in managed mode.
 	Adopt(context.Context) (running bool)
 	Resume(context.Context) (running bool, err error)
 	Apply(context.Context, nginxproc.Conf) error
 	Test(ctx context.Context, c nginxproc.Conf) error
-	// HandOver goes along with an upgrade of nginx's binary; true: another master has just taken over.
+	// HandOver follows an upgrade of nginx's binary, and reports whether another master has just taken over.
 	HandOver(context.Context) (bool, error)
-	// DrainingLoads reports how many earlier loads of the configuration have connections that last, and how many may have.
+	// DrainingLoads returns how many earlier configurations still have connections, and the limit.
 	DrainingLoads() (now, most int)
 }
 
@@ -97,13 +95,13 @@ type StateLog interface {
 type Config struct {
 	Source     Source
 	Resolver   Resolver // nil: ExternalNames stay unresolved
-	Checker    Checker  // nil: all peers are taken for well
+	Checker    Checker  // nil: all peers are assumed healthy
 	Secrets    Named    // nil: the source has them all
 	ConfigMaps Named    // likewise
 	Ways       Ways     // nil: nothing is probed
 	Witness    Witness  // nil: no history is kept
 	Streams    Streams  // nil: there is no stream process
-	Ports      Ports    // nil: all are taken for free
+	Ports      Ports    // nil: all ports are assumed free
 	Builder    Builder
 	Proxy      Proxy
 	Control    Control
@@ -123,10 +121,9 @@ type Config struct {
 	Window, MaxDelay time.Duration
 	// ObservePeriod is the time between two looks at the proxy; 0 means 1 s.
 	ObservePeriod time.Duration
-	// Applied is called after each pass that went all the way, on the loop's goroutine: it must not
-	// block, and it may use the Builder. May be nil.
+	// Applied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
 	Applied func(Pass)
-	// Forward gets each model before the proxy does; nil: nobody.
+	// Forward gets each model before the proxy does. May be nil.
 	Forward func(context.Context, *model.Model)
 	// Adapt may be nil.
 	Adapt Adapt
@@ -138,7 +135,7 @@ type Config struct {
 // the snapshot to build. After an error nothing is applied.
 type Adapt func(context.Context, *Config, *snapshot.Snapshot) (*snapshot.Snapshot, error)
 
-// Pass is a pass that went all the way.
+// Pass describes a successful pass.
 type Pass struct {
 	Result *compose.Result
 	// Objects are what Result was built from.
@@ -151,21 +148,21 @@ type Pass struct {
 	Took    time.Duration
 }
 
-// The times of a Config that has none.
+// The defaults of Config.
 const (
 	defaultWindow   = 20 * time.Millisecond
 	defaultMaxDelay = 100 * time.Millisecond
 )
 
-// The times that no configuration changes.
+// Fixed timeouts and periods.
 const (
-	// resolvePatience is how long the first pass waits for ExternalNames to be asked for the first
-	// time: without their answers it would take the peers away that the proxy still has.
+	// resolvePatience is how long the first pass waits for ExternalNames to be resolved. Without their addresses it would remove peers that
+	// the proxy still has.
 	resolvePatience = 5 * time.Second
 	// rebuildPeriod is for what changes with time alone: certificates expire.
 	rebuildPeriod = time.Hour
-	// secretPatience is how long a pass waits for Secrets that are named for the first time: without them it would report that
-	// they do not exist, and answer 503 where they are needed.
+	// secretPatience is how long a pass waits for newly referenced Secrets. Without them it would report them as missing, and their paths
+	// would answer 503.
 	secretPatience = 2 * time.Second
 	// callTimeout bounds a call to the control socket, which has its own deadline for each request.
 	callTimeout = time.Minute
@@ -177,27 +174,27 @@ type Loop struct {
 	log     *slog.Logger
 	encoder *luastate.Encoder
 	status  atomic.Pointer[Status]
-	asked   chan chan Moment // unbuffered: who asks is answered, or knows that it was not heard
+	asked   chan chan Moment // unbuffered, so that a caller knows whether the loop took its request
 	beats   atomic.Uint64
 	changes chan request // unbuffered, for the same reason
 	// catchUps is unbuffered, too.
 	catchUps chan chan caughtUp
 
 	// All below belongs to Run's goroutine.
-	now      Status // what status will show next
+	now      Status // the next value of status
 	applied  plan.Applied
 	stale    bool            // applied must be observed before the next plan
 	served   []model.Profile // profiles that the last pushed state uses; nil before the first push
-	parts    parts           // what served names
+	parts    parts           // what served refers to
 	revision uint64          // the last one that was used
 	logged   bool            // the log holds what the proxy holds
 	result   *compose.Result
-	composed *snapshot.Snapshot // what was built from last
+	composed *snapshot.Snapshot // the snapshot of the last build
 	memory   memory
 	rejected map[string]bool
 	failed   failedLoad
-	search   *search // under way; nil else
-	// cleared are profiles that a search found nothing in, until nginx runs them.
+	search   *search // nil unless one is running
+	// cleared are the profiles that a search found to be valid, until nginx runs them.
 	cleared  map[string]bool
 	why      error     // why the proxy cannot answer, as far as that is known; nil once it does
 	waiting  time.Time // since when the first pass waits for ExternalNames or probes
@@ -289,9 +286,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// Beats counts up while Run's goroutine is alive: at least once in Config.ObservePeriod, and between the steps of a
-// pass. The longest step takes little more than a minute: a call to the control socket has that time, nginx -t half of it. It may be
-// called from any goroutine.
+// Beats is a heartbeat counter of Run's goroutine. It rises at least once in Config.ObservePeriod, and between the steps of a pass. The
+// longest step, a call to the control socket, may take a minute. Any goroutine may call it.
 func (l *Loop) Beats() uint64 { return l.beats.Load() }
 
 func (l *Loop) resolved() <-chan struct{} {
@@ -317,14 +313,14 @@ func (l *Loop) due() time.Time {
 			t = d
 		}
 	}
-	// Where another daemon pushes to the same proxy, nothing is due before the truce ends.
+	// If another daemon pushes to the same proxy, nothing is due before our back-off ends.
 	if until := l.rival.until(); t.Before(until) {
 		t = until
 	}
 	return t
 }
 
-// attempt runs a pass, unless it is not due yet (a timer may fire early after a change of plans).
+// attempt runs a pass if one is due. The timer may fire early after the due time has moved.
 func (l *Loop) attempt(ctx context.Context) {
 	now := time.Now()
 	if now.Before(l.due()) {
@@ -333,7 +329,7 @@ func (l *Loop) attempt(ctx context.Context) {
 	_ = l.run(ctx, now) // reported by Status and the log
 }
 
-// run runs a pass that begins now, and says when the next one is.
+// run runs a pass, and schedules a retry if it fails.
 func (l *Loop) run(ctx context.Context, now time.Time) error {
 	l.debounce.passed(now)
 	l.retry.clear()
@@ -353,7 +349,7 @@ func (l *Loop) run(ctx context.Context, now time.Time) error {
 	l.now.Failures++
 	l.stale = true
 	if errors.Is(err, errRival) {
-		// It was reported when it was met, and how long to hold back is the truce's business.
+		// The conflict has been logged, and has a back-off of its own.
 		l.retry.soon(time.Now(), time.Until(l.rival.until()))
 		l.now.Err = err
 		return err

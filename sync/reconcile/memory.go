@@ -8,10 +8,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// memory is what must be known of the applied configuration after a restart of the daemon, so that a
-// proxy that serves on is not reloaded for nothing, and after a boot of the host, so that the state
-// log finds its profiles. It holds the keys of TLS identities, as the state log holds those of certificates: only
-// its mode protects it.
+// memory is the stored description of the applied configuration. After a restart of the daemon it avoids a needless reload, and after a boot
+// it provides the profiles that the state log needs. It holds the private keys of TLS identities, and only its file mode protects them.
 type memory struct {
 	Generation  string            `json:"generation"`
 	Profiles    map[string]string `json:"profiles"`
@@ -43,10 +41,10 @@ func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) memo
 	return m
 }
 
-// identity is a model.Identity with its key, which the model's own type writes for nobody.
+// identity adds the certificate, key and CA, which model.Identity leaves out of JSON.
 type identity struct {
 	model.Identity
-	Certificate, Key, CA []byte // hide those of Identity
+	Certificate, Key, CA []byte // these shadow the fields of Identity
 }
 
 func (m memory) parts() parts {

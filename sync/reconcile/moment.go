@@ -13,11 +13,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Moment is what the loop has applied and what it wanted last. All of it is the caller's.
+// Moment is a copy of the loop's applied and desired state.
 type Moment struct {
 	// Applied is what was seen of the proxy; its configuration has no text.
 	Applied plan.Applied
-	// State is what the last build wanted; none before the first. Its bodies hold secrets, and are never changed.
+	// State is the desired state of the last build; empty before the first. Its bodies hold secrets, and must not be changed.
 	State luastate.State
 	// Identities are those that the applied configuration names, with their secrets.
 	Identities []*model.Identity
@@ -29,12 +29,12 @@ type Moment struct {
 	Verdicts []snapshot.Verdict
 }
 
-// ErrBusy reports that the loop did not find the time to answer.
+// ErrBusy reports that the loop did not answer in time.
 var ErrBusy = errors.New("the loop is busy with a pass, or does not run: ask again")
 
 // Moment asks Run's goroutine, which answers between two passes. The error is ErrBusy when ctx ends before.
 func (l *Loop) Moment(ctx context.Context) (Moment, error) {
-	answer := make(chan Moment, 1) // so that the loop never waits for who asked
+	answer := make(chan Moment, 1) // buffered, so that the loop never waits for the caller
 	select {
 	case l.asked <- answer:
 		return <-answer, nil
@@ -45,7 +45,7 @@ func (l *Loop) Moment(ctx context.Context) (Moment, error) {
 
 func (l *Loop) moment() Moment {
 	m := Moment{Applied: l.applied, Identities: l.applied.Config.Identities}
-	// Who asks compares; the secrets are nobody's.
+	// The caller only compares, and needs no secrets.
 	m.Applied.State = luastate.State{}
 	m.Applied.Config.Text, m.Applied.Config.Files, m.Applied.Config.Identities = nil, nil, nil
 	m.Applied.Config.HostTLS.Servers = nil // large, and the hosts name them by hash

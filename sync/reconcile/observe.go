@@ -12,7 +12,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// observe looks at the proxy. Where it is not as it was left, a pass is due.
+// observe asks the proxy for its state, and schedules a pass if that differs from the applied one.
 func (l *Loop) observe(ctx context.Context) {
 	l.handOver(ctx)
 	s, err := l.state(ctx)
@@ -37,8 +37,7 @@ func (l *Loop) observe(ctx context.Context) {
 	l.debounce.change(time.Now())
 }
 
-// handOver makes sure that one master alone has workers before anything is pushed: two have two dicts,
-// and each request would meet either.
+// handOver ensures that only one master has workers before a push. Two masters have two dicts, and a request could meet either.
 func (l *Loop) handOver(ctx context.Context) {
 	over, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
@@ -50,7 +49,7 @@ func (l *Loop) handOver(ctx context.Context) {
 	}
 }
 
-// lost notes that the proxy is away, and tries again: whoever keeps it may have brought it back.
+// lost notes that the proxy does not answer, and schedules a pass, because its supervisor may have restarted it.
 func (l *Loop) lost() {
 	first := !l.stale
 	l.stale = true
@@ -68,11 +67,11 @@ func (l *Loop) foreign(pusher string) bool {
 	return pusher != "" && pusher != l.cfg.Control.Pusher()
 }
 
-// errRival is a pass given up because another daemon pushes to the same proxy.
+// errRival ends a pass because another daemon pushes to the same proxy.
 var errRival = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// encounter reports whether another daemon has pushed since we last looked, and steps back before it.
-// Who pushed before we ever saw this dict is not a rival: most likely our own predecessor.
+// encounter reports whether another daemon has pushed since the last observation, and backs off if so. A push from before we first saw this
+// dict does not count: it is most likely our predecessor's.
 func (l *Loop) encounter(s luapush.State) bool {
 	if s.Boot != l.applied.BootID || s.Revision == l.applied.Revision || !l.foreign(s.Pusher) {
 		return false
@@ -83,7 +82,7 @@ func (l *Loop) encounter(s luapush.State) bool {
 	return true
 }
 
-// step goes back before another daemon.
+// step backs off from another daemon.
 func (l *Loop) step(pusher string) {
 	l.rival.met(pusher, time.Now())
 	l.log.Warn("another daemon pushes to this proxy", "pusher", pusher, "retryIn", time.Until(l.rival.until()))
@@ -106,7 +105,7 @@ func (l *Loop) state(ctx context.Context) (luapush.State, error) {
 	return s, err
 }
 
-// resync makes l.applied what the proxy really has. Where nobody answers, that is nothing.
+// resync sets l.applied to the proxy's actual state, or to nothing if it does not answer.
 func (l *Loop) resync(ctx context.Context) error {
 	s, err := l.state(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
@@ -155,8 +154,7 @@ func (l *Loop) readKeys(ctx context.Context, a *plan.Applied) error {
 	return nil
 }
 
-// configOf gives the facts of the configuration that the proxy reports: the one that was applied
-// last, or the remembered one. Of any other, nothing is known.
+// configOf describes the configuration that the proxy reports, if it is the last applied or the stored one. Any other is unknown.
 func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 	switch s.Generation {
 	case "":
@@ -168,8 +166,7 @@ func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 	return nginxconf.Config{}
 }
 
-// keep replaces the objects that stand for "what is there" by what the state log holds under their
-// pointers, for a proxy that lost it.
+// keep fills in the objects marked Keep from the state log, if the proxy has lost them.
 func (l *Loop) keep(s luastate.State) luastate.State {
 	var held map[string]string
 	out := s

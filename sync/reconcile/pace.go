@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// pace keeps new settings of one namespace from reloading nginx again and again, which would end the lasting connections of others.
+// pace limits how often one namespace reloads nginx, because reloads end the long-lived connections of others.
 type pace struct {
 	plan.Pace
 	last    *model.Model // what was pushed last
@@ -21,8 +21,8 @@ type pace struct {
 	asking  []string // namespaces that ask for the reload that is due; nil where there is another reason
 }
 
-// postpone gives what to serve instead of m while the reload that p wants has to wait; nil when it need not. Only a reload for
-// settings of Ingresses ever waits: any other one brings them along.
+// postpone returns the model to serve instead of m while the reload of p has to wait, or nil. Only a reload for settings of Ingresses waits;
+// any other reload applies those settings, too.
 func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	l.pace.waiting, l.pace.asking, l.pace.paced = nil, nil, nil
 	if len(p.Reload) == 0 || len(withoutNew(p.Reload)) > 0 || !l.configured() || l.search != nil {
@@ -51,7 +51,7 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	return next
 }
 
-// told adds to the result of a snapshot what waits for a reload.
+// told adds a problem for each host that waits for a reload.
 func (p *pace) told(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if len(p.waiting) == 0 {
 		return r

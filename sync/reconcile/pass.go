@@ -21,12 +21,10 @@ import (
 // errRebuild asks for another build within the pass: the builder has learned something.
 var errRebuild = errors.New("build again")
 
-// maxBuilds bounds the builds of one pass. Each further one has a profile rejected, or the memory of
-// the proxy grown.
+// maxBuilds bounds the builds of one pass. Each further build follows a rejected profile or a growth of the proxy's memory.
 const maxBuilds = 16
 
-// begin takes over what there is. A proxy that serves is left alone; where there is none and the
-// state log knows what was served, one is started with that, before any source is read.
+// begin adopts a running proxy. If there is none, it starts one from the state log, before any source is read.
 func (l *Loop) begin(ctx context.Context) {
 	var err error
 	if l.memory, err = statefile.Load(l.cfg.MemoryFile, statefile.JSON[memory]); err != nil {
@@ -41,7 +39,7 @@ func (l *Loop) begin(ctx context.Context) {
 		running = err == nil
 	}
 	if !running {
-		// The last good configuration may do better than none.
+		// The last good configuration is better than none.
 		if _, err := l.cfg.Proxy.Resume(ctx); err != nil {
 			l.log.Error("proxy not resumed", "err", err)
 		}
@@ -53,8 +51,7 @@ func (l *Loop) begin(ctx context.Context) {
 	l.publish()
 }
 
-// pass goes the whole way once. It does nothing before the source is complete: half a cluster is
-// never served.
+// pass builds and applies the newest snapshot. It does nothing until the source is complete, so that half a cluster is never served.
 func (l *Loop) pass(ctx context.Context) error {
 	started := time.Now()
 	snap, complete := l.cfg.Source.Snapshot()
@@ -109,8 +106,7 @@ func (l *Loop) finish(p Pass) {
 	}
 }
 
-// build makes the result of snap, with every regular expression checked by the proxy. A nil result
-// without an error means: not yet.
+// build builds snap, with every regular expression checked by the proxy. It returns nil and no error if the pass has to wait.
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
 	s := l.completed(snap)
 	r := l.compose(s)
@@ -125,7 +121,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 		return nil, err
 	}
 	if !l.applied.Known {
-		// Nobody is there to ask: a proxy with the rest of the configuration is.
+		// Only a proxy can check them, so start one without these rules.
 		if err := l.startWithout(ctx, r); err != nil {
 			return nil, err
 		}
@@ -138,7 +134,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	}
 	l.cfg.Builder.LearnRegexes(verdicts)
 	r = l.compose(s)
-	l.want(r) // the rules that waited for the verdicts may have other backends
+	l.want(r) // the rules that waited for the check may have other backends
 	if l.waitForWays() {
 		return nil, nil
 	}
@@ -163,7 +159,7 @@ func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
 	return l.look(ctx)
 }
 
-// completed adds to what the source read what was found out about it.
+// completed adds DNS answers and health results to a snapshot.
 func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	s := *snap
 	if l.cfg.Resolver != nil {
@@ -175,10 +171,10 @@ func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	return &s
 }
 
-// asking is since when named objects are waited for, and which ones have been for long enough.
+// asking tracks the wait for objects that are read on demand.
 type asking struct {
 	since time.Time
-	given []snapshot.Key // up: sorted
+	given []snapshot.Key // no longer waited for; sorted
 }
 
 // waitForNamed holds a pass back for Secrets and ConfigMaps that are named for the first time.
@@ -200,10 +196,10 @@ func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 		waited := !a.since.IsZero()
 		a.since = time.Time{}
 		if known {
-			a.given = wanted // all of them were found out about once
+			a.given = wanted // each has been looked up once
 		}
 		if waited {
-			l.retry.soon(time.Now(), 0) // what came may not stand in the snapshot of this pass yet
+			l.retry.soon(time.Now(), 0) // this pass's snapshot may not have them yet
 		}
 		return waited
 	}
@@ -220,7 +216,7 @@ func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 	return true
 }
 
-// waitForNames holds the first pass back for names that nobody has asked yet.
+// waitForNames holds the first pass back until all external names have been looked up.
 func (l *Loop) waitForNames(s *snapshot.Snapshot, names []string) bool {
 	return l.cfg.Resolver != nil && l.result == nil && lacksAnswers(s, names) && l.holdFirstPass(resolvePatience)
 }
@@ -249,8 +245,7 @@ func (l *Loop) holdFirstPass(patience time.Duration) bool {
 	return true
 }
 
-// look makes l.applied what the proxy has. One that does not answer is given the chance to come back
-// as it was before anything is changed.
+// look sets l.applied to the proxy's actual state. If the proxy does not answer, it is first resumed with its old configuration.
 func (l *Loop) look(ctx context.Context) error {
 	if !l.stale && l.applied.Known {
 		return nil
@@ -297,12 +292,12 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 		case errors.Is(reloadErr, errRebuild):
 			return false, errRebuild
 		case errors.Is(reloadErr, errSearching):
-			reloadErr = nil // nothing was reloaded, and what can do without is pushed
+			reloadErr = nil // nothing was reloaded; push what needs no reload
 		default:
 			changed = reloadErr == nil
 			err := l.afterReload(ctx, p)
 			if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
-				return false, l.away(reloadErr) // that nobody answers follows from it
+				return false, l.away(reloadErr) // the failed reload is why the proxy does not answer
 			}
 			if err != nil {
 				return changed, errors.Join(reloadErr, err)
@@ -328,7 +323,7 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 	return changed || p.Push, reloadErr
 }
 
-// away has Status say what must be done before the proxy can answer, in place of how the call failed.
+// away makes Status report the cause that keeps the proxy from answering, instead of the failed call.
 func (l *Loop) away(why error) error {
 	l.why = nil
 	var taken *takenError
@@ -338,7 +333,7 @@ func (l *Loop) away(why error) error {
 	return why
 }
 
-// afterReload looks again and says why nothing can be pushed, if that is so.
+// afterReload observes the proxy again, and returns an error if it cannot take pushes.
 func (l *Loop) afterReload(ctx context.Context, p plan.Plan) error {
 	l.stale = true
 	if err := l.resync(ctx); err != nil {
@@ -395,8 +390,7 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	return nil
 }
 
-// record appends to the state log what turns its state into the wanted one. Where it cannot be
-// written, the log says so itself (Condition): traffic goes first.
+// record appends the records that bring the state log to the desired state. A failure does not hold up traffic; StateLog.Condition reports it.
 func (l *Loop) record(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.logged {
 		pointers, bodies := l.cfg.StateLog.Held()
@@ -405,7 +399,7 @@ func (l *Loop) record(revision uint64, state luastate.State, records []luastate.
 	_ = l.cfg.StateLog.Append(revision, records) // see above
 }
 
-// align makes the log hold what the proxy holds already, such as after the log was lost.
+// align brings the state log in line with the proxy when there is nothing to push, as after the log was lost.
 func (l *Loop) align(state luastate.State) {
 	if l.logged {
 		return
@@ -419,15 +413,14 @@ func (l *Loop) align(state luastate.State) {
 	_ = l.cfg.StateLog.Append(l.applied.Revision, changes.Records(l.applied.Revision)) // see record
 }
 
-// refused turns what became of a push into what follows from it. Nothing is known of the proxy's
-// state after any of it.
+// refused handles a failed push. The proxy's state is unknown afterwards.
 func (l *Loop) refused(err error) error {
 	l.applied.Known, l.logged, l.stale = false, false, true
 	var answer *luapush.Refused
 	switch {
 	case errors.Is(err, luapush.ErrMemory):
 		if l.applied.MemoryRefused {
-			return err // it was made larger already, and yet
+			return err // growing the dict did not help
 		}
 		l.applied.MemoryRefused = true
 		return errRebuild

@@ -152,7 +152,7 @@ func (l *Loop) freed(a netip.AddrPort) bool {
 	return !l.stale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
-// without lists the listeners of Gateways among some that others lack, whoever opened them.
+// without returns the Gateway listeners in some that are not in others. It ignores which namespace opened them.
 func without(some, others []model.Listener) []model.Listener {
 	known := make(map[model.Listener]bool, len(others))
 	for _, one := range others {
@@ -262,7 +262,7 @@ func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 // LostPorts reports whether LastApplied leaves out ports of Gateways that the applied configuration has.
 func LostPorts(cfg Config) bool {
 	l := &Loop{cfg: cfg}
-	l.memory, _ = readMemory(cfg.MemoryFile) // then none are known
+	l.memory, _ = readMemory(cfg.MemoryFile) // after an error none are known
 	_, lost := l.rememberedListeners()
 	return lost
 }

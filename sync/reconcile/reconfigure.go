@@ -14,17 +14,15 @@ import (
 // request is a Reconfigure that waits for its answer.
 type request struct {
 	change func(*Config)
-	answer chan error // capacity 1, so that the loop never waits for who asked
+	answer chan error // buffered, so that the loop never waits for the caller
 }
 
-// ErrPending reports that a changed configuration is in force in the loop, and that the proxy could not be brought to it yet:
-// that is tried again.
+// ErrPending reports that the loop uses the new configuration, but could not apply it to the proxy yet. It will retry.
 var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon as that is possible")
 
-// Reconfigure has Run's goroutine change its Config between two passes, and runs a pass with it at once. change gets a
-// copy; it may replace Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and Applied, and nothing else. It is called on
-// Run's goroutine, so that it may use the Builder. Where nginx does not accept what came of it, or does not come up with it,
-// the former Config is in force again, and the error says why. ErrPending and ErrBusy as of Moment.
+// Reconfigure changes the Config between two passes, and runs a pass at once. change is called on Run's goroutine with a copy, and may use the
+// Builder. It may replace only Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and Applied. If nginx refuses the result or does
+// not come up, the former Config is restored, and the error says why. The error may also be ErrPending or ErrBusy.
 func (l *Loop) Reconfigure(ctx context.Context, change func(*Config)) error {
 	r := request{change, make(chan error, 1)}
 	select {
@@ -32,11 +30,11 @@ func (l *Loop) Reconfigure(ctx context.Context, change func(*Config)) error {
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
 	}
-	// A change that has begun is waited for: half an answer helps nobody.
+	// Once the change has begun, wait for its result even if ctx ends.
 	return <-r.answer
 }
 
-// reconfigure goes over to the changed configuration, and back where the proxy does not take it.
+// reconfigure switches to the changed configuration, and rolls back if the proxy refuses it.
 func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 	before, next := l.cfg, l.cfg
 	change(&next)
@@ -60,7 +58,7 @@ func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
 	return err
 }
 
-// use takes a configuration in force from the next pass on.
+// use makes c the configuration of the next pass.
 func (l *Loop) use(c Config) {
 	defaultTo(&c.Window, defaultWindow)
 	defaultTo(&c.MaxDelay, defaultMaxDelay)
@@ -68,7 +66,7 @@ func (l *Loop) use(c Config) {
 	l.debounce.window, l.debounce.maxDelay = c.Window, c.MaxDelay
 }
 
-// passNow runs a pass, unless another daemon must be left alone for a while.
+// passNow runs a pass, unless we are backing off from another daemon.
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
 	if now.Before(l.rival.until()) {
@@ -78,7 +76,7 @@ func (l *Loop) passNow(ctx context.Context) error {
 	return l.run(ctx, now)
 }
 
-// refuses reports that it is the configuration that the proxy does not take, and not that it cannot be asked.
+// refuses reports whether the proxy refused the configuration, as opposed to being unreachable.
 func refuses(err error) bool {
 	var conf *nginxproc.ConfError
 	var load *nginxproc.ReloadError

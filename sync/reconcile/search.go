@@ -16,19 +16,17 @@ import (
 	"headgate/sync/nginx/nginxproc"
 )
 
-// search looks for the profiles that nginx does not accept, beside the loop: it takes some runs of nginx -t for each of
-// them, and endpoints change meanwhile. Until it ends, nginx.conf gets no profile that nobody has looked at, and hosts that need
-// one stay as they are.
+// search finds the profiles that nginx refuses. It runs in the background, because it takes several runs of nginx -t for each, and endpoints
+// change meanwhile. Until it ends, nginx.conf gets no unchecked profile, and hosts that need one stay as they are.
 type search struct {
 	generation string // of the configuration that nginx refused
 	reasons    []plan.Reason
 	refused    *nginxproc.ConfError
-	done       chan findings // capacity 1: who searches waits for nobody
+	done       chan findings // buffered, so that the search never blocks
 	cancel     context.CancelFunc
 }
 
-// findings are how a search ended. Without culprits nothing can be left out. The cleared ones are those that were suspected and
-// are none.
+// findings are the result of a search. Without culprits, leaving out profiles does not help. cleared are the suspects that proved valid.
 type findings struct {
 	culprits []culprit
 	cleared  []model.Profile
@@ -65,7 +63,7 @@ func (l *Loop) searched() <-chan findings {
 	return l.search.done
 }
 
-// endSearch gives a search up, and returns when it has ended.
+// endSearch cancels a search and waits for its end.
 func (l *Loop) endSearch() {
 	if l.search == nil {
 		return
@@ -75,7 +73,7 @@ func (l *Loop) endSearch() {
 	l.search = nil
 }
 
-// conclude draws the conclusions from a search that has ended. What follows from them is the next pass's business.
+// conclude records the result of a search. The next pass acts on it.
 func (l *Loop) conclude(f findings) {
 	s := l.search
 	l.search = nil
@@ -92,8 +90,7 @@ func (l *Loop) conclude(f findings) {
 	l.debounce.change(time.Now())
 }
 
-// reject finds the profiles that nginx does not accept while everything waits for it: there is no proxy that could be
-// pushed to meanwhile.
+// reject is a search that blocks the loop. It is used when there is no proxy to push to meanwhile.
 func (l *Loop) reject(ctx context.Context, m *model.Model, size int64, full nginxconf.Config, refused *nginxproc.ConfError) error {
 	suspects, others := l.suspects(full)
 	try := l.trial(ctx, m, size, full)
@@ -104,7 +101,7 @@ func (l *Loop) reject(ctx context.Context, m *model.Model, size int64, full ngin
 	})), refused)
 }
 
-// rejectAll has the builder leave the culprits out: then the error is errRebuild.
+// rejectAll has the builder leave out the culprits, and returns errRebuild if there are any.
 func (l *Loop) rejectAll(f findings, refused *nginxproc.ConfError) error {
 	for _, c := range f.culprits {
 		l.rejectProfile(nginxconf.ProfileName(c.profile), c.why)
@@ -159,8 +156,7 @@ type culprit struct {
 	why     string
 }
 
-// find looks through the suspects, and through the others if it is none of them. Where nginx does not even accept the
-// configuration without any profile, nothing can be left out.
+// find searches the suspects, and the others if no suspect is at fault. It fails if nginx refuses even the configuration without profiles.
 func find(suspects, others []model.Profile, try func([]model.Profile) error) findings {
 	if err := try(nil); err != nil {
 		return findings{err: fmt.Errorf("the configuration without any profile: %w", err)}
@@ -205,16 +201,15 @@ func bisect[T any](parts []T, try func([]T) error, found func(part T, why string
 	return bisect(parts[half:], try, found)
 }
 
-// withoutNew gives the reasons of a reload that do not wait for the end of a search: what they ask for can be had with
-// the profiles that the proxy has.
+// withoutNew returns the reasons for a reload that need no new profile, and so need not wait for a search.
 func withoutNew(reasons []plan.Reason) []plan.Reason {
 	return slices.DeleteFunc(slices.Clone(reasons), func(r plan.Reason) bool {
 		return r == plan.NewProfile || r == plan.NewIdentity || r == plan.HostTLS
 	})
 }
 
-// reloadMeanwhile has nginx run what m asks of it while a search is under way: with the profiles that it runs already, and with
-// those of full, which it refused, that an earlier search has cleared. So bad ones that keep coming hold up no others for ever.
+// reloadMeanwhile reloads during a search, with the running profiles and with those of full that an earlier search has cleared. So a stream of
+// bad profiles cannot hold up good ones for ever.
 func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config) error {
 	runs := l.applied.Config
 	layout := l.layout(slices.Clone(runs.ProfileList))
@@ -250,8 +245,8 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 	return err
 }
 
-// guardMeanwhile keeps hosts that refuse anybody from being held during a search, because the version that the proxy has may admit more.
-// They do without their new profiles instead. So do the hosts of Gateways, from which a route may have been detached.
+// guardMeanwhile keeps hosts with access control from being held during a search, because their old version may admit more. They do without
+// their new profiles instead. So do the hosts of Gateways, from which a route may have been detached.
 func (l *Loop) guardMeanwhile(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
@@ -268,8 +263,7 @@ func (l *Loop) guardMeanwhile(m *model.Model) *model.Model {
 	return next
 }
 
-// hold replaces what cannot be pushed before a search has ended by what the proxy has: hosts with profiles that nginx.conf
-// lacks, and all that such hosts may refer to.
+// hold keeps the proxy's version of hosts whose profiles nginx.conf lacks during a search, and of all that they may refer to.
 func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 	if l.search == nil {
 		return s

@@ -13,12 +13,11 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Status is a moment of the loop. It is never changed once it is published.
+// Status is the state of the loop at one time. It is never changed once it is published.
 type Status struct {
 	// Synced reports that the source has been read whole.
 	Synced bool
-	// Ready reports that the proxy was seen to hold everything that the last pass wanted, but for what waits until profiles
-	// that nginx does not accept are found.
+	// Ready reports that the proxy was seen to have all that the last pass wanted, except for hosts that wait for a search.
 	Ready bool
 	// LastKnownGood reports that the proxy serves the state log's state, and no source was complete yet.
 	LastKnownGood bool
@@ -30,7 +29,7 @@ type Status struct {
 	Objects *snapshot.Snapshot
 	// Opened is what Gateways have added to the configured listeners. It is known before the first build.
 	Opened []model.Listener
-	// Problems are those of Result, and what the loop found beside (none of an object).
+	// Problems are those of Result.
 	Problems []problem.Problem
 
 	// Proxy is what the proxy said when it last answered; ProxyErr why it does not answer now.
@@ -40,12 +39,12 @@ type Status struct {
 	LogErr error
 	// Rival names another daemon that pushes to the same proxy; "" when there is none.
 	Rival string
-	// TooLarge are pointers whose objects are larger than the proxy takes: what it had stays.
+	// TooLarge are the pointers of objects that are too large for the proxy. It keeps their previous versions.
 	TooLarge []string
 
 	// Err is why the last pass failed; nil when it did not.
 	Err error
-	// LastPass is when the last pass that went all the way ended.
+	// LastPass is when the last successful pass ended.
 	LastPass time.Time
 	// LastReload is zero when there was none.
 	LastReload Reload

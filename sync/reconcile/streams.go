@@ -24,7 +24,7 @@ func (l *Loop) streamsChanged() <-chan struct{} {
 	return l.cfg.Streams.Changed()
 }
 
-// applyStreams goes before the proxy's turn: the stream process must know a host before nginx hands it connections.
+// applyStreams runs before the proxy is updated, because the stream process must know a host before nginx hands it connections.
 func (l *Loop) applyStreams(ctx context.Context, r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if l.cfg.Streams == nil {
 		return r

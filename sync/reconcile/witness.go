@@ -11,17 +11,17 @@ import (
 	"headgate/gateway/plan"
 )
 
-// maxEdits bounds the objects that a Push lists, so that a large push takes no longer for being witnessed.
+// maxEdits bounds the objects that a Push lists, so that recording a large push stays cheap.
 const maxEdits = 50
 
-// Witness learns what is done to the proxy. It is called on the loop's goroutine and must not block. A reload and the push that
-// needed it have the same number of the pass.
+// Witness is notified of reloads and pushes. It is called on the loop's goroutine and must not block. A reload and the push that needed it
+// have the same pass number.
 type Witness interface {
 	Reloaded(pass uint64, r Reload)
 	Pushed(pass uint64, p Push)
 }
 
-// Push is one that the proxy has committed.
+// Push describes a push that the proxy has committed.
 type Push struct {
 	Time     time.Time
 	Took     time.Duration

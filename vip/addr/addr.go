@@ -1,7 +1,6 @@
-// Package addr keeps the VIPs of this host in the kernel: it turns a desired set of addresses into netlink
-// requests, refreshes their lifetimes, and says when somebody else changed an address or a link. It never
-// decides who owns a VIP, announces nothing, and removes only what its state file says is its own. The
-// speaker's process runs it; [Cleanup] is for whatever stops that process.
+// Package addr keeps the VIPs of this host in the kernel. It turns a desired set of addresses into netlink requests, refreshes their
+// lifetimes, and signals when another program changes an address or a link. It does not decide who owns a VIP, announces nothing, and removes
+// only the addresses in its state file. sync/run/vipd runs it, and [Cleanup] is for after a crash.
 package addr
 
 import (
@@ -60,12 +59,11 @@ type Link struct {
 type Config struct {
 	StateFile string       // names what is ours; its folder must exist, best on a tmpfs: it is synced before each addition
 	Log       *slog.Logger // required
-	// Rest is called between two pieces of work where there is much, so that a real-time process may let others have the CPU.
-	// nil: there is no rest.
+	// Rest is called between the steps of long work, so that a real-time process can yield the CPU. It may be nil.
 	Rest func()
 }
 
-// Set is the addresses of ours. Its methods may be called from any goroutine.
+// Set manages our addresses. Its methods may be called from any goroutine.
 type Set struct {
 	path    string
 	log     *slog.Logger
@@ -82,9 +80,8 @@ type Set struct {
 	links map[string]Link // what was last reported on the interfaces that somebody asked for; Index 0: not there
 }
 
-// New reads the state file, if there is one, and opens the netlink sockets in the network namespace of the
-// calling thread. A state file that cannot be read as one is moved to its name with ".refused" and reported in the
-// log; the addresses that it named are then somebody else's until they expire. The caller closes the Set.
+// New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged and
+// set aside; its addresses then count as foreign until they expire. The caller closes the Set.
 func New(c Config) (*Set, error) {
 	owned, err := loadOrRefuse(c.StateFile, c.Log)
 	if err != nil {
@@ -120,8 +117,8 @@ type term struct {
 	began    time.Time
 }
 
-// youth is the part of a lifetime in which an address is not refreshed again: where VIPs come one after the other, each would
-// refresh all before it.
+// youth is the divisor for the first part of a lifetime, in which an address is not refreshed. Without it, each of many VIPs that are added in
+// turn would refresh all earlier ones.
 const youth = 10
 
 // Close closes the sockets. It leaves the addresses where they are: [Cleanup] and Apply(nil) remove them.
@@ -178,14 +175,14 @@ func (s *Set) Apply(desired []Address) error {
 }
 
 const (
-	// routePatience bounds the wait for the kernel to take packets to new IPv6 addresses, routeLook is between two looks. It
-	// mostly takes less than a look; 2.7 ms were seen beside 8 CPU hogs.
+	// routePatience bounds the wait until the kernel accepts packets for new IPv6 addresses, and routeLook is the polling period. The wait is
+	// usually shorter than that; beside 8 busy processes it was 2.7 ms.
 	routePatience = 50 * time.Millisecond
 	routeLook     = 300 * time.Microsecond
 )
 
-// await waits until the kernel takes packets to the addresses that were added. It has an IPv6 address as soon as it says so, and
-// adds the route to it later, from a queue: what a neighbour sends in between, because the address was announced, is lost.
+// await waits until the kernel accepts packets for new addresses. It adds the local route of an IPv6 address asynchronously, and packets that
+// an announcement attracts before then are lost.
 func (s *Set) await(fresh []placed) {
 	var left []placed
 	for _, w := range fresh {
@@ -226,8 +223,8 @@ func (s *Set) unreachable(some []placed) []placed {
 	return left
 }
 
-// Add adds the addresses, or refreshes them, and leaves the others of ours as they are. It costs no look at all the
-// kernel's addresses, so it is for callers that come with many, one after the other. The errors are those of Apply.
+// Add adds or refreshes addresses, and leaves our others alone. It does not list the kernel's addresses, so it is cheap to call many times.
+// The errors are those of Apply.
 func (s *Set) Add(some []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -253,7 +250,7 @@ func (s *Set) Add(some []Address) error {
 	return errors.Join(faults...)
 }
 
-// added judges an attempt without a look, and looks if the kernel has the address already.
+// added handles the result of an addition. It lists the kernel's addresses only if this one exists already.
 func (s *Set) added(w placed, err error, before ledger, changed *changes) error {
 	if err == nil {
 		s.remember(w)
@@ -276,7 +273,7 @@ func (s *Set) added(w placed, err error, before ledger, changed *changes) error 
 	return s.put([]placed{w}, have, changed)
 }
 
-// disclaim takes back what was written into the state file for an address that is somebody else's.
+// disclaim removes a foreign address from the state file again.
 func (s *Set) disclaim(e entry) error {
 	left := s.owned.copy()
 	left.remove(e)
@@ -364,7 +361,7 @@ func (p placed) entry() entry {
 	return entry{Interface: p.Interface, Index: p.index, IP: p.IP, Bits: p.Bits}
 }
 
-// spot is a place for an address: the kernel has an IPv6 address only once there.
+// spot identifies an address on an interface, where the kernel allows an IPv6 address only once.
 type spot struct {
 	index int
 	ip    netip.Addr
@@ -478,7 +475,7 @@ func (s *Set) lasts(w placed, have inventory) bool {
 	}
 	last := s.given[w.entry()]
 	age := time.Since(last.began)
-	// The kernel counts whole seconds. What somebody else shortened is refreshed.
+	// The kernel counts whole seconds. A lifetime that another program shortened is refreshed.
 	return last.lifetime == w.Lifetime && age < w.Lifetime/youth && there.lifetime >= w.Lifetime-age-time.Second
 }
 
@@ -505,7 +502,7 @@ func (s *Set) replace(due []placed, have inventory, changed *changes) error {
 
 func (s *Set) remember(w placed) { s.given[w.entry()] = term{w.Lifetime, time.Now()} }
 
-// addError says what the kernel did not like; nil stays nil.
+// addError describes the kernel's refusal; nil stays nil.
 func addError(w placed, err error) error {
 	switch {
 	case err == nil:
@@ -574,7 +571,7 @@ func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *ch
 			}
 		}
 		if have.partial && !keepsAt(keep, e) {
-			// It may be there and not be listed. If it is not, to remove it is not an error.
+			// It may exist without being listed. Removing a missing one is not an error.
 			unlisted, ofUnlisted = append(unlisted, e.asKernel()), append(ofUnlisted, i)
 		}
 	}
@@ -588,7 +585,7 @@ func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *ch
 	return faults
 }
 
-// keepsAt says whether what is kept is the same address of the kernel under another name of its interface.
+// keepsAt reports whether the same kernel address is kept under another name of its interface.
 func keepsAt(keep map[entry]bool, e entry) bool {
 	for k := range keep {
 		if k.Index == e.Index && k.IP == e.IP && k.Bits == e.Bits {
@@ -686,8 +683,8 @@ func request(w placed) *netlink.Addr {
 	// For IPv4 "deprecated" changes nothing but what ip addr shows.
 	a.PreferedLft = a.ValidLft
 	if w.Interface == loopback {
-		// Else the kernel asks for neighbours from it where an interface has no address of its own (inet_select_addr), and they
-		// take this host for the owner.
+		// Otherwise an interface without an address would use it in ARP requests (inet_select_addr), and neighbours would take this host for
+		// the owner.
 		a.Scope = unix.RT_SCOPE_HOST
 	}
 	return a

@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bulkSize is how many requests go to the kernel in one call. It works on all of them before the call returns, at the rank
-// of the calling thread: 32 new addresses take it about half a millisecond.
+// bulkSize is how many requests go to the kernel in one call. The kernel handles them at the calling thread's priority, and needs about 0.5 ms
+// for 32 new addresses.
 const bulkSize = 32
 
-// bulk is a netlink socket for a thousand requests in a row. netlink.Handle makes a call and 64 KiB of garbage of each,
-// and the collector of a real-time process takes every core from all others.
+// bulk is a netlink socket for many requests in a row. netlink.Handle costs a system call and 64 KiB of garbage for each, and the garbage
+// collector of a real-time process takes every core.
 type bulk struct {
 	mu     sync.Mutex // guards the rest
 	fd     int        // -1: closed
@@ -55,10 +55,10 @@ func (b *bulk) close() {
 	}
 }
 
-// answer is what the kernel made of one request.
+// answer is the kernel's answer to one request.
 type answer struct {
 	err  error
-	data []byte // of what was asked for; nil where nothing was
+	data []byte // the payload of a query's answer, or nil
 }
 
 // do sends the requests, bulkSize in one call, and gives the answers in their order. Between two calls it rests.
@@ -79,8 +79,7 @@ func (b *bulk) do(requests []*nl.NetlinkRequest, rest func()) []answer {
 	return answers
 }
 
-// once makes one call. Only the last request asks to be acknowledged; what fails is reported in any case. The error is about the
-// socket.
+// once makes one call. Only the last request asks for an acknowledgement, because failures are reported anyway. The error is about the socket.
 func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 	var text []byte
 	index := make(map[uint32]int, len(requests))
@@ -110,7 +109,7 @@ func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 		for _, m := range messages {
 			i, known := index[m.Header.Seq]
 			switch {
-			case !known: // of a call before that was given up
+			case !known: // an answer to an earlier, abandoned call
 			case m.Header.Type != unix.NLMSG_ERROR:
 				answers[i].data = append([]byte{}, m.Data...)
 			default:
@@ -161,7 +160,7 @@ func addressRequest(kind, flags int, a *netlink.Addr) *nl.NetlinkRequest {
 	return r
 }
 
-// routeQuestion asks which way packets to an address would go, as far as an interface knows: the loopback may have it, too.
+// routeQuestion asks for the route to an address on one interface, because the loopback may have the address, too.
 func routeQuestion(ip netip.Addr, index int) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_GETROUTE, 0)
 	family := unix.AF_INET

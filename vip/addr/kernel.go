@@ -49,8 +49,7 @@ func (i inventory) find(w placed) (kernelAddress, bool) {
 	return kernelAddress{}, false
 }
 
-// dumps is how often a dump is tried that the kernel calls interrupted because something changed meanwhile, as
-// many IPv6 addresses do for a moment after they were added.
+// dumps is how often an interrupted dump is tried. Many new IPv6 addresses keep changing for a moment, which interrupts it.
 const dumps = 10
 
 func present(kernel *netlink.Handle) (inventory, error) {

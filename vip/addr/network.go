@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// loopback is where addresses are that this host answers without a word on the network.
+// loopback holds the addresses that this host answers for without announcing them.
 const loopback = "lo"
 
 // others are the addresses that are not ours, by the index of their interface.
@@ -44,10 +44,9 @@ func (o others) cover(w placed) bool {
 	return slices.ContainsFunc(o[w.index], func(p netip.Prefix) bool { return p.Contains(w.IP) })
 }
 
-// Hold prepares an interface for IPv4 VIPs, as Apply does. Where they would be its only addresses the kernel turns IPv4 off there
-// (fib_disable_ip) when the last one goes, and removes every route of the interface, the administrator's, too. So it gets a
-// link-local address that stays until the host has another one. That costs no public address; other hosts send on to it what belongs to
-// connections of before a move. The error wraps [ErrNoLink] if there is no such interface.
+// Hold prepares an interface for IPv4 VIPs, as Apply does. When its last IPv4 address goes, the kernel removes all its routes, including the
+// administrator's (fib_disable_ip). So an interface without another address gets a link-local one, which other hosts also use to forward
+// drained connections. The error wraps [ErrNoLink] if there is no such interface.
 func (s *Set) Hold(iface string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +89,7 @@ func (s *Set) hold(l Link, there others) error {
 // linkLocalBits is that of 169.254.0.0/16: with arp_ignore=2 the kernel answers only who asks from the same network.
 const linkLocalBits = 16
 
-// holder is of 169.254.0.0/16 without its first and last 256 addresses (RFC 3927 section 2.1), and another one on each host.
+// holder derives an address in 169.254.0.0/16 from the hardware address, without the first and last 256 (RFC 3927 section 2.1).
 func holder(hardware net.HardwareAddr) netip.Addr {
 	h := fnv.New32a()
 	_, _ = h.Write(hardware) // documented never to fail
@@ -106,14 +105,14 @@ type network struct {
 }
 
 const (
-	// networkMetric is behind all that somebody else may have written.
+	// networkMetric ranks our routes after those of other programs.
 	networkMetric = 4096
 	// networkStays is how long the network of an IPv6 VIP stays after it: connections go on being answered after a planned move.
 	networkStays = 10 * time.Minute
 )
 
-// connect sees to routes to the networks that VIPs bring to an interface which has no other address there. That of IPv4 names
-// a VIP as its source, and so the kernel removes it when the host has the VIP no more, not even on its loopback. That of IPv6 expires.
+// connect adds routes to the networks of VIPs, if the interface has no other address in them. An IPv4 route has a VIP as its source, so the
+// kernel removes it once the VIP has left the host. An IPv6 route expires.
 func (s *Set) connect(wanted []placed, there others) error {
 	var faults []error
 	seen := map[network]bool{}
@@ -130,8 +129,8 @@ func (s *Set) connect(wanted []placed, there others) error {
 	return errors.Join(faults...)
 }
 
-// Mute says why an IPv4 VIP without a prefix would answer nobody from the interface; "" when it would. It needs an address of the
-// host there, which a lost lease of DHCP takes away, or a route. The error is about the interface and the kernel.
+// Mute says why an IPv4 VIP without a prefix could not answer from the interface; "" if it could. It needs a route, or an address of the host
+// there, which a lost DHCP lease removes.
 func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,7 +164,7 @@ func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	return iface + " has neither an IPv4 address of its own nor a route", nil
 }
 
-// Recheck makes Changes report on a change.
+// Recheck signals Changes.
 func (s *Set) Recheck() { s.notify() }
 
 // route is the request for a route to the network; source is a VIP in it.

@@ -39,7 +39,7 @@ func (e entry) valid() bool {
 	return e.Interface != "" && e.Index > 0 && e.IP.IsValid() && e.Bits > 0 && e.Bits <= e.IP.BitLen()
 }
 
-// ledger is the addresses of ours.
+// ledger lists our addresses.
 type ledger map[netip.Addr][]entry
 
 func (l ledger) add(e entry) {
@@ -74,7 +74,7 @@ func (l ledger) remove(e entry) {
 	}
 }
 
-// exceeds says that it has more than what is to be kept.
+// exceeds reports whether the ledger has entries that are not in keep.
 func (l ledger) exceeds(keep map[entry]bool) bool {
 	for _, entries := range l {
 		if slices.ContainsFunc(entries, func(e entry) bool { return !keep[e] }) {

@@ -116,7 +116,7 @@ func (r rule) enforce() (Sysctl, bool) {
 	}
 	s.Changed = true
 	if s.Have, s.Err = r.effective(); s.Err == nil && !slices.Contains(r.good, s.Have) {
-		// The other place has a higher value, and to lower that one is not ours: it is about all interfaces.
+		// The setting for all interfaces is higher, and is not ours to lower.
 		s.Key, s.path, s.Changed = dotted(r.also), r.also, false
 		s.Err = errors.New("the higher value of all and the interface counts")
 	}

@@ -36,8 +36,8 @@ func subscribe() (*listener, error) {
 	return conn, nil
 }
 
-// withoutNewAddresses is a filter (bpf(4)) for all but RTM_NEWADDR, which is not news here: a thousand addresses that are refreshed would
-// wake this process a thousand times.
+// withoutNewAddresses is a BPF filter that drops RTM_NEWADDR. Otherwise each refresh of a thousand addresses would wake this process a
+// thousand times.
 func withoutNewAddresses() []bpf.RawInstruction {
 	const typeAt = 4 // in a struct nlmsghdr, in the host's byte order; the filter reads the network's
 	kind := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
@@ -85,8 +85,8 @@ func (s *Set) notify() {
 	}
 }
 
-// concerns says whether the event is about something of ours. What Apply does is not: an address that it
-// removes is no longer in the ledger when the event is read, and additions are not events at all.
+// concerns reports whether an event affects our addresses. Apply's own changes do not: it takes an address out of the ledger before the event
+// is read, and additions are filtered out.
 func (s *Set) concerns(m events.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,6 +1,5 @@
-// Package arp speaks ARP for VIPs on one interface: it announces a VIP, asks whether anybody has one, and
-// hears when somebody else claims one (RFC 826, RFC 5227). It sets no address and decides nothing.
-// The speaker's process runs it.
+// Package arp announces IPv4 VIPs on one interface, probes for them, and reports conflicting claims (RFC 826, RFC 5227). It sets no address
+// and decides nothing. sync/run/vipd runs it.
 package arp
 
 import (
@@ -27,8 +26,7 @@ type Conflict = rivals.Conflict
 var ErrNotIPv4 = errors.New("ARP is for IPv4 addresses")
 
 const (
-	// probes and probeWait are RFC 5227's packets in a shorter time: a neighbour answers in some 0.1 ms, and the
-	// RFC's own 4 to 7 s are an outage.
+	// probes and probeWait compress the schedule of RFC 5227. A neighbour answers in about 0.1 ms, and the RFC's 4 to 7 s would be an outage.
 	probes    = 2
 	probeWait = 20 * time.Millisecond
 
@@ -36,8 +34,8 @@ const (
 	frameBytes = 128
 )
 
-// Link is ARP on one interface. It follows the interface's name: deleted and made again, it goes on. It needs no
-// IPv4 address there. Its methods may be called from any goroutine.
+// Link is ARP on one interface. It follows the interface's name, so it survives its re-creation, and needs no IPv4 address there. Its methods
+// may be called from any goroutine.
 type Link struct {
 	log    *slog.Logger
 	socket *ether.Socket

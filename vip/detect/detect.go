@@ -245,8 +245,8 @@ func (d *Detector) Stalls() uint64 {
 // Strangers lists whose packets were not believed and why, newest last; at most maxStrangers are kept.
 func (d *Detector) Strangers() []Stranger { return d.strangers.list() }
 
-// Run sends, listens and judges until ctx ends; then it says farewell, and returns when all that it started has ended.
-// It returns nil, or why the listeners failed.
+// Run sends, listens and judges until ctx ends. It then says goodbye to the members, and waits for its goroutines. It returns nil, or why the
+// listeners failed.
 func (d *Detector) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -319,7 +319,7 @@ func (d *Detector) judged(f func(*judge)) {
 	f(d.judge)
 }
 
-// act does what the judge asks for: challenges, lines in the log, a look at the right time.
+// act carries out what the judge asks for: it sends challenges, logs events, and sets the timer.
 func (d *Detector) act(deadline *time.Timer) {
 	j := d.judge // only this goroutine writes it
 	for _, a := range j.asks {

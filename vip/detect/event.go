@@ -11,25 +11,23 @@ type Kind int
 
 // The kinds of events.
 const (
-	// Up: the host proved that it lives; for the first time, after a verdict of death that is taken back by it, or as a
-	// new process (Restarted).
+	// Up: the host proved that it is alive. That may be for the first time, after a wrong verdict of death, or as a new process (Restarted).
 	Up Kind = iota + 1
 	// State: the host published another state.
 	State
-	// Crashed: the process is dead for certain, or as certain as one gets: the session ended, the redial was refused,
-	// and no detector answered.
+	// Crashed: the process is dead beyond reasonable doubt. The session ended, the redial was refused, and no detector got an answer.
 	Crashed
 	// Silent: all detectors are quiet; dead, cut off, or stalled.
 	Silent
 	// Left: the process said that it stops.
 	Left
-	// Lost: one detector is quiet while another hears the host. Told, not judged.
+	// Lost: one detector is quiet while another hears the host. It is only reported.
 	Lost
 	// Regained: that detector hears the host again.
 	Regained
 	// Clash: two processes answer to one name, this host's or a member's.
 	Clash
-	// Quiet: all detectors are quiet for so long that Silent may follow in a moment, or may not. Told once for each time.
+	// Quiet: all detectors have been quiet for so long that Silent may follow. It is reported once for each such period.
 	Quiet
 )
 
@@ -105,7 +103,7 @@ type MemberStatus struct {
 	Silences      uint64 `json:"silences"`
 	FalseCrashes  uint64 `json:"falseCrashes"`
 	FalseSilences uint64 `json:"falseSilences"`
-	// Doubts counts crashes that the session spoke for and a challenge refuted before they were reported.
+	// Doubts counts suspected crashes that a challenge refuted before they were reported.
 	Doubts    uint64           `json:"doubts"`
 	Detectors []DetectorStatus `json:"detectors"`
 }

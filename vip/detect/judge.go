@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// nonceLife bounds how old the life is that an answer proves.
+	// nonceLife bounds the age of a challenge whose answer counts as proof of life.
 	nonceLife = time.Second
 	// lostMisses is how many intervals one detector must be quiet to be reported; more than a TCP retransmission needs.
 	lostMisses = 10
@@ -18,7 +18,7 @@ const (
 	keptIncarnations = 8
 )
 
-// judge holds what is known of the members and draws the verdicts. It knows no sockets, and time only as arguments.
+// judge holds what is known of the members and decides the verdicts. It uses no sockets, and gets the time as an argument.
 type judge struct {
 	rules
 	detectors []Via
@@ -27,10 +27,10 @@ type judge struct {
 	ticked    time.Time
 	grace     time.Time // no silence is judged before
 	stalls    uint64
-	mirror    member // a process that bears the name of this host, to be challenged
+	mirror    member // another process with this host's name, to be challenged
 
 	out    []Event // for the caller, oldest first
-	logged int     // how many of out stand in the log
+	logged int     // how many of out have been logged
 	asks   []ask   // challenges to send
 }
 
@@ -44,8 +44,7 @@ type rules struct {
 
 func (r rules) silence() time.Duration { return time.Duration(r.misses) * r.interval }
 
-// doubt is when silence is so near that it is reported: early enough that a caller can ask on the wire meanwhile, late enough
-// that heartbeats which are only late rarely get there.
+// doubt is the silence after which Quiet is reported. That leaves the caller time for a probe, and late heartbeats rarely reach it.
 func (r rules) doubt() time.Duration { return r.silence() - min(r.interval, r.silence()/3) }
 
 type ask struct {
@@ -69,7 +68,7 @@ type member struct {
 	asked time.Time        // when nonce was drawn; zero: none is open
 	sent  time.Time        // when it was last sent
 
-	ended     bool // the process's side ended a session, and has proven nothing since
+	ended     bool // the process closed a session, and has proven nothing since
 	suspected bool // and the redial was refused
 	suspicion string
 	until     time.Time
@@ -80,7 +79,7 @@ type member struct {
 	crashes, silences, falseCrashes, falseSilences, doubts uint64
 }
 
-// ear is one detector of a member.
+// ear is the state of one detector for a member.
 type ear struct {
 	DetectorStatus
 	counter uint64 // of the newest packet
@@ -125,8 +124,8 @@ func (j *judge) addOptional(d Via) {
 	}
 }
 
-// hear takes an authentic packet of a member. Only a process that has proven itself is believed, and only what is newer
-// than all that came before on the same detector; of anything else a proof is asked for.
+// hear handles an authentic packet of a member. It believes only a process that has proven itself, and only packets newer than the last on the
+// same detector. Anything else causes a challenge.
 func (j *judge) hear(now time.Time, via Via, p packet) {
 	from := j.members[p.from]
 	if from == nil || from.ears[via] == nil {
@@ -166,7 +165,7 @@ func (j *judge) proves(now time.Time, from *member, p packet) bool {
 	return !from.asked.IsZero() && p.to == j.self && p.nonce == from.nonce && now.Sub(from.asked) <= nonceLife
 }
 
-// greeted takes a finished handshake on the session: a proof, as an answer is.
+// greeted notes a completed handshake, which is a proof of life.
 func (j *judge) greeted(now time.Time, host string, incarnation uint64) {
 	if from := j.members[host]; from != nil {
 		j.prove(now, from, incarnation)
@@ -174,7 +173,7 @@ func (j *judge) greeted(now time.Time, host string, incarnation uint64) {
 	}
 }
 
-// prove takes that the process lives now.
+// prove notes that the process is alive now.
 func (j *judge) prove(now time.Time, from *member, incarnation uint64) {
 	from.asked = time.Time{}
 	if incarnation == from.incarnation {
@@ -246,15 +245,15 @@ func (j *judge) hearState(now time.Time, from *member, p packet) {
 	}
 }
 
-// ended takes that the other side's kernel ended a session with the process.
+// ended notes that the other side's kernel closed a session with the process.
 func (j *judge) ended(host string, incarnation uint64) {
 	if from := j.members[host]; from != nil && from.incarnation == incarnation {
 		from.ended = true
 	}
 }
 
-// refused takes that nobody serves the host's port: a dial was refused, or ended before the greeting. After the end of a
-// session with the process that is believed, that makes a crash, unless it answers once more.
+// refused notes that nothing serves the host's port: a dial was refused, or ended before the greeting. After a closed session that means a
+// crash, unless the process answers a last challenge.
 func (j *judge) refused(now time.Time, host, why string) {
 	from := j.members[host]
 	if from == nil || from.verdict != Up || !from.ended || from.suspected {
@@ -284,8 +283,8 @@ func (j *judge) due() (time.Time, bool) {
 	return next, !next.IsZero()
 }
 
-// confirmed reports the crashes that nobody refuted in time. A judge that comes late was stalled itself: the answer may
-// lie in a queue, so it waits once more.
+// confirmed reports the suspected crashes that were not refuted in time. If the judge itself is late, it waits once more, because the answer
+// may be queued.
 func (j *judge) confirmed(now time.Time) {
 	for _, p := range j.sorted() {
 		switch {
@@ -312,8 +311,8 @@ func (j *judge) bury(now time.Time, p *member, e Event) {
 	j.emit(now, p, e)
 }
 
-// tick looks for crashes and silence. It must be called ticksPerInterval times in an interval or more often; when it was not, this process was
-// stalled: what the members sent meanwhile waits in queues, and they get the whole time again before they are judged.
+// tick checks for crashes and silence. It must be called at least ticksPerInterval times in an interval. A longer gap means that this process
+// was stalled, so the members get the full time again.
 func (j *judge) tick(now time.Time) {
 	if now.Sub(j.ticked) > j.interval {
 		j.stalls++
@@ -405,8 +404,8 @@ func (j *judge) challenge(now time.Time, p *member) {
 	j.asks = append(j.asks, ask{host: p.Host, nonce: p.nonce})
 }
 
-// hearSelf takes an authentic packet of another process that bears our name. It may be a recording of an earlier boot,
-// so that one, too, has to answer before it is reported.
+// hearSelf handles an authentic packet of another process with our name. It may be a replay from an earlier boot, so it is reported only after
+// it has answered a challenge.
 func (j *judge) hearSelf(now time.Time, p packet) {
 	j.mirror.Host = j.self
 	if p.kind == answer && j.proves(now, &j.mirror, p) {
@@ -435,8 +434,7 @@ func (j *judge) emit(now time.Time, p *member, e Event) {
 	j.queue(e)
 }
 
-// queue appends the event. A state that nobody took yet gives way to a newer one, in its place when nothing else of
-// the host came after.
+// queue appends an event. It replaces an undelivered state of the same host, in place if no other event of that host came after it.
 func (j *judge) queue(e Event) {
 	if e.Kind == State {
 		for i := len(j.out) - 1; i >= 0; i-- {

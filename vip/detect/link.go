@@ -18,8 +18,7 @@ const (
 	// etherType is IEEE 802 local experimental 1 (RFC 9542 section B.2).
 	etherType      = 0x88B5
 	ethernetHeader = 14
-	// reopen is how long to wait at most until a link that cannot be opened, or whose interface is gone, is looked at
-	// again; a change that the kernel reports is followed at once.
+	// reopen is the longest wait before a missing or unusable link is tried again. A change that the kernel reports is handled at once.
 	reopen = time.Second
 )
 
@@ -80,7 +79,7 @@ func wait(ctx context.Context, changes <-chan struct{}) {
 	}
 }
 
-// useLink opens the interface and sends and receives until it is no longer the same. told is emptied when it works.
+// useLink opens the interface, and sends and receives until the name refers to another one. It clears told once it works.
 func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}, told *string) error {
 	iface, err := net.InterfaceByName(l.name)
 	if err != nil {
@@ -112,7 +111,7 @@ func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}
 	return errors.Join(err, closing)
 }
 
-// stay returns when the name no longer means the interface that was opened.
+// stay returns when the name no longer refers to the opened interface.
 func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-chan struct{}) error {
 	for {
 		wait(ctx, changes)
@@ -169,8 +168,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn *rawpacket.Con
 	}
 }
 
-// watchLinks passes on that the kernel reported on some interface (rtnetlink(7), RTNLGRP_LINK); where it cannot, reopen
-// does alone.
+// watchLinks signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, only the reopen timer is left.
 func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {

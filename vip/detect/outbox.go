@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// letter is what to send; it becomes a packet, with the newest state, when it is sent.
+// letter is a queued message. It gets the newest state when it is sent.
 type letter struct {
 	kind    kind
 	nonce   [nonceBytes]byte
@@ -89,7 +89,7 @@ func (d *Detector) sendTo(host string, l letter) {
 	}
 }
 
-// sayFarewell tells the members that this process stops, without a queue: the senders end with it.
+// sayFarewell tells the members that this process stops. It bypasses the queues, whose senders are ending.
 func (d *Detector) sayFarewell() {
 	l := letter{kind: farewell}
 	for s := range d.sessions {

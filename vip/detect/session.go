@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// A session is a TCP connection of frames: two bytes of length, one packet. Whoever accepts it sends a challenge at
-// once: that is the greeting, which a dying listener's backlog cannot give. The dialer answers and sends a challenge of
-// its own. When both were answered, both know which process is at the other end, and that it lives.
+// A session is a TCP connection of frames, each with two bytes of length and one packet. The accepting side sends a challenge at once. That is
+// the greeting, which the backlog of a dying listener cannot send. The dialer answers, and sends its own challenge. After both answers, each
+// side knows that the other process is alive.
 
 const (
 	dialTimeout      = 250 * time.Millisecond
@@ -182,7 +182,7 @@ func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return nil //nolint:nilerr // the end that was asked for
 		case err != nil:
-			d.cfg.Log.Error("accept a session", "err", err) // out of file descriptors: it passes
+			d.cfg.Log.Error("accept a session", "err", err) // out of file descriptors, which is temporary
 			if !pause(ctx, d.cfg.Interval) {
 				return nil
 			}
@@ -282,7 +282,7 @@ func (d *Detector) runSession(ctx context.Context, s *session) ending {
 	return end
 }
 
-// join counts the session in; an older one of the same direction gives way.
+// join registers a session. It replaces an older one of the same direction.
 func (d *Detector) join(now time.Time, s *session) {
 	for other := range d.sessions {
 		if other.host == s.host && other.dialed == s.dialed {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Stranger is a source of packets that were not believed.
+// Stranger is a source of rejected packets.
 type Stranger struct {
 	Detector Via `json:"detector"`
 	// From is the address that they came from.
@@ -22,7 +22,7 @@ type Stranger struct {
 }
 
 const (
-	// maxStrangers bounds what a flood of made-up sources can fill; beyond it the one that was quiet longest goes.
+	// maxStrangers bounds the memory that forged sources can fill. Beyond it the least recent one is dropped.
 	maxStrangers = 32
 	// strangerLog is the least time between two lines about one stranger.
 	strangerLog = 10 * time.Minute

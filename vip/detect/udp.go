@@ -60,7 +60,7 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 	}
 }
 
-// passing recognizes errors of one datagram or one moment from those of the socket.
+// passing tells temporary errors from those of the socket.
 func passing(err error) bool {
 	var timeout net.Error
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) ||

@@ -1,6 +1,5 @@
-// Package election turns candidates into the owner of a VIP: a table in, a name out. Every host that is given the
-// same table names the same owner, so that nobody has to be asked. It keeps no state, knows no clock and no network;
-// vip/speaker calls it whenever one of the candidates changes.
+// Package election chooses the owner of a VIP among candidates. Every host computes the same owner from the same candidates, so no messages
+// are needed. It has no state, clock or network; vip/speaker calls it whenever a candidate changes.
 package election
 
 import (

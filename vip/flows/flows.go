@@ -1,18 +1,14 @@
-// Package flows gives established TCP flows a second chance after a planned move of a VIP. On the new owner
-// nftables sends what belongs to no socket there on to the old owner; the old owner keeps the VIP on its loopback
-// and answers the clients itself. It turns (VIP, old owner, deadline) into kernel state that ends by itself, and
-// decides nothing. The speaker's process runs it.
+// Package flows drains established TCP connections after a planned move of a VIP. On the new owner, nftables forwards packets without a local
+// socket to the old owner. The old owner keeps the VIP on its loopback interface and answers the clients directly. All kernel state expires by
+// itself. The package decides nothing; sync/run/vipd runs it.
 //
-// How a packet goes: a client sends it to the VIP, so to the new owner. There a rule before routing sees that it
-// is TCP, no first SYN, and that the socket lookup finds no more than a listener. A copy goes out to another host's
-// hardware address, unchanged but for its hop limit, and the original is dropped. That host finds the
-// flow's socket, because the VIP is an address of its loopback, and answers from the VIP to the client. It answers
-// no ARP for the VIP (arp_ignore) and never names it in a request (arp_announce); for IPv6 the kernel is so anyway.
-// Where several hosts may have the flow they form a [Circle].
+// A client's packet reaches the new owner. A prerouting rule matches TCP packets, other than a first SYN, for which the socket lookup finds at
+// most a listener. It sends a copy to another host's hardware address, changing only the hop limit, and drops the original. That host finds
+// the socket, because it has the VIP on its loopback. It neither answers ARP for the VIP (arp_ignore) nor uses it in requests (arp_announce);
+// IPv6 behaves so by default. If several hosts may have the connection, they form a [Ring].
 //
-// What it needs: the hosts on one Ethernet; a proxy that listens on the wildcard address, since a listener on the
-// VIP itself cannot be distinguished from a flow; nftables with socket and dup expressions; a firewall on the new owner that
-// lets packets out which connection tracking does not know (untracked).
+// The hosts must be on one Ethernet. The proxy must listen on the wildcard address, because a listener on the VIP cannot be told from a
+// connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets out.
 package flows
 
 import (
@@ -32,7 +28,7 @@ import (
 	"headgate/vip/addr"
 )
 
-// MaxKeep is the longest that a flow may be kept: a forgotten one must end some day.
+// MaxKeep is the longest time for which connections are drained.
 const MaxKeep = 24 * time.Hour
 
 // loopback is where the old owner has the VIP.
@@ -43,14 +39,14 @@ var ErrElsewhere = errors.New("the old owner is not on the same Ethernet")
 
 // Config is what Flows need.
 type Config struct {
-	StateFile  string       // names the addresses on the loopback; as that of addr.Config, and another one
-	Interfaces []string     // those that the VIPs are on; their ARP settings are set or complained about
+	StateFile  string       // lists the addresses on the loopback; like that of addr.Config, but a separate file
+	Interfaces []string     // the interfaces of the VIPs, whose ARP settings are set or reported
 	Log        *slog.Logger // required
 	Rest       func()       // as that of addr.Config
 }
 
-// Flows is the second chances of this host. Its methods may be called from any goroutine; what they do happens in
-// the network namespace of the calling thread, which is that of New.
+// Flows is this host's connection draining, in both roles. Its methods may be called from any goroutine. They act in the network namespace of
+// the calling thread, which must be that of New.
 type Flows struct {
 	log        *slog.Logger
 	interfaces []string
@@ -74,8 +70,7 @@ type target struct {
 	until  time.Time
 }
 
-// New reads what a predecessor left, which goes on until its deadlines. The caller closes the Flows, which leaves
-// everything as it is.
+// New adopts what a previous process left, which lasts until its deadlines. The caller must call Close, which changes nothing in the kernel.
 func New(c Config) (*Flows, error) {
 	routes, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -125,7 +120,7 @@ func (f *Flows) adopt() error {
 		if len(f.guardsOf(fam)) == 0 {
 			continue
 		}
-		// The table may be of a version that knew no copies.
+		// The table may be from a release without copies.
 		if err := f.install(fam, f.of(fam)); err != nil {
 			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
@@ -143,14 +138,14 @@ func (f *Flows) Available(vip netip.Addr) error {
 	return fam.available()
 }
 
-// Circle is the hosts that may hold flows of a VIP, each of which sends on to the next one. The zero value is a chain instead: each
-// host sends on to the owner before it, and a packet passes at most [MaxHops] of them.
+// Circle describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. The zero value is a
+// chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
 type Circle struct {
 	Hosts int // this one included, at most [MaxHosts]
-	// Copies says that all hosts but the VIP's owner have called Keep for it: so they know a copy when they see one.
+	// Copies means that all hosts but the owner have called Keep for the VIP, and so recognize a copy.
 	Copies bool
-	// Take is for a host that took the VIPs in a planned move, another number each time: with it the host recognizes flows that began
-	// since then from those that it only remembers. 0: it does not own them, or had them from nobody.
+	// Take is a new number for each planned move to this host. It tells connections that began since then from older ones in TIME_WAIT. It is
+	// 0 if this host does not own the VIPs, or did not get them from another host.
 	Take uint32
 }
 
@@ -159,12 +154,11 @@ func (f *Flows) Forward(vips []netip.Addr, old netip.Addr, until time.Time) erro
 	return f.Pass(vips, old, Circle{}, until)
 }
 
-// Pass sends TCP packets to the VIPs that belong to no socket of this host on to another one that may have it, until the
-// deadline, at most [MaxKeep] from now. Old is an address of that host on a network of this one and of the VIPs' family; a
-// link-local one names this host's interface as its zone, one of IPv4 in its form of IPv6. Calling it again changes the host and the deadline. The change is
-// atomic. The error wraps [ErrElsewhere] if the host is not on the link.
+// Pass forwards TCP packets for the VIPs that have no local socket to another host, until the deadline, at most [MaxKeep] from now. old is
+// that host's address in a shared network, of the VIPs' family. A link-local one has this host's interface as its zone, and is written as
+// IPv4-mapped if it is IPv4. Another call changes host and deadline atomically. The error wraps [ErrElsewhere] if the host is not on the link.
 //
-// A packet that no host of the circle knows comes back to the first one, which answers it as if there were no others.
+// A packet that no host of the ring knows returns to the first one, which answers it as usual.
 func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Circle, until time.Time) error {
 	if c.Hosts > MaxHosts {
 		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", c.Hosts, MaxHosts)
@@ -199,8 +193,7 @@ func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Circle, until time.Tim
 	return f.install(fam, next)
 }
 
-// put brings targets into a table that is there, in the place of those that their VIPs have, which costs nothing for the
-// others. False: it did not, and the table must be written as a whole.
+// put replaces the targets of some VIPs in an existing table, at no cost for the others. If it returns false, the whole table must be written.
 func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
 	if !f.tables[fam.name] && len(f.of(fam)) == 0 {
 		return false
@@ -241,7 +234,7 @@ func checkDeadline(until time.Time) error {
 	return nil
 }
 
-// of is what is forwarded in the family now and not over.
+// of returns the unexpired targets of a family.
 func (f *Flows) of(fam family) map[netip.Addr]target {
 	now := time.Now()
 	found := map[netip.Addr]target{}
@@ -253,7 +246,7 @@ func (f *Flows) of(fam family) map[netip.Addr]target {
 	return found
 }
 
-// install makes the family's table hold exactly that, and what is kept; without anything there is no table.
+// install rewrites the family's table with these targets and the kept VIPs. If there are none, it removes the table.
 func (f *Flows) install(fam family, next map[netip.Addr]target) error {
 	guards := f.guardsOf(fam)
 	if err := fam.write(next, guards, time.Now()); err != nil {
@@ -301,10 +294,9 @@ func (f *Flows) link(old netip.Addr) (int, error) {
 	return 0, fmt.Errorf("old owner %s: %w: it is behind a gateway", old, ErrElsewhere)
 }
 
-// Own gives the addresses by which other hosts on the interface's network reach this one, for their Forward: the
-// first IPv4 address (a link-local one only where there is no other) and the link-local IPv6 one (without zone; the reader adds its own interface), else the first
-// other. VIPs, and addresses that are tentative, temporary or deprecated, are left out: ask again a moment after a link came up. A family without an address has the zero one. The error is
-// about the interface.
+// Own returns the addresses at which other hosts on the interface's network reach this one, or the zero address for a family without one. For
+// IPv4 it prefers an address that is not link-local. For IPv6 it prefers the link-local one, without a zone. It skips VIPs and tentative,
+// temporary or deprecated addresses, so ask again shortly after a link has come up.
 func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
 	link, err := f.routes.LinkByName(iface)
 	if err != nil {
@@ -314,7 +306,7 @@ func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err err
 	if err != nil {
 		return v4, v6, fmt.Errorf("addresses of %s: %w", iface, err)
 	}
-	moves := map[netip.Addr]bool{} // of a thousand
+	moves := map[netip.Addr]bool{} // there may be a thousand
 	for _, vip := range vips {
 		moves[vip] = true
 	}
@@ -333,16 +325,15 @@ func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err err
 	return v4, v6, nil
 }
 
-// unusable addresses answer nobody yet, or not for long.
+// unusable are the flags of addresses that do not answer yet, or not for long.
 const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED
 
-// Keep is for the old owner: it keeps the VIPs on the loopback until the deadline, at most [MaxKeep] from now,
-// rounded up to a second; then the kernel takes them off by itself. Call it before the VIPs go from their interface.
-// It first sees to the ARP settings of the interfaces and keeps no IPv4 VIP if it cannot: else this host would
-// answer ARP for it. Calling it again changes the deadline. Each VIP costs itself only.
+// Keep makes the old owner keep the VIPs on the loopback until the deadline, at most [MaxKeep] from now and rounded up to a second. Call it
+// before the VIPs leave their interface. It first corrects the ARP settings of the interfaces, and keeps no IPv4 VIP if that fails, because
+// this host would answer ARP for it. Another call changes the deadline. A failure for one VIP does not affect the others.
 //
-// Packets of flows that this host was still forwarding for the VIPs go on being forwarded. Copies of packets that another host
-// answers are distinguished from others from now on: without that they would be reset (Circle).
+// Forwarding for the VIPs goes on. From now on this host recognizes copies of packets that another host answers, which it would otherwise
+// reset.
 func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 	if err := checkDeadline(until); err != nil {
 		return err
@@ -377,7 +368,7 @@ func (f *Flows) guardsOf(fam family) map[netip.Addr]time.Time {
 	return list
 }
 
-// guardTill is much later than the address goes. Then the next move need not change it.
+// guardTill is well after the address expires, so that the next move need not change the element.
 func guardTill(until time.Time) time.Time { return until.Add(slack + time.Until(until)) }
 
 func (f *Flows) guard(fam family, some []addr.Address) error {
@@ -454,7 +445,7 @@ func (f *Flows) stop(vips []netip.Addr) error {
 	return errors.Join(faults...)
 }
 
-// Expire ends the second chances of the VIPs now, in both roles.
+// Expire ends the draining of the VIPs now, in both roles.
 func (f *Flows) Expire(vips []netip.Addr) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -464,9 +455,8 @@ func (f *Flows) Expire(vips []netip.Addr) error {
 	return errors.Join(f.stop(vips), f.apply())
 }
 
-// Sweep removes what is over: tables without entries that a dead process left, and entries of addresses that
-// expired. What has not reached its deadline goes on. Call it at the start, and never mind how the predecessor
-// ended: the table changes as a whole, and an address is in the state file before it is in the kernel.
+// Sweep removes empty tables that a dead process left, and the entries of expired addresses. Call it at the start. It works however the
+// previous process ended, because the table changes atomically, and an address is in the state file before it is in the kernel.
 func (f *Flows) Sweep() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -486,7 +476,7 @@ func (f *Flows) sweep() error {
 	return errors.Join(faults...)
 }
 
-// Clear ends all second chances, in both roles, and removes everything.
+// Clear ends all draining, in both roles, and removes everything.
 func (f *Flows) Clear() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -498,7 +488,7 @@ func (f *Flows) Clear() error {
 // slack is what the kernel may be late by: an address lives up to a second longer than asked for.
 const slack = 2 * time.Second
 
-// Run sweeps when a deadline has passed, until ctx ends. It returns nil. Nothing depends on it but tidiness.
+// Run sweeps after each deadline until ctx ends, and returns nil. It only tidies up; nothing depends on it.
 func (f *Flows) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

@@ -11,18 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxHops is how many hosts one after the other may send a packet on where each has the host before it for a target.
+// MaxHops is how many hosts of a chain may forward a packet.
 const MaxHops = 4
 
 // MaxHosts is how many hosts may form a [Circle].
 const MaxHosts = 5
 
-// The hop limit says what a packet is that another host of the group sent here. A client's arrives with more, but for one that
-// is fifty hops away: from that one an unknown packet may get no reset.
+// A low hop limit marks a packet that another edge host has forwarded. A client's packet arrives with more, unless the client is fifty hops
+// away; an unknown packet from such a client may get no reset.
 const (
-	// lowHops are left to a packet that no host has answered yet. With 1 it is back where it came from, and answered there.
+	// lowHops is the highest hop limit of a packet that no host has answered yet. At 1 it is back at the first host, which answers it.
 	lowHops = 7
-	// copyHops is added for a copy: somebody answers the packet already, and only the host with its flow must do so as well.
+	// copyHops is added for a copy. One host already answers the packet, and only the host with its connection must do so, too.
 	copyHops = 8
 	// lastCopy is the hop limit with which a copy reaches the last host that it is for.
 	lastCopy = copyHops + 2
@@ -30,8 +30,8 @@ const (
 	mostCopies = copyHops + lowHops
 )
 
-// Priority is that of our chain: before connection tracking (-200), which must not see flows that are not ours,
-// and before rules that say what it shall not see (-300).
+// Priority is that of our chain. It runs before connection tracking (-200), which must not see other hosts' connections, and before notrack
+// rules (-300).
 const Priority = nftables.ChainPriority(-305)
 
 // LatePriority is that of our second chain, behind connection tracking.
@@ -41,7 +41,8 @@ const LatePriority = nftables.ChainPriority(-198)
 const (
 	// Exempt, before Priority, says that a packet needs no socket, because the kernel forwards it.
 	Exempt uint32 = 0x10000000
-	// Foreign, before LatePriority, says that it belongs to no connection of this host. Sockets do not tell if a listener is bound to the VIP.
+	// Foreign, before LatePriority, says that a packet belongs to no connection of this host. The socket lookup cannot tell that if a listener
+	// is bound to the VIP.
 	Foreign uint32 = 0x20000000
 )
 
@@ -66,8 +67,8 @@ const (
 // wordBytes is the size of a register.
 const wordBytes = 4
 
-// bytes is the target as the map has it: the address, the interface's index in the host's byte order, and the hop limits of
-// packets and of copies, each in the first byte of a register. Copies have none where nobody understands them.
+// bytes encodes the target for the map: the address, the interface index in host byte order, and the hop limits of packets and of copies, each
+// in the first byte of a register. The limit of copies is 0 if other hosts do not understand them.
 func (t target) bytes() []byte {
 	limit, copies := byte(MaxHops+1), byte(0)
 	if t.circle.Hosts > 0 {
@@ -81,7 +82,7 @@ func (t target) bytes() []byte {
 	return binary.NativeEndian.AppendUint32(b, t.circle.Take)
 }
 
-// parseTarget reads what bytes wrote, or a version before it, which wrote no hop limits; addressBytes is the length of an address.
+// parseTarget decodes the result of bytes, or that of an older release without hop limits. addressBytes is the length of an address.
 func parseTarget(b []byte, addressBytes int) (target, bool) {
 	older, length := addressBytes+wordBytes, addressBytes+4*wordBytes
 	if addressBytes == 0 || len(b) != older && len(b) != length {
@@ -226,7 +227,7 @@ func (fam family) regLimit() uint32     { return fam.regInterface() + 1 }
 func (fam family) regCopies() uint32    { return fam.regInterface() + 2 }
 func (fam family) regTake() uint32      { return fam.regInterface() + 3 }
 
-// taken matches where the target says with which number this host took the VIP.
+// taken matches if the target has a Take number.
 func (fam family) taken() []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: expr.CmpOpNeq, Register: fam.regTake(), Data: make([]byte, wordBytes)}}
 }
@@ -284,8 +285,7 @@ func (fam family) hops(least, most byte) []expr.Any {
 	}
 }
 
-// setHops writes the hop limit. The IPv4 checksum is written by whoever sends the copy, and nobody looks at that of the original
-// again.
+// setHops writes the hop limit. The kernel recomputes the IPv4 checksum of the copy, and never checks that of the original again.
 func (fam family) setHops(register uint32) expr.Any {
 	return &expr.Payload{
 		OperationType: expr.PayloadWrite, SourceRegister: register, Base: expr.PayloadBaseNetworkHeader,
@@ -293,8 +293,7 @@ func (fam family) setHops(register uint32) expr.Any {
 	}
 }
 
-// shorten leaves a client's packet as many hops as its target says: each host takes one, and the last one gets 1, which is not
-// sent on.
+// shorten sets the hop limit of a client's packet to that of its target. Each host subtracts one, and a packet with 1 is not forwarded.
 func (fam family) shorten() []expr.Any {
 	return slices.Concat(fam.hops(lowHops+1, math.MaxUint8), fam.moved(), []expr.Any{fam.setHops(fam.regLimit())})
 }
@@ -304,7 +303,7 @@ func (fam family) duplicate() []expr.Any {
 	return []expr.Any{&expr.Dup{RegAddr: regOwner, RegDev: fam.regInterface(), IsRegDevSet: true}}
 }
 
-// copies matches where the other hosts understand copies (not equal to none), or may not (equal).
+// copies matches if the other hosts understand copies (CmpOpNeq), or if they may not (CmpOpEq).
 func (fam family) copies(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopies(), Data: []byte{0}}}
 }

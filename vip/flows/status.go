@@ -13,11 +13,11 @@ type Role int
 
 // The roles.
 const (
-	Forwarding Role = iota // the new owner: sends on what it does not know
-	Keeping                // the old owner: answers what it still knows
+	Forwarding Role = iota // the new owner, which forwards packets of unknown connections
+	Keeping                // the old owner, which answers its remaining connections
 )
 
-// String is a word for people.
+// String returns the role's name.
 func (r Role) String() string {
 	if r == Forwarding {
 		return "forwarding"
@@ -25,7 +25,7 @@ func (r Role) String() string {
 	return "keeping"
 }
 
-// Flow is a VIP whose old flows live on.
+// Flow is a VIP whose old connections are being drained.
 type Flow struct {
 	VIP   netip.Addr
 	Role  Role
@@ -33,7 +33,7 @@ type Flow struct {
 	Until time.Time
 }
 
-// Status lists the second chances that go on, by address and role.
+// Status lists the VIPs that are being drained, by address and role.
 func (f *Flows) Status() []Flow {
 	f.mu.Lock()
 	defer f.mu.Unlock()

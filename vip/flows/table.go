@@ -31,7 +31,7 @@ const (
 const (
 	// openedLasts is how long a flow that was opened is remembered: longer than its handshake, and than most flows.
 	openedLasts = 30 * time.Second
-	// openedMost bounds them.
+	// openedMost bounds the number of remembered flows.
 	openedMost = 1 << 18
 )
 
@@ -122,8 +122,8 @@ func (fam family) write(targets map[netip.Addr]target, kept map[netip.Addr]time.
 		return fmt.Errorf("nftables: %w", err)
 	}
 	table := &nftables.Table{Family: fam.table, Name: tableName}
-	// To remove a table that is not there is an error. A removal makes the kernel's next transaction wait, some 10 ms, so none
-	// is asked for without need: an owner that crashed is being followed.
+	// Removing a missing table is an error. A removal also delays the kernel's next transaction by about 10 ms, which matters in a failover,
+	// so it is done only if needed.
 	if fam.exists() {
 		conn.DelTable(table)
 	}
@@ -177,8 +177,8 @@ func put(change func(*nftables.Set, []nftables.SetElement) error, set *nftables.
 	return nil
 }
 
-// replace puts targets into a table that is there, in the place of the old ones of their VIPs, in one transaction: packets see
-// the one or the other. It fails if there is no table, or if an old one has just expired.
+// replace replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old target has just
+// expired.
 func (fam family) replace(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
 	owners, err := fam.owners(&nftables.Table{Family: fam.table, Name: tableName})
 	if err != nil {

@@ -106,7 +106,7 @@ func (r *receiver) fromOwner(f conntrack.Flow) bool {
 	return owner == r.host
 }
 
-// take lets only the owner replace or delete entries. Another host may have been cut off, and know old news.
+// take lets only the owner replace or delete entries. Another host may have been cut off, and have outdated ones.
 func (r *receiver) take(op byte, f conntrack.Flow) error {
 	switch op {
 	case opCover:

@@ -22,7 +22,7 @@ const (
 	slack = 3 * sweepInterval
 	// A snapshot also has the receivers delete what they hold beyond it.
 	snapshotInterval = 5 * time.Minute
-	// calm is the pause after a takeover or an overrun, when the host has enough to do.
+	// calm is the pause after a takeover or an overrun, when the host is busy.
 	calm = time.Second
 )
 

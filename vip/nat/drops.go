@@ -36,7 +36,7 @@ func (r *Rules) Drops() (list []Drops) {
 	return list
 }
 
-// passage follows the counters before and after the firewalls.
+// passage follows the counters before and after the firewalls, to detect drops.
 type passage struct {
 	begun                    bool
 	offered, passed, blocked uint64

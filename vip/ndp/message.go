@@ -20,9 +20,8 @@ func advertisement(own net.HardwareAddr, vip netip.Addr) ([]byte, error) {
 	return frame(own, vip, netip.IPv6LinkLocalAllNodes(), message)
 }
 
-// solicitation asks for the VIP, from an address of this host or from none. Asked from an address, the owner answers
-// that one alone. Asked from none, as by duplicate address detection, it answers all nodes, with the override flag: where
-// a dead process's kernel still has the VIP that undoes, for everybody, what the new owner announced a moment before.
+// solicitation asks for the VIP, from an address of this host if possible. The owner then answers only us. Without a source address it answers
+// all nodes with the override flag, so the kernel of a crashed owner would undo the new owner's announcement.
 func solicitation(own net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
 	group, err := ndp.SolicitedNodeMulticast(vip)
 	if err != nil {

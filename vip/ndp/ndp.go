@@ -1,10 +1,8 @@
-// Package ndp speaks Neighbor Discovery for VIPs on one interface: it announces a VIP, asks whether anybody has
-// one, and hears when somebody else claims one (RFC 4861, RFC 4862). It sets no address and decides
-// nothing. The speaker's process runs it.
+// Package ndp announces IPv6 VIPs on one interface, probes for them, and reports conflicting claims (RFC 4861, RFC 4862). It sets no address
+// and decides nothing. sync/run/vipd runs it.
 //
-// It sends whole frames and listens on a raw ICMPv6 socket that is bound to no address. So it needs no
-// link-local address: it works while that one is tentative, and where an administrator wants none. Where there is
-// one, probes are sent from it.
+// It sends whole frames, and listens on an unbound raw ICMPv6 socket. So it works without a link-local address, or while that is tentative. If
+// there is one, probes are sent from it.
 package ndp
 
 import (
@@ -42,8 +40,8 @@ const (
 	messageBytes = 1500
 )
 
-// Link is Neighbor Discovery on one interface. It follows the interface's name: deleted and made again, it goes
-// on. Its methods may be called from any goroutine.
+// Link is Neighbor Discovery on one interface. It follows the interface's name, so it survives its re-creation. Its methods may be called from
+// any goroutine.
 type Link struct {
 	log      *slog.Logger
 	sender   *ether.Socket

@@ -1,5 +1,5 @@
-// Package rivals is the book of who says on the wire that an address is theirs: it turns claims that vip/arp and
-// vip/ndp heard into conflicts and into answers of a probe. It reads no socket and decides nothing.
+// Package rivals tracks who claims an address on the network. It turns the claims that vip/arp and vip/ndp receive into conflicts, and into
+// answers to probes. It reads no socket and decides nothing.
 package rivals
 
 import (
@@ -18,7 +18,7 @@ type Conflict struct {
 	At           time.Time        // of the newest claim
 }
 
-// Book keeps claims. Its methods may be called from any goroutine; none waits for a reader of the conflicts.
+// Book tracks claims. Its methods may be called from any goroutine, and never wait for the reader of the conflicts.
 type Book struct {
 	conflicts chan Conflict // capacity 0: what waits is in pending, the newest of each address
 	wake      chan struct{} // capacity 1: one token is enough to look again
@@ -63,14 +63,14 @@ func (b *Book) Watch(ips []netip.Addr) {
 	b.lookAgain()
 }
 
-// Cares says whether a claim on the address would go anywhere, so that a reader need not look closer.
+// Cares reports whether the address is watched or probed, so that a reader can skip other packets.
 func (b *Book) Cares(ip netip.Addr) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.watched[ip] || len(b.probes[ip]) > 0
 }
 
-// Claim notes that the hardware address, which is not our own, said that the IP is its.
+// Claim notes that another machine has claimed the address.
 func (b *Book) Claim(ip netip.Addr, by net.HardwareAddr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -91,7 +91,7 @@ func (b *Book) Claim(ip netip.Addr, by net.HardwareAddr) {
 	b.lookAgain()
 }
 
-// lookAgain takes a conflict back that was offered and is no longer the newest.
+// lookAgain withdraws an offered conflict that is no longer the newest.
 func (b *Book) lookAgain() {
 	select {
 	case b.wake <- struct{}{}:

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// reconcile makes the kernel hold what is decided: addresses on before they are announced, off before it is reported.
+// reconcile applies the decisions to the kernel. An address is added before it is announced, and removed before its loss is published.
 func (m *machine) reconcile(now time.Time) {
 	if m.fresh && slices.ContainsFunc(m.units, func(u *unit) bool { return u.state == Init }) {
-		return // what the run before left is neither refreshed nor removed until it is clear whose it is
+		return // leave the previous run's addresses alone until their owner is clear
 	}
-	const passes = 2 // what the kernel refuses is taken off again at once
+	const passes = 2 // the second pass removes what the kernel refused in the first
 	for range passes {
 		if !m.pass(now) {
 			return
@@ -20,7 +20,7 @@ func (m *machine) reconcile(now time.Time) {
 	}
 }
 
-// pass gives the kernel what is decided if that is due; false when nothing was.
+// pass applies the desired addresses if they have changed or need a refresh, and reports whether it did.
 func (m *machine) pass(now time.Time) bool {
 	desired, lifetime := m.desired(), m.wantedLifetime()
 	changed := m.tried == nil || !sameAddresses(desired, m.tried) || lifetime != m.triedLifetime
@@ -40,7 +40,7 @@ func (m *machine) pass(now time.Time) bool {
 // refreshes is how often an address is refreshed within its lifetime.
 const refreshes = 6
 
-// desired is the same slice until a VIP comes or goes: it may hold a thousand addresses, and is asked for at each event.
+// desired returns the same slice until a VIP comes or goes, because it may hold a thousand addresses and is called at each event.
 func (m *machine) desired() []Address {
 	if m.wanted == nil {
 		m.wanted = []Address{}
@@ -53,12 +53,12 @@ func (m *machine) desired() []Address {
 	return m.wanted
 }
 
-// sameAddresses compares without a look at each where both are the same slice.
+// sameAddresses skips the comparison of elements if both are the same slice.
 func sameAddresses(a, b []Address) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
 
-// wantedLifetime is long while nobody could take over: then a restart must lose nothing.
+// wantedLifetime is long while no other host could take over, so that a restart loses no address.
 func (m *machine) wantedLifetime() time.Duration {
 	for _, p := range m.members {
 		if p.alive && p.state != nil && p.state.Ready && !p.state.Leaving {
@@ -74,7 +74,7 @@ func (m *machine) lacks(desired []Address) bool {
 	return err == nil && slices.ContainsFunc(desired, lackedBy(held))
 }
 
-// readd announces what somebody else had deleted, and says so.
+// readd logs that another program removed an address, and announces the VIPs again.
 func (m *machine) readd(now time.Time) {
 	m.Log.Warn("somebody else removed an address of a VIP that this host owns: it was added again")
 	for _, u := range m.units {
@@ -84,7 +84,7 @@ func (m *machine) readd(now time.Time) {
 	}
 }
 
-// kernelRetry is between two tries while the kernel refuses.
+// kernelRetry is the time between two attempts while the kernel refuses.
 const kernelRetry = 100 * time.Millisecond
 
 func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration) {
@@ -104,7 +104,7 @@ func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration
 	m.watch()
 }
 
-// refused finds out which VIPs the kernel does not hold, and gives those up; the others stay.
+// refused gives up the VIPs whose addresses the kernel did not accept. The others stay.
 func (m *machine) refused(now time.Time, err error) {
 	m.relink = true
 	held, heldErr := m.Kernel.Held()
@@ -140,8 +140,8 @@ func (m *machine) announce(u *unit) {
 	}
 }
 
-// finish ends the stop once everything is handed over, or cannot be. What no member could take stays in the kernel for
-// Timing.Lasting: the next start adopts it.
+// finish completes the stop once all VIPs are handed over, or the time is up. VIPs that no member could take stay in the kernel for
+// Timing.Lasting, so that the next start can adopt them.
 func (m *machine) finish(now time.Time) {
 	if m.stopping.IsZero() || m.stopped {
 		return
@@ -166,7 +166,7 @@ func (m *machine) finish(now time.Time) {
 	m.reconcile(now)
 }
 
-// publish tells the members what changed.
+// publish sends this host's state to the members if it has changed.
 func (m *machine) publish(now time.Time) {
 	m.requests = slices.DeleteFunc(m.requests, func(o outgoing) bool { return !now.Before(o.till) })
 	msg := m.message(now)
@@ -225,7 +225,7 @@ func (m *machine) claim(u *unit) claimState {
 	return claimNone
 }
 
-// next is the earliest moment at which something is due, and before that nothing happens without an event.
+// next is the earliest time at which something is due without an event.
 func (m *machine) next(now time.Time) time.Time {
 	next := now.Add(maxSleep)
 	sooner := func(t time.Time) {

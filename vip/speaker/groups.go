@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// group is what a unit has whose addresses come and go. Tenants choose them, so each one joins the unit only after a probe, and one
-// that another machine has must not keep the others from moving.
+// group is the state of a VIP whose addresses come and go. Tenants choose them, so each address joins only after a probe. One that another
+// machine has must not keep the others from moving.
 type group struct {
 	wanted []Address
-	// pending are those that have not joined, each with the machine that answered for it last.
+	// pending are the addresses that have not joined, each with the machine that last answered for it.
 	pending  map[Address]net.HardwareAddr
 	occupied []Occupied // never changed
 	probe    probing
@@ -20,7 +20,7 @@ type group struct {
 	pause    time.Duration
 }
 
-// SetGroups replaces Config.Groups. When it returns, the kernel no longer has the addresses that went.
+// SetGroups replaces Config.Groups. When it returns, the removed addresses are out of the kernel.
 func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	c := s.config
 	c.Groups = groups
@@ -127,7 +127,7 @@ func (m *machine) probePending(u *unit, now time.Time) {
 	m.probe(probe{token: m.token, vip: u.id, addresses: pending})
 }
 
-// probedPending lets the addresses join for which nobody answers, or one of our hosts.
+// probedPending admits the addresses for which nobody answers, or only one of our hosts.
 func (m *machine) probedPending(u *unit, now time.Time, r probeResult) {
 	g, before := u.group, len(u.Addresses)
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
@@ -142,7 +142,7 @@ func (m *machine) probedPending(u *unit, now time.Time, r probeResult) {
 	}
 }
 
-// withhold takes the addresses out of a group for which a stranger answers, and returns the other answers.
+// withhold removes the addresses for which an unknown machine answers from a group, and returns the other answers.
 func (m *machine) withhold(u *unit, r probeResult) []answer {
 	var others []answer
 	for _, a := range r.answers {

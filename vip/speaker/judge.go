@@ -7,14 +7,14 @@ import (
 	"headgate/vip/election"
 )
 
-// judge decides what this host is to the VIP now. What it changes is brought to the kernel by reconcile.
+// judge decides this host's state for a VIP. reconcile then applies it to the kernel.
 func (m *machine) judge(u *unit, now time.Time) {
 	switch u.state {
 	case Active:
 		m.judgeActive(u, now)
 	case Backup:
 		m.judgeBackup(u, now)
-	case Init: // until looking around ends
+	case Init: // until the start-up wait ends
 	}
 }
 
@@ -48,9 +48,9 @@ func (m *machine) judgeActive(u *unit, now time.Time) {
 	m.offerOn(u, now)
 }
 
-// yields says why this owner lets go for another one; "" when it does not. A lower term lets go at once. A rival with
-// less right does the same as soon as it hears of us; where that does not happen it is deaf, and rank decides. It may
-// know nothing of us at all: then only we can end it.
+// yields returns why this owner gives way to another owner, or "". The lower term gives way at once. An owner with the weaker claim does so as
+// soon as it hears of us. If it stays, it cannot hear us, and rank decides. It may not know of us at all, and then only we can end the
+// conflict.
 func (m *machine) yields(u *unit, rival *member, word *entry, now time.Time) Reason {
 	better := better(u, rival, word, m.Host, u.priority())
 	switch {
@@ -65,11 +65,11 @@ func (m *machine) yields(u *unit, rival *member, word *entry, now time.Time) Rea
 	}
 	if m.health.Ready && !rival.state.Ready {
 		u.contest(now, contestedEvery)
-		return "" // it gives the VIP up as soon as it finds out that we answer
+		return "" // it will give the VIP up once it sees that we answer
 	}
 	if u.rivalFrom.IsZero() || u.rivalHost != rival.host {
 		u.rivalFrom, u.rivalHost = now, rival.host
-		u.scheduleAnnounces(now, 0) // a neighbour may have heard of the rival last
+		u.scheduleAnnounces(now, 0) // a neighbour may have heard the other owner last
 	}
 	switch stays := now.Sub(u.rivalFrom); {
 	case better && stays > rivalPatience:
@@ -81,16 +81,15 @@ func (m *machine) yields(u *unit, rival *member, word *entry, now time.Time) Rea
 	return ""
 }
 
-// escape is how a VIP is given away whose proxy cannot serve.
+// escape tracks the handover of a VIP whose proxy cannot serve.
 type escape struct {
-	from  time.Time // since when a host that can serve it is known; zero: none is
-	alone bool      // at first nobody could
+	from  time.Time // since when another host could serve it; zero if none can
+	alone bool      // at first no host could
 }
 
-// escape gives a VIP away whose proxy cannot serve any more. A host that can is offered it first: then clients are never
-// without an address. It has a moment to take it, and no longer. While no host can the VIP stays: without an owner it
-// would serve nobody either, clients would wait for answers instead of being refused, and a proxy that only was
-// judged hung, as all proxies of a busy machine may be at once, would serve on.
+// escape hands over a VIP whose proxy cannot serve. The VIP is first offered to a host that can, for a short time, so that the address is
+// never without an owner. While no host can, the VIP stays. Without an owner clients would time out instead of being refused, and a proxy that
+// was wrongly judged hung, as all proxies of a busy machine may be, would stop serving.
 func (m *machine) escape(u *unit, now time.Time) {
 	if u.unready.IsZero() {
 		u.unready, u.offer, u.escape = now, offer{}, escape{}
@@ -105,18 +104,18 @@ func (m *machine) escape(u *unit, now time.Time) {
 	}
 	passed := now.Sub(u.escape.from)
 	if u.escape.alone && m.health.Why == Silent {
-		passed -= commonPatience // what made all proxies silent may end for ours in this moment
+		passed -= commonPatience // whatever stalled all proxies may be about to end for ours, too
 	}
 	switch {
 	case passed < 0:
-	case u.offer.to != to: // however much time has passed, it was not asked
+	case u.offer.to != to: // make an offer first, however late it is
 		u.offer = offer{to: to, at: now}
 	case now.Sub(u.offer.at) >= escapePatience && !m.fading(to, now):
 		m.letGo(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
-// holdOut keeps a VIP that neither this host nor any other can serve, unless it must not.
+// holdOut keeps a VIP that no host can serve, unless it must be given up.
 func (m *machine) holdOut(u *unit, now time.Time) {
 	u.offer, u.escape = offer{}, escape{alone: true}
 	switch {
@@ -127,7 +126,7 @@ func (m *machine) holdOut(u *unit, now time.Time) {
 	}
 }
 
-// unheard reports that there is a host of which nothing is heard, and which may live.
+// unheard reports whether a member is silent but not proven dead.
 func (m *machine) unheard() bool {
 	for _, p := range m.members {
 		if !p.alive && !p.proven {
@@ -137,13 +136,13 @@ func (m *machine) unheard() bool {
 	return false
 }
 
-// fading reports that a host that seems to live is about to be judged silent, perhaps.
+// fading reports whether a live host has missed heartbeats, and may soon be judged silent.
 func (m *machine) fading(host election.Host, now time.Time) bool {
 	p := m.members[host]
 	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
 }
 
-// offerOn keeps the offer equal to what the election, or the administrator, says.
+// offerOn offers the VIP to the host that the election or the administrator has chosen.
 func (m *machine) offerOn(u *unit, now time.Time) {
 	candidates := m.candidates(u, now)
 	policy := election.Policy{VIP: u.Name, NoPreempt: u.NoPreempt || u.sticky}
@@ -159,7 +158,7 @@ func (m *machine) offerOn(u *unit, now time.Time) {
 		switch {
 		case ready(candidates, u.wanted):
 			to = u.wanted
-		case now.Sub(u.wantedAt) > requestLasts: // a host that had released it needed a moment
+		case now.Sub(u.wantedAt) > requestLasts: // a host that had released the VIP needs a moment to become able
 			u.wanted = ""
 		}
 	}
@@ -187,10 +186,9 @@ func ready(candidates []election.Candidate, host election.Host) bool {
 	return slices.ContainsFunc(candidates, func(c election.Candidate) bool { return c.Host == host && c.Ready })
 }
 
-// letGo makes the VIP nobody's as far as this host is concerned.
+// letGo ends this host's ownership of a VIP.
 func (m *machine) letGo(u *unit, now time.Time, c change) {
-	// Nobody had it a moment ago: whoever takes it next needs no probe, this host among them. One that slept, or whose
-	// link was down, cannot know that.
+	// Nobody else has the VIP, so its next owner needs no probe. A host that was stalled, or whose link was down, cannot know that.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		u.freed = freed{u.term, now, m.Host}
 	}
@@ -244,7 +242,7 @@ func (m *machine) judgeBackup(u *unit, now time.Time) {
 	}
 }
 
-// deaf reports that the owner cannot serve the VIP and does not hear that this host, the next one for it, can.
+// deaf reports that the owner cannot serve the VIP, and does not hear that this host, the next in rank, can.
 func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
 	wait, turn := m.turn(u, now)
 	if owner.state.Ready || !turn {
@@ -257,8 +255,8 @@ func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
 	return now.Sub(u.ownerUnready) >= deafOwner+wait && !now.Before(m.graceTill)
 }
 
-// turn says how long this host waits until it takes a free VIP: nothing for the best one, a step more for each next
-// one, because the best one may know better.
+// turn returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best one does not wait, and each next
+// one waits claimStep longer.
 func (m *machine) turn(u *unit, now time.Time) (time.Duration, bool) {
 	ranked := election.Rank(u.Name, m.candidates(u, now))
 	at := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
@@ -281,24 +279,24 @@ func (m *machine) freedom(u *unit, now time.Time) freedom {
 	switch {
 	case owner == nil:
 		return freedom{change: change{to: Active, reason: Vacant}, probe: true}
-	case word.Term < top: // somebody had it after that one; it may be there still
+	case word.Term < top: // a later owner may still have it
 		return freedom{change: change{to: Active, reason: Vacant}, probe: true, contest: m.Timing.Lasting}
 	}
-	// An owner that was cut off gives its addresses the long lifetime, and we did not hear of it.
+	// An owner that is cut off switches to the long lifetime, without our hearing of it.
 	lasts := m.Timing.Lasting
 	if owner.proven && !owner.state.Lasting {
 		lasts = m.Timing.Lifetime
 	}
 	f := freedom{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
-	// The kernel of a dead speaker's host answers until the address expires. After that, whoever answers is another one.
+	// After a speaker has crashed, its kernel answers until the address expires. Any later answer is from another machine.
 	if owner.proven && now.Sub(owner.since) < lasts+kernelMargin {
 		f.reason, f.probe = OwnerCrashed, false
 	}
 	return f
 }
 
-// claimedByOther reports that another host is about to take the VIP and goes first: it adopts what it held before, it
-// began to probe while we do not, or it has the better rank.
+// claimedByOther reports that another host is about to take the VIP and goes first: it is adopting the VIP, or probing while we are not, or
+// probing with the better rank.
 func (m *machine) claimedByOther(u *unit, now time.Time) bool {
 	if m.adopting(u, now) {
 		return true
@@ -337,7 +335,7 @@ func (m *machine) take(u *unit, now time.Time, c change) {
 	u.announced = now
 	u.scheduleAnnounces(now, free.contest)
 	if c.reason == OwnerCrashed || c.reason == Adopted {
-		u.checkAt = now // it was taken without a probe: does a host answer that says nothing?
+		u.checkAt = now // taken without a probe: check that no silent host answers for it
 	}
 	m.change(u, now, c)
 }

@@ -8,9 +8,9 @@ import (
 	"headgate/vip/election"
 )
 
-// LowerPriority gives this host the lowest priority for all VIPs, for the reason given; "" restores the configured ones. The host
-// hands its VIPs to one with a higher priority, even with NoPreempt, and keeps them if there is none. Other hosts need not know
-// more than the priority, so those of older releases take part.
+// LowerPriority gives this host the lowest priority for all VIPs, for the given reason; "" restores the configured priorities. The host hands
+// its VIPs to one with a higher priority, even with NoPreempt, and keeps them if there is none. Other hosts see only the priority, so this
+// works with older releases.
 func (s *Speaker) LowerPriority(ctx context.Context, why string) error {
 	return s.order(ctx, func(time.Time) error { s.machine.lower(why); return nil })
 }

@@ -15,25 +15,25 @@ import (
 	"headgate/vip/election"
 )
 
-// machine is the state of the speaker. Events change what it knows; step decides and acts. Every method is given the
-// time, and all times come from one clock that never goes back.
+// machine is the speaker's state machine. Events update what it knows, and step decides and acts. It reads no clock: every method is given the
+// time, which never goes back.
 type machine struct {
 	Config
 	boot    uint64
 	units   []*unit
 	members map[election.Host]*member
 	links   map[string]Link
-	probe   func(probe) // begins a probe; its result comes back through probed
+	probe   func(probe) // starts a probe, whose result is passed to probed
 	token   uint64      // of the last probe
 
 	started   time.Time
-	settleAt  time.Time // the end of looking around
+	settleAt  time.Time // the end of the start-up wait
 	settled   bool
 	known     bool // the proxy's health was reported
 	health    Health
 	draining  bool
 	lowered   string    // why the priority is lowered; "": it is not
-	stopping  time.Time // zero: not
+	stopping  time.Time // zero unless it is stopping
 	stopped   bool
 	requests  []outgoing
 	nonce     uint32
@@ -41,19 +41,19 @@ type machine struct {
 	published []byte // without the sequence
 	recent    []Transition
 
-	fresh     bool          // nothing was given to the kernel yet: what it holds is from the run before
-	lifetime  time.Duration // that the kernel took last, and when
+	fresh     bool          // nothing was applied yet, so the kernel has the previous run's addresses
+	lifetime  time.Duration // of the last successful Apply
 	appliedAt time.Time
-	tried     []Address // what the kernel was last given, and whether it refused; nil before the first time
+	tried     []Address // the addresses of the last Apply; nil before the first
 	failed    bool
-	wanted    []Address // see desired; nil: to be made again
-	dirty     bool      // the kernel changed behind our back
+	wanted    []Address // the cache of desired; nil if it is outdated
+	dirty     bool      // another program may have changed the addresses
 	retryAt   time.Time
 	// triedLifetime belongs to tried.
 	triedLifetime time.Duration
-	relink        bool // look at the links again
+	relink        bool // the links must be read again
 	stepped       time.Time
-	graceTill     time.Time // nothing is claimed before: news may wait in the queues
+	graceTill     time.Time // nothing is claimed before this, because events may still be queued
 	stalls        uint64
 }
 
@@ -74,7 +74,7 @@ func newMachine(c Config, boot uint64) *machine {
 	return m
 }
 
-// begin looks at what the run before left.
+// begin reads the addresses that the previous run left.
 func (m *machine) begin(now time.Time) {
 	m.started, m.stepped, m.relink = now, now, true
 	m.look(now)
@@ -90,7 +90,7 @@ func (m *machine) begin(now time.Time) {
 	}
 }
 
-// lackedBy reports on an address that it is not among those that the kernel holds.
+// lackedBy returns a function that reports whether an address is missing from held.
 func lackedBy(held []Address) func(Address) bool {
 	type place struct {
 		ip    netip.Addr
@@ -103,9 +103,9 @@ func lackedBy(held []Address) func(Address) bool {
 	return func(a Address) bool { return !there[place{a.IP, a.Interface}] }
 }
 
-// look begins looking around: nothing is claimed until every expected member was heard and is ready, or the time is over.
-// Hosts that start together so have one owner from the first moment on. Two hosts that know nothing of each other do
-// not end it at the same moment: the probe of the second one is answered.
+// look begins the start-up wait. Nothing is claimed until every expected member is ready, or the time is up. So hosts that start together have
+// one owner from the beginning. The wait differs by host, so that of two hosts that cannot hear each other, the second gets an answer to its
+// probe.
 func (m *machine) look(now time.Time) {
 	const spread = 150 // ms
 	m.settled, m.settleAt = false, now
@@ -163,12 +163,12 @@ func (m *machine) move(now time.Time, vip string, to election.Host) error {
 	switch {
 	case u.state == Active && to == m.Host:
 		u.sticky = true
-	case u.state != Active && owner == nil && to == m.Host: // nobody need be asked: a free VIP is taken
+	case u.state != Active && owner == nil && to == m.Host: // a free VIP is taken without a request
 	default:
 		if u.state == Active {
 			u.want(to, now)
 		}
-		// Told even when the VIP is ours, or nobody's: a host that released it is to know that it is wanted there.
+		// The request is published in any case, so that a host that released the VIP learns that it is wanted there.
 		m.nonce = hash32(fmt.Sprint(m.boot, m.nonce))
 		m.requests = append(m.requests, outgoing{request{m.nonce, u.id, hostID(to)}, now.Add(requestLasts)})
 		m.requests = m.requests[max(0, len(m.requests)-maxRequests):]
@@ -218,7 +218,7 @@ func (m *machine) release(vip string) error {
 	return nil
 }
 
-// memberEvent learns what happened to a member.
+// memberEvent updates the state of a member.
 func (m *machine) memberEvent(now time.Time, e MemberEvent) {
 	if e.Host == m.Host {
 		return
@@ -248,9 +248,8 @@ func (m *machine) memberEvent(now time.Time, e MemberEvent) {
 	}
 }
 
-// bereft announces what is ours again when a host is lost in the middle of a move. A successor may have added and announced
-// the address, and nobody heard of it: clients ask it until its kernel forgets the address. An owner that did not come to
-// let go answers for it as long.
+// bereft announces our VIPs again when a host is lost during a move. A successor may have announced the address without our hearing of it, and
+// an old owner may not have removed it. Either answers until the address expires in its kernel.
 func (m *machine) bereft(now time.Time, p *member) {
 	for _, u := range m.units {
 		e := p.state.find(u.id)
@@ -260,7 +259,7 @@ func (m *machine) bereft(now time.Time, p *member) {
 	}
 }
 
-// holderOf gives a VIP that the member owned last, as far as is known; nil for none.
+// holderOf returns a VIP whose last known owner is the member, or nil.
 func (m *machine) holderOf(p *member) *unit {
 	for _, u := range m.units {
 		if e := p.state.find(u.id); e != nil && e.Claim == claimActive && e.Term >= u.heard {
@@ -319,15 +318,15 @@ func (m *machine) learn(now time.Time, p *member, old *message) {
 		adopting := before != nil && before.Claim == claimAdopting
 		switch {
 		case u.state != Active:
-		case after.Claim == claimAdopting && !adopting: // the run before may have announced it
+		case after.Claim == claimAdopting && !adopting: // its previous run may have announced the VIP
 			u.scheduleAnnounces(now, m.Timing.Lifetime)
 		case lost, adopting && after.Claim == claimNone:
-			u.scheduleAnnounces(now, 0) // the other one's addresses are off: the neighbours hear it at once
+			u.scheduleAnnounces(now, 0) // the other host has removed the addresses: tell the neighbours at once
 		}
 	}
 }
 
-// requested does what another host's administrator asks for.
+// requested carries out a move that was ordered on another host.
 func (m *machine) requested(now time.Time, p *member, r request) {
 	for _, u := range m.units {
 		if u.id != r.VIP {
@@ -351,7 +350,7 @@ func (m *machine) requested(now time.Time, p *member, r request) {
 	}
 }
 
-// step decides and acts, and gives the time at which it wants to be called again at the latest.
+// step decides and acts, and returns the latest time for the next step.
 func (m *machine) step(now time.Time) time.Time {
 	m.stall(now)
 	if m.relink {
@@ -360,7 +359,7 @@ func (m *machine) step(now time.Time) time.Time {
 	}
 	m.settle(now)
 	for _, u := range m.units {
-		m.tellSharing(u, now) // before it is taken: its connections must be found from the first packet on
+		m.tellSharing(u, now) // before the VIP is taken, so that the first packets are already forwarded
 		m.judge(u, now)
 		m.probePending(u, now)
 	}
@@ -376,8 +375,8 @@ func (m *machine) step(now time.Time) time.Time {
 	return m.next(now)
 }
 
-// stall finds out that this process did not run for a while. Whoever slept longer than the kernel keeps an address
-// owns nothing any more; whoever slept at all first listens to what waits in the queues.
+// stall detects that this process did not run for a while. It then processes the queued events before it claims anything. If the addresses
+// have expired meanwhile, it gives up all VIPs.
 func (m *machine) stall(now time.Time) {
 	const slept = maxSleep + 100*time.Millisecond
 	const grace = 100 * time.Millisecond
@@ -418,7 +417,7 @@ func (m *machine) readLinks() {
 	}
 }
 
-// settle ends looking around.
+// settle ends the start-up wait when it is time.
 func (m *machine) settle(now time.Time) {
 	if m.settled {
 		return
@@ -464,7 +463,7 @@ func (m *machine) nobodyCan(u *unit, now time.Time) bool {
 	return m.known && m.health.Why != Forbidden && alive >= m.Members && len(election.Rank(u.Name, m.candidates(u, now))) == 0
 }
 
-// cannot says why this host cannot have the VIP, but for the proxy; "" when it can.
+// cannot says why this host cannot own the VIP, apart from the state of the proxy; "" if it can.
 func (m *machine) cannot(u *unit, now time.Time) string {
 	for _, name := range u.interfaces {
 		switch l := m.links[name]; {
@@ -485,8 +484,7 @@ func (m *machine) cannot(u *unit, now time.Time) string {
 	return ""
 }
 
-// candidates are this host and the living members that have the VIP. Those that were offered it in vain are left out
-// for a while.
+// candidates are this host and the live members that have the VIP. One that ignored an offer is not ready for a while.
 func (m *machine) candidates(u *unit, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.self(u, now)}
 	for _, p := range m.members {
@@ -512,7 +510,7 @@ func (m *machine) self(u *unit, now time.Time) election.Candidate {
 	}
 }
 
-// strongest gives the living member that owns the VIP with the best right, and its word; nil for nobody.
+// strongest returns the live member with the strongest claim to the VIP, and its entry; nil if no member owns it.
 func (m *machine) strongest(u *unit) (*member, *entry) {
 	return m.owning(u, func(p *member) bool { return p.alive })
 }
@@ -569,7 +567,7 @@ func (m *machine) change(u *unit, now time.Time, c change) {
 	}
 }
 
-// snapshot gives the account for people.
+// snapshot builds the Status.
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
 		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining, Lowered: m.lowered,
@@ -617,7 +615,7 @@ func (m *machine) vipStatus(u *unit, now time.Time) VIPStatus {
 
 func text(a net.HardwareAddr) string { return a.String() }
 
-// String gives the word of the status.
+// String returns the name that the status shows.
 func (c claimState) String() string {
 	return []string{"none", "adopting", "probing", "active"}[c&3]
 }

@@ -14,19 +14,19 @@ type member struct {
 	host   election.Host
 	id     uint32
 	alive  bool
-	since  time.Time // of alive
+	since  time.Time // when alive last changed
 	reason string
-	proven bool      // not alive, and its speaker's end is proven
-	quiet  time.Time // when it was said to be quiet last
+	proven bool      // its speaker is proven to have ended
+	quiet  time.Time // the time of the last MemberQuiet
 	state  *message
 	err    string // its last state could not be read
-	text   []byte // of state, to know it again
+	text   []byte // the encoded state, to recognize repeats
 
 	able     map[uint32]time.Time // by VIP: since when it could own it without a break
 	claiming map[uint32]time.Time // by VIP: since when it probes or adopts
-	older    bool                 // its last state was of a version without Circling; outlives its speaker
-	keeping  map[uint32]time.Time // by VIP: since when it answers connections of one that it gave away; outlives its speaker
-	requests []uint32             // nonces of its requests that were looked at
+	older    bool                 // its last state came from a release without the ring; kept after it ends
+	keeping  map[uint32]time.Time // by VIP: since when it drains connections of it; kept after it ends
+	requests []uint32             // the nonces of its requests that were handled
 }
 
 // maxNonces bounds what is remembered of a member's requests.
@@ -36,13 +36,13 @@ func newMember(host election.Host, now time.Time) *member {
 	return &member{host: host, id: hostID(host), since: now, able: map[uint32]time.Time{}, claiming: map[uint32]time.Time{}, keeping: map[uint32]time.Time{}}
 }
 
-// hear takes a state; the answer is the state before it, and false when the new one is not news.
+// hear stores a new state. It returns the previous one, and false if the new one is outdated.
 func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 	old := p.state
 	if old != nil {
 		switch {
 		case m.Boot == old.Boot && m.Sequence < old.Sequence:
-			return nil, false // overtaken on another way
+			return nil, false // a newer one came first by another path
 		case m.Boot != old.Boot:
 			clear(p.able)
 			clear(p.claiming)
@@ -58,7 +58,7 @@ func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 	return old, true
 }
 
-// note keeps since when something has been so; while says whether it is.
+// note records since when a condition has held.
 func note(since map[uint32]time.Time, id uint32, now time.Time, while func() bool) {
 	if _, known := since[id]; !while() {
 		delete(since, id)
@@ -78,7 +78,7 @@ func (p *member) rise(now time.Time) {
 	}
 }
 
-// fall notes that the member lives no more as far as this host can tell.
+// fall marks the member as not alive.
 func (p *member) fall(now time.Time, reason string) {
 	if p.alive {
 		p.since = now
@@ -93,7 +93,7 @@ func (p *member) has(hardware net.HardwareAddr) bool {
 	return p.state != nil && slices.ContainsFunc(p.state.Hardware, func(a net.HardwareAddr) bool { return bytes.Equal(a, hardware) })
 }
 
-// fresh gives the requests that were not looked at before.
+// fresh returns the requests that were not handled before.
 func (p *member) fresh() []request {
 	var list []request
 	for _, r := range p.state.Requests {

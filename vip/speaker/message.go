@@ -12,7 +12,7 @@ import (
 	"headgate/vip/election"
 )
 
-// What fits into MaxMessageBytes, whatever the terms are (a test holds it).
+// These limits keep a message within MaxMessageBytes for any terms; a test checks that.
 const (
 	// MaxMessageBytes is the longest state that is published; it fits into one heartbeat below any usual MTU.
 	MaxMessageBytes = 1000
@@ -20,7 +20,7 @@ const (
 	MaxVIPs = 64
 	// maxSuccessors is how many other hosts can be named as successors in one message.
 	maxSuccessors = 7
-	// maxHardware is how many of its hardware addresses a host reports; the conflicts of others are known by them.
+	// maxHardware is how many of its hardware addresses a host reports. Others use them to attribute conflicts.
 	maxHardware = 8
 	// maxRequests is how many moves can be asked for at the same time.
 	maxRequests = 4
@@ -29,7 +29,7 @@ const (
 // version is the first byte of a message. A host of another version is not understood, and reported.
 const version = 1
 
-// claimState is what a host says of itself and one VIP.
+// claimState is a host's claim to one VIP.
 type claimState uint8
 
 const (
@@ -39,15 +39,15 @@ const (
 	claimActive                     // it owns the VIP
 )
 
-// entry is one host's word about one VIP.
+// entry is what one host reports about one VIP.
 type entry struct {
 	ID       uint32 // vipID of the VIP's name
 	Claim    claimState
 	Able     bool   // link up, not released by the administrator, the kernel takes the address
 	Priority uint8  // 1–254
 	Term     uint32 // of the claim if active, else the highest that the host has heard of
-	// Offered is the hostID of the successor that the owner asks to take over; 0: nobody. A host that does not own the VIP and
-	// names itself goes on answering connections of when it did.
+	// Offered is the hostID of the successor that the owner asks to take over, or 0. A host that names itself without owning the VIP is
+	// draining its old connections.
 	Offered uint32
 	Manual  bool // the administrator asked for it: the successor keeps the VIP against a better candidate
 }
@@ -67,9 +67,9 @@ type message struct {
 	Ready    bool   // the proxy serves a complete revision
 	Draining bool
 	Leaving  bool // the speaker stops
-	Lasting  bool // the host's addresses outlive its speaker for lastingLifetime instead of the short one
-	Circling bool // the version is one whose hosts form a circle (Next)
-	Sharing  bool // the host takes part in it: it passes on packets of connections that other hosts hold
+	Lasting  bool // the host's addresses have the lifetime Timing.Lasting
+	Circling bool // its release supports the forwarding ring (see Next)
+	Sharing  bool // it is in the ring, and forwards packets of other hosts' connections
 	Hardware []net.HardwareAddr
 	Entries  []entry
 	Requests []request
@@ -175,7 +175,7 @@ func (e entry) append(b []byte, successors []uint32) []byte {
 // errMessage reports that a member's state cannot be read: it is of another version, or cut short.
 var errMessage = errors.New("the state of another host cannot be read")
 
-// reader takes a message apart; after the first fault all it gives is zero.
+// reader decodes a message. After the first fault it returns only zeros.
 type reader struct {
 	rest  []byte
 	fault bool

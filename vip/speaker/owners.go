@@ -15,13 +15,13 @@ const keptOwnerChanges = 200
 type OwnerChange struct {
 	At     time.Time     `json:"at"`
 	VIP    string        `json:"vip"`
-	From   election.Host `json:"from"` // "" for nobody, as To
+	From   election.Host `json:"from"` // From and To are "" for no owner
 	To     election.Host `json:"to"`
 	Reason Reason        `json:"reason"`
 	Detail string        `json:"detail,omitempty"` // for people
 }
 
-// owners derives the history of ownership from one Status after the other. It decides nothing.
+// owners derives the history of ownership from successive Statuses.
 type owners struct {
 	byVIP   map[string]*ownership
 	changes []OwnerChange // only appended to and cut at the front: readers share it
@@ -31,7 +31,7 @@ type owners struct {
 type ownership struct {
 	host    election.Host
 	since   time.Time
-	settled bool // this host has looked around
+	settled bool // the start-up wait is over
 	round   uint64
 }
 

@@ -20,13 +20,13 @@ type answer struct {
 	hardware net.HardwareAddr
 }
 
-// probeResult is what came of a probe. An error of one address hides no answer of another.
+// probeResult is the result of a probe. An error for one address does not hide the answers for others.
 type probeResult struct {
 	token   uint64
 	vip     uint32
 	answers []answer
 	err     error
-	failed  []Address // that could not be asked for
+	failed  []Address // the addresses that could not be probed
 }
 
 // probeTimeout bounds a probe; it takes 40 ms when nobody answers.

@@ -11,14 +11,13 @@ import (
 // Holder is another host that may hold connections of a VIP.
 type Holder struct {
 	Host  election.Host
-	Owner bool // else it gave the VIP away, and answers what was open
+	Owner bool // otherwise it handed the VIP over, and drains its connections
 	Ended bool // its speaker has ended or is silent, and perhaps the host is gone
 }
 
-// Next gives the host after self in the circle of all that may hold connections of a VIP; "" when there is no other. All hosts
-// have the same order, so a packet that goes from each one to the next passes them all, wherever it begins and wherever the
-// VIP was before: had each host the owner before it for a target, a VIP that comes back would leave one out. Those whose
-// speaker has ended come last: should they be gone, nothing behind them is missed.
+// Next returns the host after self in the forwarding ring of all hosts that may hold connections of a VIP; "" if there is no other. All hosts
+// use the same order, so a packet passes them all, wherever it starts. Forwarding to the previous owner instead would skip a host when a VIP
+// moves back. Hosts whose speaker has ended come last, so that no host is missed if they are gone.
 func Next(self election.Host, others []Holder) election.Host {
 	if len(others) == 0 {
 		return ""
@@ -37,11 +36,11 @@ func Next(self election.Host, others []Holder) election.Host {
 	return all[(at+1)%len(all)].Host
 }
 
-// silentHolds is how long a silent host counts as one that holds connections: on a busy machine it may speak again.
+// silentHolds is how long a silent host stays in the ring. On a busy machine it may be heard again.
 const silentHolds = 10 * time.Second
 
-// sharing gives the other hosts that may hold connections of the VIP; nil while there is a host of an older version, which sends on
-// to the owner before it, whatever others do. Where only the speaker ended the host lives on.
+// sharing returns the other hosts that may hold connections of the VIP, including those whose speaker has ended. It returns nil while there is
+// a host of an older release, which always forwards to the previous owner.
 func (m *machine) sharing(u *unit, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, p := range m.members {
@@ -64,19 +63,19 @@ func (m *machine) sharing(u *unit, now time.Time) []Holder {
 	return holders
 }
 
-// gave reports that the host's speaker ended while it handed the VIP of e over, and that somebody took it: its last word may be lost.
+// gave reports that the host's speaker ended during a handover that succeeded. Its last message may have been lost.
 func (p *member) gave(e *entry, top uint32) bool {
 	return p.proven && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && top > e.Term
 }
 
-// keeps reports that the host goes on answering connections of the VIP of e, which it gave away.
+// keeps reports that the host is draining connections of the VIP of e.
 func (p *member) keeps(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 
-// tellSharing says who may hold connections of a VIP, when that changed.
+// tellSharing calls Config.Share if the holders of a VIP have changed.
 func (m *machine) tellSharing(u *unit, now time.Time) {
-	if m.Share == nil || m.KeepFlows == 0 || !m.settled { // who just started has not heard of everybody
+	if m.Share == nil || m.KeepFlows == 0 || !m.settled { // a host that just started has not heard all members
 		return
 	}
 	holders := m.sharing(u, now)
@@ -87,7 +86,7 @@ func (m *machine) tellSharing(u *unit, now time.Time) {
 	m.Share(u.Name, holders)
 }
 
-// answersOn reports that connections of a VIP that this host gave away go on here.
+// answersOn reports that this host is draining connections of a VIP that it handed over.
 func (m *machine) answersOn(u *unit, now time.Time) bool {
 	return u.state != Active && now.Before(u.keepsTill)
 }

@@ -39,7 +39,7 @@ type Address struct {
 	IP        netip.Addr
 	Bits      int // length of the prefix; 32 or 128 adds no route
 	Interface string
-	// Routed is set if the router sends the address to another one of the same VIP. The Wire says and asks nothing about it.
+	// Routed is set if the router sends the address to another one of the same VIP. It is neither announced nor probed.
 	Routed bool
 }
 
@@ -47,7 +47,7 @@ type Address struct {
 type Link struct {
 	Up           bool // administratively up and with a carrier
 	HardwareAddr net.HardwareAddr
-	Mute         string // for people: why IPv4 VIPs without a prefix would answer nobody from it; "": they would
+	Mute         string // why IPv4 VIPs without a prefix could not answer from it; "" if they could
 }
 
 // Kernel keeps addresses. Its methods are called from the goroutine of Run only.
@@ -56,7 +56,7 @@ type Kernel interface {
 	Apply(desired []Address, lifetime time.Duration) error
 	// Held gives those of our addresses that the kernel has.
 	Held() ([]Address, error)
-	// Link says how an interface is; an error is as good as down.
+	// Link returns the state of an interface. An error counts as down.
 	Link(name string) (Link, error)
 }
 
@@ -70,8 +70,7 @@ type Wire interface {
 	Probe(ctx context.Context, a Address) (net.HardwareAddr, bool, error)
 }
 
-// Publisher brings this host's state, at most MaxMessageBytes, to all members: at once, and with every heartbeat. It
-// must not block.
+// Publisher sends this host's state, at most MaxMessageBytes, to all members: at once, and with every heartbeat. It must not block.
 type Publisher interface {
 	Publish(state []byte)
 }
@@ -81,19 +80,19 @@ type MemberKind int
 
 // The kinds of MemberEvent.
 const (
-	MemberHeard   MemberKind = iota // it lives; State holds what it published, or nil if that did not change
-	MemberSilent                    // nothing was heard of it for too long, on any way
-	MemberCrashed                   // its speaker ended without a word: proven, while its host answers
+	MemberHeard   MemberKind = iota // it is alive; State is what it published, or nil if that has not changed
+	MemberSilent                    // nothing was heard from it for too long, on any path
+	MemberCrashed                   // its speaker is proven to have ended, while its host still answers
 	MemberGone                      // it is not a member any more
-	MemberQuiet                     // nothing was heard of it for almost as long as MemberSilent takes; it may follow, or not
+	MemberQuiet                     // it has missed heartbeats, and MemberSilent may follow
 )
 
-// MemberEvent is news of a member. The sender vouches for it: a state is that of the process that lives now, not of one
-// before it, and not replayed. States of one process may overtake each other.
+// MemberEvent is an event about a member. The sender guarantees that a state comes from the member's current process and is not replayed.
+// States of one process may arrive out of order.
 type MemberEvent struct {
 	Host   election.Host
 	Kind   MemberKind
-	State  []byte // kept by the speaker; the sender changes it no more
+	State  []byte // the speaker keeps it, so the sender must not change it
 	Reason string // for people
 }
 
@@ -113,16 +112,16 @@ type Health struct {
 // Lack is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
 type Lack int
 
-// The lacks.
+// The reasons why a proxy is not ready.
 const (
-	Forbidden Lack = iota // this host must not serve, whatever its proxy can: the VIP is given up
-	Dead                  // it serves nobody for sure: the VIP stays, unless a host of which nothing is heard might serve it
-	Silent                // it says nothing in time; on a busy machine it may serve: the VIP stays
+	Forbidden Lack = iota // this host must not serve: the VIP is given up
+	Dead                  // it certainly does not serve: the VIP stays, unless a silent host might serve it
+	Silent                // it does not answer in time, but may serve on a busy machine: the VIP stays
 )
 
 // VIP is one or more addresses that are elected and move together.
 type VIP struct {
-	// Name is the same on all hosts and unique; the first address is a good one.
+	// Name is unique, and the same on all hosts. The first address makes a good name.
 	Name      string
 	Addresses []Address
 	// Priority of this host for the VIP, 1–254; 0 is election.DefaultPriority.
@@ -142,8 +141,7 @@ type Config struct {
 	Groups []VIP
 	// Impeded names the VIPs and groups that this host cannot serve in full. It has the lowest priority for them, as after LowerPriority.
 	Impeded []string
-	// Members is how many other hosts are expected. The speaker looks around before its first claim, and no longer
-	// than until this many are ready; 0 means that this host is alone.
+	// Members is how many other hosts are expected; 0 if this host is alone. The start-up wait ends early once that many are ready.
 	Members  int
 	Draining bool // begin as after Drain
 	Timing   Timing
@@ -152,15 +150,15 @@ type Config struct {
 	Wire      Wire
 	Publisher Publisher
 	Log       *slog.Logger
-	// Observe is called for each transition, in their order, from the goroutine of Run: it must not block. nil: nobody.
+	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
 
-	// KeepFlows is how long this host goes on answering the connections of a VIP that it gave away; 0: it cuts them. Kept
-	// says until when it does for VIPs that the run before gave away.
+	// KeepFlows is how long this host drains the connections of a VIP that it handed over; 0 cuts them. Kept has the deadlines for VIPs that
+	// the previous run handed over.
 	KeepFlows time.Duration
 	Kept      map[string]time.Time
-	// Share records which other hosts may hold connections of a VIP, by name, whenever that changes, from the goroutine of Run
-	// and before a transition that follows from it. nil holders: there is a host of an older version, and no circle. nil: nobody.
+	// Share is called when the other hosts that may hold connections of a VIP change, from the goroutine of Run and before the resulting
+	// transition. holders is nil if a host of an older release prevents a ring. Share may be nil.
 	Share func(vip string, holders []Holder)
 
 	MemberEvents  <-chan MemberEvent
@@ -169,11 +167,11 @@ type Config struct {
 	KernelChanged <-chan struct{} // an address or a link changed
 }
 
-// Timing are the speaker's times; a zero one gets its default.
+// Timing holds the speaker's durations. Zero values get their defaults.
 type Timing struct {
 	Lifetime     time.Duration // of an address while a member could take over: 2 s (the kernel keeps it up to 0.3 s longer)
 	Lasting      time.Duration // of an address while no member could: 60 s
-	Settle       time.Duration // looking around after the start, before the first claim: 400 ms
+	Settle       time.Duration // the start-up wait before the first claim: 400 ms
 	OfferTimeout time.Duration // a successor that does not take over within it is passed over: 1 s
 	StopTimeout  time.Duration // for handing everything over at the end: 3 s
 }
@@ -209,7 +207,7 @@ type Speaker struct {
 // command is something that the administrator asks for; do runs in the goroutine of Run.
 type command struct {
 	do   func(now time.Time) error
-	done chan error // capacity 1: whoever asked may be gone
+	done chan error // buffered, because the caller may be gone
 }
 
 // New makes a speaker; it starts nothing. The error names what of c cannot be used.
@@ -257,11 +255,11 @@ func (c Config) check() error {
 	return nil
 }
 
-// The longest time that the loop sleeps, so that a gap reports that the process was stopped or starved.
+// maxSleep is the longest wait of the loop, so a longer gap shows that the process was stopped or starved.
 const maxSleep = 100 * time.Millisecond
 
-// together is how long conflicts are collected: another host announces a thousand addresses at once, and to judge all VIPs after
-// each of them would take a real-time process a second.
+// together is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step for each
+// would keep this real-time process busy for a second.
 const together = 2 * time.Millisecond
 
 // Run owns the VIPs until ctx ends; then it hands them over and returns, after StopTimeout at the latest. The members,
@@ -339,7 +337,7 @@ func (s *Speaker) order(ctx context.Context, do func(now time.Time) error) error
 	}
 }
 
-// Drain gives all VIPs to other hosts and takes none for as long as another host can serve it.
+// Drain hands all VIPs to other hosts. This host then takes only those that no other host can serve.
 func (s *Speaker) Drain(ctx context.Context) error {
 	return s.order(ctx, func(time.Time) error { s.machine.draining = true; return nil })
 }
@@ -349,8 +347,8 @@ func (s *Speaker) Undrain(ctx context.Context) error {
 	return s.order(ctx, func(time.Time) error { s.machine.undrain(); return nil })
 }
 
-// Move asks the owner of a VIP, this host or another, to give it to a host, which then keeps it for as long as it can
-// serve it. It returns once that is asked for; Status says how it went. The error says why it cannot be asked for.
+// Move asks the owner of a VIP to hand it to a host, which then keeps it for as long as it can serve it. It returns once the request is made;
+// Status shows the result.
 func (s *Speaker) Move(ctx context.Context, vip string, to election.Host) error {
 	return s.order(ctx, func(now time.Time) error { return s.machine.move(now, vip, to) })
 }
@@ -361,7 +359,7 @@ func (s *Speaker) Release(ctx context.Context, vip string) error {
 	return s.order(ctx, func(time.Time) error { return s.machine.release(vip) })
 }
 
-// Status gives the newest account; it is never changed afterwards. Before Run begins it is empty.
+// Status returns the newest status, which is never changed afterwards. It is empty before Run.
 func (s *Speaker) Status() Status {
 	if status := s.status.Load(); status != nil {
 		return *status

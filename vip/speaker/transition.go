@@ -6,12 +6,12 @@ import (
 	"headgate/vip/election"
 )
 
-// State is what this host is to a VIP. The names are those of VRRP, but for Active, which was Master.
+// State is this host's state for a VIP. The names are those of VRRP.
 type State int
 
 // The states.
 const (
-	Init   State = iota // just started, or just woken up: looking around, claiming nothing
+	Init   State = iota // just started or resumed after a stall; it waits and claims nothing
 	Backup              // another host owns the VIP, or nobody can
 	Active              // the addresses are on and announced
 )
@@ -52,7 +52,7 @@ const (
 	Adopted       Reason = "adopted"        // the kernel still held it from the run before
 	Vacant        Reason = "vacant"         // no owner was known, and nobody answered a probe
 	OwnerReleased Reason = "owner-released" // the owner said that it let go
-	OwnerCrashed  Reason = "owner-crashed"  // the owner's speaker ended without a word: proven
+	OwnerCrashed  Reason = "owner-crashed"  // the owner's speaker is proven to have ended
 	OwnerSilent   Reason = "owner-silent"   // nothing was heard of the owner, and nobody answered a probe
 	OwnerUnready  Reason = "owner-unready"  // the owner offered it, because its proxy cannot serve
 	HandedOver    Reason = "handed-over"    // taken from, or given to, another host as planned
@@ -60,11 +60,11 @@ const (
 
 // The reasons of becoming Backup or Init; HandedOver is one, too.
 const (
-	Started       Reason = "started"         // looked around after the start
+	Started       Reason = "started"         // the start-up wait has ended
 	HigherTerm    Reason = "higher-term"     // another host owns the VIP with a higher term
 	LowerRank     Reason = "lower-rank"      // another host owns it with the same term, or does not listen, and has the better rank
-	DeafRival     Reason = "deaf-rival"      // another host owns it with less right, does not hear this one, and did not let go
-	RivalAnswers  Reason = "rival-answers"   // a host that says nothing answers for the VIP, and has the better rank
+	DeafRival     Reason = "deaf-rival"      // another owner with a weaker claim does not hear this host, and did not give way
+	RivalAnswers  Reason = "rival-answers"   // a silent host answers for the VIP, and has the better rank
 	ProxyNotReady Reason = "proxy-not-ready" // the proxy died, hangs, or has no complete revision
 	LinkDown      Reason = "link-down"       // an interface of the VIP is down or gone
 	KernelRefused Reason = "kernel-refused"  // the kernel did not take the addresses
@@ -94,7 +94,7 @@ type Transition struct {
 	At       time.Time     `json:"at"`
 }
 
-// Status is the account of a speaker at one moment.
+// Status is the state of a speaker at one time.
 type Status struct {
 	Host     election.Host `json:"host"`
 	Time     time.Time     `json:"time"`
@@ -125,7 +125,7 @@ type VIPStatus struct {
 	Since     time.Time     `json:"since"`  // of State
 	Reason    Reason        `json:"reason"` // of State
 	Priority  uint8         `json:"priority"`
-	Able      bool          `json:"able"`          // but for the proxy: link up, not released, not refused by the kernel
+	Able      bool          `json:"able"`          // apart from the proxy: link up, not released, not refused by the kernel
 	Why       string        `json:"why,omitempty"` // why it is not able
 	Wants     string        `json:"wants"`         // what this host does about it now, for people
 	Successor election.Host `json:"successor"`     // whom it is offered to

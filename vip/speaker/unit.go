@@ -10,12 +10,12 @@ import (
 	"headgate/vip/election"
 )
 
-// unit is one VIP on this host.
+// unit is the state of one VIP on this host.
 type unit struct {
 	VIP
 	interfaces []string // of its addresses, each once
 	texts      []string // its addresses, for people; never changed
-	bare       bool     // all are of IPv4 and bring no network: see Link.Mute
+	bare       bool     // all addresses are IPv4 without a prefix: see Link.Mute
 	group      *group   // nil for a VIP of the configuration
 
 	id     uint32
@@ -30,16 +30,16 @@ type unit struct {
 	lowered  bool          // see Speaker.LowerPriority
 	released bool          // the administrator does not want it here
 	sticky   bool          // the administrator moved it here; only while Active
-	wanted   election.Host // whom the administrator wants it moved to, and until when that counts; only while Active
+	wanted   election.Host // the target of a move that the administrator ordered; only while Active
 	wantedAt time.Time
-	unready  time.Time // since when the proxy cannot serve what is ours; zero: it can
+	unready  time.Time // since when the proxy cannot serve this VIP; zero if it can
 	escape   escape
 
-	keepsTill time.Time // connections of when this host had it go on here
-	sharing   []Holder  // as reported last
-	shared    bool      // it was reported
+	keepsTill time.Time // the end of connection draining after a handover
+	sharing   []Holder  // the holders that were last passed to Share
+	shared    bool      // Share has been called
 
-	blocked  time.Time // the kernel refused the addresses: not able before
+	blocked  time.Time // the kernel refused the addresses, so it is not able until then
 	refusals int
 
 	// Backup
@@ -55,14 +55,14 @@ type unit struct {
 
 	// Active
 	offer     offer
-	spurned   map[election.Host]time.Time // offered in vain: passed over until
+	spurned   map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
 	announces []time.Time                 // due ones, in order
-	contested time.Time                   // until then an old owner's kernel may still answer: announce again and again
+	contested time.Time                   // announcements repeat until then, because an old owner's kernel may still answer
 	announced time.Time
-	defend    time.Time // zero: nothing to answer
-	check     probing   // who else answers for what is ours?
+	defend    time.Time // when to answer a conflict; zero if there is none
+	check     probing   // the probe for other machines that answer for our VIP
 	checkAt   time.Time // zero: nothing to check
-	rivalFrom time.Time // since when another host claims it with less right, zero: none does
+	rivalFrom time.Time // since when another host has a weaker claim to it; zero if none has
 	rivalHost election.Host
 	conflicts uint64
 	rival     net.HardwareAddr
@@ -81,7 +81,7 @@ func newUnit(v VIP) *unit {
 	return u
 }
 
-// freed is the word of a host that it let the VIP go.
+// freed is a host's report that it gave the VIP up.
 type freed struct {
 	term uint32
 	at   time.Time
@@ -95,8 +95,7 @@ type offer struct {
 	manual bool
 }
 
-// probing is a probe on its way; token is 0 when there is none.
-// early is a probe for a VIP whose owner is quiet: should it be judged silent, nobody needs to ask again.
+// early is a probe for a VIP whose owner has missed heartbeats. If the owner is then judged silent, the result is already there.
 type early struct {
 	owner election.Host // "": none
 	began time.Time
@@ -104,23 +103,22 @@ type early struct {
 	free  bool   // nobody answered
 }
 
-// earlyLasts is how long that counts: longer than from quiet to silent, shorter than from then to the owner's return.
+// earlyLasts is how long an early probe is valid: longer than from quiet to silent, and shorter than the owner needs to return.
 const earlyLasts = 500 * time.Millisecond
 
 type probing struct {
 	token uint64
 }
 
-// The times of the wire.
+// The timing of probes, announcements and handovers.
 const (
-	// claimStep is how much longer each next rank waits before it takes a free VIP: the best one may know better.
+	// claimStep is how much longer each next rank waits before it takes a free VIP.
 	claimStep = 200 * time.Millisecond
 	// claimPatience is how long another host's probing is waited for.
 	claimPatience = time.Second
-	// wordLasts is how long the word of an owner that it let go spares the probe.
+	// wordLasts is how long an owner's report that it gave a VIP up makes a probe unnecessary.
 	wordLasts = 2 * time.Second
-	// probePause and maxProbePause are between probes of a VIP that a silent host's kernel still answers for:
-	// that ends with the lifetime of its address.
+	// probePause and maxProbePause bound the time between probes while a silent host's kernel still answers for a VIP.
 	probePause    = 100 * time.Millisecond
 	maxProbePause = 200 * time.Millisecond
 	// maxForeignPause is the same for a machine that is not one of our hosts.
@@ -131,21 +129,21 @@ const (
 	defenceGap = 100 * time.Millisecond
 	// contestedEvery is how often the winner announces while an old owner's kernel may still answer.
 	contestedEvery = time.Second
-	// rivalContest is how long an owner goes on announcing after a host that says nothing announced, too.
+	// rivalContest is how long an owner repeats its announcements after a silent host announced the VIP, too.
 	rivalContest = 5 * time.Second
-	// checkGap is the shortest time between two looks at who else answers.
+	// checkGap is the shortest time between two probes for other machines that answer.
 	checkGap = 500 * time.Millisecond
-	// rivalPatience is how long an owner waits for a rival with less right to let go, before rank decides: that
-	// one does not hear us.
+	// rivalPatience is how long an owner waits for one with a weaker claim to give way. After that it assumes that it is not heard, and rank
+	// decides.
 	rivalPatience = time.Second
-	// deafPatience is the same where rank speaks for us, and the rival has not let go by what it sees on the wire.
+	// deafPatience is the same if we have the better rank, and our announcements have not made the other owner give way.
 	deafPatience = 3 * time.Second
 	// escapePatience is how long a VIP whose proxy cannot serve waits for a host that can.
 	escapePatience = 100 * time.Millisecond
-	// commonPatience is how much longer it stays where all proxies had fallen silent and another one is back first.
+	// commonPatience is added to that if all proxies were silent and another one is back first.
 	commonPatience = 200 * time.Millisecond
-	// deafOwner is how long a host that can serve waits for an owner that cannot and offers nothing. That one waits for
-	// commonPatience, and a new owner's word takes its time.
+	// deafOwner is how long a host that can serve waits for an offer from an owner that cannot. It covers commonPatience and the delay of a
+	// message.
 	deafOwner = 600 * time.Millisecond
 	// refreshAnnounce is how often an owner announces for switches that forget.
 	refreshAnnounce = 30 * time.Second
@@ -156,15 +154,16 @@ const (
 	maxRefusalPause = 30 * time.Second
 	// spurnPause is how long a successor that did not take over is passed over.
 	spurnPause = 10 * time.Second
-	// requestLasts is how long a move is asked for.
+	// requestLasts is how long a request for a move is published.
 	requestLasts = 2 * time.Second
-	// tellGap is the shortest time between two lines of the log about conflicts of one VIP.
+	// tellGap is the shortest time between two log lines about conflicts of one VIP.
 	tellGap = 10 * time.Second
-	// healthPatience is how long the start waits for the first word about the proxy.
+	// healthPatience is how long the start waits for the proxy's first health report.
 	healthPatience = 2 * time.Second
 )
 
-// announceAfter is when a new owner announces: a lost frame, or a neighbour in its 1 s locktime, must not black-hole.
+// announceAfter is the schedule of a new owner's announcements. They repeat, because a frame may be lost, or a neighbour may be within its
+// locktime of 1 s.
 func announceAfter() []time.Duration {
 	return []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond}
 }
@@ -186,8 +185,8 @@ func (u *unit) has(ip netip.Addr) bool {
 	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
-// scheduleAnnounces begins the series again. contest is how long the old owner's kernel may still answer, 0 when it
-// does not; the series ends after that.
+// scheduleAnnounces restarts the series of announcements. contest is how long the old owner's kernel may still answer, or 0; the series lasts
+// beyond that.
 func (u *unit) scheduleAnnounces(now time.Time, contest time.Duration) {
 	u.announces = u.announces[:0]
 	for _, after := range announceAfter() {
@@ -242,7 +241,7 @@ func (u *unit) want(to election.Host, now time.Time) {
 	delete(u.spurned, to)
 }
 
-// rest forgets what belongs to owning and to claiming.
+// rest resets the state of owning and claiming.
 func (u *unit) rest() {
 	u.sticky, u.wanted, u.offer, u.announces = false, "", offer{}, nil
 	u.contested, u.defend, u.checkAt, u.rivalFrom, u.unready = time.Time{}, time.Time{}, time.Time{}, time.Time{}, time.Time{}

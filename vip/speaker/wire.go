@@ -16,7 +16,7 @@ func (m *machine) startProbe(u *unit) probing {
 	return probing{token: m.token}
 }
 
-// probed learns what came of a probe. One that was given up meanwhile is not news.
+// probed handles the result of a probe, unless that was abandoned meanwhile.
 func (m *machine) probed(now time.Time, r probeResult) {
 	for _, u := range m.units {
 		switch {
@@ -35,7 +35,7 @@ func (m *machine) probed(now time.Time, r probeResult) {
 	}
 }
 
-// probeEarly asks for a VIP whose owner is quiet, once for each time, where this host is the next one for it.
+// probeEarly probes a VIP once when its owner becomes quiet, if this host is the next in rank.
 func (m *machine) probeEarly(u *unit, owner *member, now time.Time) {
 	if !owner.quiet.After(u.early.began) || now.Sub(owner.quiet) >= earlyLasts {
 		return
@@ -47,15 +47,15 @@ func (m *machine) probeEarly(u *unit, owner *member, now time.Time) {
 	u.early = early{owner: owner.host, began: now, token: m.startProbe(u).token}
 }
 
-// probedEarly makes the early probe of a VIP whose owner fell silent meanwhile count: as the answer, or as the probe
-// that is under way. True when it is free.
+// probedEarly uses the early probe after the owner fell silent: its result, or the probe itself if it is still running. It reports whether the
+// VIP is free.
 func (m *machine) probedEarly(u *unit, now time.Time) bool {
 	e := u.early
 	owner, _ := m.owning(u, func(p *member) bool { return !p.alive })
 	if owner == nil || owner.host != e.owner || e.began.Before(owner.quiet) || now.Sub(e.began) >= earlyLasts {
 		return false
 	}
-	u.early.owner = "" // once
+	u.early.owner = "" // it is used only once
 	if e.token != 0 {
 		u.probe, u.early.token = probing{e.token}, 0
 	}
@@ -101,11 +101,11 @@ func (m *machine) own(hardware net.HardwareAddr) bool {
 	return false
 }
 
-// stillFree looks at what may have changed during a probe.
+// stillFree checks again what may have changed during a probe.
 func (m *machine) stillFree(u *unit, now time.Time) bool {
 	owner, _ := m.strongest(u)
 	_, turn := m.turn(u, now)
-	// Of two hosts that probe at once the better one goes on; its word may have come just now.
+	// Of two hosts that probe at once, the better one goes on. Its message may just have arrived.
 	u.probe.token = m.token
 	first := !m.claimedByOther(u, now)
 	u.probe.token = 0
@@ -142,8 +142,8 @@ func (m *machine) memberWith(hardware net.HardwareAddr) *member {
 	return nil
 }
 
-// conflict answers another machine that announces what is ours (RFC 5227 section 2.4 (b), but without giving up: a
-// forged announcement must not move the VIP). A host of ours that says nothing is looked at more closely.
+// conflict defends a VIP that another machine announces (RFC 5227 section 2.4 (b)). It never gives up, because a forged announcement must not
+// move the VIP. If the sender may be a silent member, a probe follows.
 func (m *machine) conflict(now time.Time, c Conflict) {
 	for _, u := range m.units {
 		if u.state != Active || !u.has(c.IP) || m.own(c.HardwareAddr) {
@@ -151,11 +151,11 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 		}
 		p := m.memberWith(c.HardwareAddr)
 		if p != nil && p.alive && (p.host == u.offer.to || m.outranks(u, p)) {
-			continue // the successor announces before its word is here
+			continue // a successor's announcement may arrive before its message
 		}
 		u.conflicts++
 		u.rival = bytes.Clone(c.HardwareAddr)
-		// The kernel of a speaker that is dead answers for a while: that is as it must be.
+		// The kernel of a crashed speaker is expected to answer for a while.
 		if p == nil || !p.proven || !now.Before(u.contested) {
 			m.tell(u, now, p)
 		}
@@ -163,14 +163,14 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 		if p == nil && m.health.Ready || p != nil && p.alive {
 			continue
 		}
-		u.contest(now, rivalContest) // both go on announcing until one lets go, whatever gets lost
+		u.contest(now, rivalContest) // both repeat their announcements until one gives way, in case frames are lost
 		if u.checkAt.IsZero() && u.check.token == 0 {
 			u.checkAt = later(now, u.announced.Add(checkGap))
 		}
 	}
 }
 
-// outranks reports that the member's word puts it above this host's claim.
+// outranks reports whether the member claims the VIP with a higher term.
 func (m *machine) outranks(u *unit, p *member) bool {
 	e := p.state.find(u.id)
 	return e != nil && e.Claim == claimActive && e.Term > u.term
@@ -189,8 +189,8 @@ func (m *machine) tell(u *unit, now time.Time, p *member) {
 		"hardware", text(u.rival), "peer", host, "conflicts", u.conflicts)
 }
 
-// checked decides what follows from somebody else answering for a VIP that is ours. Of two of our hosts that do not
-// hear each other the better rank keeps it, and the other one begins to probe again: that ends with the rival's silence.
+// checked handles another machine that answers for our VIP. Of two members that cannot hear each other, the better rank keeps it. The other
+// one probes until the answers stop.
 func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 	hardware := m.foreign(r)
 	if u.state != Active || hardware == nil {
@@ -216,9 +216,8 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 	u.occupant, u.nextProbe = hardware, now.Add(probePause)
 }
 
-// keeps reports that this host keeps a VIP for which another machine answers, which is p or none of ours. Of two the one keeps it that
-// can serve it, then the better rank. A stranger is yielded to only by a host that cannot serve: it may be a host of ours that was
-// never heard, and whatever it is, it answers.
+// keeps reports whether this host keeps a VIP for which another machine answers; p is nil if that is not a member. A host that can serve the
+// VIP wins, then the better rank. Only a host that cannot serve gives way to an unknown machine, which may be a member that it never heard.
 func (m *machine) keeps(u *unit, p *member) bool {
 	if p == nil {
 		return m.health.Ready

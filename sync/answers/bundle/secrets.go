@@ -23,8 +23,8 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// learnSecrets gives the scrubber every secret of this host that can be read. What cannot be read by whoever makes the bundle
-// cannot be in what that user can read, either, but for what the processes report; and those redact it themselves.
+// learnSecrets gives the scrubber every secret of this host that the user can read. Others can only appear in what the processes report, and
+// those redact them themselves.
 func learnSecrets(s *scrubber, c config.Config) {
 	learnRing(s, c.Gossip.KeyFile)
 	_ = account.AsOwner(func() error { // what cannot be read is left out

@@ -87,7 +87,7 @@ type History struct {
 	announce    func(Entry)
 
 	mu sync.Mutex // guards all below
-	// Pods come and go all day. Their list is apart, so that they do not push out the change that somebody looks for.
+	// Changes of pods have their own list, so that they do not push out the rarer changes.
 	upstreams, others list
 	lastID            uint64
 	glossary          *difference.Glossary

@@ -16,8 +16,8 @@ import (
 	"headgate/sync/host/account"
 )
 
-// daemon is the account of the packaged units, where root asks: root may read and write everything, and would find nothing
-// wrong with a file that the daemon cannot read. ok is false where there is no such account, or whoever asks is not root.
+// daemon returns the account of the packaged units if root asks, because root itself can read files that the daemon cannot. ok is false if
+// there is no such account, or the caller is not root.
 func (r *run) daemon() (a account.Account, ok bool) {
 	if r.Host.UID != 0 || r.Config.Proxy.Mode != config.External {
 		return account.Account{}, false
@@ -25,7 +25,7 @@ func (r *run) daemon() (a account.Account, ok bool) {
 	return account.Find(r.Host.Root, account.Daemon)
 }
 
-// servant is whom root runs nginx as: the daemon's user, where there is one, also where the daemon runs nginx itself.
+// servant is the user that root runs nginx as: the daemon's, if there is one, also in managed mode.
 func (r *run) servant() (a account.Account, ok bool) {
 	if r.Host.UID != 0 {
 		return account.Account{}, false
@@ -52,7 +52,7 @@ func (r *run) proxyPID() int {
 		return 0
 	}
 	if name := r.process(pid).name; name != "nginx" && name != unknownProcess {
-		return 0 // it has the number by now
+		return 0 // another program has that PID by now
 	}
 	return pid
 }
@@ -80,7 +80,7 @@ func obstacle(a account.Account, path string) string {
 	return path
 }
 
-// secretFile looks at a file with secrets: can the daemon read it, and nobody else. what says what is in it.
+// secretFile checks that the daemon, and nobody else, can read a file with secrets. what describes its content.
 func (r *run) secretFile(path, what string) {
 	if daemon, ok := r.daemon(); ok && !r.readable(daemon, path, what) {
 		return

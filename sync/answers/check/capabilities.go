@@ -16,7 +16,7 @@ type capability struct {
 	name string
 	bit  uint
 	why  string
-	// must: without it nothing works; else something is worse.
+	// must is set if nothing works without it.
 	must bool
 }
 
@@ -29,7 +29,7 @@ func vipCapabilities() []capability {
 	}
 }
 
-// capabilities looks at those of the VIP process where it runs; elsewhere at those of whoever asks, who is about to run it.
+// capabilities checks those of the running VIP process, or else those of the caller, who is about to run it.
 func (r *run) capabilities(ctx context.Context) {
 	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")

@@ -24,7 +24,7 @@ import (
 	"headgate/vip/firewall"
 )
 
-// Verdict is what happened to one look.
+// Verdict is the result of one check.
 type Verdict string
 
 // The verdicts. Warn is worth a look and keeps nothing from working; Fail must be fixed.
@@ -34,7 +34,7 @@ const (
 	Fail Verdict = "fail"
 )
 
-// Line is one look.
+// Line is one check.
 type Line struct {
 	Area    string  `json:"area"` // "proxy", "listeners", …
 	Verdict Verdict `json:"verdict"`
@@ -173,7 +173,7 @@ func Refused(err error) Report {
 
 func (r *run) add(v Verdict, fix, message string) {
 	if r.deep {
-		fix = strings.ReplaceAll(fix, "headgate check", "headgate doctor") // whoever runs the one means it again
+		fix = strings.ReplaceAll(fix, "headgate check", "headgate doctor") // the user ran doctor, and should run that again
 	}
 	r.lines = append(r.lines, Line{Area: r.area, Verdict: v, Message: oneLine(message), Fix: oneLine(fix)})
 }

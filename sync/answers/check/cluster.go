@@ -28,8 +28,7 @@ import (
 
 const apiTimeout = 10 * time.Second
 
-// The clock may be off by this much before tokens and certificates that are valid begin to look as if they were not,
-// and by this much before Leases are lost.
+// The limits of clock skew: for tokens and certificates to look invalid, and for Leases to be lost.
 const (
 	skewToWarn = 5 * time.Second
 	skewToFail = time.Minute
@@ -230,7 +229,7 @@ func where(rule rbac.Rule) string {
 	return text + " in namespace " + rule.Namespace
 }
 
-// grant is the command that fixes it; who runs it needs another kubeconfig than ours.
+// grant is the command that adds the missing rules. It needs an administrator's kubeconfig.
 func (r *run) grant(flags ...string) string {
 	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")
 	if r.File != "" {

@@ -65,7 +65,7 @@ func (r *run) readableConfig() {
 	}
 }
 
-// changes asks the daemon, which knows the flags and variables that it was started with, what of its file it does not know.
+// changes asks the daemon which keys of its file have changed. Only it knows its flags and variables.
 func (r *run) changes(ctx context.Context, status admin.Status) {
 	var changed admin.Reconfiguration
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload"}, &changed)

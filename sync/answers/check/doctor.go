@@ -12,7 +12,7 @@ import (
 func Doctor(ctx context.Context, s Subject) Report {
 	r := start(s)
 	r.deep = true
-	// Who is reached before has its hardware address in the kernel, by which a VIP at a peer is known.
+	// The other hosts are contacted first, so that the kernel knows their hardware addresses, which identify the owner of a VIP.
 	for _, p := range append(parts(), []part{
 		{"privileges", (*run).capabilities},
 		{"gossip", (*run).gossip},

@@ -130,7 +130,7 @@ func (r *run) writable(path string) error {
 	return unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 }
 
-// The room for the state log: while it is compacted there are two of it, and an old one.
+// The disk space for the state log: during a compaction there are two copies, and an old one.
 const (
 	logCopies  = 3
 	leastSpace = 16 * config.MiB

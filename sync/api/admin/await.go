@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// One question waits for so long: long enough for an idle worker to report, and below the timeout of a call.
+	// The bounds of one wait: long enough for an idle worker to report, and below the timeout of a call.
 	shortestWait, longestWait = 2 * time.Second, 5 * time.Second
 	awaitInterval             = 200 * time.Millisecond
 )

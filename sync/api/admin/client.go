@@ -129,7 +129,7 @@ func advice(err error, path string) string {
 	return socket.Reason(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)")
 }
 
-// printable keeps the lines of a text and nothing else that moves the cursor.
+// printable removes all control characters but line feeds.
 func printable(text string) string {
 	lines := slices.Collect(strings.SplitSeq(text, "\n"))
 	for i := range lines {

@@ -30,14 +30,13 @@ const (
 	aliasHelp          = "Former name of "
 )
 
-// Metrics are the numbers of one daemon. All but the histograms are read from a Status when they are asked
-// for, so that there is one account and no second one to keep in step.
+// Metrics are the Prometheus metrics of a daemon. All but the histograms are derived from a Status at each scrape, so the two always agree.
 type Metrics struct {
 	registry   *prometheus.Registry
 	build      prometheus.Histogram
 	push       prometheus.Histogram
 	formerPush prometheus.Histogram
-	ask        func(context.Context) ([]byte, error) // see Follow; nil: nobody is asked
+	ask        func(context.Context) ([]byte, error) // see Follow; may be nil
 	included   []func(context.Context) Collector
 
 	exemplars Exemplars

@@ -23,8 +23,7 @@ const (
 	proxyPatience = 6 * time.Second
 )
 
-// Follow has each scrape include the metrics of the proxy behind those of the daemon: ask gives them as text exposition
-// format 0.0.4. It must be called before Serve.
+// Follow adds the metrics of the proxy to each scrape. ask returns them in text exposition format 0.0.4. It must be called before Serve.
 func (m *Metrics) Follow(ask func(context.Context) ([]byte, error)) { m.ask = ask }
 
 // Collector is a set of metrics.
@@ -50,7 +49,7 @@ func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) {
 	promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}).ServeHTTP(w, r)
 }
 
-// proxyFamilies asks the proxy. Where it does not answer, or with something else, that alone is reported.
+// proxyFamilies returns the proxy's metrics. If it gives no valid answer, the result is only headgate_proxy_up.
 func (m *Metrics) proxyFamilies(ctx context.Context) []*dto.MetricFamily {
 	ctx, cancel := context.WithTimeout(ctx, proxyPatience)
 	defer cancel()
@@ -67,7 +66,7 @@ func upFamily(up float64) *dto.MetricFamily {
 	return &dto.MetricFamily{Name: &name, Help: &help, Type: &kind, Metric: []*dto.Metric{{Gauge: &dto.Gauge{Value: &up}}}}
 }
 
-// parseProxy reads what the proxy reported: nothing but families of its own.
+// parseProxy parses the proxy's metrics, and refuses names without its prefix.
 func parseProxy(text []byte) ([]*dto.MetricFamily, error) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	byName, err := parser.TextToMetricFamilies(bytes.NewReader(text))

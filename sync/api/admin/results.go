@@ -1,16 +1,15 @@
 package admin
 
-// Reconfiguration is what happened to the configuration file, or would: the keys whose values changed since the daemon read
-// them, by what brings them into force.
+// Reconfiguration is the result of a reload, or its preview: the changed keys of the configuration file, grouped by what applies them.
 type Reconfiguration struct {
-	// File is the one that the daemon reads; "" when it was started without any and the default one does not exist.
+	// File is the daemon's configuration file; "" if it has none.
 	File string `json:"file"`
-	// Reload are keys that a reload brings into force, Restart and RestartVIP those for which the daemon or the VIP
-	// process must be restarted. Each is sorted as the reference is.
+	// Reload are the keys that a reload applies. Restart and RestartVIP need a restart of the daemon or the VIP process. Each list is in the
+	// order of the reference page.
 	Reload     []string `json:"reload"`
 	Restart    []string `json:"restart"`
 	RestartVIP []string `json:"restartVIP"`
-	// Done reports that the keys of Reload are in force now. It is false in the answer to the mere question.
+	// Done reports that the keys of Reload are in force now. It is false in a preview.
 	Done bool `json:"done"`
 	// Pending says why the proxy does not have them yet, although they are in force in the daemon; "" when it has.
 	Pending string `json:"pending,omitempty"`

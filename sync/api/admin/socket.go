@@ -22,12 +22,11 @@ const ProgrammedPath = "/v1/programmed"
 // SocketPath gives the path of the admin socket of a daemon with that runtime directory.
 func SocketPath(runtimeDir string) string { return filepath.Join(runtimeDir, "admin", "admin.sock") }
 
-// Socket is the claim of one daemon on a runtime directory, and the socket on which it answers.
+// Socket is a daemon's lock on its runtime directory, and its admin socket.
 type Socket struct{ socket *socket.Socket }
 
-// Open claims runtimeDir for this process and listens on <runtimeDir>/admin/admin.sock. The folder is 0750:
-// it is what protects the socket. A second daemon gets ErrRunning, with the PID of the first; a lock that a
-// killed daemon held is free. Close gives both up.
+// Open locks runtimeDir for this process and listens on <runtimeDir>/admin/admin.sock. The mode 0750 of the folder protects the socket. A
+// second daemon gets ErrRunning with the PID of the first. The lock of a killed daemon is free.
 func Open(ctx context.Context, runtimeDir string) (*Socket, error) {
 	path := SocketPath(runtimeDir)
 	dir := filepath.Dir(path)
@@ -69,7 +68,7 @@ func (s *Socket) Serve(ctx context.Context, a Answers) error {
 	return s.socket.Serve(ctx, a.handler())
 }
 
-// Close gives the socket and the claim up.
+// Close releases the socket and the lock.
 func (s *Socket) Close() error { return s.socket.Close() }
 
 func (a Answers) handler() http.Handler {

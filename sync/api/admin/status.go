@@ -1,7 +1,5 @@
-// Package admin lets people and monitoring look into the running daemon: a unix socket that `headgate
-// status` and pprof use, and a read-only Prometheus listener on loopback. It turns one Status, which cmd
-// puts together from what the rooms report, into JSON, text and metrics. It changes nothing and decides
-// nothing; sync/run/daemon runs it beside the loop.
+// Package admin is the daemon's admin socket with its client, the Status that it serves, and the Prometheus metrics that are derived from
+// that. It decides nothing; sync/run/daemon fills in the Status and runs the servers.
 package admin
 
 import (
@@ -15,8 +13,7 @@ import (
 	"headgate/gateway/reach"
 )
 
-// Status is the daemon's account of the host at one moment. Its JSON is what `headgate status -o json`
-// prints; fields are only ever added.
+// Status describes the host at one time. `headgate status -o json` prints it, so fields are only ever added.
 type Status struct {
 	Version string    `json:"version"`
 	PID     int       `json:"pid"`
@@ -29,7 +26,7 @@ type Status struct {
 	Revision Revision `json:"revision"`
 	Proxy    Proxy    `json:"proxy"`
 	StateLog StateLog `json:"stateLog"`
-	// Each of the two is left out while it neither runs nor has anything to do.
+	// Each is left out if the process neither runs nor is needed.
 	VIPProcess    *Process `json:"vipProcess,omitempty"`
 	StreamProcess *Process `json:"streamProcess,omitempty"`
 	// Pending says what keeps the newest state from being in force. Only the answers of Await have it.
@@ -54,7 +51,7 @@ type Status struct {
 	Forwarding string `json:"forwarding,omitempty"`
 	// Rival names another daemon that pushes to the same proxy; "" when there is none.
 	Rival string `json:"rival,omitempty"`
-	// TooLarge are objects too large for the proxy, by pointer: what it had before stays.
+	// TooLarge are the pointers of objects that are too large for the proxy. It keeps their previous versions.
 	TooLarge []string `json:"tooLarge,omitempty"`
 
 	Counts     Counts            `json:"counts"`
@@ -82,7 +79,7 @@ type LastKnownGoodState struct {
 	Pushed   time.Time `json:"pushed,omitzero"` // when it was pushed; left out where that is not known
 }
 
-// String says it to people.
+// String returns the revision and its time, to follow a sentence.
 func (l *LastKnownGoodState) String() string {
 	if l == nil {
 		return ""
@@ -100,7 +97,7 @@ type Source struct {
 	Synced bool   `json:"synced"` // everything was read at least once
 	// Healthy is false while the source cannot be read; what is served stays.
 	Healthy bool      `json:"healthy"`
-	Since   time.Time `json:"since"` // of the present Healthy
+	Since   time.Time `json:"since"` // when Healthy last changed
 	Error   string    `json:"error,omitempty"`
 }
 
@@ -146,21 +143,21 @@ type StateLog struct {
 type Health struct {
 	Up      int `json:"up"`
 	Down    int `json:"down"`
-	Unknown int `json:"unknown"` // not yet known: taken for well
+	Unknown int `json:"unknown"` // no result yet; assumed healthy
 	// AllDown are upstreams whose peers are all down: they are used anyway.
 	AllDown   []string `json:"allDown,omitempty"`
 	Running   int      `json:"running"` // checks at this moment
 	LateMs    int64    `json:"lateMs"`  // how far the checks are behind
 	Succeeded uint64   `json:"succeeded"`
 	Failed    uint64   `json:"failed"`
-	Void      uint64   `json:"void"` // said nothing of the peer
+	Void      uint64   `json:"void"` // inconclusive
 	WentDown  uint64   `json:"wentDown"`
 	CameUp    uint64   `json:"cameUp"`
 }
 
-// LossGuard is what is held against a loss that may not be true, and how old what is served is.
+// LossGuard describes a mass deletion that is held back, and the age of the served state.
 type LossGuard struct {
-	// Held is null while nothing is.
+	// Held is null if nothing is held back.
 	Held       *Held   `json:"held,omitempty"`
 	AgeSeconds float64 `json:"ageSeconds"` // of the last good reading of the source; 0 while it is current
 	// MaxAgeSeconds is lossGuard.maxAge, and TooOld reports that the age is above it.
@@ -169,18 +166,18 @@ type LossGuard struct {
 	Holds         uint64  `json:"holds"` // since the start
 }
 
-// Held is a loss that is not passed on.
+// Held is a mass deletion that has not been applied yet.
 type Held struct {
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"` // at the latest
 	Why   string    `json:"why"`
-	// Withheld reports that nothing of this source has been served since the start, but the state log alone.
+	// Withheld reports that only the state log has been served since the start, and nothing of this source.
 	Withheld bool   `json:"withheld"`
 	Before   Amount `json:"before"`
 	Now      Amount `json:"now"`
 }
 
-// Amount is how much there is.
+// Amount counts objects.
 type Amount struct {
 	Routes    int `json:"routes"`
 	Endpoints int `json:"endpoints"`
@@ -192,7 +189,7 @@ type Amount struct {
 	GatewayRoutes int `json:"gatewayRoutes,omitempty"`
 }
 
-// String says it to people.
+// String lists the counts.
 func (a Amount) String() string {
 	return fmt.Sprintf("%d routes, %d endpoints, %d services, %d secrets", a.Routes+a.GatewayRoutes, a.Endpoints, a.Services, a.Secrets)
 }
@@ -250,8 +247,8 @@ type Certificate struct {
 	NotAfter time.Time `json:"notAfter"`
 }
 
-// Degraded lists what is wrong, in words; none means that all is well.
-// A Problem is not in it: it is its author's, everything else is served.
+// Degraded lists what is wrong with the host; it is empty if the host is healthy. Problems are not included, because each affects only its own
+// object.
 func (s Status) Degraded() []string {
 	var why []string
 	add := func(bad bool, format string, args ...any) {
@@ -292,8 +289,8 @@ func (s Status) Degraded() []string {
 	return why
 }
 
-// OneLine makes a text fit a line of a terminal's page, and a line of sd_notify, where a line feed would begin
-// another assignment. The whole text is in the JSON.
+// OneLine makes a text fit one line of a terminal or of sd_notify, where a line feed would begin another assignment. The JSON has the whole
+// text.
 func OneLine(text string) string {
 	const most = 400
 	text = strings.Map(func(r rune) rune {
@@ -328,7 +325,7 @@ func seconds(s float64) time.Duration {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Normal gives the lists and maps that must not be null in JSON, and their order.
+// Normal replaces nil lists and maps by empty ones, and sorts the certificates by expiry.
 func (s Status) Normal() Status {
 	if s.Reloads == nil {
 		s.Reloads = map[string]uint64{}

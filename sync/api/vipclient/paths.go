@@ -12,7 +12,7 @@ type Paths struct {
 	Socket    string // of the admin API
 	Lock      string // held while the process lives
 	Addresses string // vip/addr's state: which addresses are ours
-	Flows     string // vip/flows's
+	Flows     string // vip/flows's state: the addresses on the loopback
 	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
 	Keyring   string // the secrets after a rotation; in the state directory
@@ -21,7 +21,7 @@ type Paths struct {
 	Settings  string // the kernel settings that were changed for them; in Dir
 }
 
-// PathsOf gives them.
+// PathsOf returns the paths for a configuration.
 func PathsOf(c config.Config) Paths {
 	dir := filepath.Join(c.RuntimeDir, "vip")
 	return Paths{

@@ -28,7 +28,7 @@ type Status struct {
 	Detectors []detect.MemberStatus `json:"detectors"`
 	Strangers []detect.Stranger     `json:"strangers"` // whose packets are rejected
 	Gossip    *gossip.Status        `json:"gossip,omitempty"`
-	Flows     []Flow                `json:"flows"` // second chances of open connections
+	Flows     []Flow                `json:"flows"` // the VIPs whose connections are being drained
 	// DetectorStalls counts how often the detectors found this process stalled, and paused judging.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
@@ -39,7 +39,7 @@ type Status struct {
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }
 
-// Flow is a VIP whose open connections live on after a planned move.
+// Flow is a VIP whose open connections are drained after a planned move.
 type Flow struct {
 	VIP   string    `json:"vip"`
 	Role  string    `json:"role"` // "forwarding" or "keeping"
@@ -47,7 +47,7 @@ type Flow struct {
 	Until time.Time `json:"until"`
 }
 
-// Count is how often a VIP became a state for a reason.
+// Count is how often a VIP entered a state for a reason.
 type Count struct {
 	VIP    string         `json:"vip"`
 	State  string         `json:"state"`
@@ -135,7 +135,7 @@ func (s Status) vipFault(v speaker.VIPStatus) string {
 	return ""
 }
 
-// weak lists what works only in part.
+// weak lists the detectors and gossip paths that fail although the host is heard.
 func (s Status) weak() []string {
 	var list []string
 	for _, p := range s.Detectors {

@@ -14,14 +14,14 @@ import (
 // TrialPath is where Try posts.
 const TrialPath = "/v1/trial"
 
-// Trial is what the hosts found when they connected to each other just now.
+// Trial is the result of a connectivity test between the hosts.
 type Trial struct {
 	Host  string    `json:"host"`
 	Began time.Time `json:"began"`
 	// Inbound are the attempts of other hosts on this one, Outbound those of this host on the others. Both are sorted by address.
 	Inbound  []Attempt `json:"inbound"`
 	Outbound []Attempt `json:"outbound"`
-	// Unasked says for each member that could not be asked why.
+	// Unasked has the reason for each member that could not be asked.
 	Unasked map[string]string `json:"unasked"`
 	// Drops include those of the trial.
 	Drops []nat.Drops `json:"drops"`
@@ -61,7 +61,7 @@ const (
 	InKernel Use = "inKernel"
 )
 
-// Outcome is what became of an attempt to connect. Its texts are on the wire, and are shown to people.
+// Outcome is the result of an attempt to connect. Its texts are on the wire, and are shown to people.
 type Outcome string
 
 // The outcomes of a connection that was tried.

@@ -18,8 +18,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// What an attempt may come to. The texts are stable from one attempt to the next (no local ports, no
-// message IDs), so that a failure which lasts is one failure.
+// The errors of an attempt. Their texts have no local ports or message IDs, so that a lasting failure is reported once.
 var (
 	errNoSuchName  = errors.New("the name does not exist (NXDOMAIN)")
 	errNoAddresses = errors.New("the name has neither A nor AAAA records")

@@ -1,8 +1,7 @@
-// Package externalname keeps the addresses of ExternalName services equal to what the DNS says: given the names that are
-// wanted, it asks for A and AAAA, asks again when the TTL is over, and keeps the last good answer when
-// an attempt fails. It judges no address (that is gateway/compose) and touches no service.
+// Package externalname resolves the names of ExternalName Services. It asks for A and AAAA records, asks again when the TTL is over, and keeps
+// the last good answer if an attempt fails. gateway/compose decides which addresses may be used.
 //
-// The resolver is run by cmd; the loop calls Want after a build and puts Resolutions into the next snapshot.
+// sync/run/daemon runs the resolver. The loop calls Want after a build, and puts Resolutions into the next snapshot.
 package externalname
 
 import (
@@ -29,7 +28,7 @@ const (
 	defaultMaxRetry    = time.Minute
 	defaultConcurrency = 8
 
-	// maxAddresses caps one answer: a peer list is no place for a zone dump. The lowest addresses stay.
+	// maxAddresses caps one answer. The lowest addresses stay.
 	maxAddresses = 256
 )
 

@@ -1,9 +1,8 @@
-// Package health keeps what is known of the peers' health equal to their health: it asks each peer of an upstream that
-// wants checks, over HTTP, HTTPS or TCP, and turns the answers into verdicts (snapshot.Verdict). It asks the addresses that
-// a build has let through and no others, follows no redirect, and decides nothing about traffic: build sets Peer.Down, and
-// the proxy uses all peers of an upstream when all are down.
+// Package health runs active health checks over HTTP, HTTPS or TCP, and turns their results into a snapshot.Verdict for each peer that is
+// down. It checks only the addresses that a build has admitted, follows no redirects, and decides nothing about traffic: the build sets
+// Peer.Down, and the proxy uses all peers of an upstream if all are down.
 //
-// The checker is run by cmd; the loop calls Want after a build and puts Verdicts into the next snapshot.
+// sync/run/daemon runs the checker. The loop calls Want after a build, and puts Verdicts into the next snapshot.
 package health
 
 import (
@@ -25,22 +24,22 @@ import (
 
 const (
 	defaultConcurrency = 512
-	// firstWithin is the time in which peers that are new are asked first, however long their interval is.
+	// firstWithin bounds the delay of the first check of a new peer, however long its interval is.
 	firstWithin = 10 * time.Second
-	// again is when a check that said nothing of the peer is made again.
+	// again is the delay before a void check is repeated.
 	again = time.Second
-	// longStall is when so much has become due that it must be spread out again.
+	// longStall is the pause of this process after which overdue checks are spread out again.
 	longStall = time.Second
-	// jitter keeps checks that fell together from staying together: an interval is longer or shorter by up to so much.
+	// jitter is the fraction by which an interval varies, so that checks drift apart.
 	jitter = 0.05
 )
 
 // Config says how to check. The zero value works.
 type Config struct {
-	// Concurrency is the number of checks that one namespace may have at the same time; 0 means 512. All together have twice as many
-	// at most (see tenant). Further ones are late: 10,000 peers at 10 s that all run into a time-out of 1 s would need 1,000.
+	// Concurrency is the number of concurrent checks for one namespace; 0 means 512. The total is at most twice that (see tenant). Further
+	// checks are late: 10,000 peers at an interval of 10 s that all time out after 1 s would need 1,000.
 	Concurrency int
-	// Logger gets a line when the verdict on a peer changes; nil discards.
+	// Logger gets a line when a peer goes down or comes up; nil discards it.
 	Logger *slog.Logger
 }
 
@@ -60,21 +59,21 @@ type Checker struct {
 	wanted []compose.Check
 }
 
-// Stats are the numbers of a Checker.
+// Stats are the statistics of a Checker.
 type Stats struct {
 	// Up, Down and Unknown count peers that are checked; one that two upstreams check in the same way counts once.
 	Up, Down, Unknown int
-	// Running checks at this moment, and Late: by how much the one that waits longest is behind its time.
+	// Running counts the checks in progress. Late is the delay of the most overdue check.
 	Running int
 	Late    time.Duration
-	// Succeeded, Failed and Void checks since the start. Void ones say nothing of the peer: this process did not run, or this
-	// host had no means.
+	// Succeeded, Failed and Void count checks since the start. A void check says nothing about the peer: this process was stalled, or the host
+	// lacked resources.
 	Succeeded, Failed, Void uint64
-	// WentDown and CameUp count changes of verdicts.
+	// WentDown and CameUp count changes of state.
 	WentDown, CameUp uint64
 }
 
-// New makes a Checker; it asks nothing before Run.
+// New makes a Checker. Checks begin with Run.
 func New(config Config) *Checker {
 	c := &Checker{
 		concurrency: config.Concurrency, log: config.Logger, ask: newWire().check,
@@ -101,17 +100,17 @@ func (c *Checker) Want(checks []compose.Check) {
 	signal(c.wake)
 }
 
-// Changed gets a value after Verdicts or Delayed began to say something else.
+// Changed signals that Verdicts or Delayed has changed.
 func (c *Checker) Changed() <-chan struct{} { return c.changed }
 
-// Verdicts are those on the peers that are down, sorted by upstream and address. All others are well, or not yet known
-// not to be. The caller must not change the slice; while nothing changes it is the same one.
+// Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The caller must not
+// change the slice; it stays the same one until something changes.
 func (c *Checker) Verdicts() []snapshot.Verdict { return *c.published.Load() }
 
 // Stats gives the newest numbers.
 func (c *Checker) Stats() Stats { return *c.stats.Load() }
 
-// outcome is one finished check on its way to the owner goroutine.
+// outcome is the result of one check, sent to Run's goroutine.
 type outcome struct {
 	probe   *probe
 	failure error
@@ -124,14 +123,14 @@ type work struct {
 	probes  map[key]*probe
 	watched map[model.UpstreamID]*watch
 	queue   queue
-	tenants map[string]*tenant // those with a check that runs or waits for a place
+	tenants map[string]*tenant // those with a running or waiting check
 	stalls  stalls
 	running int
 	results chan outcome
 	now     Stats
-	dirty   bool // the verdicts are to be published
+	dirty   bool // the verdicts must be published
 	told    teller
-	helped  bool // the lack of means was logged
+	helped  bool // the lack of resources has been logged
 	tasks   sync.WaitGroup
 
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
@@ -140,11 +139,11 @@ type work struct {
 // watch is one upstream that is checked.
 type watch struct {
 	check  compose.Check
-	policy *policy // nil: it cannot be run
+	policy *policy // nil if the check is invalid
 	probes []*probe
 }
 
-// Run checks until ctx ends, and returns nil then: at once, whatever time-outs run. It must run at most once.
+// Run checks until ctx ends, and then returns nil without waiting for timeouts. It must run at most once.
 func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &work{
@@ -176,7 +175,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// beat looks at the clock and publishes what is new.
+// beat detects stalls and publishes changes.
 func (w *work) beat() {
 	now := time.Now()
 	if missed := w.stalls.look(now); missed > longStall {
@@ -200,7 +199,7 @@ func (w *work) tellStats(now time.Time) {
 	w.stats.Store(&s)
 }
 
-// spread keeps what became due while this process did not run from being asked in one moment.
+// spread reschedules the checks that became due during a stall, so that they do not all start at once.
 func (w *work) spread(now time.Time) {
 	for p := w.queue.next(now); p != nil; p = w.queue.next(now) {
 		p.due = now.Add(1 + upTo(min(p.policy.Interval, firstWithin)))
@@ -208,7 +207,7 @@ func (w *work) spread(now time.Time) {
 	}
 }
 
-// start begins what is due, the longest overdue first, as far as there is room.
+// start begins the due checks for which there are free slots, the most overdue first.
 func (w *work) start(ctx context.Context) {
 	now := time.Now()
 	for w.running < w.places() {
@@ -234,7 +233,7 @@ func (w *work) start(ctx context.Context) {
 func (w *work) take(done outcome) {
 	p := done.probe
 	if len(p.users) == 0 || errors.Is(done.failure, errShutdown) {
-		return // nobody wants to know any more
+		return // the probe was removed meanwhile
 	}
 	now := time.Now()
 	w.stalls.look(now)
@@ -255,8 +254,8 @@ func (w *work) take(done outcome) {
 	w.queue.add(p)
 }
 
-// wait is the time to the next check. Of a long interval, the second one falls anywhere within it: from then on the peers
-// are spread evenly, although all were asked soon at first.
+// wait is the time until the next check. With a long interval, the second check falls anywhere within it. That spreads the peers evenly,
+// although all first checks came early.
 func (p *probe) wait() time.Duration {
 	if p.asked == 1 && p.policy.Interval > firstWithin {
 		return upTo(p.policy.Interval)
@@ -269,7 +268,7 @@ func upTo(most time.Duration) time.Duration {
 	return time.Duration(rand.Int64N(int64(most) + 1)) //nolint:gosec // no secret
 }
 
-// lacksMeans logs once per lack that this host has no files, ports or memory for a check.
+// lacksMeans reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
 func (w *work) lacksMeans(failure error) bool {
 	if !errors.Is(failure, errNoMeans) {
 		return false
@@ -310,7 +309,7 @@ func (w *work) tally(s state, by int) {
 	}
 }
 
-// adopt makes the probes those of the wanted checks.
+// adopt brings the probes in line with the wanted checks.
 func (w *work) adopt(beat *time.Ticker) {
 	w.mu.Lock()
 	wanted := w.wanted
@@ -337,7 +336,7 @@ func (w *work) adopt(beat *time.Ticker) {
 	w.tellStats(time.Now())
 }
 
-// adoptOne brings one upstream up to date. What did not change is known by the model's own pointers.
+// adoptOne updates one upstream. Unchanged peers are recognized by their pointer.
 func (w *work) adoptOne(check compose.Check) {
 	old := w.watched[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
@@ -362,8 +361,7 @@ func (w *work) adoptOne(check compose.Check) {
 	}
 }
 
-// hold gives the probes of the peers, in their order. A peer whose check is another one now keeps the verdict until that
-// one has found out.
+// hold returns the probes of the peers, in their order. A peer whose check has changed keeps its state until the new check decides.
 func (w *work) hold(check compose.Check, p *policy, old *watch) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
@@ -389,7 +387,7 @@ func (w *work) hold(check compose.Check, p *policy, old *watch) []*probe {
 	return probes
 }
 
-// inherit takes over what another check of the same upstream found out. Both lists are sorted by address.
+// inherit copies the state from the upstream's previous probe of the same address. old is sorted by address.
 func (p *probe) inherit(old []*probe) {
 	at, found := slices.BinarySearchFunc(old, p.address, func(o *probe, a netip.AddrPort) int { return o.address.Compare(a) })
 	if found {
@@ -435,7 +433,7 @@ func sameCheck(a, b model.HealthCheck) bool {
 		a.Timeout == b.Timeout && a.Rise == b.Rise && a.Fall == b.Fall
 }
 
-// publish makes the verdicts readable, and signals when they say something new.
+// publish stores the verdicts, and signals if they have changed.
 func (w *work) publish() {
 	w.dirty = false
 	verdicts := []snapshot.Verdict{}

@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// What stands for the zero values of model.HealthCheck.
+// The defaults for the zero values of model.HealthCheck.
 const (
 	defaultPath     = "/"
 	defaultInterval = 10 * time.Second
@@ -24,18 +24,18 @@ const (
 	wellTo          = 399
 )
 
-// policy is a model.HealthCheck made ready to be used. Equal checks share one.
+// policy is a model.HealthCheck with its defaults and its request prepared. Equal checks share one.
 type policy struct {
 	model.HealthCheck
-	text string // of the check: equal for equal checks
-	head string // of the request up to the value of Host
+	text string // identifies the check: equal checks have equal texts
+	head string // the request up to the value of Host
 	tls  *tls.Config
 }
 
 // errPolicy reports that a check cannot be made into a request.
 var errPolicy = errors.New("the health check cannot be run")
 
-// newPolicy fills the defaults in. Path and host are looked at once more before they become part of a request.
+// newPolicy fills in the defaults. It validates path and host again, because they become part of a request.
 func newPolicy(c model.HealthCheck) (*policy, error) {
 	c.Path = cmp.Or(c.Path, defaultPath)
 	c.Interval = cmp.Or(max(c.Interval, 0), defaultInterval)
@@ -65,8 +65,8 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	return p, nil
 }
 
-// unverified is for peers whose names nobody vouches for: the check asks whether they work, not who they are, and sends
-// nothing that is secret. One key share of X25519 costs a third of the hybrid one that Go offers by default.
+// unverified does not verify the certificate: a check asks whether the peer works, and sends nothing secret. One X25519 key share costs a
+// third of the hybrid one that Go offers by default.
 func (p *policy) unverified() *tls.Config {
 	c := &tls.Config{
 		InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, //nolint:gosec // see above
@@ -100,7 +100,7 @@ func (p *policy) request(address netip.AddrPort) string {
 	return p.head + host + "\r\n\r\n"
 }
 
-// well judges a status.
+// well returns an error unless the status is an expected one.
 func (p *policy) well(status int) error {
 	for _, r := range p.Statuses {
 		if int(r.From) <= status && status <= int(r.To) {

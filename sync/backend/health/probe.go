@@ -8,40 +8,40 @@ import (
 	"headgate/gateway/model"
 )
 
-// key is what is checked: a peer, in one way. Upstreams that check a peer in the same way share a probe.
+// key identifies a probe. Upstreams that check a peer with the same policy share it.
 type key struct {
 	address netip.AddrPort
 	policy  string
 }
 
-// probe is what is known of one key.
+// probe is the schedule and state of one key.
 type probe struct {
 	address netip.AddrPort
 	policy  *policy
 	users   map[model.UpstreamID]struct{}
 
 	due    time.Time
-	place  int     // in the queue; -1: not in it
-	tenant *tenant // whose place it has while it runs; nil else
-	held   *tenant // in whose queue it waits for a place; nil: in that of all, or in none
-	asked  int     // checks that were counted
+	place  int     // in its queue; -1 if it is in none
+	tenant *tenant // the namespace whose slot it uses while it runs, or nil
+	held   *tenant // the namespace whose concurrency limit delays it, or nil
+	asked  int     // checks so far, without void ones
 
 	state  state
-	streak uint8 // answers in a row against state
+	streak uint8 // consecutive results that contradict state
 	reason error // of the last failure
 }
 
-// state is the verdict on a peer.
+// state is the health of a peer.
 type state int
 
-// The states. What is unknown is taken for well.
+// The states. An unknown peer is assumed healthy.
 const (
 	unknown state = iota
 	up
 	down
 )
 
-// count takes one answer in and reports whether the verdict is another one now.
+// count records one result and reports whether the peer went down or came up.
 func (p *probe) count(failure error) bool {
 	p.asked++
 	ill := failure != nil
@@ -71,7 +71,7 @@ func (p *probe) count(failure error) bool {
 	return true
 }
 
-// queue is a heap of probes, the longest due first (container/heap).
+// queue is a heap of probes, ordered by due time.
 type queue []*probe
 
 // Len implements heap.Interface.

@@ -2,17 +2,17 @@ package health
 
 import "time"
 
-// pulse is how often the checker looks at the clock, and starts what is due.
+// pulse is how often the checker starts due checks and looks for stalls.
 const pulse = 25 * time.Millisecond
 
-// stalls measures for how long this process did not run: stopped by a signal, or without a CPU. What fails in such a
-// time says nothing of a peer. Go's clock does not run while the whole machine sleeps, so that is none.
+// stalls measures how long this process did not run, because a signal stopped it or it got no CPU. A failure during a stall says nothing about
+// the peer. A suspended machine does not count, because Go's clock stops, too.
 type stalls struct {
 	last  time.Time
 	total time.Duration // all time that was missed
 }
 
-// look is called at least with each pulse, and gives for how long nothing ran since the last call.
+// look returns the length of the stall since the last call. It must be called at least once a pulse.
 func (s *stalls) look(now time.Time) time.Duration {
 	var missed time.Duration
 	if gap := now.Sub(s.last); !s.last.IsZero() && gap > 2*pulse {
@@ -23,8 +23,8 @@ func (s *stalls) look(now time.Time) time.Duration {
 	return missed
 }
 
-// pause forgets the last pulse: until the next one nobody looks.
+// pause keeps the time until the next pulse from counting as a stall.
 func (s *stalls) pause() { s.last = time.Time{} }
 
-// voids reports whether a check with that time-out, begun when total was before, may have failed for want of time here.
+// voids reports whether stalls may have caused a check to time out. before is total at the start of the check.
 func (s *stalls) voids(before, timeout time.Duration) bool { return s.total-before >= timeout/4 }

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// The log gets a line for each peer whose verdict changes; when a whole cluster goes, this many a minute, and their number.
+// Each change of a peer's state is logged, up to this rate. The rest are only counted.
 const (
 	linesPerWindow = 100
 	lineWindow     = time.Minute
 )
 
-// teller writes the changes of verdicts into the log.
+// teller logs changes of state.
 type teller struct {
 	log    *slog.Logger
 	since  time.Time // when the window began
 	lines  int
-	downs  int // that were not reported
+	downs  int // not logged individually
 	backUp int
 }
 
@@ -47,7 +47,7 @@ func (t *teller) tell(p *probe) {
 	t.log.Info("peer is up again", append(about, "successes", p.policy.Rise)...)
 }
 
-// beat ends the window when it is time.
+// beat ends an expired window.
 func (t *teller) beat(now time.Time) {
 	if t.lines == 0 || now.Sub(t.since) < lineWindow {
 		return

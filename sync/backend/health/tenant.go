@@ -8,20 +8,19 @@ import (
 	"headgate/gateway/model"
 )
 
-// tenant is a namespace whose peers are checked. It may have as many checks at the same time as there are free places then: alone it
-// gets half of them, and however slowly its peers answer, those of another namespace find a free place when they are due. Among
-// several that all want more, that leaves each the same.
+// tenant is a namespace whose peers are checked. It may run only as many checks as there are free slots. So a single namespace gets half of
+// the slots, and however slow its peers are, another namespace finds a free one. Several busy namespaces get equal shares.
 type tenant struct {
 	name    string
 	running int
-	waiting queue // due, and more than the namespace may have; empty unless some are running
+	waiting queue // due checks beyond its share; empty unless some are running
 }
 
-// places is how many checks there may be at the same time.
+// places is the total number of concurrent checks.
 func (c *Checker) places() int { return 2 * c.concurrency }
 
-// tenantOf gives the namespace that pays for a check. Of several that want to know of the peer it is the one with the fewest checks: nobody
-// holds up another one's check by asking for the same.
+// tenantOf returns the namespace that a check counts against. If several share the probe, it is the least busy one, so that no namespace can
+// delay the check of another by asking for the same.
 func (w *work) tenantOf(p *probe) *tenant {
 	var fewest *tenant
 	for id := range p.users {
@@ -43,7 +42,7 @@ func namespaceOf(id model.UpstreamID) string {
 	return name
 }
 
-// admit gives a due probe a place, or has it wait for one of its namespace, which then has checks that run.
+// admit gives a due probe a slot, or queues it behind the running checks of its namespace.
 func (w *work) admit(p *probe) bool {
 	t := w.tenantOf(p)
 	if t.running >= w.places()-w.running {
@@ -57,13 +56,13 @@ func (w *work) admit(p *probe) bool {
 	return true
 }
 
-// leave gives the place of a probe back, and lets those that wait for one of its namespace try again.
+// leave frees the slot of a probe, and requeues the probes that wait in its namespace.
 func (w *work) leave(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
 	w.running--
 	p.tenant = nil
-	// Without a check that runs, nothing would wake those that wait.
+	// Without a running check, nothing would wake the waiting ones.
 	for free := w.places() - w.running - t.running; free > 0 || t.running == 0; free-- {
 		next := t.waiting.next(now)
 		if next == nil {
@@ -77,7 +76,7 @@ func (w *work) leave(p *probe, now time.Time) {
 	}
 }
 
-// forget takes a probe out of where it waits.
+// forget removes a probe from its queue.
 func (w *work) forget(p *probe) {
 	if p.held != nil {
 		p.held.waiting.remove(p)
@@ -87,7 +86,7 @@ func (w *work) forget(p *probe) {
 	w.queue.remove(p)
 }
 
-// oldest is when the check that waits longest was due; the zero time when none waits.
+// oldest is the earliest due time of a waiting check, or the zero time.
 func (w *work) oldest() time.Time {
 	var due time.Time
 	look := func(q queue) {

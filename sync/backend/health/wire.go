@@ -19,31 +19,31 @@ import (
 	"headgate/gateway/model"
 )
 
-// The bounds of what is read of an answer: a peer gone mad must not eat the daemon's memory or time.
+// These limits keep a faulty peer from using up the daemon's memory or time.
 const (
-	readBuffer     = 4 << 10 // a status line is no longer
+	readBuffer     = 4 << 10 // enough for a status line
 	maxHeaderBytes = 64 << 10
 )
 
-// Why a check failed, in words for people.
+// The reasons why a check fails.
 var (
 	errTimeout  = errors.New("no answer in time")
 	errRefused  = errors.New("connection refused")
 	errClosed   = errors.New("the connection was closed before the answer")
 	errNotHTTP  = errors.New("the answer is not HTTP/1")
 	errTooLong  = errors.New("the head of the answer is too long")
-	errNoMeans  = errors.New("this host lacks the means for a check") // says nothing of the peer
+	errNoMeans  = errors.New("this host lacks the means for a check") // says nothing about the peer
 	errShutdown = errors.New("checks end")
 )
 
-// wire makes checks over the network. net/http costs three times as much for what is one line to write and one to read.
+// wire runs checks over the network. net/http would cost three times as much to write one line and read one.
 type wire struct{ readers sync.Pool }
 
 func newWire() *wire {
 	return &wire{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBuffer) }}}
 }
 
-// check asks address once; nil means that it is well. It ends at the policy's time-out, or with ctx.
+// check returns nil if the peer is healthy. It ends at the policy's timeout, or with ctx.
 func (w *wire) check(ctx context.Context, address netip.AddrPort, p *policy) error {
 	if p.Port != 0 {
 		address = netip.AddrPortFrom(address.Addr(), p.Port)
@@ -174,7 +174,7 @@ func parseStatusLine(line []byte) (int, bool) {
 	return status, err == nil && status >= 100
 }
 
-// words turns an error of the network into one that says the same each time.
+// words turns a network error into one whose text is the same each time.
 func words(err error) error {
 	var timed interface{ Timeout() bool }
 	switch {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// Stuck connections are looked for twice a second while the list of unreachable addresses is young, and seldom afterwards: by
-	// then the proxy opens none.
+	// Stuck connections are searched twice a second for a while after the unreachable addresses have changed. Later searches are rare, because
+	// the proxy opens no new ones.
 	young, seldom = 30 * time.Second, 10 * time.Second
 	// pausePerSocket keeps the listing cheap on a host with many clients: 100,000 sockets are listed every 2 s.
 	pausePerSocket = 20 * time.Microsecond

@@ -74,7 +74,7 @@ func (c *Client) Observed() reach.Observed {
 // Ready is closed once Observed shows the routes of the last run, whether the VIP process answers or not.
 func (c *Client) Ready() <-chan struct{} { return c.ready }
 
-// session is what one VIP process is known to have and to have said.
+// session is what one VIP process has received and reported.
 type session struct {
 	sent    *reach.Desired
 	version string

@@ -19,10 +19,10 @@ import (
 // after 3 s. A node is asked at most 1.1 s after its last sign of life, and is dead 3.5 s later.
 const (
 	lookInterval = 500 * time.Millisecond
-	// fresh is how long a sign of life needs no check, in the kernel's 1/100 s. TCP traffic is one, so busy nodes are never asked.
+	// fresh is how long a sign of life needs no check, in the kernel's 1/100 s. TCP traffic counts as one, so busy nodes are never asked.
 	fresh = 60
-	// deadLooks in a row without an answer make a verdict. The kernel receives the answers, so a process that gets no CPU
-	// judges later, but not wrongly.
+	// deadLooks is how many checks in a row without an answer make a node dead. The kernel receives the answers, so a starved process judges
+	// later, but not wrongly.
 	deadLooks = 7
 )
 
@@ -41,7 +41,7 @@ type place struct {
 	address netip.Addr
 }
 
-// node is what the looks at one place add up to.
+// node is the result of the checks of one neighbour.
 type node struct {
 	verdict    reach.Neighbour
 	unanswered int // looks since it was asked, that one included

@@ -1,6 +1,6 @@
-// Package account is about whose rights a command has. Root types most commands, and what they work with, nginx and the folders
-// of daemon and proxy, belongs to users with few rights: whoever has broken into one of them must not become root by what it
-// leaves there. So a command of root looks at those files, and runs nginx, with the rights of their owner.
+// Package account runs parts of a command with the rights of another user. Root types most commands, but nginx and the folders of daemon and
+// proxy belong to unprivileged users. Whoever compromises one of those must not become root by what they leave there. So root reads those
+// files, and runs nginx, as their owner.
 package account
 
 import (
@@ -30,7 +30,7 @@ const (
 type Account struct {
 	Name     string
 	UID, GID int
-	Groups   []uint32 // all that it is in besides GID
+	Groups   []uint32 // its supplementary groups
 }
 
 // Find looks a user up in the files below root; "" is this host. ok is false where there is none of the name.
@@ -38,8 +38,7 @@ func Find(root, name string) (a Account, ok bool) {
 	return find(root, func(user string, _ int) bool { return user == name })
 }
 
-// Owner is whom the first of the folders belongs to that is not root's. ok is false where all are, or do not exist yet: root makes
-// those.
+// Owner returns the owner of the first folder that does not belong to root. ok is false if all do, or do not exist yet.
 func Owner(folders ...string) (a Account, ok bool) {
 	for _, folder := range folders {
 		var stat unix.Stat_t
@@ -75,7 +74,7 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 	return a, true
 }
 
-// colons reads a file whose lines are fields with colons between, four or more; other lines are left out.
+// colons parses a file like /etc/passwd. It skips lines with fewer than four fields.
 func colons(name string) [][]string {
 	const least = 4
 	text, err := os.ReadFile(name) //nolint:gosec // one of two files of the system
@@ -91,7 +90,7 @@ func colons(name string) [][]string {
 	return all
 }
 
-// Credential is for a process that is to be the account's.
+// Credential is for starting a process as the account.
 func (a Account) Credential() *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID), Groups: a.Groups} //nolint:gosec // numbers of the kernel
 }
@@ -101,8 +100,8 @@ func (a Account) Credential() *syscall.Credential {
 func (a Account) Look(f func() error) error {
 	answer := make(chan error)
 	go func() {
-		// Never unlocked: the thread, which has become somebody else, ends with this goroutine. The functions of the standard
-		// library would change the whole process.
+		// Never unlocked, so that the thread with the changed user ends with this goroutine. The standard library's functions would change the
+		// whole process.
 		runtime.LockOSThread()
 		err := a.takeGroups()
 		if err == nil {
@@ -118,8 +117,8 @@ func (a Account) Look(f func() error) error {
 	return <-answer
 }
 
-// AsOwner runs read with the rights of the user whose the folders are (see Owner), where this process is root and they are not: a
-// link that this user has left in them must not lead to what only root may read.
+// AsOwner runs read with the rights of the folders' owner (see Owner), if this process is root and the owner is not. A link that the owner
+// left there must not lead to what only root may read.
 func AsOwner(read func() error, folders ...string) error {
 	if os.Geteuid() != 0 {
 		return read()
@@ -131,7 +130,7 @@ func AsOwner(read func() error, folders ...string) error {
 	return owner.Look(read)
 }
 
-// ReadFile reads a regular file as the account may. Whatever else lies there, such as a pipe that nobody writes to, is refused.
+// ReadFile reads a regular file with the account's rights. It refuses anything else, such as a pipe that would block.
 func (a Account) ReadFile(path string) (text []byte, err error) {
 	err = a.Look(func() error {
 		text, err = readRegular(path)
@@ -165,7 +164,7 @@ func readRegular(path string) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-// Share has the account's group read what this process writes from now on, until end is called. Only root may.
+// Share makes the files that this process writes readable for the account's group, until end is called. Only root may call it.
 func (a Account) Share() (end func(), err error) {
 	group, mask := os.Getegid(), syscall.Umask(umask)
 	end = func() {

@@ -15,22 +15,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// program is the running one, also where its path has been replaced or is closed to the account.
+// program is the running binary, even if its path was replaced or is closed to the account.
 const program = "/proc/self/exe"
 
 // umask of the packaged units: the daemon writes what nginx, another user, reads.
 const umask = 0o022
 
-// outputPatience is how long after the end of a process is waited for the end of its output, which an nginx that it has started
-// may hold open.
+// outputPatience is how long to wait for the end of a process's output after it has ended. An nginx that it started may hold the pipe open.
 const outputPatience = 200 * time.Millisecond
 
-// Again runs the command line of this process once more, as the account and with these capabilities (CAP_…) and no others, and
-// gives its exit code. It has neither our terminal nor its session: whoever has one can type into it. SIGHUP is passed on, the
-// end of ctx as SIGTERM.
+// Again runs this process's command line again as the account, with exactly these capabilities (CAP_…), and returns its exit code. The child
+// gets neither our terminal nor its session, because it could inject input there. SIGHUP is passed on, and the end of ctx becomes SIGTERM.
 func (a Account) Again(ctx context.Context, capabilities []int, out, errOut io.Writer) (code int, err error) {
 	syscall.Umask(umask)
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // which would not let it end in peace
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // a cancellation would kill it
 	cmd.Args = os.Args
 	cmd.Stdout, cmd.Stderr = careless{out}, careless{errOut}
 	cmd.WaitDelay = outputPatience
@@ -69,8 +67,7 @@ func (a Account) Again(ctx context.Context, capabilities []int, out, errOut io.W
 	return code, nil
 }
 
-// Instead is like Again, but this process becomes the other one: systemd and others who watch it notice nothing. It returns only
-// an error.
+// Instead is like Again, but replaces this process, so that systemd sees the same PID. It returns only on an error.
 func (a Account) Instead(capabilities []int) error {
 	syscall.Umask(umask)
 	return a.forGood(capabilities, func() error {
@@ -78,7 +75,7 @@ func (a Account) Instead(capabilities []int) error {
 	})
 }
 
-// HasTerminal reports whether this process has a terminal that others could type into by its means.
+// HasTerminal reports whether this process has a controlling terminal, into which it could inject input.
 func HasTerminal() bool {
 	f, err := os.OpenFile("/dev/tty", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -88,7 +85,7 @@ func HasTerminal() bool {
 	return true
 }
 
-// careless drops what cannot be written: a process whose output ends would be ended by it.
+// careless ignores write errors, because a closed output would end the child.
 type careless struct{ io.Writer }
 
 func (c careless) Write(p []byte) (int, error) {
@@ -96,8 +93,8 @@ func (c careless) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// forGood runs f on a thread that is the account's, with these capabilities, and what f starts from there is, too. There is no way
-// back for either: not by a program with the set-user-ID bit, either.
+// forGood runs f on a thread that has permanently become the account, with these capabilities. Processes that f starts inherit that, and
+// cannot regain rights even through a set-user-ID program.
 func (a Account) forGood(capabilities []int, f func() error) error {
 	answer := make(chan error)
 	go func() {

@@ -29,7 +29,7 @@ func OnBehalfOf(ctx context.Context, who string) context.Context {
 	return context.WithValue(ctx, behalfKey{}, who)
 }
 
-// Introduce adds to a request that may change something who makes it.
+// Introduce adds the caller's name to a request that may change something.
 func Introduce(r *http.Request) {
 	if r.Method == http.MethodGet {
 		return

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dial connects to the unix socket at path. A process of root does so as the owner of the socket, or of its folder: whoever may put
-// another socket, or a link to one, in its place cannot have root speak to a socket that is closed to himself.
+// Dial connects to the unix socket at path. Root connects as the owner of the socket or its folder, so that this user cannot redirect root, by
+// a link, to a socket that is closed to them.
 func Dial(ctx context.Context, path string) (net.Conn, error) {
 	owner, other := ownerOf(path)
 	if !other || unix.Geteuid() != 0 {
@@ -40,7 +40,7 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	return a.conn, a.err
 }
 
-// ownerOf finds who decides what lies at path; ok is false where that is root alone.
+// ownerOf returns the user who controls the path; ok is false if that is only root.
 func ownerOf(path string) (owner unix.Stat_t, ok bool) {
 	for _, p := range []string{path, filepath.Dir(path)} {
 		if unix.Lstat(p, &owner) == nil && owner.Uid != 0 {
@@ -70,8 +70,8 @@ func become(owner unix.Stat_t) error {
 	return nil
 }
 
-// Client speaks HTTP to the process that listens at path, over a connection for each request. timeout bounds a request with its
-// answer; 0: its context alone. It follows no redirect: the process would choose what is asked, and of whom.
+// Client speaks HTTP to the socket at path, with a connection for each request. timeout bounds a request with its answer; 0 leaves that to its
+// context. It follows no redirects, which would let the server choose what is asked.
 func Client(path string, timeout time.Duration) *http.Client {
 	return &http.Client{Timeout: timeout, CheckRedirect: NoRedirect, Transport: &http.Transport{
 		DisableKeepAlives: true,

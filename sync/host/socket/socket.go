@@ -1,6 +1,5 @@
-// Package socket is HTTP on a unix socket that one process at a time holds: Open claims it by a lock beside it, Ask is the
-// client. The folder of both is what protects them; whoever makes it decides who may ask. It knows no path and no answer of
-// its own.
+// Package socket serves and calls HTTP on a unix socket that one process at a time holds. Open takes a lock beside the socket, and Ask is the
+// client. The mode of their folder decides who may call. The package defines no routes.
 package socket
 
 import (
@@ -29,9 +28,9 @@ type HeldError struct {
 // Error implements error.
 func (e *HeldError) Error() string { return fmt.Sprintf("PID %s holds %s", e.PID, e.Lock) }
 
-// Claim takes the lock and writes this process's PID into it, for people. Closing the file gives it up; the file itself is to
-// stay: removing it would let two processes hold two of the same name. A lock that a killed process held is free, the kernel
-// saw to that. The error is a *HeldError, or wraps fs.ErrNotExist when there is no folder.
+// Claim takes the lock and writes this process's PID into it. Closing the file releases the lock, as does the end of the process. The file
+// must stay, because otherwise two processes could lock two files of one name. The error is a *HeldError, or wraps fs.ErrNotExist if there is
+// no folder.
 func Claim(path string) (*os.File, error) {
 	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) //nolint:gosec // the group may read who runs
 	if err != nil {
@@ -58,7 +57,7 @@ func Claim(path string) (*os.File, error) {
 // noted gives the PID that the lock's holder wrote into it.
 func noted(lock *os.File) string {
 	text := make([]byte, 20)
-	n, _ := lock.ReadAt(text, 0) // the PID is a courtesy
+	n, _ := lock.ReadAt(text, 0) // the PID is only for messages
 	return strings.TrimSpace(string(text[:n]))
 }
 
@@ -75,20 +74,19 @@ func Holder(path string) string {
 	return noted(lock)
 }
 
-// Socket is a claim, and where its holder answers.
+// Socket is a lock with its listener.
 type Socket struct {
 	lock     *os.File
 	listener net.Listener
 }
 
-// Open claims the lock and listens at path. Both lie in a folder that is there. The socket is 0660: who may pass through the
-// folder and is of its group may ask. Errors as those of Claim, and those of listening. Close gives both up.
+// Open takes the lock and listens at path, in an existing folder. The socket has mode 0660. The errors are those of Claim and of listening.
 func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
 	lock, err := Claim(lockPath)
 	if err != nil {
 		return nil, err
 	}
-	// What stands there belongs to a process that is dead: we hold the lock.
+	// We hold the lock, so an existing socket is that of a dead process.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.Join(fmt.Errorf("remove the dead socket: %w", err), lock.Close())
 	}
@@ -110,7 +108,7 @@ func (s *Socket) Close() error {
 	return errors.Join(open(s.listener.Close()), open(s.lock.Close()))
 }
 
-// open is the error of closing what was not closed before.
+// open ignores the error of closing twice.
 func open(err error) error {
 	if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrClosed) {
 		return nil
@@ -161,7 +159,7 @@ type Question struct {
 	Most    int64         // bytes of the answer that are read
 }
 
-// Ask puts the question, and gives the status and the body of the answer. Reason says why there was none.
+// Ask sends the request, and returns the status and the body of the answer. Reason explains an error.
 func Ask(ctx context.Context, q Question) (int, []byte, error) {
 	request, err := http.NewRequestWithContext(ctx, q.Method, "http://headgate"+q.Path, q.Body)
 	if err != nil {
@@ -178,8 +176,7 @@ func Ask(ctx context.Context, q Question) (int, []byte, error) {
 	return res.StatusCode, body, err
 }
 
-// Reason says for a person why Ask had no answer; absent is the sentence for a socket that is not there, or that nobody
-// listens on.
+// Reason explains an error of Ask. absent is the text for a socket that is missing, or that nobody listens on.
 func Reason(err error, absent string) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):

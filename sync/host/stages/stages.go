@@ -1,4 +1,4 @@
-// Package stages stops the parts of a process in order: what others work with outlives them.
+// Package stages stops the parts of a process in order, so that each outlives those that use it.
 package stages
 
 import (
@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Go runs functions on g, each until ctx ends, and calls next when all of them have ended: next ends the context of the
-// stage that is to stop then. An error of one of them ends the context of g.
+// Go runs functions on g until ctx ends, and calls next when all have returned. next cancels the following stage. An error of one function
+// ends the context of g.
 func Go(ctx context.Context, g *errgroup.Group, next func(), runs ...func(context.Context) error) {
 	var left sync.WaitGroup
 	left.Add(len(runs))

@@ -1,7 +1,6 @@
-// Package defaultcert keeps the certificate that is shown for names that have none of their own: made once,
-// self-signed, kept in the state directory, so that clients which pinned it and monitoring that counts its
-// days see the same one after a restart. It never replaces a pair that is whole, and throws nothing away;
-// sync/run/daemon runs it at the start.
+// Package defaultcert keeps the self-signed certificate for names that have none of their own. It is generated once and stored in the state
+// directory, so that clients and monitoring see the same one after a restart. It never replaces a valid pair, and deletes nothing.
+// sync/run/daemon calls it at the start.
 package defaultcert
 
 import (
@@ -38,9 +37,8 @@ type Files struct {
 	Refused error
 }
 
-// Ensure gives the pair in stateDir and makes it when there is none. Of one that is damaged, does not fit together
-// or lacks a half, what is there is set aside: it may be somebody's own, and without a certificate the proxy could
-// not start. An expired one of ours is made again. now is the time of the call.
+// Ensure returns the pair in stateDir, and generates one if there is none or ours has expired. A damaged, mismatched or incomplete pair is set
+// aside, because it may be the administrator's own, and the proxy cannot start without a certificate.
 func Ensure(stateDir string, now time.Time) (Files, error) {
 	files := Files{Certificate: filepath.Join(stateDir, "default.crt"), Key: filepath.Join(stateDir, "default.key")}
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)

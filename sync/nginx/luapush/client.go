@@ -1,7 +1,5 @@
-// Package luapush is the client of the proxy's control socket (docs/internals/interfaces.md): it reads
-// what the proxy holds and hands it pushes. It turns records into HTTP requests over a unix socket
-// and the answers into values and sentinel errors. It decides nothing: which records a push holds is
-// gateway/plan's business, when it is sent sync/reconcile's, who runs the client.
+// Package luapush is the client of the proxy's control socket (docs/internals/interfaces.md). It reads the proxy's state and sends pushes, and
+// turns the answers into values and sentinel errors. gateway/plan decides what a push holds, and sync/reconcile when it is sent.
 package luapush
 
 import (
@@ -39,7 +37,7 @@ type Client struct {
 	http    *http.Client
 }
 
-// The bounds of what is read of an answer: a proxy gone mad must not eat the daemon's memory.
+// These limits keep a faulty proxy from using up the daemon's memory.
 const (
 	maxAnswerBytes = 1 << 20
 	maxKeysBytes   = 256 << 20
@@ -90,12 +88,11 @@ type answer struct {
 	body   []byte
 }
 
-// retiredPause is the time between two tries while workers of the past answer: around a reload they
-// accept for about a tenth of a second.
+// retiredPause is the time between two tries while old workers answer, which they do for about 0.1 s after a reload.
 const retiredPause = 10 * time.Millisecond
 
-// call makes one request and reads the whole answer, both within the client's timeout. A worker that
-// is on its way out has done nothing: another one is asked.
+// call makes one request and reads the whole answer within the client's timeout. If an exiting worker refuses it, nothing was done, and it is
+// repeated.
 func (c *Client) call(ctx context.Context, req request) (answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -119,7 +116,7 @@ func (c *Client) call(ctx context.Context, req request) (answer, error) {
 	}
 }
 
-// retired reports that a worker of the past refused ("exiting" in the contract).
+// retired reports that an exiting worker refused the request.
 func (a answer) retired() bool {
 	if a.status != http.StatusServiceUnavailable {
 		return false

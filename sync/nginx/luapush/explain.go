@@ -42,7 +42,7 @@ type Probe struct {
 // ErrProbe reports that a Probe cannot be written as one request.
 var ErrProbe = errors.New("the request cannot be sent")
 
-// Sighting is what happened to a Probe.
+// Sighting is the result of a Probe.
 type Sighting struct {
 	// Status is that of the proxy's own answer. It means nothing when Sent is set: a peer would answer.
 	Status int
@@ -61,7 +61,7 @@ type Sent struct {
 	Method, URI, Host string
 }
 
-// RouterView is the router's account of one request.
+// RouterView is how the router handled one request.
 type RouterView struct {
 	Revision uint64 `json:"revision"`
 	// Name is the host that nginx read out of the request.

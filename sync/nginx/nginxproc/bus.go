@@ -11,8 +11,8 @@ import (
 // busTimeout bounds a call to systemd: a reload of nginx's unit has nginx check its configuration.
 const busTimeout = 30 * time.Second
 
-// UnitReloader makes a Config.ReloadUnit that asks systemd, over D-Bus. A user that is not root needs a rule of
-// polkit which permits it (systemd's action org.freedesktop.systemd1.manage-units).
+// UnitReloader returns a Config.ReloadUnit that asks systemd over D-Bus. A user other than root needs a polkit rule for the action
+// org.freedesktop.systemd1.manage-units.
 func UnitReloader(unit string) func(context.Context) error {
 	return func(ctx context.Context) error { return ReloadUnit(ctx, unit) }
 }
@@ -41,8 +41,7 @@ func ReloadUnit(ctx context.Context, unit string) error {
 	}
 }
 
-// Stopping reports whether systemd is stopping a unit for good: somebody wants it so, or the host is going down. It is not
-// when the unit is restarted, or when its process has died.
+// Stopping reports whether systemd has a stop job for a unit, as at shutdown. It is false during a restart, and after a crash.
 func Stopping(ctx context.Context, unit string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()

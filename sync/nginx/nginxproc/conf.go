@@ -19,20 +19,19 @@ import (
 // Conf is one rendered nginx.conf.
 type Conf struct {
 	Text []byte
-	// Generation stands in Text; workers that run it report it.
+	// Generation is written into Text, and reported by the workers that run it.
 	Generation string
-	// Files are what Text names besides: they are written before it, and removed when no configuration on disk
-	// names them any more.
+	// Files are those that Text refers to. They are written first, and removed once no configuration on disk refers to them.
 	Files []File
 }
 
 // ConfError is a configuration that nginx does not accept (nginx -t).
 type ConfError struct {
-	// Message is nginx's own first complaint, without the file name.
+	// Message is nginx's first error message, without the file name.
 	Message string
 	// Line in the configuration; 0 when nginx names none.
 	Line int
-	// Output is all that nginx said.
+	// Output is the whole output of nginx.
 	Output string
 }
 
@@ -61,8 +60,8 @@ func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	return errors.Join(err, statefile.Remove(p.candidate()), p.pruneFiles())
 }
 
-// writeCandidate writes c beside the configuration, synced, and has nginx check it. On an error no
-// file is left but those of c, which pruneFiles removes.
+// writeCandidate writes and syncs c beside the configuration, and has nginx check it. After an error only c.Files are left, which pruneFiles
+// removes.
 func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 	if err := p.writeFiles(c.Files); err != nil {
 		return err
@@ -81,10 +80,10 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	defer cancel()
 	more := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
-		// nginx -t makes the file. Each process has one of its own: nobody may write that of another user.
+		// nginx -t creates the PID file. Each process uses its own, because it may not write that of another user.
 		pid := p.cfg.PIDFile + testPIDSuffix + strconv.Itoa(os.Getpid())
 		more = append(more, pidArgument(pid)...)
-		defer func() { _ = statefile.Remove(pid) }() // an empty file more is no reason to refuse a configuration
+		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
 	}
 	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(path, more...)...) //nolint:gosec // the administrator's own binary
 	cmd.Env = environment()
@@ -102,15 +101,14 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
 }
 
-// complaint is a line of nginx about what keeps it from going on. Once it has read the error_log
-// directive it writes a time instead of its name.
+// complaint matches an error message of nginx. Once nginx has read the error_log directive, the line begins with a time instead of its name.
 var complaint = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|alert|error)\] (?:\d+#\d+: )?(.*)$`)
 
 // parseTest reads what nginx -t wrote about the file at path.
 func parseTest(output, path string) *ConfError {
 	e := &ConfError{Output: strings.TrimSpace(output)}
 	all := complaint.FindAllStringSubmatch(output, -1)
-	// An [emerg] is what keeps nginx from starting; what comes before may be a log that it does without.
+	// [emerg] is what keeps nginx from starting. Earlier messages may be about a log that it can do without.
 	first := max(0, slices.IndexFunc(all, func(m []string) bool { return m[1] == "emerg" }))
 	if len(all) == 0 {
 		e.Message, _, _ = strings.Cut(e.Output, "\n")

@@ -16,26 +16,25 @@ import (
 
 // Search says what to look for and where. The zero value searches this host.
 type Search struct {
-	// Root stands before every path that is searched; "" means "/".
+	// Root is prefixed to every path that is searched; "" means "/".
 	Root string
 	// Binary is the nginx to use; "" searches OpenResty's folder, then the distributions'.
 	Binary string
-	// Current is the binary that was found before, for a configuration that is in use: it is taken again, as long as it is installed,
-	// and whatever else has been since. "" is none.
+	// Current is the binary that runs the present configuration, or "". It is preferred to all others while it is installed.
 	Current string
 	// Modules are the .so files to load, ndk before lua; empty searches them.
 	Modules []string
 	// LuaPath and LuaCPath are the values for lua_package_path and lua_package_cpath without our own
 	// files; "" searches the folders of lua-resty-core, lua-resty-lrucache and lua-cjson.
 	LuaPath, LuaCPath string
-	// As is the user that a process of root asks nginx as; nil: as this process.
+	// As is the user that a root process runs nginx as; nil keeps this process's user.
 	As *syscall.Credential
 }
 
-// Reason says why a proxy is taken.
+// Reason says why a binary was chosen.
 type Reason int
 
-// The reasons: it is the first that is installed, it is set, or it is in use (Search.Current) although it is not the first.
+// The reasons: it is the first one installed, it is configured, or it is in use (Search.Current).
 const (
 	IsFirst Reason = iota
 	IsSet
@@ -46,14 +45,14 @@ const (
 type Installation struct {
 	// Binary is the path of nginx.
 	Binary string
-	// Reason is why it is this one, and Others are those that lie in the known places besides, the first one first.
+	// Reason says why it was chosen. Others are the other installed binaries, in order of preference.
 	Reason Reason
 	Others []string
 	// Version is nginx's own, such as "1.22.1"; OpenResty's fourth number is not part of it.
 	Version string
 	// OpenResty reports that the binary is OpenResty's.
 	OpenResty bool
-	// Features are what not every proxy can.
+	// Features are the optional capabilities of this binary.
 	Features Features
 	// Modules are absolute paths, ndk before lua; empty where both are built in.
 	Modules []string
@@ -62,7 +61,7 @@ type Installation struct {
 	LuaPath, LuaCPath string
 }
 
-// The places where distributions put things; "*" stands for the architecture. The first one wins.
+// The paths that distributions use, in order of preference. "*" stands for the architecture.
 func binaryPlaces() []string {
 	return []string{
 		"/usr/local/openresty/nginx/sbin/nginx",
@@ -146,7 +145,7 @@ type build struct {
 	hasThreads  bool
 }
 
-// oldest is the first nginx that knows all directives of our configuration; keepalive_time is the youngest.
+// oldest is the first nginx that knows all our directives; keepalive_time is the newest of them.
 const oldest = "1.19.10"
 
 var versionLine = regexp.MustCompile(`(?m)^nginx version: ([a-zA-Z-]+)/(\d+\.\d+\.\d+)`)
@@ -192,8 +191,8 @@ func askVersion(ctx context.Context, binary string, as *syscall.Credential) (bui
 	return b, nil
 }
 
-// environment of every nginx that we run: nothing of the daemon's own (NGINX would make nginx take
-// over file descriptors; a kubeconfig is nobody's business).
+// environment is that of every nginx that we run. It inherits nothing: the variable NGINX would make it take over descriptors, and it needs no
+// kubeconfig.
 func environment() []string {
 	return []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
 }
@@ -297,7 +296,7 @@ func (s Search) choose(inst *Installation) {
 	}
 }
 
-// installed are the proxies in the known places; one that has several names counts by its first.
+// installed lists the binaries in the known places. One with several paths is listed by the first.
 func (s Search) installed() []string {
 	var found []string
 	for _, place := range binaryPlaces() {
@@ -325,7 +324,7 @@ func SameProgram(a, b string) bool {
 func (s Search) folderWith(places []string, file string) string {
 	for _, place := range places {
 		matches, err := filepath.Glob(filepath.Join(s.root(), place, file))
-		if err != nil { // only for a pattern of ours that is malformed: nothing is found there
+		if err != nil { // only for a malformed pattern, which finds nothing
 			continue
 		}
 		if len(matches) > 0 {

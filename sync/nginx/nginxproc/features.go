@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// Features are what only newer proxies can. This is the one place that knows which do: everybody else asks for the
-// feature and never for a version. docs/start/install.md has the same as a table.
+// Features are the capabilities that only some builds of nginx have. Only this package looks at versions; all others ask for a feature.
+// docs/install.md has the same as a table.
 type Features struct {
-	// HTTP2Directive: "http2 on" stands for the word in listen, which is deprecated then. Such a proxy speaks HTTP/1.1 and
-	// HTTP/2 on one port without TLS; older ones only one of them.
+	// HTTP2Directive means that "http2 on" replaces the parameter of listen. Such an nginx serves HTTP/1.1 and HTTP/2 on one port without TLS;
+	// older ones serve only one of them.
 	HTTP2Directive bool
-	// HTTP3: listeners of QUIC, on which every phase of the Lua module runs.
+	// HTTP3 means QUIC listeners on which every phase of the Lua module runs.
 	HTTP3 bool
-	// NoThreads: it was built without thread pools, which is the default of a build from source.
+	// NoThreads means a build without thread pools, which is the default when building from source.
 	NoThreads bool
 	// Brotli is the file of that module, or "".
 	Brotli string

@@ -14,8 +14,8 @@ import (
 	"headgate/internal/statefile"
 )
 
-// File is what a configuration names and nginx reads with it, such as a certificate with its key. It lies in
-// Config.FilesDir; its name changes with its content.
+// File is a file that a configuration refers to, such as a certificate with its key. It lies in Config.FilesDir, and its name changes with its
+// content.
 type File struct {
 	Path    string
 	Content []byte
@@ -23,12 +23,11 @@ type File struct {
 
 const (
 	filesDirMode = 0o750
-	// testPIDSuffix stands between Config.PIDFile and the process that runs nginx -t.
+	// testPIDSuffix joins Config.PIDFile and the ID of the process that runs nginx -t.
 	testPIDSuffix = ".test-"
 )
 
-// writeFiles puts files in place before a configuration that names them. What is there already stays: a name
-// stands for one content.
+// writeFiles writes the files that are missing or differ. It must precede the configuration that refers to them.
 func (p *Proxy) writeFiles(files []File) error {
 	if len(files) == 0 {
 		return nil
@@ -51,8 +50,7 @@ func (p *Proxy) writeFiles(files []File) error {
 	return statefile.SyncFolder(p.cfg.FilesDir)
 }
 
-// tidy removes, once, what a process left that was killed while it made a configuration: the candidate, files with keys that
-// nobody names, and those that nginx -t makes.
+// tidy removes, once, what a killed process may have left: the candidate, unused key files, and the PID files of nginx -t.
 func (p *Proxy) tidy() {
 	if p.tidied {
 		return
@@ -82,8 +80,8 @@ func (p *Proxy) removeTestPIDs() error {
 	return errors.Join(errs...)
 }
 
-// pruneFiles removes the files that no configuration names, for they hold keys: neither the one that is there, nor the last good
-// one, nor one that another process is checking.
+// pruneFiles removes unused files, because they hold keys. A file is in use if the current configuration, the last good one, or a candidate of
+// another process refers to it.
 func (p *Proxy) pruneFiles() error {
 	if p.cfg.FilesDir == "" {
 		return nil
@@ -106,7 +104,7 @@ func (p *Proxy) pruneFiles() error {
 	for _, conf := range append(beside, p.cfg.Conf) {
 		text, err := os.ReadFile(conf)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("look for certificates that nobody uses: %w", err) // better one too many than one too few
+			return fmt.Errorf("look for certificates that nobody uses: %w", err) // when in doubt, keep them all
 		}
 		texts = append(texts, text...)
 	}

@@ -12,17 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HandOver goes along with an upgrade of nginx's binary (USR2, see
-// https://nginx.org/en/docs/control.html#upgrade): a master that has started its successor shares the
-// listeners with it, control socket included, while each has a dict of its own. As soon as the successor
-// has a worker, the workers of the old master are retired and the successor is the master from then on:
-// true means that this has just happened. In external mode the old master stays, without workers (WINCH),
-// for whoever upgrades to end it (QUIT), or to come back to it; a managed one runs in the foreground,
-// where nginx ignores WINCH, and ends (QUIT). Where there is nothing to do, this reads the titles of the
-// master's children and parent; each push waits for it.
+// HandOver follows an upgrade of nginx's binary (USR2, https://nginx.org/en/docs/control.html#upgrade), and reports whether the new master has
+// just taken over. Both masters share the listeners and the control socket, but each has its own dict. So the old workers are retired as soon
+// as the new master has a worker.
+//
+// In external mode the old master stays without workers (WINCH), so that whoever upgrades can end it or go back to it. A managed one runs in
+// the foreground, where nginx ignores WINCH, and gets QUIT.
+//
+// Each push waits for this call. Without an upgrade it only reads the titles of the master's parent and children.
 func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	if !p.mu.TryLock() {
-		return false, nil // a start or a reload is under way; there is a next time
+		return false, nil // a start or a reload is under way; the next call will do
 	}
 	defer p.mu.Unlock()
 	p.reap()
@@ -35,7 +35,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	}
 	err := p.retire(ctx, before)
 	if errors.Is(err, os.ErrPermission) {
-		return false, nil // whoever upgrades another user's nginx retires the old master, too: Upgrade
+		return false, nil // another user's nginx: Upgrade retires the old master
 	}
 	if err != nil {
 		return false, fmt.Errorf("hand over from master %d to %d: %w", before.pid, after.pid, err)
@@ -54,7 +54,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// succession reports whether two masters share the work: ours with its successor, or with its predecessor.
+// succession finds two masters that both take requests: ours and its successor, or its predecessor and ours.
 func (p *Proxy) succession() (before, after process, ok bool) {
 	for _, pid := range childIDs(p.master.pid) {
 		if c, ok := inspectMaster(pid); ok && p.ours(c) && accepts(c) {
@@ -88,8 +88,8 @@ func (p *Proxy) retire(ctx context.Context, before process) error {
 	return err
 }
 
-// retirements are the ways to end the workers of a master, in the order in which they are tried. WINCH
-// leaves a way back, and a master in the foreground (as a managed one is) ignores it.
+// retirements are the signals that end the workers of a master, in the order to try them. WINCH allows a rollback, but a master in the
+// foreground, such as a managed one, ignores it.
 func retirements(mode Mode) []unix.Signal {
 	if mode == Managed {
 		return []unix.Signal{unix.SIGQUIT}
@@ -97,8 +97,7 @@ func retirements(mode Mode) []unix.Signal {
 	return []unix.Signal{unix.SIGWINCH, unix.SIGQUIT}
 }
 
-// accepts reports whether a master has a worker that takes requests. A worker gives itself its title when
-// it begins to, and another when it is shutting down.
+// accepts reports whether a master has a worker that takes requests. Workers show that in their process title.
 func accepts(master process) bool {
 	for _, c := range children(master.pid) {
 		if c.title == workerTitle {

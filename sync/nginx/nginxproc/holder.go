@@ -18,13 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Holder is who listens on an address, as far as this process may see: the descriptors of other users' processes are hidden
-// from it, the control group of a socket is not. The zero value is nobody known.
+// Holder is the process that listens on an address, as far as we can see: the descriptors of other users' processes are hidden, but the
+// control group of a socket is not. The zero value is an unknown holder.
 type Holder struct {
 	PID  int    // 0: not known
 	Name string // of the program; "": not known
 	Unit string // of systemd, such as "apache2.service"; "": none, or not known
-	User string // whose socket it is: a name, or a number without one
+	User string // the owner of the socket: a name, or else a number
 }
 
 // String names the holder as well as it is known.
@@ -75,7 +75,7 @@ func (t Taken) String() string {
 	return t.Address + " is taken by " + t.By.String() + ": free it (" + t.By.Remedy() + ")"
 }
 
-// HolderOf finds who listens so that a cannot be had as well. ok is false where nobody does, or the kernel does not say.
+// HolderOf finds the process whose socket keeps others from listening on a. ok is false if there is none, or the kernel does not say.
 func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 	all, err := listening()
 	if err != nil {
@@ -89,7 +89,7 @@ func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 	return Holder{}, false
 }
 
-// occupied are those of the addresses that others than our nginx listen on.
+// occupied returns those of the addresses that other programs listen on.
 func (p *Proxy) occupied(addresses []place) []Taken {
 	if len(addresses) == 0 {
 		return nil
@@ -114,8 +114,7 @@ func (p *Proxy) occupied(addresses []place) []Taken {
 	return found
 }
 
-// holds reports whether it is our nginx that listens. One whose process is not known counts as ours: nobody else is to be blamed
-// for nothing.
+// holds reports whether the holder is our nginx. An unknown one counts as ours, so that no other program is blamed wrongly.
 func (p *Proxy) holds(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
 		return true
@@ -124,7 +123,7 @@ func (p *Proxy) holds(h Holder) bool {
 		return h.Unit == ""
 	}
 	one, ok := inspect(h.PID)
-	// One that is starting has its command line yet, and no title.
+	// A master that is starting still has its command line instead of a title.
 	if !ok || strings.Contains(one.title+" ", " -c "+p.cfg.Conf+" ") {
 		return true
 	}
@@ -132,7 +131,7 @@ func (p *Proxy) holds(h Holder) bool {
 	return ok && parent.runs(p.cfg.Conf) || strings.HasPrefix(one.title, workerTitle) && holdsAny(one.pid, p.controlInodes())
 }
 
-// controlInodes are those of our control socket: whose workers outlived their master have it, too.
+// controlInodes are the inodes of our control socket. Orphaned workers hold it, too.
 func (p *Proxy) controlInodes() map[string]bool {
 	inodes, err := socketInodes(p.cfg.Sockets[0])
 	if err != nil {
@@ -163,13 +162,13 @@ func addresses(conf []byte) []place {
 	return all
 }
 
-// newIn are the addresses of a configuration that the one before does not listen on.
+// newIn returns the addresses of conf that before does not listen on.
 func newIn(conf, before []byte) []place {
 	known := addresses(before)
 	return slices.DeleteFunc(addresses(conf), func(a place) bool { return slices.Contains(known, a) })
 }
 
-// listener is a TCP socket that listens, or one of UDP that takes packets of anybody.
+// listener is a listening TCP socket or an unconnected UDP socket.
 type listener struct {
 	address netip.AddrPort
 	udp     bool
@@ -200,7 +199,7 @@ const (
 	diagOnly6       = 11 // INET_DIAG_SKV6ONLY
 	diagCgroup      = 21 // INET_DIAG_CGROUP_ID
 	stateListen     = 10 // TCP_LISTEN
-	stateClose      = 7  // TCP_CLOSE, which UDP says where it is not connected
+	stateClose      = 7  // TCP_CLOSE, the state of an unconnected UDP socket
 )
 
 // diagRequest is inet_diag_req_v2 for all sockets that listen.
@@ -300,7 +299,7 @@ func (l listener) holder() Holder {
 	return h
 }
 
-// openedBy is the process with the lowest ID that has the socket open: of an nginx the master. 0 where none is seen.
+// openedBy returns the lowest PID that has the socket open, which for nginx is the master; 0 if none is visible.
 func openedBy(inode uint32) int {
 	links, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is ours; what we may not see is not found
 	wanted := "socket:[" + strconv.FormatUint(uint64(inode), 10) + "]"
@@ -394,7 +393,7 @@ func members(dir string) []int {
 	return pids
 }
 
-// oneProgram reports whether all of them run the same: then any of them names it.
+// oneProgram reports whether all the processes run the same program.
 func oneProgram(pids []int) bool {
 	for _, pid := range pids {
 		if programOf(pid) != programOf(pids[0]) {

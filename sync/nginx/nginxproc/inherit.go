@@ -16,21 +16,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listeners are the listening sockets of workers whose master is gone. Handed to a new master they keep
-// the ports open: nobody is refused between the end of the old workers and the start of the new ones
-// (measured without: 20–60 ms). nginx takes them as it does in its own upgrade
-// (https://nginx.org/en/docs/control.html#upgrade): the variable NGINX lists the descriptors.
+// listeners are the listening sockets of workers whose master is gone. A new master inherits them, so that no connection is refused between
+// the old workers and the new ones; without this the gap measured 20–60 ms. As in a binary upgrade, the variable NGINX lists the descriptors
+// (https://nginx.org/en/docs/control.html#upgrade).
 type listeners struct {
 	files []*os.File
-	from  []process // whose they were
+	from  []process // the workers that they were copied from
 }
 
 // firstExtra is the number of the first descriptor of os/exec.Cmd.ExtraFiles in the child.
 const firstExtra = 3
 
-// inherit takes copies of the orphans' listening sockets. Where it may not (reading another process's
-// descriptors needs the right to trace it, and Linux 5.6) there are none, and a new master has to bind
-// the addresses itself.
+// inherit copies the listening sockets of orphaned workers. That needs Linux 5.6 and the right to trace them. Otherwise it returns none, and
+// the new master binds the addresses itself.
 func (p *Proxy) inherit() listeners {
 	lost, err := p.lost()
 	if err != nil {
@@ -50,8 +48,8 @@ func (p *Proxy) inherit() listeners {
 	return all
 }
 
-// takeFrom copies o's listening sockets: of TCP one for each address, of UDP all. Those belong to one worker each, and the kernel
-// goes on handing packets to each of them as long as a worker that leaves has it.
+// takeFrom copies o's listening sockets: one TCP socket for each address, and all UDP sockets. Each UDP socket belongs to one worker, and the
+// kernel keeps delivering packets to it while a departing worker has it open.
 func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 	dir := filepath.Join("/proc", strconv.Itoa(o.pid), "fd")
 	entries, err := os.ReadDir(dir)
@@ -87,14 +85,13 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 			address = "udp " + link
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
-		// nginx would not make the file of a socket again that it is handed.
+		// nginx would not recreate the file of an inherited socket.
 		if address == "" || seen[address] || (isUnix && removed(socket)) {
 			_ = unix.Close(copied)
 			continue
 		}
 		seen[address] = true
-		// The description is shared with a worker that accepts until nobody is left: it must stay
-		// non-blocking, and os.File leaves it so.
+		// The file description is shared with a worker that still accepts, so it must stay non-blocking. os.File does not change that.
 		l.files = append(l.files, os.NewFile(uintptr(copied), address)) //nolint:gosec // a descriptor
 	}
 	return nil
@@ -121,7 +118,7 @@ func listensOn(fd int) string {
 	return ""
 }
 
-// receives reports whether it is a socket of UDP that takes packets of anybody, as listeners of QUIC do.
+// receives reports whether fd is a bound but unconnected UDP socket, as a QUIC listener is.
 func receives(fd int) bool {
 	kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
 	if err != nil || kind != unix.SOCK_DGRAM {
@@ -156,15 +153,15 @@ func (l *listeners) environment() []string {
 	return []string{b.String()}
 }
 
-// close gives the copies up.
+// close closes the copies.
 func (l *listeners) close() {
 	for _, f := range l.files {
-		_ = f.Close() // a copy; a second time does nothing
+		_ = f.Close() // closing twice does no harm
 	}
 }
 
-// relieve ends the orphans once the new master has a worker that accepts in their place. Where it gets
-// none, they serve on; so do its own workers, should it die now.
+// relieve ends the orphans once the new master has a worker that accepts connections. If it gets none, they go on serving. So do its own
+// workers if it dies now.
 func (p *Proxy) relieve(ctx context.Context, logs *tails, m process, orphans []process) error {
 	waiting, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
 	defer cancel()

@@ -10,13 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// oldLoads is the number of earlier loads of the configuration whose workers may serve on beside those of the present one. Requests
-// end soon, WebSockets may last for days, and each worker that they hold keeps its memory: without a bound, somebody
-// whose objects force a reload again and again would fill the host.
+// oldLoads bounds the earlier configurations whose workers still serve connections. WebSockets may last for days, and each worker keeps its
+// memory. Without a bound, a tenant who forces reload after reload could exhaust the host.
 const oldLoads = 8
 
-// signalReload has a master read its configuration (nginx: SIGHUP). Where that leaves more than oldLoads old loads, the
-// workers of the oldest ones are ended with the connections that they have.
+// signalReload sends SIGHUP to a master. If that leaves more than oldLoads earlier configurations, the workers of the oldest are ended with
+// their connections.
 func (p *Proxy) signalReload(m process) error {
 	surplus := beyond(children(m.pid))
 	if err := m.signal(unix.SIGHUP); err != nil {
@@ -35,17 +34,16 @@ func (p *Proxy) signalReload(m process) error {
 	return nil
 }
 
-// DrainingLoads says how many earlier loads of the configuration have workers that are not done yet, and how many may have: beyond
-// that, the oldest are ended with the connections that they have.
+// DrainingLoads returns how many earlier configurations still have workers, and the limit beyond which the oldest are ended.
 func (p *Proxy) DrainingLoads() (now, most int) {
 	old, present := split(children(p.Condition().MasterPID))
 	return (len(old) + present - 1) / present, oldLoads
 }
 
-// beyond lists the old workers that are too many as soon as those that take requests are old as well.
+// beyond lists the old workers that exceed the limit after the next reload.
 func beyond(workers []process) []process {
 	old, present := split(workers)
-	// Each load has as many workers as the present one; what is left of an older one may be fewer.
+	// Each configuration is assumed to have as many workers as the present one, although an older one may have fewer left.
 	surplus := len(old) - (oldLoads-1)*present
 	return old[:max(0, surplus)]
 }

@@ -33,7 +33,7 @@ func (p *Proxy) lookAt(a netip.AddrPort) (why string, supervised bool) {
 	case !errors.Is(err, unix.EADDRINUSE):
 		return fmt.Sprintf("this edge host cannot listen on %s: %v; write another port", a, err), false
 	}
-	conf, _ := os.ReadFile(p.cfg.Conf) // without it nginx has no sockets
+	conf, _ := os.ReadFile(p.cfg.Conf) // if it is missing, nginx has no sockets
 	ours := addresses(conf)
 	all, err := listening()
 	if err != nil && slices.Contains(ours, place{AddrPort: a}) {
@@ -59,7 +59,7 @@ func (p *Proxy) InUse(a netip.AddrPort) (why string, supervised bool) {
 	if tryBind(a) == nil {
 		return "", false
 	}
-	all, _ := listening() // then nobody is blamed
+	all, _ := listening() // after an error no program is blamed
 	for _, s := range all {
 		if s.address.Addr().Unmap().IsLoopback() || !s.excludes(place{AddrPort: a}) {
 			continue
@@ -84,7 +84,7 @@ func takenBy(a netip.AddrPort, holder Holder) (why string, supervised bool) {
 	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", a, holder), holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
 }
 
-// tryBind binds as nginx does. It does not listen, so it gets no connection and is in nobody's way.
+// tryBind binds as nginx does. It does not listen, so it takes no connection and blocks no other program.
 func tryBind(a netip.AddrPort) error {
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()})
 	if a.Addr().Is4() {

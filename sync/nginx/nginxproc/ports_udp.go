@@ -14,10 +14,10 @@ type UDPSocket struct {
 	Holder  Holder
 }
 
-// UDPInUse finds the sockets of other programs that get packets for UDP addresses which are to be forwarded. Of several, one for all
-// addresses counts. It binds nothing, because that would take packets away. One goroutine may call it, as often as once a second.
+// UDPInUse finds the sockets of other programs on UDP addresses that are to be forwarded. If there are several, a wildcard socket wins. It
+// binds nothing, because that would take packets away. Only one goroutine may call it, at most once a second.
 func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
-	all, _ := socketsOf(diagRequest{unix.AF_INET, true}, diagRequest{unix.AF_INET6, true}) // then nobody is blamed
+	all, _ := socketsOf(diagRequest{unix.AF_INET, true}, diagRequest{unix.AF_INET6, true}) // after an error no program is blamed
 	slices.SortFunc(all, func(a, b listener) int { return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.inode, b.inode)) })
 	byPort := map[uint16][]listener{}
 	for _, s := range all {

@@ -17,7 +17,7 @@ import (
 // The titles that nginx gives its processes.
 const (
 	masterTitle = "nginx: master process "
-	workerTitle = "nginx: worker process" // of one that takes requests
+	workerTitle = "nginx: worker process" // of a worker that takes requests
 )
 
 // process is one process of this host. The start time distinguishes it from a later one with the same ID.
@@ -127,8 +127,8 @@ func (p process) signal(sig unix.Signal) error {
 	return nil
 }
 
-// kill ends a master, and leaves its workers serving. Not gently: it would end them, and remove the sockets of the master that takes its
-// place, which have the same names.
+// kill ends a master and leaves its workers serving. A graceful stop would end them, too, and would remove the sockets of the next master,
+// which have the same paths.
 func (p process) kill(ctx context.Context, patience time.Duration) error {
 	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err

@@ -1,8 +1,6 @@
-// Package nginxproc keeps the local nginx running the configuration that it is given: it finds the
-// binary, its modules and Lua files, writes nginx.conf (temporary file, nginx -t, rename), starts or
-// reloads the master and waits until a worker reports the new generation; where that fails the last
-// good file comes back. In managed mode it also starts, adopts, restarts and stops the master; in
-// external mode somebody else (systemd) does. It knows nothing of what the configuration means.
+// Package nginxproc keeps the local nginx running the configuration that it is given. It finds the binary with its modules, writes and checks
+// nginx.conf, starts or reloads the master, and waits until a worker reports the new generation. If that fails, it restores the last good
+// file. In managed mode it also restarts and stops the master; in external mode systemd does. It does not interpret the configuration.
 package nginxproc
 
 import (
@@ -22,14 +20,14 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Mode says whose child nginx is.
+// Mode says who starts nginx.
 type Mode string
 
 // The modes.
 const (
-	// External: somebody else starts and restarts nginx; it is only reloaded. The zero value.
+	// External means that a service manager starts nginx, and we only reload it. It is the zero value.
 	External Mode = ""
-	// Managed: nginx is started, adopted, restarted and, with StopWithDaemon, stopped.
+	// Managed means that we start, adopt and restart nginx, and stop it with StopWithDaemon.
 	Managed Mode = "managed"
 )
 
@@ -54,7 +52,7 @@ type Config struct {
 	Prefix string
 	// Conf is the configuration file. Conf+".last" lies beside it.
 	Conf string
-	// Candidate is where a configuration lies while nginx checks it; "" is Conf+".new". No two processes share one.
+	// Candidate is the path of a configuration while nginx checks it; "" means Conf+".new". Each process needs its own.
 	Candidate string
 	// FilesDir is the folder of Conf.Files, which belongs to the Proxy alone; "" when no configuration has any.
 	FilesDir string
@@ -70,16 +68,14 @@ type Config struct {
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
-	// PIDFile is where nginx writes its process ID, given on its command line because the configuration names none:
-	// then whoever may not write that file can have nginx check a configuration anyway. "" when the
-	// configuration names it.
+	// PIDFile is passed on nginx's command line, or "" if the configuration names the file. The command line lets a user who may not write
+	// that file check a configuration anyway.
 	PIDFile string
-	// ReloadUnit has an external nginx reloaded by whoever runs it, where this process may not signal it because
-	// it is another user's; UnitReloader makes one. nil: there is nobody to ask.
+	// ReloadUnit reloads an external nginx of another user, which this process may not signal. See UnitReloader. It may be nil.
 	ReloadUnit func(context.Context) error
-	// Unit is that of systemd in which nginx runs; what its processes listen on is our own. "" where there is none.
+	// Unit is the systemd unit in which nginx runs, or "". Its sockets count as ours.
 	Unit string
-	// As is the user that nginx is run as by a process of root; nil: as this process.
+	// As is the user that a root process runs nginx as; nil keeps this process's user.
 	As *syscall.Credential
 	// Observer reads the control socket; *luapush.Client does.
 	Observer Observer
@@ -92,8 +88,7 @@ type Observer interface {
 	State(ctx context.Context) (luapush.State, error)
 }
 
-// ErrNotRunning reports that no nginx runs with our configuration, in external mode: it was written and
-// waits for somebody to start nginx.
+// ErrNotRunning reports that the configuration was written, but no nginx runs in external mode.
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
 // ErrSocketGone reports that nginx runs and its control socket was removed, in external mode. No reload
@@ -107,18 +102,18 @@ type Proxy struct {
 	changed chan struct{} // capacity 1: master came or went
 	wake    chan struct{} // capacity 1: there is a new master to watch
 
-	condition atomic.Pointer[Condition] // so that nobody who only asks waits for a reload
+	condition atomic.Pointer[Condition] // atomic, so that readers never wait for a reload
 
-	// udpHolders belongs to the caller of UDPInUse, and is by inode: finding a holder reads the descriptors of all processes.
+	// udpHolders caches the holders by inode, because finding one reads the descriptors of all processes. Only UDPInUse uses it.
 	udpHolders map[uint32]*Holder
 
 	mu         sync.Mutex // guards the master and the files
 	master     process    // zero when none is known
 	child      *os.Process
 	oldMasters []*os.Process      // children of ours that handed over and have not ended yet
-	unwatch    context.CancelFunc // makes Run watch another master; nil before it watches one
-	known      Condition          // what condition shows next
-	tidied     bool               // what a dead process left was removed
+	unwatch    context.CancelFunc // makes Run watch another master; nil before the first
+	known      Condition          // the next value of condition
+	tidied     bool               // the leftovers of a killed process were removed
 }
 
 // New makes a Proxy; it starts nothing.
@@ -153,7 +148,7 @@ type Condition struct {
 	Err error
 }
 
-// Condition says how the process is. It never waits.
+// Condition returns the state of the process. It never blocks.
 func (p *Proxy) Condition() Condition { return *p.condition.Load() }
 
 func (p *Proxy) publish() {
@@ -162,8 +157,7 @@ func (p *Proxy) publish() {
 	p.condition.Store(&c)
 }
 
-// Adopt takes over a proxy that runs already and can be spoken to. It starts none. The first call removes what a process left
-// that was killed while it made a configuration.
+// Adopt takes over a running proxy whose control socket exists. It starts none. The first call removes the leftovers of a killed process.
 func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -171,9 +165,8 @@ func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	return p.find(ctx) && !p.unheard()
 }
 
-// Resume takes over a proxy that runs already. In managed mode, where none runs (or only orphans of
-// a dead master do, or one whose control socket was removed) and a configuration lies on disk, it starts
-// one with that. running is false when there is no proxy now that can be spoken to.
+// Resume is like Adopt, but in managed mode it starts nginx with the configuration on disk if there is no usable master. running reports
+// whether there is a usable one afterwards.
 func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -196,12 +189,12 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	return true, nil
 }
 
-// Apply makes nginx run c: write, nginx -t, rename, then reload (or, in managed mode, start), then
-// wait until a worker reports c.Generation. The error is a *ConfError when nginx does not accept c,
-// a *ReloadError when it did not come up, ErrNotRunning in external mode when there is no nginx (within a *ReloadError where
-// others hold its addresses),
-// ErrSocketGone when there is one that cannot be spoken to; after these two c lies ready.
-// After a *ConfError or *ReloadError the configuration before is in place and, if it ran, runs.
+// Apply makes nginx run c. It writes and checks the file, reloads nginx or starts a managed one, and waits until a worker reports
+// c.Generation.
+//
+// The error is a *ConfError if nginx does not accept c, and a *ReloadError if it did not come up. The previous configuration is then in place
+// again. After ErrNotRunning and ErrSocketGone, c stays on disk for the next start. ErrNotRunning is wrapped in a *ReloadError if other
+// programs hold the addresses.
 func (p *Proxy) Apply(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -238,13 +231,13 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	if err == nil {
 		return nil
 	}
-	// The way back must work also when the daemon is being stopped.
+	// The rollback must work even while the daemon stops.
 	back, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.ReloadTimeout)
 	defer cancel()
 	return errors.Join(err, p.fallBack(back))
 }
 
-// notRunning is ErrNotRunning, and says so where others hold what nginx would listen on: that keeps its unit from starting it.
+// notRunning returns ErrNotRunning, with the addresses that other programs hold, because those keep nginx from starting.
 func (p *Proxy) notRunning(c Conf) error {
 	if held := p.occupied(addresses(c.Text)); len(held) > 0 {
 		return &ReloadError{Doing: "start", Taken: held, Cause: ErrNotRunning}
@@ -259,8 +252,7 @@ func (p *Proxy) fallBack(ctx context.Context) error {
 		return err
 	}
 	if p.master.alive() {
-		// The master may have dropped the new configuration or run it with broken workers: either
-		// way it is told to go back.
+		// The master has dropped the new configuration, or runs it with broken workers. A reload fixes both.
 		return p.hangUp(ctx)
 	}
 	if p.cfg.Mode == Managed {
@@ -290,9 +282,8 @@ func (p *Proxy) find(ctx context.Context) bool {
 	return true
 }
 
-// usable finds the living master, and reports whether it can be spoken to. One whose control socket was
-// removed is of no use: a managed one is ended, and its workers serve on until the master that takes
-// its place has their listeners.
+// usable finds the master, and reports whether its control socket exists. A managed master without one is killed, and its workers serve until
+// the next master has their listeners.
 func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	if !p.find(ctx) {
 		return false, nil
@@ -312,8 +303,7 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// unheard reports whether somebody listens on the control socket and its file is not there any more. (A
-// master that shuts down has closed the socket as well.)
+// unheard reports that a process listens on the control socket, but its file was removed. A master that shuts down has closed the socket, too.
 func (p *Proxy) unheard() bool {
 	if !removed(p.cfg.Sockets[0]) {
 		return false
@@ -327,8 +317,7 @@ func removed(path string) bool {
 	return errors.Is(err, os.ErrNotExist)
 }
 
-// byState asks the control socket who the master is. A worker that outlived its master answers, too:
-// then the process is not there, or not ours.
+// byState asks the control socket for the master's PID. An orphaned worker answers, too, but then that process is gone or not ours.
 func (p *Proxy) byState(ctx context.Context) (process, bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -348,7 +337,7 @@ func (p *Proxy) bySocket() (process, bool) {
 		return process{}, false
 	}
 	for _, h := range hs {
-		// Of the two masters of an upgrade, the old one.
+		// During an upgrade, take the old master.
 		if parent, ok := inspect(h.parent); p.ours(h) && (!ok || !p.ours(parent)) {
 			return h, true
 		}
@@ -360,7 +349,7 @@ func (p *Proxy) ours(m process) bool {
 	if p.cfg.Mode == Managed {
 		return m.runs(p.cfg.Conf)
 	}
-	return m.isMaster() // its unit may give the file by other means
+	return m.isMaster() // its unit may name the configuration without -c
 }
 
 func (p *Proxy) watch(m process, child *os.Process) {
@@ -373,7 +362,7 @@ func (p *Proxy) watch(m process, child *os.Process) {
 // forget drops a dead master, and reaps it when it was our child.
 func (p *Proxy) forget() {
 	if p.child != nil {
-		_, _ = p.child.Wait() // it has ended: how is reported by its error log
+		_, _ = p.child.Wait() // its error log says how it ended
 	}
 	p.master, p.child = process{}, nil
 	p.publish()
@@ -386,8 +375,8 @@ func poke(c chan struct{}) {
 	}
 }
 
-// Run watches the master until ctx ends. In managed mode it starts it again when it dies, and ends what serves beside it. At the
-// end it stops the master or leaves it running, as Config.Stop says.
+// Run watches the master until ctx ends. In managed mode it restarts a master that died, and ends stray processes. At the end it stops the
+// master or leaves it running, as Config.Stop says.
 func (p *Proxy) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		m, watching, cancel := p.watched(ctx)
@@ -402,7 +391,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		err := p.outlive(watching, m)
 		cancel()
 		if err != nil {
-			continue // the end, or another master to watch
+			continue // ctx has ended, or there is another master to watch
 		}
 		p.buried(m)
 		if p.cfg.Mode == Managed {
@@ -423,7 +412,7 @@ func (p *Proxy) watched(ctx context.Context) (process, context.Context, context.
 func (p *Proxy) buried(m process) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.master == m { // else it was followed by another one already, which is reported
+	if p.master == m { // otherwise it has been replaced, and that was logged
 		p.cfg.Log.Error("proxy master ended", "pid", m.pid)
 		p.forget()
 	}
@@ -436,8 +425,7 @@ const (
 	lastRestart  = 10 * time.Second
 )
 
-// restart starts the master until it runs. The first attempt is made at once: every millisecond is
-// without service.
+// restart starts the master until it runs. The first attempt is immediate, because nothing serves meanwhile.
 func (p *Proxy) restart(ctx context.Context) {
 	for wait := firstRestart; ; wait = min(2*wait, lastRestart) {
 		err := p.startAgain(ctx)
@@ -499,8 +487,8 @@ func (p *Proxy) arguments(conf string, more ...string) []string {
 // pidArgument names a PID file to an nginx whose configuration names none. (A second "pid" is refused.)
 func pidArgument(path string) []string { return []string{"-g", `pid "` + path + `";`} }
 
-// runAs gives a process of nginx a session of its own, so that it outlives this one, and neither it nor a module of it can type
-// into our terminal. Another user than ours gets the one capability that nginx needs, for its ports.
+// runAs puts nginx into a session of its own, so that it outlives this process and cannot write to our terminal's input. If it runs as another
+// user, it gets the one capability that it needs for its ports.
 func runAs(user *syscall.Credential) *syscall.SysProcAttr {
 	attributes := &syscall.SysProcAttr{Setsid: true, Credential: user}
 	if user != nil {

@@ -56,7 +56,7 @@ func (p *Proxy) failed(doing string, logs *tails, cause error) *ReloadError {
 	e := &ReloadError{Doing: doing, Tail: tail, Taken: p.occupied(logs.binds), Cause: cause}
 	for _, address := range taken(tail) {
 		if !slices.ContainsFunc(e.Taken, func(t Taken) bool { return t.Address == address }) {
-			e.Taken = append(e.Taken, Taken{Address: address}) // by somebody who has gone meanwhile
+			e.Taken = append(e.Taken, Taken{Address: address}) // its holder has gone meanwhile
 		}
 	}
 	return e
@@ -93,7 +93,7 @@ func (p *Proxy) reload(ctx context.Context, generation string, binds []place) er
 	return nil
 }
 
-// hangUp has the master read its configuration. The signal goes first: it costs nothing, and needs nobody else.
+// hangUp makes the master reload. It tries the signal first, which needs no help from systemd.
 func (p *Proxy) hangUp(ctx context.Context) error {
 	err := p.signalReload(p.master)
 	if p.cfg.ReloadUnit == nil || !errors.Is(err, os.ErrPermission) {
@@ -102,7 +102,7 @@ func (p *Proxy) hangUp(ctx context.Context) error {
 	return p.cfg.ReloadUnit(ctx)
 }
 
-// reported: a worker runs the generation. Without a generation any report counts.
+// reported reports whether a worker runs the generation; with "", whether any worker runs.
 func reported(s luapush.State, generation string) bool {
 	for _, w := range s.Workers {
 		if generation == "" || w.Generation == generation {
@@ -112,9 +112,8 @@ func reported(s luapush.State, generation string) bool {
 	return false
 }
 
-// start starts a master in a session of its own, so that it outlives the daemon however that ends, and
-// waits until a worker reports. What a dead master left is cleared away: its workers serve until the new
-// ones have their listeners, if those can be handed over.
+// start starts a master and waits until a worker reports. The workers of a dead master serve until the new ones have their listeners, or are
+// ended first if those cannot be inherited.
 func (p *Proxy) start(ctx context.Context, generation string) error {
 	inherited := p.inherit()
 	defer inherited.close()
@@ -138,7 +137,7 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start nginx: %w", err)
 	}
-	inherited.close() // or connections would wait here for nobody, should all workers end
+	inherited.close() // otherwise connections would queue here if all workers ended
 	pid := cmd.Process.Pid
 	m, ok := inspect(pid)
 	if !ok {
@@ -159,14 +158,14 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 	return nil
 }
 
-// discard ends a master that did not come up, with its workers. Where the master has died by itself its
-// workers may serve already: they are left to the next one, as any orphans.
+// discard ends a master that did not come up, with its workers. If the master has died by itself, its workers may already serve, and are left
+// as orphans.
 func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error {
 	if !m.alive() {
 		_, _ = child.Wait() // why it failed is reported by its error log
 		return nil
 	}
-	// Its workers are in its process group, and nobody else is: it was made a session of its own.
+	// Its process group holds only its workers, because it has a session of its own.
 	err := unix.Kill(-m.pid, unix.SIGTERM)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
@@ -184,8 +183,8 @@ func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error
 // (ngx_open_listening_sockets).
 const bindPatience = 3 * time.Second
 
-// await polls the proxy's state until done says yes, the deadline passes, nginx logs that it gave up (or must have, because
-// an address is another's), or one of the processes ends.
+// await polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another program holds
+// an address, or when one of the living processes ends.
 func (p *Proxy) await(ctx context.Context, logs *tails, done func(luapush.State) bool, living ...process) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
 	defer cancel()
@@ -198,7 +197,7 @@ func (p *Proxy) await(ctx context.Context, logs *tails, done func(luapush.State)
 				return true
 			}
 		}
-		// Nobody may be left who answers.
+		// No worker may be left to answer.
 		asking, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		s, err := p.cfg.Observer.State(asking)
@@ -221,8 +220,7 @@ func (p *Proxy) await(ctx context.Context, logs *tails, done func(luapush.State)
 	return errors.Join(broken, err)
 }
 
-// gaveUp saves the wait for the deadline in the two ways in which nginx drops a configuration that
-// passed nginx -t.
+// gaveUp recognizes the two ways in which nginx drops a configuration that passed nginx -t. That saves waiting for the deadline.
 func gaveUp(log string) bool {
 	return strings.Contains(log, "[emerg]") || strings.Contains(log, "init_by_lua error")
 }
@@ -240,8 +238,7 @@ func (p *Proxy) clear(ctx context.Context) error {
 	return nil
 }
 
-// removeDeadSocket removes a socket that nobody listens on. One that is alive is an error: somebody
-// else's proxy runs there.
+// removeDeadSocket removes a socket that nobody listens on. A live one is an error, because another proxy runs there.
 func removeDeadSocket(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -261,10 +258,10 @@ func removeDeadSocket(ctx context.Context, path string) error {
 	return statefile.Remove(path)
 }
 
-// stop ends the master gracefully, then less so, and removes what is left of it.
+// stop ends the master, by force if necessary, and removes its files.
 func (p *Proxy) stop(ctx context.Context) error {
 	var errs []error
-	// There are two while the binary is being upgraded; with the second one gone the first takes up work.
+	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
 	for range 2 {
 		if !p.find(ctx) {
 			break
@@ -304,7 +301,7 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 type tails struct {
 	paths   []string
 	offsets []int64
-	// binds are the addresses that nginx listens on from then on: in external mode no log says where it cannot.
+	// binds are the addresses that nginx is about to bind. In external mode no log says which one failed.
 	binds []place
 }
 
@@ -312,7 +309,7 @@ type tails struct {
 func (p *Proxy) binds() []place {
 	text, err := os.ReadFile(p.cfg.Conf)
 	if err != nil {
-		return nil // nginx says so, too
+		return nil // nginx reports that itself
 	}
 	return addresses(text)
 }

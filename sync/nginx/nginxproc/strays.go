@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Strays are left when a master or a daemon dies, so they are looked for often after each change of the master, and then rarely.
+// Stray processes are left when a master or a daemon dies. So the search for them is frequent after a change of master, and then rare.
 const (
 	firstSweep = 100 * time.Millisecond
 	lastSweep  = time.Minute
@@ -20,7 +20,7 @@ const (
 // outlive returns nil when the master has ended, or ctx's error. Meanwhile it ends the strays of a managed one.
 func (p *Proxy) outlive(ctx context.Context, m process) error {
 	if p.cfg.Mode != Managed {
-		return m.wait(ctx) // orphans are ended by the next start of the unit: Launch
+		return m.wait(ctx) // Launch ends orphans at the next start of the unit
 	}
 	for period := firstSweep; ; period = min(2*period, lastSweep) {
 		waiting, cancel := context.WithTimeout(ctx, period)
@@ -35,20 +35,20 @@ func (p *Proxy) outlive(ctx context.Context, m process) error {
 	}
 }
 
-// endStrays ends what takes requests beside our master, and gets only some of the pushes: the workers of a dead master, and a
-// second master. A daemon leaves both when it dies while it replaces a master.
+// endStrays ends the workers of a dead master, and a second master. They would take requests but miss pushes. A daemon leaves them behind if
+// it dies while it replaces a master.
 func (p *Proxy) endStrays(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.master.pid == 0 || !accepts(p.master) {
-		return nil // better they serve than nobody
+		return nil // strays are better than no service
 	}
 	all, err := holders(p.cfg.Sockets[0])
 	if err != nil {
 		return err
 	}
 	for _, m := range all {
-		// Parent and child are the two masters of an upgrade: HandOver.
+		// Parent and child are the two masters of an upgrade: see HandOver.
 		if !p.ours(m) || m.same(p.master) || m.pid == p.master.parent || m.parent == p.master.pid {
 			continue
 		}
@@ -58,7 +58,7 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 		}
 	}
 	lost, err := p.lost()
-	// Our master may be dying just now, and its workers must serve on: first it loses its title, then its children.
+	// Our master may be dying just now, and its workers must go on serving. It loses its title before it loses its children.
 	lost = slices.DeleteFunc(lost, func(o process) bool { return o.parent == p.master.pid })
 	if err != nil || len(lost) == 0 || !accepts(p.master) {
 		return err
@@ -67,8 +67,7 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 	return p.endThese(ctx, func(o process) bool { return among(lost, o) })
 }
 
-// lost lists the orphans, the workers whose master is gone: they go on serving, hold the ports, and no
-// configuration reaches them any more.
+// lost lists the workers whose master is gone. They go on serving and hold the ports, but cannot be reloaded.
 func (p *Proxy) lost() ([]process, error) {
 	all, err := holders(p.cfg.Sockets[0])
 	return slices.DeleteFunc(all, func(h process) bool {
@@ -77,13 +76,12 @@ func (p *Proxy) lost() ([]process, error) {
 	}), err
 }
 
-// endOrphans ends workers whose master died: first as nginx does it itself (they close their
-// listeners at once and finish open requests), then less kindly.
+// endOrphans ends the workers of a dead master: first gracefully, then by force.
 func (p *Proxy) endOrphans(ctx context.Context) error {
 	return p.endThese(ctx, func(process) bool { return true })
 }
 
-// endThese ends those orphans.
+// endThese ends the orphans that match.
 func (p *Proxy) endThese(ctx context.Context, these func(process) bool) error {
 	left := func() ([]process, error) {
 		lost, err := p.lost()
@@ -104,7 +102,7 @@ func (p *Proxy) endThese(ctx context.Context, these func(process) bool) error {
 			}
 		}
 		waiting, cancel := context.WithTimeout(ctx, step.wait)
-		_ = poll(waiting, 5*time.Millisecond, func() bool { // too long: the next step follows
+		_ = poll(waiting, 5*time.Millisecond, func() bool { // after a timeout the next signal follows
 			lost, err = left()
 			return err != nil || len(lost) == 0
 		})

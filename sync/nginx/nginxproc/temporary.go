@@ -13,10 +13,11 @@ import (
 // asidePrefix begins the names of folders that were moved aside.
 const asidePrefix = ".aside-"
 
-// OwnFolder makes dir, and has each folder in it belong to this user, who runs nginx. An nginx -t of another user, such as the
-// daemon's before nginx was ever started, makes nginx's temporary folders as its own, and that of root gives them to nobody: then
-// the workers cannot write to them, and each request whose body is larger than its buffer gets 500. nginx may run meanwhile. The
-// names of the folders that another user had are in repaired.
+// OwnFolder creates dir, and makes each folder in it belong to this user, who runs nginx. It returns the names of those that had another
+// owner. nginx may be running.
+//
+// nginx -t creates the temporary folders for the user who runs it, or for "nobody" under root. Workers could then not write to them, and each
+// request with a body larger than its buffer would get 500.
 func OwnFolder(dir string) (repaired []string, err error) {
 	if err := os.MkdirAll(dir, 0o770); err != nil { //nolint:gosec // the daemon's nginx -t makes folders in it
 		return nil, fmt.Errorf("make the folder of temporary files: %w", err)
@@ -34,7 +35,7 @@ func OwnFolder(dir string) (repaired []string, err error) {
 	return repaired, nil
 }
 
-// Foreign are the names of what lies in dir and belongs to another user than uid.
+// Foreign lists the entries of dir that do not belong to uid.
 func Foreign(dir string, uid int) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -51,14 +52,14 @@ func Foreign(dir string, uid int) ([]string, error) {
 	return names, nil
 }
 
-// replaceFolder puts a folder of this user, of the mode that nginx gives, in the place of one of another user.
+// replaceFolder replaces a folder of another user by an empty one of this user, with the mode that nginx gives it.
 func replaceFolder(dir, name string) error {
 	fresh, err := os.MkdirTemp(dir, asidePrefix)
 	if err != nil {
 		return fmt.Errorf("make a folder for temporary files: %w", err)
 	}
 	path := filepath.Join(dir, name)
-	// At once: nginx, which may run, finds the one or the other. Few file systems cannot do that.
+	// Swap atomically, because nginx may be running. A few file systems cannot do that.
 	err = unix.Renameat2(unix.AT_FDCWD, fresh, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
 	if errors.Is(err, unix.EINVAL) {
 		old := fresh + "-old"
@@ -70,6 +71,6 @@ func replaceFolder(dir, name string) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("replace %s, which belongs to another user: %w", path, err), os.Remove(fresh))
 	}
-	_ = os.RemoveAll(fresh) // what is in it may be another user's: it harms nobody, and goes with the next boot
+	_ = os.RemoveAll(fresh) // another user's files may stay; they do no harm, and go with the next boot
 	return nil
 }

@@ -82,7 +82,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err != nil {
 		return p.failed("start", logs, err)
 	}
-	inherited.close() // or connections would wait here for nobody, should all workers end
+	inherited.close() // otherwise connections would queue here if all workers ended
 	m, err := p.launched(ctx, child)
 	if err != nil {
 		return p.failed("start", logs, err)
@@ -91,7 +91,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 		return err
 	}
 	if err := p.await(ctx, logs, func(s luapush.State) bool { return s.MasterPID == m.pid && reported(s, "") }, m); err != nil {
-		// Nobody knows yet that it is there: it must not hold the ports.
+		// systemd does not know this master yet, so it must not keep the ports.
 		return errors.Join(p.failed("start", logs, err), m.signal(unix.SIGTERM))
 	}
 	p.watch(m, nil)
@@ -107,9 +107,8 @@ func among(list []process, one process) bool {
 	return false
 }
 
-// detach starts nginx so that it outlives this process, and gives the master, or the zero process where nginx has gone
-// into the background by itself: with listeners that it is handed it does not. What it says goes where our own
-// standard error goes.
+// detach starts nginx so that it outlives this process, with our standard error. nginx does not daemonize when it inherits listeners, and then
+// the child is returned as the master. Otherwise the result is the zero process.
 func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, error) {
 	arguments := p.arguments(p.cfg.Conf, pidArgument(p.cfg.PIDFile)...)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...) //nolint:gosec // the administrator's own binary
@@ -149,8 +148,7 @@ func (p *Proxy) launched(ctx context.Context, child process) (process, error) {
 	return m, errors.Join(died, err)
 }
 
-// named is the living master whose process ID stands in PIDFile. A stale file names none: another process that
-// has the number by now is not nginx.
+// named returns the live master that PIDFile names. It ignores a stale file whose PID another program has by now.
 func (p *Proxy) named() (process, bool) {
 	text, err := os.ReadFile(p.cfg.PIDFile)
 	if err != nil {
@@ -164,8 +162,8 @@ func (p *Proxy) named() (process, bool) {
 	return m, ok && m.runs(p.cfg.Conf)
 }
 
-// fits refuses a master of another program than the one that the configuration on disk is made for, as where proxy.binary has changed:
-// it would not understand it, and an upgrade starts the program again that runs.
+// fits refuses a running master of another binary than the configured one, as after a change of proxy.binary. It would not understand the
+// configuration, and an upgrade would only start the same binary again.
 func (p *Proxy) fits() error {
 	m, ok := p.named()
 	if !ok || SameProgram(m.program(), p.cfg.Binary) {
@@ -189,13 +187,12 @@ func (p *Proxy) HangUp(ctx context.Context) error {
 	return p.signalReload(m)
 }
 
-// Quit ends the master and its workers: gracefully for Config.StopTimeout, then less so. Where none runs, workers
-// whose master is gone are ended.
+// Quit ends the master and its workers: gracefully for Config.StopTimeout, then by force. It ends orphaned workers, too.
 func (p *Proxy) Quit(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var errs []error
-	// There are two while the binary is being upgraded; with the second one gone the first takes up work.
+	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
 	for range 2 {
 		if !p.find(ctx) {
 			break
@@ -205,8 +202,8 @@ func (p *Proxy) Quit(ctx context.Context) error {
 	return errors.Join(append(errs, p.endOrphans(ctx))...)
 }
 
-// Abandon ends the master alone: its workers serve on, and the master that Launch starts next takes their
-// listeners. That is a restart which refuses nobody and cuts no request off.
+// Abandon ends only the master. Its workers go on serving, and the master that Launch starts next inherits their listeners. Such a restart
+// refuses no connection and cuts no request.
 func (p *Proxy) Abandon(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,12 +217,12 @@ func (p *Proxy) Abandon(ctx context.Context) error {
 	return nil
 }
 
-// Upgrade replaces the running master by one of the binary and modules that lie on disk now
-// (https://nginx.org/en/docs/control.html#upgrade), without refusing a connection: the new one starts on the same
-// listeners and loads the state log, and the old one takes no more requests from then on, and ends when its last
-// connection does. It returns once the new one serves alone, and reports whether the old one still has connections.
-// The error is a *ConfError when the new binary does not accept the configuration, a *ReloadError when it did not
-// come up (the old one serves on then), ErrNotRunning when there is no master.
+// Upgrade replaces the running master by the binary and modules on disk, without refusing a connection
+// (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners and loads the state log. The old one ends with
+// its last connection. Upgrade returns once the new one serves alone, and reports whether the old one still has connections.
+//
+// The error is a *ConfError if the new binary does not accept the configuration, a *ReloadError if it did not come up and the old one still
+// serves, and ErrNotRunning if there is no master.
 func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 	if err := errors.Join(p.fits(), p.Check(ctx)); err != nil {
 		return false, err
@@ -255,8 +252,8 @@ func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 // lingering is how long Upgrade waits for the end of the old master: with idle connections alone it ends at once.
 const lingering = time.Second
 
-// successor waits until the master that before has started has a worker that takes requests. The control socket
-// is shared, and who answers there is not for us to choose: it is asked once the old workers are gone.
+// successor waits until the new master has a worker that takes requests. It does not ask the control socket, where old workers may still
+// answer.
 func (p *Proxy) successor(ctx context.Context, before process) (process, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
 	defer cancel()
@@ -277,7 +274,7 @@ func (p *Proxy) successor(ctx context.Context, before process) (process, error) 
 	return after, err
 }
 
-// succeed has after serve alone, and ends before. Should after not answer, before takes up its work again.
+// succeed lets the new master serve alone, and ends the old one. If the new one does not answer, the old one resumes.
 func (p *Proxy) succeed(ctx context.Context, before, after process) error {
 	if err := before.signal(unix.SIGWINCH); err != nil {
 		return err

@@ -77,8 +77,8 @@ func (l *Log) due() duty {
 	case l.detached && l.appended:
 		return dueCompaction
 	case l.detached:
-		// Nothing was pushed by this process: the file on disk, whatever is wrong with it, may be
-		// all that the proxy has, or another process writes it. Only something newer replaces it.
+		// This process has pushed nothing. The file may be all that the proxy has, or another process may write it, so only a newer state
+		// replaces it.
 		return dueNothing
 	case l.size > 2*l.live && l.size > l.cfg.CompactBytes:
 		return dueCompaction
@@ -88,7 +88,7 @@ func (l *Log) due() duty {
 	return dueNothing
 }
 
-// failed notes a failed fsync or compaction, and sees to it that Run tries again.
+// failed notes a failed fsync or compaction, and makes Run try again.
 func (l *Log) failed(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -213,7 +213,7 @@ func (l *Log) takeOver(f *os.File, path string, places map[string]int64, size in
 		return fmt.Errorf("put the new state log in place: %w", err)
 	}
 	if l.file != nil {
-		_ = l.file.Close() // replaced: whatever it says, nobody needs it
+		_ = l.file.Close() // it was replaced, so an error does not matter
 	}
 	for hash, p := range l.bodies {
 		at, ok := places[hash]

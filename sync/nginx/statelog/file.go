@@ -14,8 +14,7 @@ const fileMode = 0o640
 func openLog(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, unix.EROFS) || errors.Is(err, os.ErrPermission) {
-		// What the proxy may hold is worth knowing even where nothing can be written. The first
-		// write fails and reports.
+		// Read the file even if it cannot be written. The first write then fails and is reported.
 		f, err = os.Open(path) //nolint:gosec // the administrator's own path
 	}
 	if err != nil {

@@ -90,8 +90,8 @@ type writer struct {
 	places   map[string]int64
 }
 
-// newWriter begins a push behind head. Its room is for so many bytes of records, and bodies among them, that are to come: of
-// 10 MB, growing would leave as much again behind, and more.
+// newWriter begins a push after head. It preallocates for the given bytes of records and number of bodies, because growing to 10 MB would
+// leave more than that as garbage.
 func newWriter(head string, revision uint64, payload, bodies int) *writer {
 	room := len(head) + payload + (payload/maxPayloadBytes*2+1)*batchHeaderBytes // a batch is at least half full, but the last
 	w := &writer{revision: revision, out: append(make([]byte, 0, room), head...), places: make(map[string]int64, bodies)}

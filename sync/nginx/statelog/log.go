@@ -1,9 +1,7 @@
-// Package statelog keeps the state that was pushed to the proxy on disk, in the checksummed log that
-// nginx itself loads when its shared dict is empty (docs/internals/interfaces.md). It turns pushes into
-// batches and, after a restart, the file back into the state that the proxy may hold. It decides
-// nothing about the state; it never guesses at a file that it does not understand, and a disk that is
-// full or read-only costs durability, not traffic: the state goes on in memory and the file is
-// written whole once that works again. sync/reconcile appends; cmd runs Run.
+// Package statelog stores the pushed state in a checksummed log, which nginx loads when its shared dict is empty
+// (docs/internals/interfaces.md). It encodes pushes as batches, and decodes the file after a restart. It never guesses at a file that it does
+// not understand. A full or read-only disk costs durability, not traffic: the state stays in memory, and the file is rewritten once that works
+// again. sync/reconcile appends, and sync/run/daemon calls Run.
 package statelog
 
 import (
@@ -328,7 +326,7 @@ func (l *Log) Condition() error {
 	return l.err
 }
 
-// Stat says how large the log is and how it went.
+// Stat has the statistics of a log.
 type Stat struct {
 	// Revision of the newest push, in memory.
 	Revision uint64
@@ -338,7 +336,7 @@ type Stat struct {
 	Failures uint64
 }
 
-// Stat gives the present figures.
+// Stat returns the current statistics.
 func (l *Log) Stat() Stat {
 	l.mu.Lock()
 	defer l.mu.Unlock()

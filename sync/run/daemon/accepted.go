@@ -15,7 +15,7 @@ func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "head
 // The mode of the copy: the proxy's user reads it by the group of the folder.
 const acceptedMode = 0o640
 
-// keepAccepted copies the file that is in force now. Without it a mistake costs more at the next boot, and nothing before.
+// keepAccepted copies the configuration file that is in force. A failure matters only if the file has a mistake at the next boot.
 func (d *daemon) keepAccepted() {
 	if d.file == "" || d.config.Proxy.Mode != config.External {
 		return

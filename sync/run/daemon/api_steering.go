@@ -33,7 +33,7 @@ type levelInput struct {
 	Body loglevel.Answer
 }
 
-// steeringOperations do what the commands of the same names do.
+// steeringOperations change something, as the commands of the same names do.
 func (d *daemon) steeringOperations() []api.Operation {
 	return []api.Operation{
 		api.Steer("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {

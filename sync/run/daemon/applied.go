@@ -8,10 +8,10 @@ import (
 	"headgate/sync/assemble"
 )
 
-// momentPatience is below the deadline of who asks.
+// momentPatience is below the client's deadline.
 const momentPatience = 8 * time.Second
 
-// applied tells `headgate diff` what there is, and how it came to be.
+// applied returns the applied state and its inputs, for `headgate diff`.
 func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 	ctx, cancel := context.WithTimeout(ctx, momentPatience)
 	defer cancel()

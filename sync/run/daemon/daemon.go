@@ -40,9 +40,9 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// daemon holds the rooms of one `headgate run`.
+// daemon holds the components of one `headgate run`.
 type daemon struct {
-	config config.Config // as at the start, but for what a reload changes: see inForce
+	config config.Config // as at the start; inForce has what a reload changes
 	paths  assemble.Paths
 	log    *slog.Logger
 	base   admin.Status
@@ -53,12 +53,12 @@ type daemon struct {
 	file  string // that load reads
 	// machine is what was found on this host; it never changes.
 	machine assemble.Machine
-	// inForce is what the loop works with, replaced by a reload as a whole. reloading lets one reload at a time go on.
+	// inForce is the loop's configuration, which a reload replaces as a whole. reloading serializes reloads.
 	inForce   atomic.Pointer[inForce]
 	reloading sync.Mutex
 	problems  *kubestatus.ProblemLog
 
-	// private lets nobody reach the proxy but through its sockets.
+	// private makes the proxy listen on unix sockets only.
 	private bool
 	// nginxAs is the user that root runs nginx as; nil: as this process.
 	nginxAs *syscall.Credential
@@ -107,7 +107,7 @@ func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 	}
 }
 
-// open builds every room. What it opened is closed again when it fails.
+// open builds every component. After an error it closes what it has opened.
 func (d *daemon) open(ctx context.Context) error {
 	if err := d.build(ctx); err != nil {
 		return errors.Join(err, d.close())
@@ -260,8 +260,7 @@ func (d *daemon) checks() reconcile.Checker {
 	return d.checker
 }
 
-// guardFile is where the guard remembers how much was served. With no state log to serve from instead, it may as well
-// believe what it reads.
+// guardFile is where the guard stores how much was served. Without a state log there is nothing to serve instead, so the file is reset.
 func (d *daemon) guardFile() string {
 	if d.stateLog.Revision() == 0 {
 		if err := statefile.Remove(d.paths.Guard); err != nil {

@@ -23,7 +23,7 @@ type inForce struct {
 	compat  fromConfigMap
 }
 
-// compose translates a configuration, and says what is odd about it.
+// compose translates a configuration, and logs warnings about it.
 func (d *daemon) compose(c config.Config) *inForce {
 	machine := d.machine
 	machine.OpenFiles = assemble.OpenFiles(c)

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// How much the heap may grow between two collections, in percent of what lives. GOGC says otherwise.
+// These set how much the heap may grow between two collections, in percent of the live heap. GOGC overrides them.
 const (
-	// whileLoading is for the first load, which leaves much behind: with 50,000 routes and as many endpoints the daemon
-	// takes 50 MiB less at its peak than with 50 percent, for a second of CPU.
+	// whileLoading applies to the first load, which makes much garbage. With 50,000 routes and as many endpoints it lowers the peak by 50 MiB
+	// against 50 percent, for a second of CPU.
 	whileLoading = 25
 	// whenLoaded is for a heap that changes little: a collection costs more than many changes.
 	whenLoaded = 30
 )
 
 const (
-	// spareBytes is what the heap of a small site may grow by, whatever lives: with 1,000 routes and 20 changes a second
-	// it would be collected every 0.4 s, for a fifth of all CPU time, on all cores at once.
+	// spareBytes is the least that the heap may grow by. Otherwise a site with 1,000 routes and 20 changes a second would be collected every
+	// 0.4 s, for a fifth of all CPU time.
 	spareBytes = 32 << 20
-	// smallestHeap is what Go's own limits are for (4 MiB at 100 percent): below, the percentage says nothing.
+	// smallestHeap is Go's own minimum (4 MiB at 100 percent), below which the percentage has no effect.
 	smallestHeap = 4 << 20
-	// growthPeriod is short against the time in which a site grows: a burst meets the percentage of a smaller one.
+	// growthPeriod is how often the percentage is adjusted. It is short, so that a growing site does not keep the percentage of a small one.
 	growthPeriod = time.Second
 )
 
@@ -38,8 +38,8 @@ func growth(live uint64) int {
 	return max(whenLoaded, int(100*spareBytes/max(live, smallestHeap))) //nolint:gosec // 800 at most
 }
 
-// settleMemory gives back what the first load took, once it is served, and has the heap grow by what suits its size from then
-// on. The collection takes its time: the loop goes on meanwhile.
+// settleMemory returns the first load's memory to the system once that is served, and then adjusts the heap's growth to its size. The loop
+// goes on meanwhile.
 func (d *daemon) settleMemory(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -63,7 +63,7 @@ func (d *daemon) settleMemory(ctx context.Context) error {
 	}
 }
 
-// differs reports whether it is worth to stop the world for another percentage.
+// differs reports whether the new percentage is worth a stop of the world.
 func differs(now, before int) bool {
 	const enough = 10 // percent of the one before
 	return 100*max(now-before, before-now) > enough*before

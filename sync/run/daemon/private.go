@@ -18,8 +18,8 @@ import (
 // privateTimeout bounds the life of a private gateway.
 const privateTimeout = time.Minute
 
-// ExplainManifests runs a whole gateway for one question: the same rooms as the daemon's, in a folder of its own,
-// with a proxy that listens on unix sockets alone.
+// ExplainManifests runs a whole gateway for one question: the daemon's components in a temporary folder, with a proxy that listens on unix
+// sockets only.
 func ExplainManifests(ctx context.Context, c config.Config, version string, q explain.Question) (e explain.Explanation, err error) {
 	// The daemon would wait for a folder that is not there.
 	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {

@@ -78,7 +78,7 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	return r, nil
 }
 
-// takeEffect brings f to all others than the loop, which has taken it.
+// takeEffect applies f to all components but the loop, which already has it.
 func (d *daemon) takeEffect(f *inForce) {
 	d.configureTokens(f.config.Dashboard.Tokens)
 	d.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))

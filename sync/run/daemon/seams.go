@@ -27,7 +27,7 @@ type loopBuilder struct {
 	log        *slog.Logger
 }
 
-// renew makes one that builds by other options and remembers the same.
+// renew returns a builder with other options and the same last good versions.
 func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
 	next := *b
 	next.Builder = b.Renew(o)

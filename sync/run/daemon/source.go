@@ -21,7 +21,7 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// source is where the objects come from, and what goes back there.
+// source is where the objects come from, and where statuses are written.
 type source struct {
 	kind    string // "cluster", "manifests" or "standalone"
 	objects reconcile.Source
@@ -30,7 +30,7 @@ type source struct {
 	writer func(context.Context) error
 	// health may be called from any goroutine; Synced is left to the loop.
 	health func() admin.Source
-	// tell is called by the loop after each pass that went all the way; it does not block.
+	// tell is called by the loop after each successful pass. It does not block.
 	tell func(kubestatus.Desired)
 	// publish replaces what is written to the status of Ingresses.
 	publish func(config.Publish) error
@@ -38,7 +38,7 @@ type source struct {
 	setControllers func([]string)
 	// apiServers are refused as upstream addresses.
 	apiServers func() []netip.Addr
-	// signs tell whether a loss may be none, and relist has everything read once more; it may be nil.
+	// signs tell the loss guard about faults. relist reads everything again, and may be nil.
 	signs  func() lossguard.Signs
 	relist func()
 	// rescan returns once the objects are as new as the call; nil where only a watch brings them.
@@ -85,9 +85,8 @@ func newFolders(c config.Config, log *slog.Logger) (source, error) {
 	}, nil
 }
 
-// noticeDeadConnections has client-go ask a silent connection to the API server for a sign of life after 10 s, and
-// give it up 5 s later: by default a watch whose other end vanished is missed after 45 s only. It reads these variables
-// when it makes a transport; what the administrator has set stays.
+// noticeDeadConnections makes client-go ping a silent connection after 10 s, and give it up 5 s later; by default that takes 45 s. client-go
+// reads these variables when it makes a transport. Values that the administrator has set stay.
 func noticeDeadConnections() error {
 	for name, seconds := range map[string]string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "10", "HTTP2_PING_TIMEOUT_SECONDS": "5"} {
 		if _, set := os.LookupEnv(name); set {

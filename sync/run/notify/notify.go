@@ -1,6 +1,5 @@
-// Package notify tells systemd how the daemon is (sd_notify(3)): READY once the proxy serves a complete
-// state (the last known good one, where the source is away), a line of STATUS whenever it changes, STOPPING at the
-// end, and WATCHDOG as long as the loop is alive. It asks for the status and sends words; sync/run/daemon runs it.
+// Package notify reports readiness and status to systemd (sd_notify(3)). It sends READY once the proxy serves a complete or the last known
+// good state, STATUS at each change, WATCHDOG while the loop is alive, and STOPPING at the end. sync/run/daemon runs it.
 package notify
 
 import (
@@ -13,14 +12,13 @@ import (
 	"headgate/sync/api/admin"
 )
 
-// interval is how often the status is looked at: systemd shows it to people. Until READY somebody waits, and it is
-// looked at more often.
+// interval is how often the status is polled. Until READY it is firstInterval, because systemctl waits.
 const (
 	interval      = time.Second
 	firstInterval = 50 * time.Millisecond
 )
 
-// Send hands a message to systemd, or to nobody when NOTIFY_SOCKET is not set.
+// Send sends a message to systemd. It does nothing if NOTIFY_SOCKET is not set.
 func Send(message string) error {
 	if _, err := daemon.SdNotify(false, message); err != nil {
 		return fmt.Errorf("notify systemd: %w", err)
@@ -28,9 +26,8 @@ func Send(message string) error {
 	return nil
 }
 
-// Run says what changes until ctx ends. The watchdog is fed once a second while beats counts up: with a loop that
-// hangs systemd hears nothing, and after WatchdogSec ends the process. An error of send is final: whoever listened is
-// gone for good.
+// Run reports changes until ctx ends. It feeds the watchdog only while beats rises, so systemd ends a process whose loop hangs. An error of
+// send ends Run.
 func Run(ctx context.Context, status func() admin.Status, beats func() uint64, send func(message string) error) error {
 	ticker := time.NewTicker(firstInterval)
 	defer ticker.Stop()
@@ -65,7 +62,7 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 	}
 }
 
-// line is short and does not change while nothing does.
+// line is the text of STATUS. It has no times in it, so it changes only with the state.
 func line(s admin.Status) string {
 	if why := s.Degraded(); len(why) > 0 {
 		return "degraded: " + why[0]

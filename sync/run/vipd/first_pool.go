@@ -9,8 +9,8 @@ import (
 	"headgate/sync/host/socket"
 )
 
-// ErrStartOver ends a Run without VIPs when the configuration has got some. Such a process has nothing to hand over, and its routes
-// and rules stay in the kernel. The caller makes a new Process.
+// ErrStartOver ends a Run without VIPs once the configuration has some. Such a process has nothing to hand over, and its routes and rules stay
+// in the kernel. The caller makes a new Process.
 var ErrStartOver = errors.New("the configuration has addresses to share now")
 
 // serveStartOver is called by the daemon when it has been given the first pool.

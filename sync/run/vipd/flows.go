@@ -22,9 +22,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// keeper gives connections that are open at a planned move a second chance (vip/flows): the new owner sends them on to
-// the old one, before it announces; the old owner goes on answering them, from before its address goes. Where only the old
-// owner's VIP process died its proxy lives: what is under way gets afterCrash to end.
+// keeper drains the connections that are open at a planned move (vip/flows). The new owner forwards them to the old one, from before it
+// announces. The old owner answers them, from before its address goes. If only the old owner's VIP process died, its proxy still runs, and
+// requests in progress get afterCrash to end.
 type keeper struct {
 	rest       func()       // between orders, which may be many
 	flows      *flows.Flows // nil: off
@@ -33,31 +33,31 @@ type keeper struct {
 	configured keptVIPs
 	current    atomic.Pointer[keptVIPs] // with the service addresses
 	regrouped  chan struct{}            // capacity 1: the interfaces of current have changed
-	refused    map[bool]string          // by family, true for IPv6: why it cannot be done here
-	later      chan order               // what run does, beside the speaker
+	refused    map[bool]string          // by family, true for IPv6: why draining is not possible here
+	later      chan order               // the orders that run carries out in the background
 	host       election.Host
 	at         func(host string) []netip.Addr // the addresses of another host
 
-	// Of the speaker's goroutine, by VIP.
-	holders map[string][]speaker.Holder // the other hosts of the circle; nil: there is none
+	// Only the speaker's goroutine uses these. The keys are VIPs.
+	holders map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
 	led     map[string]lead             // where packets go
-	takes   map[string]uint32           // flows.Circle's Take, of VIPs that another host handed over
+	takes   map[string]uint32           // flows.Ring.Take of the VIPs that another host handed over
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // by VIP: it is here
 
-	ordering sync.Mutex     // guards the rest, and is held while an order is carried out beside the speaker
+	ordering sync.Mutex     // guards orders, and is held while an order is carried out in the background
 	orders   map[string]int // by VIP: the number of the last one
 }
 
-// lead is where packets of no connection here go.
+// lead is where packets without a local connection are forwarded.
 type lead struct {
 	to     election.Host
 	circle flows.Circle
 	at     time.Time // when the kernel was updated
 }
 
-// order is where the kernel is to send packets. It is void once there is another one for the VIP.
+// order tells the kernel where to forward packets. A newer one for the same VIP cancels it.
 type order struct {
 	vip    string
 	at     []netip.Addr
@@ -66,17 +66,17 @@ type order struct {
 	number int
 }
 
-// waiting is how many orders may wait; behind them the speaker does it itself.
+// waiting is how many orders may be queued. The speaker's goroutine carries out further ones itself.
 const waiting = 16
 
-// afterCrash is how long connections go on at the host of a VIP process that died: the kernel keeps the address that long after
-// the last refresh, and a cleanup sees to it that it does. Whether anybody answers them there is not known, so no longer.
+// afterCrash is how long connections are forwarded to a host whose VIP process died. Its kernel or Cleanup keeps the address that long. It is
+// short, because we do not know whether anything answers there.
 const afterCrash = 2 * time.Second
 
 // errNoAddress says that the old owner keeps no connections.
 var errNoAddress = errors.New("the old owner reported no address in a network of this host")
 
-// newKeeper never fails: without a second chance a move is what it is elsewhere.
+// newKeeper never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
 func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest func()) *keeper {
 	k := &keeper{
 		keep: time.Duration(c.VIP.KeepFlows), log: log, regrouped: make(chan struct{}, 1),
@@ -152,8 +152,8 @@ func distinct(names map[string]string) []string {
 	return slices.Compact(list)
 }
 
-// tell follows a transition, in the speaker's goroutine: the kernel must be ready before the addresses are announced, or
-// before they go.
+// tell handles a transition. It runs in the speaker's goroutine, because the kernel must be ready before the addresses are announced or
+// removed.
 func (k *keeper) tell(t speaker.Transition) {
 	now := time.Now()
 	k.mu.Lock()
@@ -169,17 +169,17 @@ func (k *keeper) tell(t speaker.Transition) {
 		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
 		}
-		if k.circles(t.VIP) { // else it goes on as before
+		if k.circles(t.VIP) { // a chain stays as it is
 			k.follow(t.VIP, k.soon)
 		}
 	case t.Reason == speaker.HandedOver && k.circles(t.VIP):
 		k.follow(t.VIP, k.now)
-	case t.Reason == speaker.HandedOver: // the host before this one sends on in its turn
+	case t.Reason == speaker.HandedOver: // a chain: the previous owner forwards in its turn
 		k.forward(t.VIP, t.Member, flows.Circle{Take: k.takes[t.VIP]}, k.now)
-	case t.Reason == speaker.OwnerCrashed: // clients may wait: what is older ends at its own deadline
-		delete(k.led, t.VIP) // it joins the circle when its speaker is back
+	case t.Reason == speaker.OwnerCrashed: // older forwarding ends at its own deadline
+		delete(k.led, t.VIP) // that host joins the ring when its speaker is back
 		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
-	case t.To == speaker.Active && k.circles(t.VIP): // whoever had it has not said that it gave it away: no copies
+	case t.To == speaker.Active && k.circles(t.VIP): // the previous owner has not reported a handover, so no copies
 		k.follow(t.VIP, k.soon)
 	}
 }
@@ -193,12 +193,12 @@ func (k *keeper) share(vip string, holders []speaker.Holder) {
 	}
 }
 
-// circles reports that the hosts of a VIP form a circle.
+// circles reports whether the hosts of a VIP form a ring.
 func (k *keeper) circles(vip string) bool {
 	return k.holders[vip] != nil && len(k.holders[vip]) < flows.MaxHosts
 }
 
-// takesPart reports that this host owns the VIP, or answers connections of when it did.
+// takesPart reports whether this host owns the VIP, or drains its connections.
 func (k *keeper) takesPart(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -212,8 +212,8 @@ func (k *keeper) owns(vip string) bool {
 	return k.owned[vip]
 }
 
-// follow sends on to the next host of the circle. Where there is none any more that ends in a moment, and what is unknown is reset
-// instead of sent to a host that is gone: should it be back by then, nothing was lost.
+// follow forwards to the next host of the ring. If there is none any more, forwarding ends after a short time, in case the host comes back.
+// Unknown packets are then reset.
 func (k *keeper) follow(vip string, carryOut func(order)) {
 	holders := k.holders[vip]
 	if next := speaker.Next(k.host, holders); next != "" {
@@ -222,12 +222,12 @@ func (k *keeper) follow(vip string, carryOut func(order)) {
 	}
 	if last := k.led[vip]; last.to != "" {
 		delete(k.led, vip)
-		last.circle.Copies = false // it may have been the owner, which never said that it gave the VIP away
+		last.circle.Copies = false // it may have been the owner, which never reported a handover
 		carryOut(order{vip: vip, at: k.at(string(last.to)), circle: last.circle, until: time.Now().Add(min(k.keep, afterCrash))})
 	}
 }
 
-// othersKeep reports that all other hosts of the circle but the owner have said that they gave the VIP away.
+// othersKeep reports whether all other hosts of the ring, except the owner, have reported a handover.
 func (k *keeper) othersKeep(vip string) bool {
 	owners := 0
 	for _, h := range k.holders[vip] {
@@ -238,8 +238,8 @@ func (k *keeper) othersKeep(vip string) bool {
 	return owners == 0 || owners == 1 && !k.owns(vip)
 }
 
-// followCrashed takes half a millisecond a family, but 15 where what an earlier crash left must be written again: clients that open
-// connections do not wait for that.
+// followCrashed forwards to a crashed owner. That takes 0.5 ms for each family, but 15 ms if earlier forwarding must be rewritten, which is
+// done in the background so that new connections do not wait.
 func (k *keeper) followCrashed(o order) {
 	if k.flows.Forwards(k.addresses(o.vip)) {
 		k.soon(o)
@@ -248,7 +248,7 @@ func (k *keeper) followCrashed(o order) {
 	k.now(o)
 }
 
-// soon lets run carry an order out, beside the speaker: neither clients nor another host wait for it.
+// soon queues an order for run, so that neither clients nor another host wait for it.
 func (k *keeper) soon(o order) {
 	o.number = k.next(o.vip)
 	select {
@@ -302,7 +302,7 @@ func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
 		if a.Is6() != vips[0].Is6() {
 			continue
 		}
-		if a.IsLinkLocalUnicast() { // one of IPv4 belongs to a host that has no other address there
+		if a.IsLinkLocalUnicast() { // an IPv4 one belongs to a host that has no other address there
 			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[o.vip])
 		}
 		if err = k.flows.Pass(vips, a, o.circle, o.until); err == nil {
@@ -333,7 +333,7 @@ func (k *keeper) run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// catchUp does what the speaker did not wait for, unless it is void by now.
+// catchUp carries out a queued order, unless a newer one has cancelled it.
 func (k *keeper) catchUp(o order) {
 	k.ordering.Lock()
 	defer k.ordering.Unlock()
@@ -342,14 +342,14 @@ func (k *keeper) catchUp(o order) {
 	}
 }
 
-// close leaves the second chances: they end at their deadlines.
+// close leaves the kernel as it is. Draining ends at its deadlines.
 func (k *keeper) close() {
 	if k.flows != nil {
 		k.flows.Close()
 	}
 }
 
-// status lists the second chances that go on.
+// status lists the VIPs that are being drained.
 func (k *keeper) status() []vipclient.Flow {
 	list := []vipclient.Flow{}
 	if k.flows == nil {
@@ -363,8 +363,7 @@ func (k *keeper) status() []vipclient.Flow {
 		}
 	}
 	for _, f := range k.flows.Status() {
-		// The owner has kept the address on its loopback since it had the VIP last, and the others pass packets on: that is how it works,
-		// and not what happens to connections.
+		// In a ring every host forwards, and the owner may still have the VIP on its loopback. Show only the role that matters to connections.
 		if owned[f.VIP] != (f.Role == flows.Forwarding) {
 			continue
 		}
@@ -377,7 +376,7 @@ func (k *keeper) status() []vipclient.Flow {
 	return list
 }
 
-// kept says until when this host answers connections of VIPs that the run before gave away.
+// kept returns the deadlines of the VIPs that the previous run handed over.
 func (k *keeper) kept() map[string]time.Time {
 	list := map[string]time.Time{}
 	if k.flows == nil {
@@ -393,7 +392,7 @@ func (k *keeper) kept() map[string]time.Time {
 	return list
 }
 
-// lasts is how long this host takes part in the circle after a planned move; 0: not at all.
+// lasts is how long this host stays in the ring after a planned move; 0 if it does not join.
 func (k *keeper) lasts() time.Duration {
 	if k.flows == nil || len(k.refused) > 0 {
 		return 0
@@ -401,8 +400,7 @@ func (k *keeper) lasts() time.Duration {
 	return k.keep
 }
 
-// keepCrashed lets the proxy of this host, whose VIP process died, answer what is under way for a moment, and says what came of
-// it. It must be done before the addresses go.
+// keepCrashed lets the proxy finish the requests in progress after the VIP process died. It must run before the addresses are removed.
 func keepCrashed(c config.Config, log *slog.Logger) error {
 	p := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {

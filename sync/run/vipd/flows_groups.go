@@ -14,7 +14,7 @@ import (
 type keptVIPs struct {
 	vips       map[string][]netip.Addr // by VIP
 	interfaces map[string]string       // by VIP
-	all        []netip.Addr            // that move, kept or not
+	all        []netip.Addr            // all shared addresses, drained or not
 }
 
 // setGroups adds those service addresses to the configured VIPs on which a process serves TCP.

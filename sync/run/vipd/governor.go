@@ -16,15 +16,15 @@ import (
 const (
 	// burst is the CPU time after which the governor looks at the process. The kernel checks it once a tick.
 	burst = 2 * time.Millisecond
-	// demotion is how long a busy process then competes with others as their equal. No heartbeat is delayed by more.
+	// demotion is how long a busy process then runs at normal priority. No heartbeat is delayed by more.
 	demotion = 8 * time.Millisecond
 )
 
 // scheduling keeps the governor from promoting a thread that has left the real-time scheduler to start a program.
 var scheduling sync.Mutex //nolint:gochecknoglobals // the threads of a process are global
 
-// govern bounds how long a real-time process keeps others off the cores, whatever it does: the garbage collector and libraries take no
-// rests. One thread of a higher priority sleeps on the CPU clock of the process, so it costs an idle process nothing.
+// govern bounds how long a real-time process keeps others off the CPUs, because the garbage collector and libraries never pause. A thread of
+// higher priority sleeps on the process's CPU clock, which costs nothing while the process is idle.
 func govern(ctx context.Context) error {
 	thread, ended := make(chan int, 1), make(chan error, 1)
 	go func() {
@@ -69,7 +69,7 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: usual.Priority + 1}, 0); err != nil {
 		return nil, fmt.Errorf("raise the priority of a thread: %w", err)
 	}
-	// Go preempts a goroutine with SIGURG. Demoted threads would have to give the governor its turn back.
+	// Block Go's preemption signal. Once preempted, the governor would depend on demoted threads to run again.
 	var preemption unix.Sigset_t
 	preemption.Val[0] = 1 << (unix.SIGURG - 1)
 	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &preemption, nil); err != nil {

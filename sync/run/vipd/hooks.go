@@ -32,7 +32,7 @@ const (
 )
 
 func newHooks(argv []string, log *slog.Logger) *hooks {
-	// The one channel with a longer queue: the speaker must not wait, and no change may be left out for a burst of them.
+	// The queue is long, because the speaker must not wait, and a burst must not lose changes.
 	return &hooks{argv: argv, log: log, queue: make(chan speaker.Transition, maxWaiting), grace: stopGrace}
 }
 

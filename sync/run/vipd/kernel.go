@@ -16,8 +16,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// kernel is the speaker's Kernel: vip/addr, and a file that tells a cleanup to leave the addresses while nobody else
-// could take them.
+// kernel implements speaker.Kernel with vip/addr. It also keeps a file that tells Cleanup to leave the addresses while no other host could
+// take them.
 type kernel struct {
 	addresses *addr.Set
 	keep      string
@@ -26,9 +26,9 @@ type kernel struct {
 	kept      bool
 	ipv4      map[string]bool       // interfaces with VIPs of IPv4
 	bare      map[string]netip.Addr // interface → an IPv4 VIP on it that has no prefix
-	mute      map[string]string     // of these: what was logged last
-	silence   map[string]silence    // of these
-	again     *time.Timer           // looks again at those that are mute
+	mute      map[string]string     // by interface in bare: the reason that was logged last
+	silence   map[string]silence    // by interface in bare
+	again     *time.Timer           // checks the mute interfaces again
 }
 
 func newKernel(addresses *addr.Set, keep string, vips []config.VIPGroup, log *slog.Logger) *kernel {
@@ -74,7 +74,8 @@ func (k *kernel) Apply(desired []speaker.Address, lifetime time.Duration) error 
 	return nil
 }
 
-// mark keeps the file equal to whether the addresses are lasting ones. Its writing must not keep an address off.
+// mark creates the file while the addresses have the long lifetime, and removes it otherwise. A failure must not keep an address from being
+// added.
 func (k *kernel) mark(lifetime time.Duration) {
 	keep := lifetime >= k.lasting
 	if keep == k.kept {
@@ -119,7 +120,7 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	return link, nil
 }
 
-// again is when an interface is looked at again from which VIPs answer nobody: the kernel's events do not say that it got an address.
+// again is the time until a mute interface is checked again. No kernel event reports that it got an address.
 const again = time.Second
 
 // muted says why clients of the IPv4 VIPs on an interface would get no answer from this host, and how to help it; "" when they would.
@@ -149,9 +150,8 @@ func (k *kernel) muted(name string, vip netip.Addr) string {
 	return why
 }
 
-// Cleanup takes the VIPs off this host after its VIP process died, for ExecStopPost. It leaves them when no other host
-// could take them: the next start adopts them, or they expire. Otherwise the proxy goes on answering for a moment what is
-// under way, without a word on the network. The text says what it did.
+// Cleanup removes the VIPs after the VIP process died, for ExecStopPost, and says what it did. The proxy can still finish the requests in
+// progress. If no other host could take the VIPs, they stay until the next start adopts them, or they expire.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	p := vipclient.PathsOf(c)
 	lock, err := claim(p)

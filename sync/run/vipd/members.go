@@ -17,7 +17,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// members brings the hosts that gossip knows to the detectors, and what the detectors say to the speaker.
+// members passes the hosts that gossip knows to the detectors, and the detectors' events to the speaker.
 type members struct {
 	gossip    *gossip.Gossip
 	detector  *detect.Detector
@@ -25,8 +25,8 @@ type members struct {
 	events    chan<- speaker.MemberEvent
 	own       func() []netip.Addr // this host's addresses on the VIPs' networks
 	log       *slog.Logger
-	regrouped <-chan struct{} // own may give others
-	told      string          // metadata
+	regrouped <-chan struct{} // signals that own may have changed
+	told      string          // the metadata that was last published
 
 	mu    sync.Mutex // guards known
 	known map[string]member
@@ -44,14 +44,13 @@ type member struct {
 // forgetAfter is how long a host that gossip lost and that the detectors do not hear is remembered.
 const forgetAfter = 10 * time.Minute
 
-// portMeta begins the metadata: the detector's port, and then the addresses for a second chance of connections:
-// "vip=7947 192.0.2.1 fe80::1".
+// portMeta begins the metadata, which has the detector's port and the addresses for connection draining: "vip=7947 192.0.2.1 fe80::1".
 const portMeta = "vip="
 
 // metaEvery is how often the own addresses are looked at.
 const metaEvery = 10 * time.Second
 
-// tell lets the others know where this host's detector listens, and which address leads to it on the VIPs' networks.
+// tell publishes this host's metadata if it has changed.
 func (m *members) tell() {
 	text := portMeta + strconv.Itoa(int(m.port))
 	for _, a := range m.own() {
@@ -69,7 +68,7 @@ func (m *members) tell() {
 	m.told = text
 }
 
-// memberOf reads what a host reported: its detector listens on its address of gossip.
+// memberOf parses a host's metadata. Its detector listens on its gossip address.
 func memberOf(g gossip.Member, standard uint16) member {
 	m := member{gossip: g.Address, address: netip.AddrPortFrom(g.Address.Addr(), standard)}
 	text, found := strings.CutPrefix(string(g.Meta), portMeta)
@@ -95,7 +94,7 @@ func (m *members) find(host string) member {
 	return m.known[host]
 }
 
-// addresses are those at which a host takes connections of which it was the owner; nil when it reported none.
+// addresses are those at which a host takes forwarded connections; nil if it reported none.
 func (m *members) addresses(host string) []netip.Addr { return m.find(host).own }
 
 // address is the one that a host uses for gossip; zero for an unknown host.
@@ -176,7 +175,7 @@ func (m *members) pass(ctx context.Context, e detect.Event) {
 	case detect.Up, detect.State:
 		out.Kind = speaker.MemberHeard
 	case detect.Crashed, detect.Left:
-		out.Kind = speaker.MemberCrashed // a farewell is as good a proof
+		out.Kind = speaker.MemberCrashed // a goodbye also proves that it has ended
 	case detect.Quiet:
 		out.Kind = speaker.MemberQuiet
 	case detect.Silent:

@@ -13,7 +13,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// metric is one family that is read from a Status, so that there is one account and no second one to keep in step.
+// metric is a family that is derived from a Status, so the two always agree.
 type metric struct {
 	name, help string
 	kind       prometheus.ValueType

@@ -29,7 +29,7 @@ func groupName(a netip.Addr) string {
 	return fmt.Sprintf("services-ipv%d-%d", family, a.As16()[15]%groupsPerFamily)
 }
 
-// site is the network around this host.
+// site describes the networks around this host.
 type site struct {
 	reach.Host
 	links []net.Interface
@@ -43,8 +43,8 @@ func (s site) networkOf(a netip.Addr) int {
 	return slices.IndexFunc(s.Networks, func(n reach.Network) bool { return n.Prefix.Contains(a) })
 }
 
-// placement is where the shared addresses are on this host. It is never changed once it is made. The daemon has checked the services,
-// but it parses the cluster's objects, and a stored address may meet another network after a reboot.
+// placement assigns the shared addresses to interfaces and groups. It is never changed once it is made. It checks the addresses again, because
+// the daemon parses untrusted objects, and the network may differ after a reboot.
 type placement struct {
 	network    *nat.Network
 	groups     []speaker.VIP
@@ -154,8 +154,8 @@ func (p *placement) join(c config.VIP, configured []config.VIPGroup, name string
 	return nil
 }
 
-// returns names the interfaces whose peers can reply to a shared address. Whoever reaches the host's address in a network also reaches
-// a shared one there; about other networks only the administrator knows.
+// returns lists the interfaces whose peers can reply to a shared address. A peer that reaches the host's address in a network also reaches a
+// shared one there. About other networks only the administrator knows.
 func (s site) returns(mode string) (list []nat.Return) {
 	switch mode {
 	case config.SNATVIP:
@@ -173,7 +173,7 @@ func (s site) returns(mode string) (list []nat.Return) {
 	return list
 }
 
-// admit returns what the kernel may get of a service, which may be nil, and why that is not all.
+// admit returns the part of a service that the kernel may get, or nil. The error says why something is left out.
 func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	if err := errors.Join(p.refused[s.Address.Addr()], s.Check()); err != nil {
 		return nil, err

@@ -1,8 +1,9 @@
-// Package vipd is the process that owns VIPs: it ties the speaker to the kernel's addresses, to ARP and NDP, to the
-// detectors, to gossip and to the proxy on this host, and serves the admin socket of `headgate vip`. It decides
-// nothing about VIPs; vip/speaker does. It needs neither the daemon nor the cluster. cmd/headgate runs it.
+// Package vipd is the VIP process, `headgate vip run`. It connects vip/speaker, which makes the decisions, to the kernel's addresses, ARP and
+// NDP, the detectors, gossip and the local proxy. It serves the socket that sync/api/vipclient calls, and needs neither the daemon nor the
+// cluster.
 //
-// It also hosts sync/backend/noderoutes and the kernel's part of TCP and UDP services, because it has the capability. On a host without VIPs that is all it does.
+// Because it has CAP_NET_ADMIN, it also keeps the routes to pods and the kernel's part of TCP and UDP services. On a host without VIPs it does
+// nothing else.
 package vipd
 
 import (
@@ -65,7 +66,7 @@ type Process struct {
 	services  *services
 	keys      *keys
 	startOver chan struct{}    // capacity 1: one token is enough
-	speaker   *speaker.Speaker // nil: this host has no VIP, and of all parts only socket, routes and services
+	speaker   *speaker.Speaker // nil without VIPs; then only socket, routes and services exist
 	faults    []string         // of this host's settings, found at the start
 
 	memberEvents chan speaker.MemberEvent
@@ -168,7 +169,7 @@ func (p *Process) openMembers() error {
 	}
 	keys := &keys{}
 	p.keys = keys
-	// Two hosts of one name would each take the other's word for its own.
+	// Two hosts with one name would mistake each other's messages for their own.
 	p.proxy.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Cluster: g.Cluster, Host: p.host, Bind: g.Listen, Peers: g.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
@@ -204,7 +205,7 @@ func (p *Process) openMembers() error {
 	return nil
 }
 
-// own are this host's addresses on the VIPs' networks. Where it has none it gets one.
+// own returns this host's addresses on the VIPs' networks. It first adds one where there is none.
 func (p *Process) own() []netip.Addr {
 	p.kernel.hold()
 	return p.flows.own()
@@ -340,9 +341,8 @@ func (p *Process) observe(t speaker.Transition) {
 	}
 }
 
-// Run owns the VIPs until ctx ends. Then, each stage once the one before has ended: the speaker hands over what it has;
-// what it works with stops (proxy check, members, hooks, routes); the admin socket and the metrics go last. It returns nil, or the
-// first thing that failed, which stops all in the same order.
+// Run owns the VIPs until ctx ends or a part fails, and returns the first error. It stops in stages: first the speaker hands over its VIPs,
+// then the parts that it uses stop, and the socket and the metrics go last.
 func (p *Process) Run(ctx context.Context) error {
 	g, first := errgroup.WithContext(ctx)
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))

@@ -19,12 +19,12 @@ import (
 	"headgate/vip/speaker"
 )
 
-// proxyCheck asks the proxy on this host, again and again, whether it can serve.
+// proxyCheck polls whether the local proxy can serve.
 type proxyCheck struct {
 	log     *slog.Logger
 	state   func(ctx context.Context) (luapush.State, error)
 	close   func()
-	timeout time.Duration // until a proxy that says nothing counts as hung
+	timeout time.Duration // after which a silent proxy counts as hung
 	look    func(pids []int) condition
 	veto    func() string // why this host must not serve although its proxy can; "" when it may
 
@@ -34,13 +34,12 @@ type proxyCheck struct {
 }
 
 const (
-	// checkEvery is the time between two questions. With the timeout it bounds how long a hung proxy goes unnoticed;
-	// a dead one refuses the next question.
+	// checkEvery is the time between two checks. With the timeout it bounds how long a hung proxy goes unnoticed; a dead one fails the next
+	// check.
 	checkEvery = 30 * time.Millisecond
-	// patience is how many timeouts a proxy gets whose workers want the CPU and get none: with 30 processes that want two
-	// cores 0.4 s were seen to be too short.
+	// patience is how many timeouts a proxy gets while its workers wait for a CPU. With 30 busy processes on two cores, 0.4 s was too short.
 	patience = 10
-	// late is how much later than asked for a timer fires in a process that was stopped or starved itself.
+	// late is the delay of a timer that shows that this process itself was stopped or starved.
 	late = 50 * time.Millisecond
 	// questionLimit ends a question that nobody waits for any more.
 	questionLimit = 10 * time.Second
@@ -96,8 +95,8 @@ func (p *proxyCheck) tell(now, last speaker.Health) {
 	}
 }
 
-// ask asks once. A proxy that gets no CPU is starved, not hung, and gets more time: a busy host must not give its VIPs to
-// one that is no less busy. A wait in which this process did not run itself does not count.
+// ask checks the proxy once. A starved proxy gets more time than a hung one, so that a busy host does not hand its VIPs to an equally busy
+// one. Time in which this process did not run does not count.
 func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -155,13 +154,13 @@ func (p *proxyCheck) judge(a answer) speaker.Health {
 	case len(a.state.Workers) == 0:
 		return speaker.Health{Why: speaker.Dead, Reason: "no worker of the proxy reports"}
 	case a.state.Listeners != nil && *a.state.Listeners == 0:
-		// Whoever answers on the VIP's ports then is somebody else.
+		// Anything that answers on the VIP's ports is then another program.
 		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}
 	}
 	return speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}
 }
 
-// condition is why a proxy may say nothing.
+// condition is why a proxy does not answer.
 type condition int
 
 const (
@@ -169,8 +168,8 @@ const (
 	starved                  // they would run if they got the CPU, or wait for a disk
 )
 
-// lookAt looks at the workers' states (proc_pid_stat(5)) and, where they sleep, at how many processes want to run
-// (proc_loadavg(5)): with many of them a worker that was woken may not have run yet.
+// lookAt reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)), because on
+// a busy machine a woken worker may not have run yet.
 func lookAt(pids []int) condition {
 	asleep := false
 	for _, pid := range pids {
@@ -198,7 +197,7 @@ func stateOf(pid int) byte {
 	return 0
 }
 
-// wanting is how many threads run or want to; 0 when that is unknown.
+// wanting is the number of runnable threads; 0 if it is unknown.
 func wanting() int {
 	text, err := os.ReadFile("/proc/loadavg")
 	words := strings.Fields(string(text))

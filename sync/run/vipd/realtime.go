@@ -15,9 +15,9 @@ const priority = 10
 // maxRounds bounds how often the threads are listed: Go may start one meanwhile.
 const maxRounds = 10
 
-// Realtime puts the whole process under SCHED_RR (sched(7)). All threads must be: Go's timers and its poller run on
-// others than the goroutines that wait for them. Threads that are started later inherit it. The kernel keeps a twentieth
-// of each CPU for everybody else (sched_rt_runtime_us), so that a loop here takes no host down.
+// Realtime puts all threads of the process under SCHED_RR (sched(7)), because Go's timers and poller run on other threads than the goroutines
+// that wait for them. Later threads inherit it. The kernel reserves a twentieth of each CPU for other processes (sched_rt_runtime_us), so an
+// endless loop here cannot take the host down.
 func Realtime() error {
 	for range maxRounds {
 		changed, err := realtimeThreads()
@@ -65,7 +65,7 @@ func realtimeThreads() (bool, error) {
 	return changed, nil
 }
 
-// isRealtime reports whether this process goes before all that do not.
+// isRealtime reports whether this process has a real-time scheduler.
 func isRealtime() bool {
 	attr, err := unix.SchedGetAttr(os.Getpid(), 0)
 	return err == nil && (attr.Policy == unix.SCHED_RR || attr.Policy == unix.SCHED_FIFO)

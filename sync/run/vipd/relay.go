@@ -10,7 +10,7 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// relayFailures are so many in a row that systemd's restart of the stream process has not helped.
+// relayFailures is the number of failed checks in a row after which systemd's restart of the stream process has not helped.
 const relayFailures = 3
 
 // relayCheck notices that the stream process is gone while there are streams for it. One that has never answered does not count:

@@ -11,27 +11,26 @@ import (
 )
 
 const (
-	// stretch is how long this process may run without a rest. A real-time process leaves its core to nobody else meanwhile, and
-	// what the proxy had begun there waits.
+	// stretch is how long this process may run without a pause. Meanwhile the proxy's work on that core waits.
 	stretch = 3 * time.Millisecond
-	// respite is what the others get then; the proxy needs some 0.1 ms for a request.
+	// respite is the length of the pause. The proxy needs about 0.1 ms for a request.
 	respite = time.Millisecond
-	// heapGrowth is the percentage by which the heap, a few MiB, may grow between two collections. The collector takes no rests, and its
-	// sweeper spins while another real-time process keeps one of our threads off a core.
+	// heapGrowth is the percentage by which the heap, a few MiB, may grow between two collections. The collector never pauses, and its sweeper
+	// spins while another real-time process keeps one of our threads off a core.
 	heapGrowth = 400
 )
 
-// rest makes a real-time process stop for a moment again and again while it has much to do, as for a thousand addresses.
+// rest throttles a real-time process with short pauses during long work, such as adding a thousand addresses.
 type rest struct {
-	clock func() (now, used time.Duration) // used is the time on a core
+	clock func() (now, used time.Duration) // used is CPU time
 	sleep func(time.Duration)              // of the whole process
 	mu    sync.Mutex                       // guards the rest
-	now   time.Duration                    // when this stretch began, and what was used then
+	now   time.Duration                    // when this stretch began, and the CPU time until then
 	used  time.Duration
 }
 
-// newRest also keeps the process to two cores: all its threads go before those of the proxy, and the collector takes every core that
-// Go may use. With one a member's death is noticed later, since whatever waits for the kernel holds the others up. nil: no rest is needed.
+// newRest returns nil if no throttle is needed. It also limits the process to two cores, because all its threads preempt the proxy, and the
+// collector uses every core that it may. With one core, a blocking system call would delay failure detection.
 func newRest(realtime bool) *rest { //nolint:revive // flag-parameter: a property of the process
 	if !realtime {
 		return nil
@@ -41,7 +40,7 @@ func newRest(realtime bool) *rest { //nolint:revive // flag-parameter: a propert
 	return &rest{clock: processClock, sleep: holdStill}
 }
 
-// take is called between two small pieces of work that may be many.
+// take pauses if that is due. Call it between the small steps of long work.
 func (r *rest) take() {
 	if r == nil {
 		return
@@ -51,7 +50,7 @@ func (r *rest) take() {
 	now, used := r.clock()
 	ran := used - r.used
 	switch {
-	case now-r.now-ran >= respite: // it had nothing to do for as long
+	case now-r.now-ran >= respite: // the process was idle for that long anyway
 	case ran >= stretch:
 		r.sleep(respite)
 		now, used = r.clock()
@@ -68,12 +67,12 @@ func processClock() (now, used time.Duration) {
 func timeOf(clock int32) time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(clock, &t); err != nil {
-		return 0 // both are there
+		return 0 // both clocks always exist
 	}
 	return time.Duration(t.Nano())
 }
 
-// holdStill sleeps without a word to Go's scheduler, which would run other goroutines on this core meanwhile.
+// holdStill sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.
 func holdStill(d time.Duration) {
 	t := unix.NsecToTimespec(int64(d))
 	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0) //nolint:gosec // an interrupted sleep is one, too

@@ -66,7 +66,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
 	return failed
 }
 
-// rebind holds changes up, so that no client is bound to a pod that one has just removed.
+// rebind holds the lock, so that no client is bound to a pod that a concurrent change has just removed.
 func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ const (
 	chainsCheck = 5 * time.Second
 )
 
-// passage is what the kernel's counters said last. It is never changed once it is made.
+// passage is the last reading of the kernel's counters. It is never changed once it is made.
 type passage struct {
 	totals nat.Totals
 	drops  []nat.Drops

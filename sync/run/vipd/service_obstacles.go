@@ -11,11 +11,11 @@ import (
 	"headgate/vip/nat"
 )
 
-// impeded is what this host cannot serve although its services are valid. It is never changed once it is made.
+// impeded lists the valid services that a setting of this host blocks. It is never changed once it is made.
 type impeded struct {
 	obstacles []nat.Obstacle
 	services  map[forward.Key]nat.Obstacle // those that have an address of their own
-	// vips are left to other hosts, if one of them does better.
+	// vips are those that other hosts should own, if they can serve them better.
 	vips []string
 }
 

@@ -30,8 +30,8 @@ const (
 	siteCheck = time.Second
 )
 
-// services keeps the kernel and the speaker equal to the TCP and UDP services that the daemon asks for. None of its work runs in the
-// goroutines of the speaker or the heartbeats.
+// services applies the TCP and UDP services that the daemon asks for to the kernel and the speaker. None of its work runs in the goroutines of
+// the speaker or the heartbeats.
 type services struct {
 	p      *Process
 	log    *slog.Logger
@@ -42,7 +42,7 @@ type services struct {
 	impeded   atomic.Pointer[impeded] // likewise
 	passage   atomic.Pointer[passage] // likewise
 	copyError atomic.Value            // string
-	outdated  atomic.Bool             // some flows may be
+	outdated  atomic.Bool             // some flows may be outdated
 	changed   chan struct{}           // capacity 1: served has changed
 	watching  chan struct{}           // closed once host is set
 
@@ -51,7 +51,7 @@ type services struct {
 	rules   *nat.Rules
 	host    *hostnet.Watcher
 	site    site
-	spoken  *placement // what the speaker has
+	spoken  *placement // the placement that the speaker has
 	flushes int
 }
 
@@ -203,7 +203,7 @@ func (v *served) admit(old *served) {
 	}
 }
 
-// install closes the other ports of an address before it comes, and opens them only after it has gone.
+// install blocks the other ports of an address before the address is added, and unblocks them only after it is removed.
 func (s *services) install(ctx context.Context, v *served) error {
 	if v.placement != s.spoken {
 		gone := slices.DeleteFunc(slices.Clone(s.spoken.network.Pooled), func(a netip.Addr) bool { return v.vipOf[a] != "" })
@@ -265,7 +265,7 @@ func (s *services) run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// watch repairs what others change.
+// watch repairs what other programs change.
 func (s *services) watch(ctx context.Context) {
 	tables, sites := time.NewTicker(tableCheck), time.NewTicker(siteCheck)
 	defer tables.Stop()

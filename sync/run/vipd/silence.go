@@ -2,18 +2,18 @@ package vipd
 
 import "time"
 
-// passes is how long an interface from which VIPs answered may have no address of the host: systemd-networkd takes it off for a
-// moment when it configures the interface again, and a VIP that moved for that would move back at once.
+// passes is how long an interface may lack an address of the host before that counts. systemd-networkd removes the address for a moment when
+// it reconfigures the interface, and a VIP that moved for that would move back at once.
 const passes = 2 * time.Second
 
-// silence is for how long the VIPs on an interface have answered nobody.
+// silence tracks how long the VIPs on an interface have been unable to answer.
 type silence struct {
-	answered bool      // before it
+	answered bool      // they could answer before
 	since    time.Time // zero: they answer
-	passing  bool      // it may be over at once, and does not count yet
+	passing  bool      // it is too short to count yet
 }
 
-// next is the silence after another look at the interface.
+// next returns the state after another check of the interface.
 func (s silence) next(mute bool, now time.Time) silence { //nolint:revive // flag-parameter: what was seen
 	if !mute {
 		return silence{answered: true}

@@ -25,7 +25,7 @@ import (
 // ErrRunning reports that another VIP process holds the runtime directory.
 var ErrRunning = errors.New("another VIP process runs on this runtime directory")
 
-// openSocket makes the folder, which is what protects the socket, claims it and listens.
+// openSocket creates the folder, whose mode protects the socket, takes the lock and listens.
 func openSocket(ctx context.Context, p vipclient.Paths) (*socket.Socket, error) {
 	if err := os.MkdirAll(p.Dir, 0o750); err != nil {
 		return nil, fmt.Errorf("runtimeDir: %w: write the path of a folder that this user may make and write", err)
@@ -46,7 +46,7 @@ func claim(p vipclient.Paths) (*os.File, error) {
 	return lock, nil
 }
 
-// running says whose the lock is, if that is what err is about.
+// running adds the holder of the lock to an error about it.
 func running(p vipclient.Paths, err error) error {
 	if held := (*socket.HeldError)(nil); errors.As(err, &held) {
 		return fmt.Errorf("%w: PID %s holds %s: stop it first, or give this one a runtimeDir of its own", ErrRunning, held.PID, p.Dir)
@@ -198,7 +198,7 @@ func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error
 	return "undrained: this host takes VIPs again", nil
 }
 
-// await looks at the status until it is so; false when ctx ended before.
+// await polls the status until the condition holds. It returns false if ctx ends first.
 func (p *Process) await(ctx context.Context, so func(vipclient.Status) bool) bool {
 	const look = 10 * time.Millisecond
 	ticker := time.NewTicker(look)

@@ -74,15 +74,15 @@ func (p *Process) groupStatus() vipclient.Status {
 	return s
 }
 
-// toWallClock expresses all times by the clock as it is now. Whoever reads them has no monotonic clock to compare them with, and a clock
-// that was set meanwhile, as at the first answer of NTP, would make an hour of a second.
+// toWallClock converts all times to the current wall clock. Readers have no monotonic clock, so after a step of the clock, as at the first NTP
+// sync, they would compute wrong durations.
 func toWallClock(s *vipclient.Status, now time.Time) {
 	wall := func(t *time.Time) {
 		if !t.IsZero() {
 			*t = now.Add(t.Sub(now))
 		}
 	}
-	s.VIPs, s.Members, s.Recent = slices.Clone(s.VIPs), slices.Clone(s.Members), slices.Clone(s.Recent) // others read the speaker's
+	s.VIPs, s.Members, s.Recent = slices.Clone(s.VIPs), slices.Clone(s.Members), slices.Clone(s.Recent) // the speaker's slices are shared
 	wall(&s.Started)
 	for i := range s.VIPs {
 		wall(&s.VIPs[i].Since)

@@ -13,8 +13,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// notifySystemd tells systemd that we are up once it is known whose the VIPs are, what we do, and that the speaker's
-// goroutine runs: its status is young, or the watchdog is not fed.
+// notifySystemd reports readiness once the start-up wait is over, and the status. It feeds the watchdog only while the speaker's status is
+// recent.
 func (p *Process) notifySystemd(ctx context.Context) error {
 	return p.notify(ctx, func() unitState {
 		s := p.speaker.Status()
@@ -68,14 +68,14 @@ func (p *Process) notify(ctx context.Context, look func() unitState) error {
 	}
 }
 
-// send tells systemd, or nobody when NOTIFY_SOCKET is not set. Whoever does not listen must not stop a VIP.
+// send notifies systemd if NOTIFY_SOCKET is set. A failure must not stop a VIP.
 func (p *Process) send(message string) {
 	if _, err := daemon.SdNotify(false, message); err != nil {
 		p.log.Warn("systemd does not listen", "err", err)
 	}
 }
 
-// line does not change while nothing does.
+// line is the text of STATUS. It has no times in it, so it changes only with the state.
 func line(s speaker.Status) string {
 	var active []string
 	for _, v := range s.VIPs {

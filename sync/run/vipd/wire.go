@@ -45,7 +45,7 @@ type link interface {
 	Close() error
 }
 
-// refusal is why a link could not be opened, so that a thousand addresses do not try a thousand times.
+// refusal remembers why a link could not be opened, so that a thousand addresses do not cause a thousand attempts.
 type refusal struct {
 	err error
 	at  time.Time
@@ -58,10 +58,9 @@ func newWire(log *slog.Logger, rest func()) *wire {
 	return &wire{log: log, rest: rest, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[place]link{}, refused: map[place]refusal{}}
 }
 
-// prepare opens the links that will be needed, before there is any session with a member: the kernel closes the files of a
-// process that was killed from the newest to the oldest, and each packet socket takes it some 10 ms (packet_release
-// waits for an RCU grace period). The sessions, whose end is how the others know, must not come after them. A link
-// that cannot be opened now is opened when it is needed.
+// prepare opens the packet sockets before any session with a member. The kernel closes a killed process's files from the newest to the oldest,
+// and each packet socket takes about 10 ms (an RCU grace period). The sessions must close first, because that is how the others detect the
+// crash. A link that cannot be opened now is opened on first use.
 func (w *wire) prepare(vips []config.VIPGroup) {
 	for _, g := range vips {
 		for _, text := range g.Addresses {

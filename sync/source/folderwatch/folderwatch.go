@@ -1,10 +1,9 @@
-// Package folderwatch turns what inotify(7) reports on folders and files into one signal: something may have changed, look
-// again. It follows a path as the kernel does, so that it sees what is edited, renamed over, removed and made again, and a
-// symbolic link anywhere on the way that comes to point elsewhere: that is how Kubernetes swaps a mounted ConfigMap, and a
-// deployment its "current" release. It also knows which files are being written. It reads no content and decides nothing.
+// Package folderwatch turns inotify(7) events on folders and files into one signal that something may have changed. It resolves paths as the
+// kernel does, so it sees edits, renames, re-creation, and a change of any symbolic link on the way, which is how Kubernetes swaps a mounted
+// ConfigMap. It also knows which files are being written. It reads no content.
 //
-// It may miss things (a file system without events, a mount, no more watches to be had): whoever uses it looks at the paths
-// from time to time anyway.
+// It can miss changes, as on a file system without events, after a mount, or when the watches run out. Its users must also rescan from time to
+// time.
 package folderwatch
 
 import (
@@ -19,7 +18,7 @@ import (
 
 // Config says how to watch. The zero value works, and settles at once.
 type Config struct {
-	// Quiet is how long the paths must rest until Settle is content, and Patience bounds its wait. Both may be 0.
+	// Settle waits until there was no event for Quiet, but at most for Patience. Both may be 0.
 	Quiet, Patience time.Duration
 	// Logger gets one line for each folder that cannot be watched; nil discards.
 	Logger *slog.Logger
@@ -68,16 +67,14 @@ func newWatch(config Config) *Watch {
 // Changed gets a value when something in a followed folder, a followed file or the way to one may have changed.
 func (w *Watch) Changed() <-chan struct{} { return w.signal }
 
-// Follow makes the watched paths these: absolute ones, of folders (with what lies directly in them) or of single files, which
-// need not exist. It is to be called before each look at them, as the way may have become another one. It is true when a
-// watch was added: then a look that was taken before may be an old one.
+// Follow sets the watched paths. They are absolute, name folders or single files, and need not exist. Call it before each scan, because links
+// may have changed. It reports whether it added a watch; an earlier scan may then be outdated.
 func (w *Watch) Follow(paths []string) bool {
 	if w.watcher == nil {
 		return false
 	}
 	added := false
-	// Something may appear between the look at the way and the watch, which then reports nothing: so it is looked at again
-	// until there was nothing to add.
+	// Something may appear between resolving a path and watching it, without an event. So repeat until nothing is added.
 	for range 10 {
 		sought := newTrail(paths)
 		w.sought.Store(sought)

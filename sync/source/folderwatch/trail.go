@@ -9,12 +9,12 @@ import (
 // maxLinks is how many symbolic links lead to a file at the most; the kernel's own limit (path_resolution(7)).
 const maxLinks = 40
 
-// trail is what some paths lead through. All its paths are free of symbolic links.
+// trail is the set of folders and names that some paths resolve through. Its paths have no symbolic links.
 type trail struct {
 	folders map[string]bool // to be watched
-	whole   map[string]bool // those of which everything matters that lies directly in them
+	whole   map[string]bool // the folders in which every entry matters
 	read    map[string]bool // the folders in which the paths end
-	names   map[string]bool // what else matters: a busy folder such as /tmp reports on much that does not
+	names   map[string]bool // the other entries that matter; a busy folder such as /tmp has many that do not
 }
 
 // newTrail follows the paths. They are absolute.
@@ -29,7 +29,7 @@ func newTrail(paths []string) *trail {
 // concerns reports whether an event about name may mean a change.
 func (t *trail) concerns(name string) bool { return t.names[name] || t.whole[filepath.Dir(name)] }
 
-// follow goes the way of one path, up to the first thing on it that does not exist.
+// follow resolves one path, up to its first missing element.
 func (t *trail) follow(path string) {
 	at, rest := "/", elements(path)
 	for links := 0; len(rest) > 0; {
@@ -63,8 +63,8 @@ func (t *trail) follow(path string) {
 	t.note(filepath.Dir(at), at)
 }
 
-// note has the folder watched for the name, and for itself: what is inside another folder that takes its place is not reported
-// by a watch on the old one. Its parent reports on its removal at once, and not only when nobody has it open any more.
+// note watches a folder for the name, and its parent for the folder. A watch on the folder itself would miss a replacement, and would report a
+// removal only once nobody has it open.
 func (t *trail) note(folder, name string) {
 	parent := filepath.Dir(folder)
 	t.folders[folder], t.folders[parent] = true, true

@@ -15,7 +15,7 @@ import (
 const (
 	resolveInterval = time.Minute
 	resolveTimeout  = 5 * time.Second
-	// maxDialed bounds what is remembered of an API server that moves about.
+	// maxDialed bounds the remembered addresses of an API server.
 	maxDialed = 64
 )
 
@@ -48,7 +48,7 @@ func newServerAddresses(host string, changed func()) *serverAddresses {
 	return s
 }
 
-// dial is rest.Config.Dial; it remembers where it came out.
+// dial is rest.Config.Dial. It remembers the address that it connected to.
 func (s *serverAddresses) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := s.dialer.DialContext(ctx, network, address)
 	if err == nil {

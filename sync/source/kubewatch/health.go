@@ -25,14 +25,14 @@ const (
 	pollInterval  = 5 * time.Second
 	retryInterval = time.Second
 	pollTimeout   = 3 * time.Second
-	// failuresToTell keeps one lost packet from being an outage.
+	// failuresToTell keeps one lost packet from counting as an outage.
 	failuresToTell = 2
 
 	readyPath = "/readyz"
 )
 
-// health knows the state of one connection. It looks at every answer, and asks /readyz besides: on refused connections
-// client-go's informers report nothing (measured), and an idle watch looks the same as a dead one.
+// health tracks the state of one connection. It observes every answer, and also polls /readyz, because client-go's informers do not report
+// refused connections, and an idle watch looks like a dead one.
 type health struct {
 	log        *slog.Logger
 	kubeconfig string
@@ -40,7 +40,7 @@ type health struct {
 	// mark is called for each sign of trouble; settled is true once the session has read everything.
 	mark    func(what string)
 	settled atomic.Bool
-	// back is called when it answers after something failed, until it says true.
+	// back is called when the server answers after a failure, until it returns true.
 	back func(ctx context.Context, outage bool) bool
 
 	mu          sync.Mutex // guards what follows
@@ -93,7 +93,7 @@ func (h *health) run(ctx context.Context, client rest.Interface) {
 			wait = retryInterval
 		}
 		timer.Reset(wait)
-		// What failed before this poll is answered by it.
+		// This poll also covers earlier failures.
 		select {
 		case <-h.nudge:
 		default:
@@ -106,13 +106,13 @@ func poll(ctx context.Context, client rest.Interface) error {
 	defer cancel()
 	err := client.Get().AbsPath(readyPath).Do(ctx).Error()
 	if apierrors.IsForbidden(err) {
-		// It is there and knows us; reading /readyz is a right that was taken away from all.
+		// The server is up and knows us; only /readyz is forbidden.
 		return nil
 	}
 	return err
 }
 
-// take judges one poll: true means well.
+// take handles the result of one poll, and reports whether it was good.
 func (h *health) take(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -259,7 +259,7 @@ func (h *health) answered(request *http.Request, status int) {
 	}
 }
 
-// again reports whether a request reads everything there is of a list. What is asked for by its name may be wanted for the first time.
+// anew reports whether a request lists everything again. A request by name may be a first one.
 func anew(request *http.Request, r read) bool {
 	query := request.URL.Query()
 	if strings.Contains(query.Get("fieldSelector"), "metadata.name=") {
@@ -268,8 +268,8 @@ func anew(request *http.Request, r read) bool {
 	return r.verb == "list" || query.Get("sendInitialEvents") == "true"
 }
 
-// troubling says which answers make what comes after them doubtful: the API server is not itself, does not know us, or
-// has forgotten what a watch needs (410).
+// troubling reports whether a status makes later data doubtful: the API server has a fault, does not know us, or has dropped what a watch
+// needs (410).
 func troubling(status int) bool {
 	return status >= http.StatusInternalServerError || status == http.StatusUnauthorized ||
 		status == http.StatusTooManyRequests || status == http.StatusGone

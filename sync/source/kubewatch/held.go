@@ -19,8 +19,8 @@ import (
 // Secrets are read in more ways than other kinds.
 const (
 	secretKind = "Secret"
-	// namedKind are Secrets that are read by their names: beside the others, so that what one watch reports on a name says nothing
-	// about what the other knows of it.
+	// namedKind are Secrets that are read by name. They are kept apart from the listed ones, so that the two watches cannot overwrite each
+	// other.
 	namedKind = "Secret by name"
 	// leftOutKind are Secrets that would be read by their names if fewer were named.
 	leftOutKind = "Secret left out"
@@ -32,8 +32,8 @@ type identity struct {
 	key  snapshot.Key
 }
 
-// held is what stands in an informer's store instead of the object: its trimmed copy, and no second one. (The whole
-// objects of 10,000 Ingresses and 100,000 endpoints take twice the memory.)
+// held is the trimmed copy that an informer stores instead of the object. The whole objects of 10,000 Ingresses and 100,000 endpoints take
+// twice the memory.
 type held struct {
 	id      identity
 	uid     types.UID
@@ -53,8 +53,8 @@ func (h *held) sameAs(other any) bool {
 	return ok && h.value == o.value && h.fault == o.fault
 }
 
-// memo converts objects, and gives the same copy again for the same version of the same object: a relist, a reconnect or a
-// new kubeconfig must not make everything look changed.
+// memo converts objects, and returns the same copy for the same version of an object. So a relist, a reconnect or a new kubeconfig does not
+// make everything look changed.
 type memo struct {
 	mu    sync.Mutex // guards known
 	known map[identity]*held

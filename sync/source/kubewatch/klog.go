@@ -7,8 +7,8 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// RouteKlog makes client-go, which logs through the process-wide klog, log to log: its errors as warnings (we report on
-// them again in our own words where they matter), everything else as debug output. It is called once, by main.
+// RouteKlog sends client-go's process-wide klog to log. Its errors become warnings, because we report those that matter ourselves, and the
+// rest becomes debug output. main calls it once.
 func RouteKlog(log *slog.Logger) {
 	klog.SetSlogLogger(slog.New(quieter{log.With("component", "client-go").Handler()}))
 }

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// leasePeriod is the time between two looks at the Lease. Hosts that run see for themselves what changes; they only make sure.
+	// leasePeriod is the time between two readings of the Lease. They are only a safeguard, because running hosts see the changes themselves.
 	leasePeriod = 30 * time.Second
-	// leaseRetry follows a look that failed, or that found a previous release at work: its word ends when the first host of this one
-	// writes. leasePatience bounds a look: a session that is otherwise complete waits for the first.
+	// leaseRetry follows a reading that failed, or that found a previous release as the writer, which lasts only until a host of this release
+	// writes. leasePatience bounds a reading, because a session waits for the first one.
 	leaseRetry    = time.Second
 	leasePatience = 5 * time.Second
 )
 
-// followLease reads what the edge hosts have noted for one another, again and again until ctx ends. It calls looked after the
-// first look. A role may allow to get this one object, and to list or watch none.
+// followLease polls the notes that the edge hosts keep on the Lease, until ctx ends. It calls looked after the first reading. It does not
+// watch, because a role may allow only get.
 func (s *session) followLease(ctx context.Context, lease snapshot.Key, looked func()) {
 	if lease == (snapshot.Key{}) {
 		looked()

@@ -28,23 +28,21 @@ const maxNamed = 600
 // namedPatience is how long a session that is otherwise complete waits for them.
 const namedPatience = 5 * time.Second
 
-// keeps says what is kept of a Secret that is read by its name: certificates and users. The rest is none of our business.
+// keeps selects what is kept of a Secret that is read by name: certificates and users.
 func keeps(key string, value []byte) bool {
 	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key", htpasswd.FileKey}, key) || htpasswd.IsEntry(value)
 }
 
-// Want says which Secrets are named besides those of type kubernetes.io/tls, such as those of proxy-ssl-secret, which people
-// make with `kubectl create secret generic`. Of them those of type Opaque are read, one by one and as long as they are wanted: at most 600
-// in all, of which each namespace gets a fair share, the first ones by name. It replaces the previous set and gives true once each of them was
-// read or is known not to be there;
-// Changed gets a value when that becomes true.
+// Want sets the Secrets to read besides those of type kubernetes.io/tls, such as generic ones for proxy-ssl-secret. Those of type Opaque are
+// watched one by one, up to maxNamed, of which each namespace gets a fair share in order of name. It reports whether each has been read or
+// found missing; Changed signals when that becomes true.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wanted = slices.Clone(secrets)
 	s.mu.Unlock()
 	current, known := s.current.Load(), false
 	for _, one := range s.sessions() {
-		// One that is being tried reads them before it takes over.
+		// A candidate session reads them before it takes over.
 		if done := one.named.want(secrets); one == current {
 			known = done
 		}
@@ -76,8 +74,8 @@ type namedWatch struct {
 	cancel   context.CancelFunc
 }
 
-// begin is called once the lists are complete: what they hold needs no watch of its own. It returns when all was read that is
-// wanted by then, or after namedPatience.
+// begin is called once the lists are complete, because listed Secrets need no watch. It returns when all wanted ones are read, or after
+// namedPatience.
 func (n *named) begin(ctx context.Context) {
 	n.mu.Lock()
 	n.run = ctx
@@ -101,7 +99,7 @@ func (n *named) begin(ctx context.Context) {
 	}
 }
 
-// stop returns when all have ended; ctx of begin has.
+// stop waits for the watches; the context of begin has ended.
 func (n *named) stop() {
 	n.mu.Lock()
 	n.run = nil
@@ -109,8 +107,7 @@ func (n *named) stop() {
 	n.running.Wait()
 }
 
-// want makes secrets the set that is read by name, but for those that the lists of their namespaces hold. It gives true once
-// everything that can be known of them is.
+// want sets the Secrets that are read by name, except those in a listed namespace. It reports whether all have been looked up.
 func (n *named) want(secrets []snapshot.Key) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -144,7 +141,7 @@ func (n *named) follow() bool {
 	return known
 }
 
-// toWatch leaves out what the lists hold, and what is too much.
+// toWatch leaves out listed Secrets, and those beyond the limit.
 func (n *named) toWatch() (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
 	listed := func(key snapshot.Key) bool { return n.tables.has(identity{secretKind, key}) }
 	return shareWatches(slices.DeleteFunc(slices.Clone(n.wanted), listed))
@@ -170,7 +167,7 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left 
 	return watched, left
 }
 
-// tell says of each Secret that it is left out, and once in the log that some are.
+// tell marks each Secret as left out, and logs once that some are.
 func (n *named) tell(left []snapshot.Key) {
 	if slices.Equal(left, n.leftOut) {
 		return
@@ -217,8 +214,7 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 	return w
 }
 
-// namedHandler brings the events of one Secret into the tables, as long as it is wanted: an informer that was ended may be
-// still reporting it.
+// namedHandler applies the events of one Secret while it is wanted. A stopped informer may still deliver some.
 type namedHandler struct {
 	handler
 	named *named

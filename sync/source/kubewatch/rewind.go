@@ -29,19 +29,17 @@ func version(requests *cache.ListWatch) func(context.Context) (string, error) {
 type renewal int
 
 const (
-	// reconnect: informers that have failed for a while try again up to 30 s later only, and a watch that went silent is
-	// given up after longer than that. A new session has read everything in a moment.
+	// reconnect: failing informers retry only after up to 30 s, and a silent watch times out even later. A new session is faster.
 	reconnect renewal = iota
-	// rewind: besides, versions mean something else than they did.
+	// rewind: the API server's resource versions have gone back, too.
 	rewind
-	// relist: somebody wants to be sure.
+	// relist: the loss guard wants a confirmation.
 	relist
 )
 
-// lookBack is called when the API server answers again after something broke off, outage if that was long enough to be
-// reported. An API server whose etcd was restored to an older state takes up the watches as if nothing had happened, and sends
-// no event before its resourceVersion has passed the one that the watch had seen (seen with 1.36). False: it could not be
-// found out, ask again.
+// lookBack checks for a restored etcd when the API server answers again after a break. outage says that the break was long enough to be
+// reported. After a restore, watches resume without an error, but send no event until the resourceVersion has passed the old one (seen with
+// 1.36). It returns false if the check must be repeated.
 func (s *session) lookBack(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
 	for _, l := range s.lists {
 		seen := l.version()

@@ -182,7 +182,7 @@ func otherSecrets(config Config) []snapshot.Key {
 	return others
 }
 
-// watchFailed takes the place of client-go's own report: the transport sees the same and reports it once, in our words.
+// watchFailed replaces client-go's own log line. The transport sees the same failure, and reports it once.
 func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) {
 	s.lastFailure.Store(&err)
 	s.log.Debug("a watch ended", "err", err)
@@ -211,7 +211,7 @@ func (s *session) start(ctx context.Context) {
 
 // stop returns when everything that start started has ended.
 func (s *session) stop() {
-	s.stopping.Store(true) // what breaks off now is no trouble
+	s.stopping.Store(true) // requests that break off now are no fault
 	s.cancel()
 	s.named.stop()
 	s.configMaps.stop()

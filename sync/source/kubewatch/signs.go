@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// signs are what all sessions of a source report to it.
+// signs are the callbacks by which sessions report to their source.
 type signs struct {
 	changed func() // what a session knows is different
 
@@ -14,7 +14,7 @@ type signs struct {
 	what string
 }
 
-// mark notes that something is out of order. It comes before anything that may follow from it, such as a new list.
+// mark notes a fault of the connection. It must precede its consequences, such as a new list.
 func (s *signs) mark(what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,14 +1,9 @@
-// Package kubewatch turns a Kubernetes API server into snapshots and keeps them equal to it: informers on the
-// kinds that are read, trimmed copies, one immutable snapshot. It decides nothing, and writes nothing to the cluster. It is run
-// by cmd; the loop reads Snapshot after Changed.
+// Package kubewatch keeps an immutable snapshot of a cluster up to date, using informers that store trimmed copies. It decides nothing, and
+// writes nothing to the cluster. sync/run/daemon runs it, and the loop reads Snapshot after Changed.
 //
-// # What may fail
-//
-// Nothing here ends the daemon. Without an API server, or with a kubeconfig that is missing, broken or refused, the source
-// keeps trying and says so (Health, log); a snapshot that was complete once stays. A kubeconfig that is replaced on disk is
-// tried with a second client and a second set of informers, which take over once they are complete; until then, and when the
-// new one does not work, the old ones stay. An optional kind that is forbidden or not installed is named in Snapshot.Unread
-// and blocks nothing.
+// No failure here ends the daemon. Without an API server or a valid kubeconfig, the source keeps trying and reports that in Health and the
+// log, and a snapshot that was once complete stays. A replaced kubeconfig is tried with a second session, which takes over once it is
+// complete. An optional kind that is forbidden or not installed is named in Snapshot.Unread, and blocks nothing.
 package kubewatch
 
 import (
@@ -50,7 +45,7 @@ type Config struct {
 	Secrets []snapshot.Key
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
-	// Lease is the one that the edge hosts share: on it stands what Snapshot.Classless says. The zero value reads none.
+	// Lease is the one that the edge hosts share, from which Snapshot.Classless is read. The zero value reads none.
 	Lease snapshot.Key
 	// Version stands in the User-Agent: "headgate/VERSION". "" means "dev".
 	Version string
@@ -72,8 +67,8 @@ type Source struct {
 
 	mu               sync.Mutex // guards what follows
 	candidate        *session
-	renewing         bool           // candidate goes the same way as the session in use, again
-	sure             bool           // candidate was asked for by Relist: nothing is wrong
+	renewing         bool           // candidate has the same credentials as the current session
+	sure             bool           // candidate was started by Relist, not by a fault
 	wanted           []snapshot.Key // by Want
 	wantedConfigMaps []snapshot.Key
 	controllers      []string
@@ -151,9 +146,8 @@ type Health struct {
 	Forbidden []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
-	// Troubled is when something about the connection was last out of order, and Trouble says what: a request that failed, a
-	// watch that broke off, an answer that means trouble, a list that had to be read again, other
-	// credentials. What the source loses soon afterwards may not be gone.
+	// Troubled is the time of the connection's last fault, and Trouble describes it: a failed request, a broken watch, an error status, a
+	// repeated list, or new credentials. Objects that vanish soon afterwards may not really be gone.
 	Troubled time.Time
 	Trouble  string
 	// Listed is when the reading began that Snapshot comes from; zero before the first.
@@ -189,8 +183,7 @@ func (s *Source) Health() Health {
 	return h
 }
 
-// Relist has everything read once more, with a new connection, as somebody wants to be sure. It does nothing before the
-// first reading is complete.
+// Relist reads everything again over a new connection, to confirm a loss. It does nothing before the first reading is complete.
 func (s *Source) Relist() {
 	if current := s.current.Load(); current != nil {
 		current.ask(relist)
@@ -247,7 +240,7 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 }
 
-// adopt reads the kubeconfig and, if it says something new, starts to try it in place of what was being tried.
+// adopt reads the kubeconfig, and starts a new candidate session if it has changed.
 func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used fingerprint) fingerprint {
 	loaded, err := loadKubeconfig(s.config)
 	if credentials.Follow(loaded.files) {
@@ -290,7 +283,7 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	return loaded.print
 }
 
-// before returns what was known of the cluster of a new session, at least of the wanted kinds.
+// before returns what is already known about a new session's cluster, at least for the wanted kinds.
 func (s *Source) before(fresh *session, wanted func(kind string) bool) knowledge {
 	if old := s.current.Load(); old != nil && old.host == fresh.host {
 		return old.tables.knowledge()
@@ -333,7 +326,7 @@ func (s *Source) candidateSynced() <-chan struct{} {
 	return s.candidate.synced
 }
 
-// renewal is nil, which blocks, while there is no session. One that is tried in place of another is not asked.
+// renewal returns the current session's requests for a replacement; nil, which blocks, without a session. A candidate's requests are ignored.
 func (s *Source) renewal() <-chan renewal {
 	if current := s.current.Load(); current != nil {
 		return current.renew
@@ -379,8 +372,8 @@ func (s *Source) swap() {
 	s.signal()
 }
 
-// signalFrom is called by sessions when they changed. What one that is being tried learns changes nothing yet, but for the
-// addresses of its API server; a signal too many does no harm.
+// signalFrom is called when a session has changed. A candidate's changes matter only for the addresses of its API server, but an extra signal
+// does no harm.
 func (s *Source) signalFrom() {
 	if s.current.Load() != nil {
 		s.signal()

@@ -21,7 +21,7 @@ const (
 	longestStorePause = 30 * time.Second
 )
 
-// knowledge is what a session, or a process, leaves to the next one.
+// knowledge is what a session or a process passes on to the next one.
 type knowledge struct {
 	lists *snapshot.Snapshot
 	known map[string]bool // the optional kinds whose list is whole
@@ -34,7 +34,7 @@ type store struct {
 	namespaces []string
 	log        *slog.Logger
 
-	// Of run.
+	// Only run uses these.
 	saved     knowledge
 	savedHost string
 }

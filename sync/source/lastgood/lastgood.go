@@ -1,7 +1,6 @@
-// Package lastgood keeps, over a restart of the daemon, the versions of objects that are served in place of
-// a newer, broken one (gateway/compose holds them while it runs). It turns them into a file and back; it judges
-// none of them. The loop hands them over after a pass, a goroutine of sync/run/daemon writes. The file holds the private keys that
-// are shown to peers, as applied.json does: only its mode protects it.
+// Package lastgood stores the last good versions of objects across a restart of the daemon; gateway/compose holds them while it runs. The loop
+// hands them over after a pass, and a goroutine of sync/run/daemon writes the file. It has the private keys for TLS to backends, and only its
+// mode protects it.
 package lastgood
 
 import (
@@ -14,11 +13,11 @@ import (
 	"headgate/internal/statefile"
 )
 
-// Keeper writes the newest that it was given.
+// Keeper writes the newest versions that it was given.
 type Keeper struct {
 	path string
 	log  *slog.Logger
-	// newest has room for one: a newer one takes the place of one that waits.
+	// newest has capacity 1. A newer value replaces a waiting one.
 	newest chan compose.Kept
 	last   compose.Kept // belongs to the goroutine that calls Keep
 }

@@ -8,16 +8,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// What no configuration changes.
+// Fixed parameters.
 const (
-	// troubleLasts is for how long a sign of trouble makes a loss doubtful: what follows from a broken connection comes with
-	// the lists after it.
+	// troubleLasts is how long a fault of the connection makes a loss doubtful. Its effects arrive with the lists that follow.
 	troubleLasts = 30 * time.Second
 	// marksInWindow bounds how many former snapshots are kept to compare with.
 	marksInWindow = 5
 )
 
-// Limits say which loss is absurd, and for how long it is held.
+// Limits define a mass deletion, and how long it is held back.
 type Limits struct {
 	// Share in percent (1–100) of what there was: more than that must be lost; 0 means 50.
 	Share int
@@ -48,7 +47,7 @@ func (l Limits) orDefaults() Limits {
 	return l
 }
 
-// absurd reports whether so much was lost that it is worth a doubt.
+// absurd reports whether the loss is large enough to be doubted.
 func (l Limits) absurd(before, now Sizes) bool {
 	return before.each(now, func(before, now int) bool {
 		lost := before - now
@@ -56,20 +55,20 @@ func (l Limits) absurd(before, now Sizes) bool {
 	})
 }
 
-// Signs are what a source reports on itself beside the snapshot.
+// Signs describe the state of a source.
 type Signs struct {
 	// Healthy reports that it can be read.
 	Healthy bool
-	// Trouble is when something about the connection was last out of order; zero: never. What says what it was.
+	// Trouble is the time of the connection's last fault, or zero. What describes it.
 	Trouble time.Time
 	What    string
-	// Elsewhere reports that the snapshot comes from another machine: a first reading is doubtful by itself.
+	// Elsewhere reports that the snapshot comes from another machine, which makes a first reading doubtful by itself.
 	Elsewhere bool
 	// Listed is when the reading began that the snapshot comes from: all of it was read after that.
 	Listed time.Time
 }
 
-// troubled reports whether a loss that is seen at now may be none, and why.
+// troubled reports whether a loss at this time is doubtful, and why.
 func (s Signs) troubled(now time.Time) (bool, string) {
 	if !s.Healthy {
 		return true, "the source cannot be read"
@@ -77,18 +76,18 @@ func (s Signs) troubled(now time.Time) (bool, string) {
 	return !s.Trouble.IsZero() && now.Sub(s.Trouble) < troubleLasts, s.What
 }
 
-// calm reports that nothing was out of order for a while.
+// calm reports that there has been no fault for a while.
 func (s Signs) calm(now time.Time) bool {
 	troubled, _ := s.troubled(now)
 	return !troubled
 }
 
-// confirms reports whether the source was read as a whole, in good order, after last.
+// confirms reports whether the source was read completely and without faults after last.
 func (s Signs) confirms(now, last time.Time) bool {
 	return s.calm(now) && s.Listed.After(last) && s.Listed.Sub(s.Trouble) >= troubleLasts
 }
 
-// Ending is why held objects were let go.
+// Ending is why held objects were released.
 type Ending string
 
 // The endings.
@@ -99,8 +98,7 @@ const (
 	TimeOver  Ending = "the time to hold them is over"
 )
 
-// Filter decides what of a source's loss is passed on. It is a state machine: it reads no clock and does nothing. Not safe
-// for concurrent use. NewFilter makes one.
+// Filter decides which of a source's losses are passed on. It is a state machine without clock or I/O, and not safe for concurrent use.
 type Filter struct {
 	limits Limits
 
@@ -124,8 +122,8 @@ type mark struct {
 	sizes Sizes
 }
 
-// NewFilter makes a filter. remembered is what the last process passed on; the zero value when that is not known. A first
-// snapshot that has absurdly less is withheld as a whole.
+// NewFilter makes a filter. remembered is what the previous process served, or the zero value. A first snapshot that is far smaller is
+// withheld completely.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
 	return &Filter{limits: limits.orDefaults(), remembered: remembered, kinds: keptOfEachKind()}
 }
@@ -133,8 +131,8 @@ func NewFilter(limits Limits, remembered Sizes) *Filter {
 // SetLimits replaces the limits; what is held stays held, by the new ones.
 func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 
-// Pass takes a complete snapshot in and gives what is to be served; nil means what was served before this process began.
-// It is called for each snapshot, and again as time passes while something is held.
+// Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each snapshot,
+// and periodically while something is held.
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
 	f.raw.controllers, f.served.controllers = f.limits.Controllers, f.limits.Controllers
 	f.now, f.latest = f.raw.measure(s), s
@@ -146,7 +144,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsho
 	base := f.base()
 	troubled, why := signs.troubled(now)
 	grew := false
-	// Also when nothing is new: the sign of trouble may come after the loss.
+	// Check even without a change, because the fault may be reported after the loss.
 	if troubled && !released && f.limits.absurd(base, f.now) {
 		grew = f.hold(now, s, why)
 	}
@@ -156,7 +154,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsho
 		f.kept = f.served.measure(f.out)
 	}
 	if released {
-		f.marks = nil // what was let go is nothing to compare with any more
+		f.marks = nil // released objects must not count as lost again
 	}
 	f.note(now)
 	return f.out
@@ -209,8 +207,8 @@ func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
 	return true
 }
 
-// release lets go of what came back, was confirmed to be gone, or was held long enough; true: something was let go that is
-// not there.
+// release releases the objects that came back, were confirmed to be gone, or were held long enough. It reports whether one of them is really
+// gone.
 func (f *Filter) release(now time.Time, s *snapshot.Snapshot, signs Signs) bool {
 	if f.holding() == 0 {
 		return false
@@ -266,7 +264,7 @@ func (f *Filter) over(s *snapshot.Snapshot) *snapshot.Snapshot {
 	return &out
 }
 
-// forget drops what was replaced before the window began: what went that long ago is not lost now.
+// forget drops the marks from before the window.
 func (f *Filter) forget(now time.Time) {
 	f.marks = slices.DeleteFunc(f.marks, func(m mark) bool { return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window })
 }
@@ -325,7 +323,7 @@ type Report struct {
 	// Since is when the first of the held objects was lost, and Until when the last is let go at the latest; zero: nothing
 	// is held.
 	Since, Until time.Time
-	// Withheld reports that not one snapshot was let through since the start.
+	// Withheld reports that no snapshot has been passed on since the start.
 	Withheld bool
 	// Why says what makes the loss doubtful.
 	Why string
@@ -341,7 +339,7 @@ func (r Report) Held() Sizes {
 	return r.Before.minus(r.Now)
 }
 
-// String says it to people.
+// String describes the loss.
 func (r Report) String() string {
 	return fmt.Sprintf("the source had %s and has %s now, which may not be true: %s", r.Before, r.Now, r.Why)
 }
@@ -358,7 +356,7 @@ func (f *Filter) Report() Report {
 	}
 }
 
-// Passed is what is served, to be remembered for the next process. ok is false while that is not this process's.
+// Passed returns the sizes of what is served, to be stored for the next process. ok is false until this process has served a snapshot.
 func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.kept, f.out != nil }
 
 // LastEnding says why the last hold ended.

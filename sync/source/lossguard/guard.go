@@ -1,11 +1,9 @@
-// Package lossguard stands between a source and the build, and doubts what is too bad to be true: when a source suddenly
-// loses most of its endpoints or routes while its connection is troubled, the old ones are served on, and that is reported
-// loudly. They are let go when they come back, when a complete reading in good order confirms the loss, when the
-// administrator accepts it, or after ten minutes at the latest: addresses of pods are given to other pods. That nothing at all is
-// left is confirmed by no reading. A loss while all is well is passed on at once.
+// Package lossguard holds back mass deletions that may be errors. If a source suddenly loses most of its endpoints or routes while its
+// connection has faults, the old objects stay in service, and that is reported. They are released when they come back, when a complete reading
+// confirms the loss, or when the administrator accepts it. After ten minutes they are released anyway, because pod addresses are reused. No
+// reading confirms a loss of everything. A loss without a fault is passed on at once.
 //
-// It also knows how old the last good reading of the source is. It decides nothing else, and cmd runs it; the loop reads
-// Snapshot after Changed, as it would the source's own.
+// The guard also tracks the age of the last good reading. sync/run/daemon runs it, and the loop reads Snapshot after Changed.
 package lossguard
 
 import (
@@ -28,23 +26,23 @@ type Source interface {
 // Config says what to guard. Everything without a note is required.
 type Config struct {
 	Source Source
-	// Signs says how the source is; it is called often.
+	// Signs returns the state of the source. It is called often.
 	Signs func() Signs
 	// Relist asks the source to be read as a whole once more; nil: it does so by itself from time to time.
 	Relist func()
 	Limits Limits
-	// MaxAge is how old the last good reading may be before that is reported as something out of order; 0: any age.
+	// MaxAge is the age of the last good reading above which the host is degraded; 0 allows any age.
 	MaxAge time.Duration
 	// File remembers over a restart how much was served, so that a start during an outage cannot lose it; "" does not.
 	File string
-	// Identity names the source: what was remembered of another one counts for nothing.
+	// Identity names the source. Stored sizes of another source are ignored.
 	Identity string
 	// Logger may be nil.
 	Logger *slog.Logger
 }
 
 const (
-	// lookPeriod is the time between two looks without a change: for trouble that is seen after the loss, and for what ends.
+	// lookPeriod is the time between two checks without a change. They catch faults that are reported after a loss, and expired holds.
 	lookPeriod = time.Second
 	// relistPeriod is the time between two requests for another reading.
 	relistPeriod = time.Minute
@@ -57,7 +55,7 @@ const (
 	fileMode     = 0o640
 )
 
-// Guard is a Source of what another one has, without absurd losses. Its methods may be called from any goroutine.
+// Guard is a Source that filters the mass deletions of another. Its methods may be called from any goroutine.
 type Guard struct {
 	config  Config
 	log     *slog.Logger
@@ -65,13 +63,13 @@ type Guard struct {
 
 	mu       sync.Mutex // guards what follows
 	filter   *Filter
-	current  time.Time // when what the source reported was last known to be the newest
+	current  time.Time // when the source was last known to be current
 	seen     bool      // the source was complete
 	tooOld   bool      // reported
 	holds    uint64
 	relisted time.Time
 	given    *snapshot.Snapshot // what Snapshot returned last
-	told     Sizes              // how much is held, as the log has it
+	told     Sizes              // the held amount that was last logged
 	toldAt   time.Time
 
 	// These belong to Run.
@@ -160,7 +158,7 @@ func (g *Guard) tell(now time.Time, before, after Report) {
 // renewed notes that the source is known to be current.
 func (g *Guard) renewed(now time.Time) { g.current, g.seen = now, true }
 
-// age says when the source has not been known to be current for too long.
+// age reports a source that has not been current for too long.
 func (g *Guard) age(now time.Time) {
 	if g.config.MaxAge <= 0 {
 		return
@@ -213,7 +211,7 @@ type Condition struct {
 	Holds uint64
 }
 
-// Condition says how the guard is.
+// Condition returns the state of the guard.
 func (g *Guard) Condition() Condition {
 	healthy := g.config.Signs().Healthy
 	now := time.Now()
@@ -229,7 +227,7 @@ func (g *Guard) Condition() Condition {
 	return c
 }
 
-// Run looks after what time brings until ctx ends, and returns nil then.
+// Run does the periodic checks until ctx ends, and then returns nil.
 func (g *Guard) Run(ctx context.Context) error {
 	look := time.NewTicker(lookPeriod)
 	defer look.Stop()
@@ -282,7 +280,7 @@ func (g *Guard) record() (r record, ok bool) {
 	return record{Source: g.config.Identity, Seen: g.current, Sizes: sizes}, ok
 }
 
-// worthSaving reports whether the file says something else.
+// worthSaving reports whether the file is outdated.
 func (g *Guard) worthSaving() bool {
 	next, ok := g.record()
 	return ok && (next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= stampPeriod)

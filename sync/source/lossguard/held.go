@@ -26,7 +26,7 @@ func keptOfEachKind() []kept {
 	return all
 }
 
-// weight is how much there is to lose of an object. Most can only be lost as a whole.
+// weight is how much an object counts. Most can only be lost as a whole.
 func weight(o snapshot.Object) int {
 	switch o := o.(type) {
 	case *snapshot.Ingress:

@@ -8,9 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Sizes are what a snapshot serves, as far as its loss would be felt. They decide when objects are held; those of
-// every kind are held then. Other optional kinds than those of Gateway API, which are stored, do not count: a role that forbids them
-// must not hold anything back.
+// Sizes count the objects that traffic depends on. They decide when a hold begins, which then covers every kind. Of the optional kinds only
+// those of Gateway API count, because they are stored. A role that forbids the others must not start a hold.
 type Sizes struct {
 	// Routes are paths of Ingresses whose class exists, default backends included.
 	Routes int `json:"routes"`
@@ -46,7 +45,7 @@ func (s Sizes) each(o Sizes, visit func(a, b int) bool) bool {
 		visit(s.LoadBalancers, o.LoadBalancers) || visit(s.GatewayRoutes, o.GatewayRoutes)
 }
 
-// most gives the larger one of each.
+// most returns the maximum of each count.
 func (s Sizes) most(o Sizes) Sizes {
 	return Sizes{
 		max(s.Routes, o.Routes), max(s.Endpoints, o.Endpoints), max(s.Services, o.Services), max(s.Secrets, o.Secrets),
@@ -91,7 +90,7 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	return c.sizes
 }
 
-// counter is the memory of measure.
+// counter caches the results of measure.
 type counter struct {
 	last        snapshot.Snapshot
 	classes     map[string]struct{}

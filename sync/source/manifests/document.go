@@ -78,8 +78,7 @@ func looksLikeJSON(content []byte) bool {
 	return ok && bytes.HasPrefix(bytes.TrimSpace(inner), []byte(`"`))
 }
 
-// meantAsJSON says what somebody who made a mistake wanted to write: a file that is named after YAML may hold JSON, but
-// no mark between documents then.
+// meantAsJSON guesses the intended format of an invalid file. A file with a YAML name may hold JSON, but then has no document markers.
 func meantAsJSON(name string, content []byte) bool {
 	return filepath.Ext(name) == ".json" || len(split(content)) == 1 && !onlyYAML.Match(content)
 }

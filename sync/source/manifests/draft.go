@@ -78,7 +78,7 @@ func roleOf(kind string) draftRole {
 	return harmless
 }
 
-// meanwhile ends the message about a mistake in an object that has a last good version.
+// meanwhile is the end of the message about a mistake in an object with a last good version.
 func (r draftRole) meanwhile() string {
 	switch r {
 	case grants:
@@ -135,7 +135,7 @@ func (r *reading) readBroken(name string, documents []document) {
 	r.unserved = rest.objects
 }
 
-// draftsOver completes the drafts of a reading, whose file stood for before and now stands for served.
+// draftsOver completes the drafts of a reading. before is the file's previous result, and served are its objects now.
 func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	drafts, known := r.drafts, map[identity]bool{}
 	for _, o := range r.objects[:len(r.texts)] {

@@ -27,8 +27,8 @@ type folder struct {
 	fault  *snapshot.Fault // why it could not be read last time
 	reason string          // the same with the folder's name, for log and Health; "" when it could
 	id     identityOnDisk  // of the folder that was read last
-	doubt  string          // what of the last look is not as one expects; "" when all is
-	good   *lastGood       // what its files stood for before headgate was started
+	doubt  string          // what was unexpected in the last scan, or ""
+	good   *lastGood       // the last good content of its files from before the start
 	// misnamed reports the files that are nearly named like manifests.
 	misnamed []snapshot.Fault
 
@@ -38,7 +38,7 @@ type folder struct {
 	due   time.Duration         // when the last look wants to be repeated; 0 if it does not
 }
 
-// file is one file and the objects it stands for, which may be older than its newest content.
+// file is one file and the objects that are served for it, which may be older than its content.
 type file struct {
 	stamp   stamp
 	stable  bool // stamp is old enough to prove that the content is the one that was read
@@ -92,8 +92,7 @@ func (f *folder) scan(now time.Time) {
 // identityOnDisk distinguishes a folder from another one of the same path.
 type identityOnDisk struct{ device, inode uint64 }
 
-// recognise doubts a folder that is not the one it was, and one that has become empty: that is how a mount looks that is
-// not there.
+// recognise flags a folder that was replaced or has become empty, because a missing mount looks like that.
 func (f *folder) recognise(root *os.Root, names map[string]bool) {
 	info, err := root.Stat(".")
 	if err != nil {
@@ -211,7 +210,7 @@ func (f *folder) visit(root *os.Root, name string, now time.Time) {
 	}
 }
 
-// take lays the complete content of a file over what the file stood for.
+// take applies the complete content of a file to its previous objects.
 func (f *folder) take(name string, known *file, read content, now time.Time) {
 	path := filepath.Join(f.path, name)
 	keeping := !known.keptUntil.IsZero()

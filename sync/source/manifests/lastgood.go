@@ -19,8 +19,7 @@ import (
 // lastGoodFolder lies in Config.StateDir. Manifests may be Secrets: nobody else may read it.
 const lastGoodFolder = "manifests-last-good"
 
-// lastGood keeps on disk what each file stands for: a mistake that is still there when headgate starts must not cost more than it did
-// before. nil keeps nothing.
+// lastGood stores the served objects of each file, so that a mistake costs no more after a restart than before. A nil lastGood stores nothing.
 type lastGood struct {
 	dir     string
 	log     *slog.Logger        // nil: nothing is written
@@ -75,7 +74,7 @@ func copyOf(path string) string {
 	return hex.EncodeToString(sum[:16]) + ".json"
 }
 
-// restore gives what a file stood for in an earlier run; origin is its name in messages.
+// restore returns a file's objects from an earlier run. origin is its name in messages.
 func (l *lastGood) restore(path, origin string) parsed {
 	if l == nil {
 		return parsed{}
@@ -88,7 +87,7 @@ func (l *lastGood) restore(path, origin string) parsed {
 	return parsed{objects: r.objects, drafts: r.drafts}
 }
 
-// take notes a reading that was laid over what the file stood for.
+// take notes a reading that has been applied.
 func (l *lastGood) take(path string, r *reading) {
 	if l != nil && l.log != nil && !r.broken {
 		l.pending[path] = r
@@ -133,7 +132,7 @@ func (l *lastGood) write(name string, r *reading) error {
 	if l.copies[name] && bytes.Equal(now, before) {
 		return nil
 	}
-	// Not synced: a copy that a power failure breaks is none, and thousands would take a minute.
+	// Not synced: a copy that a power failure damages is ignored, and syncing thousands would take a minute.
 	if err := os.WriteFile(path+".new", now, 0o600); err != nil {
 		return err
 	}

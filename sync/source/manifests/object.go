@@ -39,12 +39,12 @@ type checksum struct {
 	content [sha256.Size]byte
 }
 
-// reading is what one content of a file says by itself.
+// reading is the result of parsing one version of a file.
 type reading struct {
 	parsed
-	broken   bool       // is not YAML: says nothing of any object
+	broken   bool       // it is not YAML, so it says nothing about any object
 	failed   []identity // objects that are there, but not good
-	nameless bool       // something is there that does not say what it is
+	nameless bool       // it has an object without a readable kind or name
 	texts    []text     // of its good objects
 	unserved []*object  // those that would be good, if the file were not broken
 }
@@ -71,8 +71,7 @@ func parse(name string, content []byte) *reading {
 
 func at(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
-// over lays the reading over what the file last stood for: what did not change keeps its pointer, and what
-// went bad keeps its last good version.
+// over applies the reading to the file's previous result. Unchanged objects keep their pointers, and broken ones their last good versions.
 func (r *reading) over(before parsed) parsed {
 	if r.broken {
 		for i := range r.faults {

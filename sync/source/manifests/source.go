@@ -40,10 +40,10 @@ const (
 	maxFiles       = 10_000  // in one folder
 
 	defaultRescan = 30 * time.Second
-	// quiet is how long a folder must rest before it is read: an editor's save is a handful of events, and the
-	// moment between its unlink and its rename must not be taken for the removal of a file.
+	// quiet is how long a folder must be unchanged before it is read. An editor's save is several events, and the moment between its unlink
+	// and its rename must not count as a removal.
 	quiet = 60 * time.Millisecond
-	// patience bounds the wait for rest.
+	// patience bounds that wait.
 	patience = 500 * time.Millisecond
 )
 
@@ -128,14 +128,14 @@ func Read(config Config, now time.Time) (*snapshot.Snapshot, error) {
 	return s.latest.Load(), nil
 }
 
-// Health reports whether all folders can be read. What is wrong within one is a Fault, and costs no health.
+// Health reports whether all folders can be read. A mistake in a file is a Fault, and does not affect it.
 type Health struct {
 	Healthy bool
 	Since   time.Time // of the present Healthy
 	// Reason names the folders that cannot be read, and what to do; "" when there is none. Their objects stay.
 	Reason string
-	// Troubled is when a folder was last not as one expects, and Trouble says how: it could not be read, was another one
-	// than before (a mount that came or went), or was empty; or a file was. What is lost soon afterwards may not be gone.
+	// Troubled is when a folder was last unreadable, replaced or empty, or a file was, and Trouble says which. Objects that vanish soon
+	// afterwards may not really be gone.
 	Troubled time.Time
 	Trouble  string
 	// Listed is when the last look at the folders began.
@@ -145,7 +145,7 @@ type Health struct {
 // Health is what the last look at the folders found. Before the first look it is healthy.
 func (s *Source) Health() Health { return *s.health.Load() }
 
-// judge brings Health up to date and reports on each folder whose reason is new.
+// judge updates Health, and logs each folder whose fault is new.
 func (s *Source) judge(before []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {

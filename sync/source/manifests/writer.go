@@ -92,7 +92,7 @@ func mayHaveEarlierWriter(read content, now time.Time) bool {
 	return read.writer == unknownWriter && read.stamp.changed.Equal(read.stamp.wrote) && within(now, read.stamp.wrote, startGrace)
 }
 
-// keepMissing has the objects that such a file lacks served until it changes or the time is up. Those that it has take effect at once.
+// keepMissing keeps serving the objects that such a file lacks, until it changes or the time is up. Those that it has take effect at once.
 func (f *folder) keepMissing(name string, known *file, r *reading) {
 	present := map[identity]bool{}
 	for _, o := range r.objects {

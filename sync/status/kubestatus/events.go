@@ -27,8 +27,8 @@ const (
 	noteLimit     = 1024
 	instanceLimit = 128
 
-	// memory is how long a Problem that is over is remembered, so that its return is counted on the same Event; the
-	// API server keeps Events as long by default.
+	// memory is how long a resolved Problem is remembered, so that its return is counted on the same Event. The API server keeps Events as
+	// long by default.
 	memory = time.Hour
 )
 
@@ -39,7 +39,7 @@ type noteKey struct {
 	message string
 }
 
-// note is one Problem, present or lately gone, or the end of one.
+// note is a current or recently resolved Problem, or its resolution.
 type note struct {
 	key    noteKey
 	object problem.Object
@@ -52,8 +52,8 @@ type note struct {
 	seen sighting // of its Event; zero while nothing is known of it
 }
 
-// notes know what there is to report. Every host keeps them; an Event's name is derived from what it says, so that a host that
-// takes over creates what is there already, which does nothing.
+// notes track what there is to report. Every host keeps them. An Event's name is derived from its content, so a new leader's attempt to create
+// an existing one changes nothing.
 type notes struct {
 	current map[noteKey]*note
 	ends    map[noteKey]*note // Normal Events for what is over
@@ -90,8 +90,8 @@ func (n *notes) update(d *Desired, now time.Time) {
 		case present[key]:
 		case one.gone.IsZero():
 			one.gone = now
-			// It is over for the reader only if it was reported and the object has no other of its kind. One whose Event is
-			// being written at this moment is ended by tell.
+			// Report the resolution only if the Problem was reported, and the object has no other of its kind. tell resolves one whose Event
+			// is being written right now.
 			if one.told > 0 && !still[noteKey{key.uid, key.reason, ""}] {
 				n.end(one)
 			}
@@ -102,8 +102,8 @@ func (n *notes) update(d *Desired, now time.Time) {
 	n.forgetEnds(d.Snapshot, now)
 }
 
-// tell notes that an Event reports on the note for the nth time. True means that there is something new to report: the Problem
-// ended while its Event was being written.
+// tell notes that the Event has been written for the nth occurrence. It returns true if the Problem was resolved meanwhile, which must be
+// reported.
 func (n *notes) tell(one *note, times int) bool {
 	first := one.told == 0
 	one.told = max(one.told, times)

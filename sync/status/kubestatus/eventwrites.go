@@ -29,15 +29,15 @@ type sighting struct {
 	last  time.Time // when it was last observed
 }
 
-// doubt forgets what is known of Events: others may have written them since.
+// doubt forgets what is known of Events, because another leader may have written them since.
 func (n *notes) doubt() {
 	for _, one := range n.current {
 		one.seen = sighting{}
 	}
 }
 
-// missed takes in that an Event which was written at a time is gone. A server that forgets sooner than we repeat is asked
-// more often from then on. Those that somebody deleted all at once count for one.
+// missed notes that an Event written at a time is gone. If the server drops Events sooner than we repeat them, the period is shortened. A
+// deletion of many at once counts only once.
 func (n *notes) missed(written, now time.Time) {
 	if now.Sub(written) <= n.period+n.period/4 {
 		n.period = max(n.period/2, shortestPeriod)
@@ -79,7 +79,7 @@ func (w *Writer) eventJob(one *note, times int) job {
 	if one.name == "" {
 		one.name = "event " + one.namespace() + "/" + one.eventName()
 	}
-	// A Problem that came back is counted. Where its Event is not of this host's writing, whoever wrote it has counted.
+	// A Problem that came back is counted, unless another host wrote its Event and so has counted it.
 	returned := times > 1 && one.told < times && (one.told > 0 || one.kind == corev1.EventTypeNormal)
 	known := one.seen
 	return job{
@@ -116,7 +116,7 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known si
 	if !apierrors.IsAlreadyExists(err) {
 		return seen, err
 	}
-	// A former leader wrote it, or this host before a restart. Where it is recent, nobody needs to see it again.
+	// A former leader wrote it, or this host before a restart. A recent one need not be repeated.
 	seen, err = w.patchEvent(ctx, event, map[string]any{})
 	if apierrors.IsForbidden(err) {
 		return w.anotherEvent(ctx, event, err)

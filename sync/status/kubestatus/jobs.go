@@ -20,11 +20,11 @@ const (
 	longestRetry = 2 * time.Minute
 )
 
-// job is one write. Its name stays the same while it is the same wish, so that failures can be counted.
+// job is one write. Its name stays the same across retries, so that failures can be counted.
 type job struct {
 	name string
 	do   func(context.Context) error
-	// denied says what is missing in the role, should the API server refuse.
+	// denied says what the role lacks if the API server refuses.
 	denied string
 }
 
@@ -103,7 +103,7 @@ func (t *tries) succeed(name string) {
 	delete(t.failed, name)
 }
 
-// tellOnce is true for the first of equal texts.
+// tellOnce reports whether a text is new, so that it is logged once.
 func (t *tries) tellOnce(text string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

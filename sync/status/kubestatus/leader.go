@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// leadership is who writes.
+// leadership tracks which host writes.
 type leadership struct {
 	mu       sync.Mutex // guards what follows
 	mine     bool
@@ -45,14 +45,14 @@ func (l *leadership) begin(ctx context.Context) bool {
 	return l.mine
 }
 
-// lose notes that a term ended though nobody asked for it.
+// lose notes that a term ended unexpectedly.
 func (l *leadership) lose() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.led = false
 }
 
-// untilTheEnd is true when this process was leader when it was told to stop.
+// untilTheEnd reports whether this process was the leader when it was stopped.
 func (l *leadership) untilTheEnd() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,7 +124,7 @@ func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
 	})
 }
 
-// tellLease logs trouble with the Lease once, until it is over.
+// tellLease logs a fault of the Lease once.
 func (w *Writer) tellLease(l *lock, what string, err error) {
 	text := ""
 	if err != nil {
@@ -157,8 +157,8 @@ func apierrorReason(err error) string {
 	return "unreachable"
 }
 
-// noteClassless has whoever writes the Lease write down, too, which Ingresses without a class are served. A Lease without the
-// annotation is that of a release that notes none.
+// noteClassless adds the served Ingresses without a class to a Lease that is about to be written. A Lease without the annotation was written
+// by an older release.
 func (w *Writer) noteClassless(lease *coordinationv1.Lease) {
 	d := w.latest.Load()
 	if d == nil {
@@ -205,7 +205,7 @@ func (l notedLeases) Update(ctx context.Context, lease *coordinationv1.Lease, op
 	return l.LeaseInterface.Update(ctx, lease, options)
 }
 
-// lock reports on what client-go's election would only log its own way.
+// lock logs the faults that client-go's election would only send to klog.
 type lock struct {
 	*resourcelock.LeaseLock
 	tell func(l *lock, what string, err error)
@@ -235,7 +235,7 @@ func (l *lock) Update(ctx context.Context, record resourcelock.LeaderElectionRec
 	return err
 }
 
-// note passes on what is trouble. That another host was faster is not.
+// note logs an error, unless it only means that another host was faster.
 func (l *lock) note(ctx context.Context, what string, err error) {
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return

@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxLines bounds what one pass writes to the log: ten thousand Problems at once are one mistake of somebody's.
+// maxLines bounds what one pass logs. Ten thousand Problems at once usually have one cause.
 const maxLines = 100
 
 // ProblemLog writes Problems to the log when they begin and when they end. It works for any source, on every host. It is not
@@ -24,14 +24,14 @@ func NewProblemLog(log *slog.Logger) *ProblemLog {
 	return &ProblemLog{log: log, seen: map[problem.Problem]struct{}{}}
 }
 
-// concern is what a Problem is about, whatever it says.
+// concern identifies a Problem apart from its message.
 type concern struct {
 	object problem.Object
 	field  string
 	reason problem.Reason
 }
 
-// concernOf leaves out where an object is written, which moves with every edit above it.
+// concernOf leaves out the object's line in its file, which moves with every edit above it.
 func concernOf(p problem.Problem) concern {
 	c := concern{p.Object, p.Field, p.Reason}
 	if c.object.Name != "" {
@@ -60,7 +60,7 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 	ended := 0
 	for p := range l.seen {
 		if _, still := concerns[concernOf(p)]; still {
-			continue // perhaps in other words, which were reported above
+			continue // its message may have changed, which was logged above
 		}
 		if ended++; ended <= maxLines {
 			l.log.Info("problem is over", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason))

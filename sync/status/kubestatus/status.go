@@ -21,8 +21,7 @@ import (
 const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
-// servedHistory remembers, by UID, which Ingresses were ours: true while they are, false once they are not and their
-// status is still to be looked at.
+// servedHistory remembers by UID which Ingresses were ours: true while they are, and false until their status has been cleared.
 type servedHistory map[string]bool
 
 // sameServed is true when there is nothing new about Ingresses, as after most passes: then their list is the same slice.
@@ -99,7 +98,7 @@ func (w *Writer) statusJobs(d *Desired, t *tries) []job {
 		case !mine && ours:
 			jobs = append(jobs, w.statusJob(ingress, nil, t))
 		case !mine:
-			// Others write there now, or it is empty: it is none of our business any more.
+			// Another controller writes the status now, or it is empty.
 			delete(w.served, ingress.UID)
 		}
 	}

@@ -1,10 +1,9 @@
-// Package kubestatus tells the cluster what happened to its objects: the addresses of the gateway in the status of
-// every served Ingress, those of load balancers in that of their Services, the statuses of Gateway API,
-// and an Event for every Problem. It decides nothing about what is served. Of all edge hosts, the one that
-// holds a Lease writes; the others keep count, so that any of them can take over without repeating what was reported.
+// Package kubestatus writes back to the cluster: the gateway's addresses in the status of Ingresses and Services, the statuses of Gateway API,
+// and an Event for every Problem. It decides nothing about what is served. Only the edge host that holds a Lease writes. The others keep
+// count, so that they can take over without repeating Events.
 //
-// It is run by cmd where the source is a cluster and status is enabled. The loop calls Update after each pass. ProblemLog, which
-// needs no cluster, writes the same Problems to the log on every host.
+// sync/run/daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
+// same Problems to the log of every host, and needs no cluster.
 package kubestatus
 
 import (
@@ -65,7 +64,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Desired is what one pass of the loop came to.
+// Desired is the result of one pass of the loop.
 type Desired struct {
 	Snapshot *snapshot.Snapshot
 	Served   []snapshot.Key // sorted; Ingresses whose status is ours
@@ -90,9 +89,9 @@ type Writer struct {
 	gateways *gatewayWriter
 	statuses flowcontrol.RateLimiter
 	events   flowcontrol.RateLimiter
-	// patchless has it logged once that Events may not be patched.
+	// patchless logs once that Events may not be patched.
 	patchless sync.Once
-	// crowded has it logged once that the Lease has no room for all of Desired.Classless.
+	// crowded logs once that the Lease has no room for all of Desired.Classless.
 	crowded sync.Once
 
 	mu          sync.Mutex // guards what follows
@@ -167,8 +166,7 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 	return parsed, nil
 }
 
-// Update hands over what a pass came to. It never blocks; only the newest counts for what is written, but
-// what changed from one to the next is counted on every host.
+// Update hands over the result of a pass. It never blocks. Only the newest result is written, but every host counts the changes between them.
 func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
 	if before := w.latest.Load(); before == nil || !sameServed(before, &d) {
