@@ -122,7 +122,7 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	if err := u.proxy.ClearSockets(ctx); err != nil {
 		return err
 	}
-	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, MemoryFile: u.paths.Applied})
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied})
 	if err := u.proxy.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
@@ -131,7 +131,7 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	machine.OpenFiles = assemble.OpenFiles(u.config)
 	cfg := reconcile.Config{
 		Layout: assemble.Layout(u.config, u.paths, machine), Settings: assemble.Settings(u.config),
-		Listeners: assemble.Listeners(u.config), Ports: u.proxy, MemoryFile: u.paths.Applied,
+		Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied,
 	}
 	conf, known, err := reconcile.LastApplied(cfg)
 	if err = errors.Join(err, lost); err == nil { // without the ConfigMap, its restrictions would be missing
@@ -146,7 +146,7 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 		return nil
 	}
 	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
-	cfg.MemoryFile = ""
+	cfg.AppliedFile = ""
 	if conf, _, err = reconcile.LastApplied(cfg); err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ func serveAs(u unit, run runFunc) runFunc {
 		if account.HasTerminal() {
 			return runInChild(cmd, a, u)
 		}
-		return failed(a.Instead(u.capabilities))
+		return failed(a.ReplaceProcess(u.capabilities))
 	})
 }
 
@@ -93,7 +93,7 @@ func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Acc
 
 // runInChild runs the same command line as a.
 func runInChild(cmd *cobra.Command, a account.Account, u unit) error {
-	code, err := a.Again(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
+	code, err := a.Reexec(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	if err == nil && code != 0 {
 		return &exitError{code: code}
 	}

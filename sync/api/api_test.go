@@ -45,7 +45,7 @@ func TestRequests(t *testing.T) {
 		Dry  bool `query:"dry"`
 		Body struct{ Host string }
 	}
-	echo := Steer("echo", "POST /echo", "", func(_ context.Context, in input) (string, error) { return fmt.Sprint(in), nil })
+	echo := Write("echo", "POST /echo", "", func(_ context.Context, in input) (string, error) { return fmt.Sprint(in), nil })
 	s := NewServer([]Operation{echo}, NewEvents(), audit.New(slog.New(slog.DiscardHandler), nil))
 	for _, c := range []struct{ method, path, body, want string }{
 		{"POST", "/echo?n=3&dry", `{"host": "a"}`, `200 "{3 true {a}}"`},
@@ -118,7 +118,7 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 }
 
 func TestAnAliasAnswersErrorsAsText(t *testing.T) {
-	move := Steer("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
+	move := Write("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
 		if in.Body.Host == "" {
 			return "", Errorf(409, "no\nhost")
 		}

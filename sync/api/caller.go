@@ -15,7 +15,7 @@ type Role string
 const (
 	Anonymous Role = ""       // may log in
 	Viewer    Role = "viewer" // may read
-	Admin     Role = "admin"  // may steer and apply manifests
+	Admin     Role = "admin"  // may change settings and apply manifests
 	Local     Role = "local"  // came through the admin socket, and may issue credentials
 )
 

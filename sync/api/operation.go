@@ -43,9 +43,9 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 	}
 }
 
-// Steer makes an operation that changes something. It needs the role Admin, and runs to its end even if the client leaves.
+// Write makes an operation that changes something. It needs the role Admin, and runs to its end even if the client leaves.
 // The audit trail gets its parameters, its JSON body, and the Outcome of an answer that has such a method.
-func Steer[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
+func Write[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	o := Read(id, route, summary, handle)
 	o.Needs, o.audited = Admin, true
 	return o

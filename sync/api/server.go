@@ -13,8 +13,8 @@ import (
 	"headgate/sync/host/socket"
 )
 
-// steerTime bounds an operation that changes something.
-const steerTime = 30 * time.Second
+// writeTimeout bounds an operation that changes something.
+const writeTimeout = 30 * time.Second
 
 // Server answers the operations of a table.
 type Server struct {
@@ -93,7 +93,7 @@ func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in
 	if !o.audited {
 		return o.call(r.Context(), in)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), steerTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeTimeout)
 	defer cancel()
 	return o.call(ctx, in)
 }

@@ -26,8 +26,8 @@ type clash struct {
 	message string
 }
 
-// rivalSeen is what another process with our name reports about itself.
-type rivalSeen struct {
+// namesake is what another process with our name reports about itself.
+type namesake struct {
 	address  string
 	instance uint64
 	age      time.Duration
@@ -46,8 +46,8 @@ func (g *Gossip) Clash() string {
 
 func (g *Gossip) refused() bool { return g.Clash() != "" }
 
-// suspectRival notes that memberlist saw our name at another address, which may be an earlier one of ours. It does not block.
-func (g *Gossip) suspectRival(at netip.AddrPort) {
+// suspectClash notes that memberlist saw our name at another address, which may be an earlier one of ours. It does not block.
+func (g *Gossip) suspectClash(at netip.AddrPort) {
 	g.mu.Lock()
 	if g.clash.address == "" {
 		g.clash.address = at.String()
@@ -61,9 +61,9 @@ func (g *Gossip) suspectRival(at netip.AddrPort) {
 	poke(g.changed)
 }
 
-// rival decides a clash with another process that has proven to know the secret.
-func (g *Gossip) rival(r rivalSeen) {
-	ours := rivalSeen{instance: g.instance, age: g.age(), refused: g.refused()}
+// decideClash decides a clash with another process that has proven to know the secret.
+func (g *Gossip) decideClash(r namesake) {
+	ours := namesake{instance: g.instance, age: g.age(), refused: g.refused()}
 	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own", r.address, g.cfg.Host)
 	lost := loses(ours, r)
 	if !lost {
@@ -82,7 +82,7 @@ func (g *Gossip) rival(r rivalSeen) {
 
 // loses gives opposite answers on the two sides. A process that has refused keeps refusing while the other serves, which also settles a tie
 // that the two judged differently.
-func loses(ours, theirs rivalSeen) bool {
+func loses(ours, theirs namesake) bool {
 	if ours.refused != theirs.refused {
 		return ours.refused
 	}
@@ -92,8 +92,8 @@ func loses(ours, theirs rivalSeen) bool {
 	return ours.instance < theirs.instance
 }
 
-// watchRivals polls the other process until it is gone or has another name.
-func (g *Gossip) watchRivals(ctx context.Context) {
+// watchClash polls the other process until it is gone or has another name.
+func (g *Gossip) watchClash(ctx context.Context) {
 	for {
 		g.mu.Lock()
 		at := g.clash.address
@@ -118,7 +118,7 @@ func (g *Gossip) askRival(ctx context.Context, at string) {
 	switch {
 	case ctx.Err() != nil:
 	case err == nil && who.Verdict == welcome && who.Host == g.cfg.Host && a.Instance != g.instance:
-		g.rival(rivalSeen{address: at, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
+		g.decideClash(namesake{address: at, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
 	case err == nil && who.Host != g.cfg.Host || err == nil && a.Instance == g.instance:
 		g.forgetRival(at)
 	default:

@@ -302,7 +302,7 @@ func (g *Gossip) reply(peer string, random []byte, e envelope) envelope {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
 			r.Address = peer
 		}
-		g.rival(rivalSeen{address: r.Address, instance: r.Instance, age: time.Duration(r.AgeMs) * time.Millisecond, refused: r.Refused})
+		g.decideClash(namesake{address: r.Address, instance: r.Instance, age: time.Duration(r.AgeMs) * time.Millisecond, refused: r.Refused})
 	}
 	a.Instance, a.AgeMs, a.Refused = g.instance, g.age().Milliseconds(), g.refused()
 	ring = g.ring.Load()

@@ -92,7 +92,7 @@ func addressOf(n *memberlist.Node) netip.AddrPort {
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	name, here, there := existing.Name, addressOf(existing), addressOf(other)
 	if name == d.g.cfg.Host {
-		d.g.suspectRival(there)
+		d.g.suspectClash(there)
 		return
 	}
 	d.g.conditions.note(NameClash, there.String(), "this host and the one at "+here.String()+" are both called "+name+": give each a name of its own; the one at "+here.String()+" keeps it")

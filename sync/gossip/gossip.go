@@ -299,8 +299,8 @@ func (g *Gossip) Close() error {
 func (g *Gossip) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { g.keepJoining(ctx) })
-	running.Go(func() { g.keepTelling(ctx) })
-	running.Go(func() { g.watchRivals(ctx) })
+	running.Go(func() { g.publishMeta(ctx) })
+	running.Go(func() { g.watchClash(ctx) })
 	running.Wait()
 	return g.Close()
 }
@@ -340,8 +340,8 @@ func (g *Gossip) SetMeta(meta []byte) error {
 	return nil
 }
 
-// keepTelling passes new metadata to memberlist, which may block.
-func (g *Gossip) keepTelling(ctx context.Context) {
+// publishMeta passes new metadata to memberlist, which may block.
+func (g *Gossip) publishMeta(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():

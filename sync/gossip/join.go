@@ -89,12 +89,12 @@ func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 		return
 	}
 	g.conditions.clear(peer, Unreachable)
-	if !g.heed(peer, who, a) {
+	if !g.handleVerdict(peer, who, a) {
 		return
 	}
 	if who.Host == g.cfg.Host {
 		if a.Instance != g.instance {
-			g.rival(rivalSeen{address: peer, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
+			g.decideClash(namesake{address: peer, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
 		}
 		return // ourselves, or one that we cannot join
 	}
@@ -121,8 +121,8 @@ func rootOf(err error) error {
 	}
 }
 
-// heed handles the peer's verdict, takes over its keys, and reports whether to go on.
-func (g *Gossip) heed(peer string, who greeting, a answer) bool {
+// handleVerdict handles the peer's verdict, takes over its keys, and reports whether to go on.
+func (g *Gossip) handleVerdict(peer string, who greeting, a answer) bool {
 	ours := g.ring.Load()
 	switch who.Verdict {
 	case welcome:

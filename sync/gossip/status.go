@@ -69,13 +69,13 @@ func (g *Gossip) Handler() http.Handler {
 		reply(w, http.StatusOK, g.Status())
 	})
 	mux.HandleFunc("POST "+RotatePath, func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := toTheEnd(r.Context())
+		ctx, cancel := uninterrupted(r.Context())
 		defer cancel()
 		rotation, err := g.RotateKey(ctx)
 		replyRotation(w, rotation, err)
 	})
 	mux.HandleFunc("POST "+FinishPath, func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := toTheEnd(r.Context())
+		ctx, cancel := uninterrupted(r.Context())
 		defer cancel()
 		rotation, err := g.FinishRotation(ctx)
 		replyRotation(w, rotation, err)
@@ -86,8 +86,8 @@ func (g *Gossip) Handler() http.Handler {
 // rotationLimit is enough for the timeouts of all hosts in all steps.
 const rotationLimit = 2 * time.Minute
 
-// toTheEnd lets a rotation finish even if the command that asked for it is interrupted.
-func toTheEnd(ctx context.Context) (context.Context, context.CancelFunc) {
+// uninterrupted lets a rotation finish even if the command that asked for it is interrupted.
+func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), rotationLimit)
 }
 

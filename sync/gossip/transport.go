@@ -127,7 +127,7 @@ func (t *transport) passStreams() {
 			case t.slots <- struct{}{}:
 				t.running.Go(func() {
 					defer func() { <-t.slots }()
-					t.look(conn)
+					t.dispatch(conn)
 				})
 			default:
 				_ = conn.Close() // a flood; an honest peer tries again
@@ -139,8 +139,8 @@ func (t *transport) passStreams() {
 // labelByte begins what memberlist sends under a label; the length and the label follow.
 const labelByte = 244
 
-// look reads the first bytes of a stream, and passes it to memberlist or to the control handler.
-func (t *transport) look(conn net.Conn) {
+// dispatch reads the first bytes of a stream, and passes it to memberlist or to the control handler.
+func (t *transport) dispatch(conn net.Conn) {
 	finished := make(chan struct{})
 	defer close(finished)
 	t.running.Go(func() {
@@ -165,7 +165,7 @@ func (t *transport) look(conn net.Conn) {
 		return
 	}
 	select {
-	case t.streams <- &looked{Conn: conn, head: head}:
+	case t.streams <- &peekedConn{Conn: conn, head: head}:
 	case <-t.done:
 		_ = conn.Close()
 	}
@@ -198,14 +198,14 @@ func labelOf(head []byte) string {
 	return string(head[2 : 2+int(head[1])])
 }
 
-// looked is a stream whose first bytes have been put back.
-type looked struct {
+// peekedConn is a stream whose first bytes have been put back.
+type peekedConn struct {
 	net.Conn
 	head []byte
 }
 
 // Read implements net.Conn.
-func (l *looked) Read(b []byte) (int, error) {
+func (l *peekedConn) Read(b []byte) (int, error) {
 	if len(l.head) > 0 {
 		n := copy(b, l.head)
 		l.head = l.head[n:]

@@ -137,8 +137,8 @@ func TestLinesOfMemberlistThatAreConditions(t *testing.T) {
 // Of two that meet exactly one refuses, whatever they thought before; the clocks of the two ends of an exchange differ.
 func TestOneOfTwoRivalsRefuses(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		a := rivalSeen{instance: rapid.Uint64().Draw(t, "a"), age: time.Duration(rapid.Int64Range(0, 1e12).Draw(t, "ageA"))}
-		b := rivalSeen{instance: rapid.Uint64().Draw(t, "b"), age: a.age + time.Duration(rapid.Int64Range(-5e9, 5e9).Draw(t, "difference"))}
+		a := namesake{instance: rapid.Uint64().Draw(t, "a"), age: time.Duration(rapid.Int64Range(0, 1e12).Draw(t, "ageA"))}
+		b := namesake{instance: rapid.Uint64().Draw(t, "b"), age: a.age + time.Duration(rapid.Int64Range(-5e9, 5e9).Draw(t, "difference"))}
 		a.refused, b.refused = rapid.Bool().Draw(t, "refusedA"), rapid.Bool().Draw(t, "refusedB")
 		if a.instance == b.instance {
 			t.Skip("one process")
@@ -150,7 +150,7 @@ func TestOneOfTwoRivalsRefuses(t *testing.T) {
 }
 
 func TestTheYoungerProcessRefuses(t *testing.T) {
-	old, young := rivalSeen{instance: 1, age: time.Hour}, rivalSeen{instance: 2, age: time.Minute}
+	old, young := namesake{instance: 1, age: time.Hour}, namesake{instance: 2, age: time.Minute}
 	if loses(old, young) || !loses(young, old) {
 		t.Error("the older one refuses")
 	}

@@ -47,7 +47,7 @@ func (l *Loop) pending() string {
 		return "new settings or ports wait for their turn to reload nginx"
 	case l.result == nil || !l.retry.due().IsZero():
 		return "the sync run waits for Secrets, ConfigMaps, DNS answers or probes"
-	case time.Now().Before(l.rival.until()):
+	case time.Now().Before(l.conflict.until()):
 		return "another daemon has pushed to the proxy"
 	case l.cfg.Resolver != nil && lacksAnswers(l.composed, l.result.ExternalNames):
 		return "external names are being resolved"

@@ -513,7 +513,7 @@ func (w *world) daemon(name string) {
 			PIDFile: "/run/h/pid", TempDir: "/run/h/temp", ControlSocket: "/run/h/c.sock",
 			ErrorLog: "stderr", StateLog: "/var/h/state.log", LuaDir: "/run/h/lua/build1", LuaBuild: "build1", TLSDir: "/run/h/tls",
 		},
-		Settings: w.builder.settings, Listeners: w.builder.listeners, MemoryFile: filepath.Join(w.dir, "applied.json"),
+		Settings: w.builder.settings, Listeners: w.builder.listeners, AppliedFile: filepath.Join(w.dir, "applied.json"),
 		Applied: func(p Pass) { w.passes = append(w.passes, p) },
 		Log:     slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 	}

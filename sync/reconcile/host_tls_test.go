@@ -43,7 +43,7 @@ func TestHandshakesDuringASearch(t *testing.T) {
 	desired := numberedHandshakes(3, 4, 5)
 	l := &Loop{cleared: map[string]bool{desired.Servers[0].ID: true}}
 	l.applied.Config.HostTLS = numberedHandshakes(1, 2)
-	got := l.handshakesMeanwhile(desired)
+	got := l.handshakesDuringSearch(desired)
 	if len(plan.ChangedHandshakes(got, numberedHandshakes(3, 2))) > 0 || len(got.Servers) != 2 {
 		t.Errorf("got %+v, want the cleared server for a, the former one for b and none for c", got)
 	}
@@ -54,7 +54,7 @@ func TestHandshakesAreRemembered(t *testing.T) {
 	if err := remember(nginxconf.Config{HostTLS: want}, model.Profile{}, 0).write(file); err != nil {
 		t.Fatal(err)
 	}
-	m, err := readMemory(file)
+	m, err := readStoredConfig(file)
 	if got := m.config().HostTLS; err != nil || len(plan.ChangedHandshakes(got, want)) > 0 || *got.Servers[0] != *want.Servers[0] {
 		t.Errorf("got %+v, %v", got, err)
 	}

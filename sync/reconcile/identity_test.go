@@ -49,7 +49,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		w.serve("tls-1")
 		before := w.nginx.files
 		w.stop()
-		info, err := os.Stat(w.cfg.MemoryFile)
+		info, err := os.Stat(w.cfg.AppliedFile)
 		if err != nil || info.Mode().Perm()&0o007 != 0 {
 			t.Errorf("everybody may read the keys: %v %v", info.Mode(), err)
 		}

@@ -43,8 +43,8 @@ func (f *failedLoad) note(generation string, err error, now time.Time) {
 	f.until = now.Add(f.wait)
 }
 
-// lately returns the error of a configuration that must not be retried yet, or nil.
-func (f *failedLoad) lately(generation string) error {
+// recentError returns the error of a configuration that must not be retried yet, or nil.
+func (f *failedLoad) recentError(generation string) error {
 	if f.generation != generation || !time.Now().Before(f.until) {
 		return nil
 	}
@@ -73,8 +73,8 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	kept := l.keptParts()
 	layout.KeepIdentities, layout.KeepFastCGI = kept.identities, kept.fastcgi
 	// Before the first push, the proxy serves its old state or that of the state log.
-	layout.KeepLogPhase = l.served == nil && l.memory.LogPhase
-	layout.KeepPassthrough = l.result == nil && l.memory.Passthrough
+	layout.KeepLogPhase = l.served == nil && l.storedConfig.LogPhase
+	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
 	return layout
 }
 
@@ -82,7 +82,7 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 func (l *Loop) keptProfiles() []model.Profile {
 	keep := l.served
 	if keep == nil {
-		keep = l.memory.ProfileList
+		keep = l.storedConfig.ProfileList
 	}
 	return slices.DeleteFunc(slices.Clone(keep), func(p model.Profile) bool {
 		return l.rejected[nginxconf.ProfileName(p)]
@@ -98,7 +98,7 @@ type parts struct {
 // keptParts are the objects that the kept profiles refer to.
 func (l *Loop) keptParts() parts {
 	if l.served == nil {
-		return l.memory.parts()
+		return l.storedConfig.parts()
 	}
 	return l.parts
 }
@@ -107,9 +107,9 @@ func (l *Loop) keptParts() parts {
 // host.
 func (l *Loop) startFromLog(ctx context.Context) error {
 	listeners, _ := l.rememberedListeners()
-	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.memory.HostTLS}
-	if l.memory.Generation != "" {
-		m.Settings.DefaultProfile = l.memory.Default
+	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
+	if l.storedConfig.Generation != "" {
+		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	// A grown dict lasts only as long as its proxy. A new one has the configured size, or what its state needs.
 	pointers, bodies := l.cfg.StateLog.Held()
@@ -129,9 +129,9 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 		return err
 	}
 	if l.search != nil {
-		return l.reloadMeanwhile(ctx, m, p, config)
+		return l.reloadDuringSearch(ctx, m, p, config)
 	}
-	if err := l.failed.lately(config.Generation); err != nil {
+	if err := l.failed.recentError(config.Generation); err != nil {
 		return err
 	}
 	err = l.load(ctx, config, m, p)
@@ -142,7 +142,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	}
 	if l.configured() {
 		l.searchFor(ctx, m, p, config, refused)
-		return l.reloadMeanwhile(ctx, m, p, config)
+		return l.reloadDuringSearch(ctx, m, p, config)
 	}
 	if err = l.reject(ctx, m, p.StateBytes, config, refused); !errors.Is(err, errRebuild) {
 		l.giveUp(config.Generation, p.Reload, err)
@@ -178,7 +178,7 @@ func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model
 		return l.settle(ctx, config)
 	case errors.Is(err, nginxproc.ErrNotRunning), errors.Is(err, nginxproc.ErrSocketGone):
 		// The file is on disk, and the next start of nginx will use it.
-		l.keepMemory(config, m, p)
+		l.storeConfig(config, m, p)
 	default:
 		l.failed.note(config.Generation, err, time.Now())
 	}
@@ -194,7 +194,7 @@ func (l *Loop) loaded(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	}
 	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.now.LastReload.Took)
 	l.applied.Config, l.applied.MemoryRefused = config, false
-	l.keepMemory(config, m, p)
+	l.storeConfig(config, m, p)
 }
 
 // confOf converts a configuration for nginxproc.
@@ -281,10 +281,10 @@ func explainTaken(err error, listeners []model.Listener) error {
 	return &takenError{message: strings.Join(messages, "; "), cause: err}
 }
 
-func (l *Loop) keepMemory(config nginxconf.Config, m *model.Model, p plan.Plan) {
-	l.memory = remember(config, m.Settings.DefaultProfile, p.StateBytes)
-	l.memory.Opened = beyondConfigured(m.Listeners, l.cfg.Listeners)
-	if err := l.memory.write(l.cfg.MemoryFile); err != nil {
+func (l *Loop) storeConfig(config nginxconf.Config, m *model.Model, p plan.Plan) {
+	l.storedConfig = remember(config, m.Settings.DefaultProfile, p.StateBytes)
+	l.storedConfig.Opened = beyondConfigured(m.Listeners, l.cfg.Listeners)
+	if err := l.storedConfig.write(l.cfg.AppliedFile); err != nil {
 		l.log.Warn("applied configuration not remembered", "err", err)
 	}
 }

@@ -99,7 +99,7 @@ type Config struct {
 	Secrets    Named    // nil: the source has them all
 	ConfigMaps Named    // likewise
 	Ways       Ways     // nil: nothing is probed
-	Witness    Witness  // nil: no history is kept
+	Recorder   Recorder // nil: no history is kept
 	Streams    Streams  // nil: there is no stream process
 	Ports      Ports    // nil: all ports are assumed free
 	Builder    Builder
@@ -112,9 +112,9 @@ type Config struct {
 	// Settings and Listeners serve a start from the state log, before any build.
 	Settings  model.Settings
 	Listeners []model.Listener
-	// MemoryFile remembers over a restart of the daemon which configuration was applied; its folder
+	// AppliedFile remembers over a restart of the daemon which configuration was applied; its folder
 	// exists.
-	MemoryFile string
+	AppliedFile string
 
 	// Window is how long the loop waits for further changes after one that follows closely on a
 	// pass; 0 means 20 ms. MaxDelay bounds how long a change waits; 0 means 100 ms.
@@ -156,14 +156,14 @@ const (
 
 // Fixed timeouts and periods.
 const (
-	// resolvePatience is how long the first pass waits for ExternalNames to be resolved. Without their addresses it would remove peers that
+	// resolveTimeout is how long the first pass waits for ExternalNames to be resolved. Without their addresses it would remove peers that
 	// the proxy still has.
-	resolvePatience = 5 * time.Second
+	resolveTimeout = 5 * time.Second
 	// rebuildPeriod is for what changes with time alone: certificates expire.
 	rebuildPeriod = time.Hour
-	// secretPatience is how long a pass waits for newly referenced Secrets. Without them it would report them as missing, and their paths
+	// secretTimeout is how long a pass waits for newly referenced Secrets. Without them it would report them as missing, and their paths
 	// would answer 503.
-	secretPatience = 2 * time.Second
+	secretTimeout = 2 * time.Second
 	// callTimeout bounds a call to the control socket, which has its own deadline for each request.
 	callTimeout = time.Minute
 )
@@ -181,19 +181,19 @@ type Loop struct {
 	catchUps chan chan caughtUp
 
 	// All below belongs to Run's goroutine.
-	now      Status // the next value of status
-	applied  plan.Applied
-	stale    bool            // applied must be observed before the next plan
-	served   []model.Profile // profiles that the last pushed state uses; nil before the first push
-	parts    parts           // what served refers to
-	revision uint64          // the last one that was used
-	logged   bool            // the log holds what the proxy holds
-	result   *compose.Result
-	composed *snapshot.Snapshot // the snapshot of the last build
-	memory   memory
-	rejected map[string]bool
-	failed   failedLoad
-	search   *search // nil unless one is running
+	now          Status // the next value of status
+	applied      plan.Applied
+	stale        bool            // applied must be observed before the next plan
+	served       []model.Profile // profiles that the last pushed state uses; nil before the first push
+	parts        parts           // what served refers to
+	revision     uint64          // the last one that was used
+	logged       bool            // the log holds what the proxy holds
+	result       *compose.Result
+	composed     *snapshot.Snapshot // the snapshot of the last build
+	storedConfig storedConfig
+	rejected     map[string]bool
+	failed       failedLoad
+	search       *search // nil unless one is running
 	// cleared are the profiles that a search found to be valid, until nginx runs them.
 	cleared  map[string]bool
 	why      error     // why the proxy cannot answer, as far as that is known; nil once it does
@@ -202,7 +202,7 @@ type Loop struct {
 	rendered nginxconf.Cache
 	debounce debouncer
 	retry    backOff
-	rival    rivalry
+	conflict daemonConflict
 	pace     pace
 	ports    ports
 }
@@ -258,7 +258,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.debounce.change(time.Now())
 		case <-l.resolved():
 			l.debounce.change(time.Now())
-		case <-l.judged():
+		case <-l.healthChanged():
 			l.debounce.change(time.Now())
 		case <-l.waysChanged():
 			l.debounce.change(time.Now())
@@ -297,7 +297,7 @@ func (l *Loop) resolved() <-chan struct{} {
 	return l.cfg.Resolver.Changed()
 }
 
-func (l *Loop) judged() <-chan struct{} {
+func (l *Loop) healthChanged() <-chan struct{} {
 	if l.cfg.Checker == nil {
 		return nil
 	}
@@ -314,7 +314,7 @@ func (l *Loop) due() time.Time {
 		}
 	}
 	// If another daemon pushes to the same proxy, nothing is due before our back-off ends.
-	if until := l.rival.until(); t.Before(until) {
+	if until := l.conflict.until(); t.Before(until) {
 		t = until
 	}
 	return t
@@ -348,9 +348,9 @@ func (l *Loop) run(ctx context.Context, now time.Time) error {
 	}
 	l.now.Failures++
 	l.stale = true
-	if errors.Is(err, errRival) {
+	if errors.Is(err, errOtherDaemon) {
 		// The conflict has been logged, and has a back-off of its own.
-		l.retry.soon(time.Now(), time.Until(l.rival.until()))
+		l.retry.soon(time.Now(), time.Until(l.conflict.until()))
 		l.now.Err = err
 		return err
 	}

@@ -674,7 +674,7 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 					r.changed <- struct{}{}
 					w.settle()
 				} else {
-					w.wait(resolvePatience)
+					w.wait(resolveTimeout)
 				}
 				w.want("a", "reload", "push")
 			})
@@ -683,25 +683,25 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 }
 
 // No secret in what the daemon remembers or logs.
-func TestMemoryFileHoldsNoSecret(t *testing.T) {
+func TestAppliedFileHoldsNoSecret(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		w.start()
 		w.source.set("cert-1", "big-16m")
 		w.settle()
-		b, err := os.ReadFile(w.cfg.MemoryFile)
+		b, err := os.ReadFile(w.cfg.AppliedFile)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if strings.Contains(string(b), "chain") || strings.Contains(string(b), "cert-1") {
 			t.Errorf("%s", b)
 		}
-		if m, err := readMemory(w.cfg.MemoryFile); err != nil || m.Generation != w.nginx.generation || len(m.ProfileList) != 1 {
+		if m, err := readStoredConfig(w.cfg.AppliedFile); err != nil || m.Generation != w.nginx.generation || len(m.ProfileList) != 1 {
 			t.Errorf("%+v, %v", m, err)
 		}
-		if err := os.WriteFile(w.cfg.MemoryFile, []byte("{"), 0o600); err != nil {
+		if err := os.WriteFile(w.cfg.AppliedFile, []byte("{"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readMemory(w.cfg.MemoryFile); err == nil || !strings.Contains(err.Error(), w.cfg.MemoryFile) {
+		if _, err := readStoredConfig(w.cfg.AppliedFile); err == nil || !strings.Contains(err.Error(), w.cfg.AppliedFile) {
 			t.Error(err)
 		}
 	})

@@ -129,7 +129,7 @@ func (s *site) daemon(stop nginxproc.StopMode) {
 	})
 	s.loop = New(Config{
 		Source: s.source, Builder: s.builder, Proxy: s.proxy, Control: s.control, StateLog: log, Layout: s.layout,
-		Settings: s.builder.settings, Listeners: s.builder.listeners, MemoryFile: filepath.Join(s.dir, "applied.json"),
+		Settings: s.builder.settings, Listeners: s.builder.listeners, AppliedFile: filepath.Join(s.dir, "applied.json"),
 		Log: logger,
 	})
 	ctx, cancel := context.WithCancel(s.t.Context())

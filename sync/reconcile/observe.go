@@ -26,7 +26,7 @@ func (l *Loop) observe(ctx context.Context) {
 		l.lost()
 		return
 	}
-	if l.encounter(s) {
+	if l.detectConflict(s) {
 		l.debounce.change(time.Now())
 		return
 	}
@@ -67,25 +67,25 @@ func (l *Loop) foreign(pusher string) bool {
 	return pusher != "" && pusher != l.cfg.Control.Pusher()
 }
 
-// errRival ends a pass because another daemon pushes to the same proxy.
-var errRival = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
+// errOtherDaemon ends a pass because another daemon pushes to the same proxy.
+var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// encounter reports whether another daemon has pushed since the last observation, and backs off if so. A push from before we first saw this
+// detectConflict reports whether another daemon has pushed since the last observation, and backs off if so. A push from before we first saw this
 // dict does not count: it is most likely our predecessor's.
-func (l *Loop) encounter(s luapush.State) bool {
+func (l *Loop) detectConflict(s luapush.State) bool {
 	if s.Boot != l.applied.BootID || s.Revision == l.applied.Revision || !l.foreign(s.Pusher) {
 		return false
 	}
 	l.stale = true
 	l.applied.Known, l.applied.Revision = false, s.Revision
-	l.step(s.Pusher)
+	l.backOffFrom(s.Pusher)
 	return true
 }
 
-// step backs off from another daemon.
-func (l *Loop) step(pusher string) {
-	l.rival.met(pusher, time.Now())
-	l.log.Warn("another daemon pushes to this proxy", "pusher", pusher, "retryIn", time.Until(l.rival.until()))
+// backOffFrom backs off from another daemon.
+func (l *Loop) backOffFrom(pusher string) {
+	l.conflict.notePush(pusher, time.Now())
+	l.log.Warn("another daemon pushes to this proxy", "pusher", pusher, "retryIn", time.Until(l.conflict.until()))
 }
 
 // state asks the proxy and notes the answer for Status.
@@ -116,8 +116,8 @@ func (l *Loop) resync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if l.encounter(s) {
-		return errRival
+	if l.detectConflict(s) {
+		return errOtherDaemon
 	}
 	config := l.configOf(s)
 	if l.applied.Known && s.Boot == l.applied.BootID && s.Revision == l.applied.Revision {
@@ -160,8 +160,8 @@ func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 	case "":
 	case l.applied.Config.Generation:
 		return l.applied.Config
-	case l.memory.Generation:
-		return l.memory.config()
+	case l.storedConfig.Generation:
+		return l.storedConfig.config()
 	}
 	return nginxconf.Config{}
 }

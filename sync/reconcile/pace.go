@@ -51,8 +51,8 @@ func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
 	return next
 }
 
-// told adds a problem for each host that waits for a reload.
-func (p *pace) told(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
+// withWaiting adds a problem for each host that waits for a reload.
+func (p *pace) withWaiting(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if len(p.waiting) == 0 {
 		return r
 	}

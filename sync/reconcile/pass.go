@@ -27,7 +27,7 @@ const maxBuilds = 16
 // begin adopts a running proxy. If there is none, it starts one from the state log, before any source is read.
 func (l *Loop) begin(ctx context.Context) {
 	var err error
-	if l.memory, err = statefile.Load(l.cfg.MemoryFile, statefile.JSON[memory]); err != nil {
+	if l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig]); err != nil {
 		l.log.Warn("applied configuration not remembered: the proxy will be reloaded once", "err", err)
 	}
 	running := l.cfg.Proxy.Adopt(ctx)
@@ -82,7 +82,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if errors.Is(err, errRebuild) {
 			continue
 		}
-		result = l.withLateChecks(l.pace.told(result, snap), snap)
+		result = l.withLateChecks(l.pace.withWaiting(result, snap), snap)
 		l.result, l.now.Objects = result, l.composed
 		if err != nil {
 			l.now.Ready = false
@@ -96,7 +96,7 @@ func (l *Loop) pass(ctx context.Context) error {
 
 func (l *Loop) finish(p Pass) {
 	l.now.Ready, l.now.LastPass = true, time.Now()
-	l.rival.settled()
+	l.conflict.settled()
 	if p.Changed {
 		l.log.Info("applied", "revision", p.Revision, "took", p.Took)
 	}
@@ -117,7 +117,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if len(r.UnknownRegexes) == 0 {
 		return r, nil
 	}
-	if err := l.look(ctx); err != nil {
+	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
 	if !l.applied.Known {
@@ -156,7 +156,7 @@ func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
 	if err != nil && !errors.Is(err, errRebuild) {
 		return err
 	}
-	return l.look(ctx)
+	return l.refreshApplied(ctx)
 }
 
 // completed adds DNS answers and health results to a snapshot.
@@ -207,7 +207,7 @@ func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 	if a.since.IsZero() {
 		a.since = now
 	}
-	left := secretPatience - now.Sub(a.since)
+	left := secretTimeout - now.Sub(a.since)
 	if left <= 0 {
 		*a = asking{given: wanted}
 		return false
@@ -218,7 +218,7 @@ func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 
 // waitForNames holds the first pass back until all external names have been looked up.
 func (l *Loop) waitForNames(s *snapshot.Snapshot, names []string) bool {
-	return l.cfg.Resolver != nil && l.result == nil && lacksAnswers(s, names) && l.holdFirstPass(resolvePatience)
+	return l.cfg.Resolver != nil && l.result == nil && lacksAnswers(s, names) && l.holdFirstPass(resolveTimeout)
 }
 
 func lacksAnswers(s *snapshot.Snapshot, names []string) bool {
@@ -245,8 +245,8 @@ func (l *Loop) holdFirstPass(patience time.Duration) bool {
 	return true
 }
 
-// look sets l.applied to the proxy's actual state. If the proxy does not answer, it is first resumed with its old configuration.
-func (l *Loop) look(ctx context.Context) error {
+// refreshApplied sets l.applied to the proxy's actual state. If the proxy does not answer, it is first resumed with its old configuration.
+func (l *Loop) refreshApplied(ctx context.Context) error {
 	if !l.stale && l.applied.Known {
 		return nil
 	}
@@ -267,7 +267,7 @@ func (l *Loop) look(ctx context.Context) error {
 // reload that fails does not hold up the push of what needs none.
 func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err error) {
 	l.handOver(ctx)
-	if err := l.look(ctx); err != nil {
+	if err := l.refreshApplied(ctx); err != nil {
 		return false, err
 	}
 	encoded := l.encoder.Encode(r.Model)
@@ -297,13 +297,13 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 			changed = reloadErr == nil
 			err := l.afterReload(ctx, p)
 			if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
-				return false, l.away(reloadErr) // the failed reload is why the proxy does not answer
+				return false, l.explainUnreachable(reloadErr) // the failed reload is why the proxy does not answer
 			}
 			if err != nil {
 				return changed, errors.Join(reloadErr, err)
 			}
 		}
-		served = l.guardMeanwhile(served)
+		served = l.guardDuringSearch(served)
 		d.State = l.keep(l.hold(served, l.encoder.Encode(served)))
 		p = plan.Diff(l.applied, d)
 	}
@@ -323,8 +323,8 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 	return changed || p.Push, reloadErr
 }
 
-// away makes Status report the cause that keeps the proxy from answering, instead of the failed call.
-func (l *Loop) away(why error) error {
+// explainUnreachable makes Status report the cause that keeps the proxy from answering, instead of the failed call.
+func (l *Loop) explainUnreachable(why error) error {
 	l.why = nil
 	var taken *takenError
 	if errors.As(why, &taken) || errors.Is(why, nginxproc.ErrSocketGone) {
@@ -373,20 +373,20 @@ func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, er
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
-	witnessed := l.witnessPush(state, delta)
+	recordCommit := l.recordPush(state, delta)
 	l.record(l.revision, state, records)
 	l.beats.Add(1)
 	pushing, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	committed, err := l.cfg.Control.Push(pushing, luapush.Push{Base: l.applied.Revision, Revision: l.revision, Records: records})
 	if err != nil {
-		return l.refused(err)
+		return l.pushFailed(err)
 	}
 	delta.Apply(l.applied.Pointers, l.applied.Bodies)
 	l.applied.Revision, l.applied.MemoryRefused, l.applied.State = committed, false, state
 	l.logged = true
 	l.now.Pushes++
-	witnessed()
+	recordCommit()
 	return nil
 }
 
@@ -413,8 +413,8 @@ func (l *Loop) align(state luastate.State) {
 	_ = l.cfg.StateLog.Append(l.applied.Revision, changes.Records(l.applied.Revision)) // see record
 }
 
-// refused handles a failed push. The proxy's state is unknown afterwards.
-func (l *Loop) refused(err error) error {
+// pushFailed handles a failed push. The proxy's state is unknown afterwards.
+func (l *Loop) pushFailed(err error) error {
 	l.applied.Known, l.logged, l.stale = false, false, true
 	var answer *luapush.Refused
 	switch {
@@ -425,11 +425,11 @@ func (l *Loop) refused(err error) error {
 		l.applied.MemoryRefused = true
 		return errRebuild
 	case errors.Is(err, luapush.ErrBusy) && errors.As(err, &answer):
-		if l.rival.name != answer.Pusher {
+		if l.conflict.name != answer.Pusher {
 			l.log.Warn("another daemon pushes to this proxy", "pusher", answer.Pusher)
 		}
-		l.rival.blocked(answer.Pusher, time.Now())
-		return fmt.Errorf("%w: %w", errRival, err)
+		l.conflict.blocked(answer.Pusher, time.Now())
+		return fmt.Errorf("%w: %w", errOtherDaemon, err)
 	}
 	return err
 }

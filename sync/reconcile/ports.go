@@ -65,7 +65,7 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 			return nil
 		}
 	}
-	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.memory.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
+	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
 		return r
 	}
 	refused := map[netip.AddrPort]string{}
@@ -73,9 +73,9 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	before := len(refused)
 	l.checkForwarded(r.ForwardedPorts, refused)
 	m := *r.Model
-	m.Listeners = keepWildcards(m.Listeners, l.memory.Opened)
-	running := !l.stale && l.memory.Generation == l.applied.Config.Generation
-	added, removed := without(m.Listeners, l.memory.Opened), without(l.memory.Opened, m.Listeners)
+	m.Listeners = keepWildcards(m.Listeners, l.storedConfig.Opened)
+	running := !l.stale && l.storedConfig.Generation == l.applied.Config.Generation
+	added, removed := without(m.Listeners, l.storedConfig.Opened), without(l.storedConfig.Opened, m.Listeners)
 	if !running {
 		added = without(m.Listeners, nil)
 	}
@@ -243,7 +243,7 @@ func beyondConfigured(all, configured []model.Listener) []model.Listener {
 // rememberedListeners are those for a start without a source. lost reports that a port of a Gateway was taken meanwhile.
 func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
-	opened := slices.SortedFunc(slices.Values(l.memory.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
+	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
 	for _, one := range opened {
 		at := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return one.Covers(c.Address) })
 		switch {
@@ -262,7 +262,7 @@ func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 // LostPorts reports whether LastApplied leaves out ports of Gateways that the applied configuration has.
 func LostPorts(cfg Config) bool {
 	l := &Loop{cfg: cfg}
-	l.memory, _ = readMemory(cfg.MemoryFile) // after an error none are known
+	l.storedConfig, _ = readStoredConfig(cfg.AppliedFile) // after an error none are known
 	_, lost := l.rememberedListeners()
 	return lost
 }

@@ -69,9 +69,9 @@ func (l *Loop) use(c Config) {
 // passNow runs a pass, unless we are backing off from another daemon.
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
-	if now.Before(l.rival.until()) {
+	if now.Before(l.conflict.until()) {
 		l.debounce.change(now)
-		return errRival
+		return errOtherDaemon
 	}
 	return l.run(ctx, now)
 }

@@ -208,9 +208,9 @@ func withoutNew(reasons []plan.Reason) []plan.Reason {
 	})
 }
 
-// reloadMeanwhile reloads during a search, with the running profiles and with those of full that an earlier search has cleared. So a stream of
+// reloadDuringSearch reloads during a search, with the running profiles and with those of full that an earlier search has cleared. So a stream of
 // bad profiles cannot hold up good ones for ever.
-func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config) error {
+func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config) error {
 	runs := l.applied.Config
 	layout := l.layout(slices.Clone(runs.ProfileList))
 	layout.KeepIdentities = slices.Concat(runs.Identities, full.Identities)
@@ -222,7 +222,7 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
-	handshakes := l.handshakesMeanwhile(m.HostTLS)
+	handshakes := l.handshakesDuringSearch(m.HostTLS)
 	if len(layout.KeepProfiles) == len(runs.ProfileList) && len(plan.ChangedHandshakes(runs.HostTLS, handshakes)) == 0 {
 		p.Reload = withoutNew(p.Reload)
 	}
@@ -233,7 +233,7 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 	if err != nil {
 		return err
 	}
-	if err := l.failed.lately(config.Generation); err != nil {
+	if err := l.failed.recentError(config.Generation); err != nil {
 		return err
 	}
 	err = l.load(ctx, config, m, p)
@@ -245,9 +245,9 @@ func (l *Loop) reloadMeanwhile(ctx context.Context, m *model.Model, p plan.Plan,
 	return err
 }
 
-// guardMeanwhile keeps hosts with access control from being held during a search, because their old version may admit more. They do without
+// guardDuringSearch keeps hosts with access control from being held during a search, because their old version may admit more. They do without
 // their new profiles instead. So do the hosts of Gateways, from which a route may have been detached.
-func (l *Loop) guardMeanwhile(m *model.Model) *model.Model {
+func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
 	}

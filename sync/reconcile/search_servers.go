@@ -50,9 +50,9 @@ func (l *Loop) acceptedServer(s *model.TLSServer) bool {
 	return l.cleared[s.ID] || slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(runs *model.TLSServer) bool { return runs.ID == s.ID })
 }
 
-// handshakesMeanwhile returns the desired handshakes as far as nginx is known to accept them. Other hosts keep the one they have.
+// handshakesDuringSearch returns the desired handshakes as far as nginx is known to accept them. Other hosts keep the one they have.
 // So bad settings that keep coming cannot hold up the revocation list of another host.
-func (l *Loop) handshakesMeanwhile(desired model.HostTLS) model.HostTLS {
+func (l *Loop) handshakesDuringSearch(desired model.HostTLS) model.HostTLS {
 	runs := l.applied.Config.HostTLS
 	accepted, former := map[string]*model.TLSServer{}, map[model.HostName]model.TLSHost{}
 	for _, s := range slices.Concat(runs.Servers, desired.Servers) {

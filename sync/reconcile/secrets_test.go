@@ -51,7 +51,7 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		w.cfg.Secrets, w.cfg.Builder = s, secretBuilder{w.builder}
 		w.start()
 		w.source.set("a")
-		w.wait(secretPatience / 2)
+		w.wait(secretTimeout / 2)
 		w.want("")
 		s.learn("a")
 		w.follow("a", "reload", "push")
@@ -60,15 +60,15 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		}
 		// A new one holds back everything, for a moment.
 		w.source.set("a", "b")
-		w.wait(secretPatience / 2)
+		w.wait(secretTimeout / 2)
 		w.want("a")
 		s.learn("b")
 		w.follow("a b", "push")
 		// One that is never read.
 		w.source.set("a", "b", "c")
-		w.wait(secretPatience / 2)
+		w.wait(secretTimeout / 2)
 		w.want("a b")
-		w.wait(secretPatience)
+		w.wait(secretTimeout)
 		w.want("a b c", "push")
 		w.follow("a b c*1", "push")
 	})

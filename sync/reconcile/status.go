@@ -72,9 +72,9 @@ func (l *Loop) publish() {
 	s.Applied = l.applied.Revision
 	s.Desired = max(l.revision, l.applied.Revision)
 	s.LogErr = l.cfg.StateLog.Condition()
-	s.Rival = l.rival.name
+	s.Rival = l.conflict.name
 	s.LastKnownGood = !s.Synced && s.ProxyErr == nil && s.Proxy.Revision > 0
-	s.Result, s.Opened = l.result, l.memory.Opened
+	s.Result, s.Opened = l.result, l.storedConfig.Opened
 	if l.result != nil {
 		s.Problems = l.result.Problems
 	}

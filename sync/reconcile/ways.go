@@ -9,8 +9,8 @@ type Ways interface {
 	Waiting() bool
 }
 
-// waysPatience is enough to probe the default route, a route of headgate's and the NodePorts one after the other.
-const waysPatience = 8 * time.Second
+// waysTimeout is enough to probe the default route, a route of headgate's and the NodePorts one after the other.
+const waysTimeout = 8 * time.Second
 
 func (l *Loop) waysChanged() <-chan struct{} {
 	if l.cfg.Ways == nil {
@@ -22,5 +22,5 @@ func (l *Loop) waysChanged() <-chan struct{} {
 // waitForWays holds the first pass back for the first probes: without them it would replace the working peers that the proxy has,
 // such as NodePorts, by pods that do not answer.
 func (l *Loop) waitForWays() bool {
-	return l.cfg.Ways != nil && l.result == nil && l.cfg.Ways.Waiting() && l.holdFirstPass(waysPatience)
+	return l.cfg.Ways != nil && l.result == nil && l.cfg.Ways.Waiting() && l.holdFirstPass(waysTimeout)
 }

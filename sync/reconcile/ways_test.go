@@ -17,7 +17,7 @@ func (f *fakeWays) Waiting() bool            { return !f.probed.Load() }
 func TestTheFirstPassWaitsForProbes(t *testing.T) {
 	for name, end := range map[string]func(*fakeWays){
 		"until they are there": func(f *fakeWays) { f.probed.Store(true); f.changed <- struct{}{} },
-		"but not for ever":     func(*fakeWays) { time.Sleep(waysPatience) }, // the clock is that of synctest
+		"but not for ever":     func(*fakeWays) { time.Sleep(waysTimeout) }, // the clock is that of synctest
 	} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(t *testing.T, w *world) {

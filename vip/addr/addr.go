@@ -117,9 +117,9 @@ type term struct {
 	began    time.Time
 }
 
-// youth is the divisor for the first part of a lifetime, in which an address is not refreshed. Without it, each of many VIPs that are added in
+// refreshDivisor is the divisor for the first part of a lifetime, in which an address is not refreshed. Without it, each of many VIPs that are added in
 // turn would refresh all earlier ones.
-const youth = 10
+const refreshDivisor = 10
 
 // Close closes the sockets. It leaves the addresses where they are: [Cleanup] and Apply(nil) remove them.
 // Run ends with it.
@@ -175,10 +175,10 @@ func (s *Set) Apply(desired []Address) error {
 }
 
 const (
-	// routePatience bounds the wait until the kernel accepts packets for new IPv6 addresses, and routeLook is the polling period. The wait is
+	// routeTimeout bounds the wait until the kernel accepts packets for new IPv6 addresses, and routePoll is the polling period. The wait is
 	// usually shorter than that; beside 8 busy processes it was 2.7 ms.
-	routePatience = 50 * time.Millisecond
-	routeLook     = 300 * time.Microsecond
+	routeTimeout = 50 * time.Millisecond
+	routePoll    = 300 * time.Microsecond
 )
 
 // await waits until the kernel accepts packets for new addresses. It adds the local route of an IPv6 address asynchronously, and packets that
@@ -193,9 +193,9 @@ func (s *Set) await(fresh []placed) {
 	if left = s.unreachable(left); len(left) == 0 {
 		return
 	}
-	timer := time.NewTimer(routePatience)
+	timer := time.NewTimer(routeTimeout)
 	defer timer.Stop()
-	look := time.NewTicker(routeLook)
+	look := time.NewTicker(routePoll)
 	defer look.Stop()
 	for len(left) > 0 {
 		select {
@@ -476,7 +476,7 @@ func (s *Set) lasts(w placed, have inventory) bool {
 	last := s.given[w.entry()]
 	age := time.Since(last.began)
 	// The kernel counts whole seconds. A lifetime that another program shortened is refreshed.
-	return last.lifetime == w.Lifetime && age < w.Lifetime/youth && there.lifetime >= w.Lifetime-age-time.Second
+	return last.lifetime == w.Lifetime && age < w.Lifetime/refreshDivisor && there.lifetime >= w.Lifetime-age-time.Second
 }
 
 func (s *Set) replace(due []placed, have inventory, changed *changes) error {

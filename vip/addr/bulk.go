@@ -28,8 +28,8 @@ type bulk struct {
 // answerBytes holds an answer: an error with the request in it, or a route.
 const answerBytes = 8 << 10
 
-// answerPatience bounds the wait for an answer, which the kernel has written before the call of the request returns.
-const answerPatience = 5 // seconds
+// answerTimeout bounds the wait for an answer, which the kernel has written before the call of the request returns.
+const answerTimeout = 5 // seconds
 
 // openBulk opens it in the network namespace of the calling thread.
 func openBulk() (*bulk, error) {
@@ -39,7 +39,7 @@ func openBulk() (*bulk, error) {
 	}
 	err = errors.Join(
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),
-		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: answerPatience}))
+		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: answerTimeout}))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open a netlink socket: %w", err), unix.Close(fd))
 	}

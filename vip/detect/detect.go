@@ -260,7 +260,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	}
 	err := d.own(ctx, failed, &running)
 	close(d.done)
-	d.sayFarewell()
+	d.sayGoodbye()
 	cancel()
 	closing := d.Close()
 	running.Wait()
@@ -291,7 +291,7 @@ func (d *Detector) own(ctx context.Context, failed <-chan error, running *sync.W
 		case f := <-d.do:
 			f(time.Now())
 		case <-d.published:
-			d.sendAll(letter{kind: beat})
+			d.sendAll(outgoing{kind: beat})
 		case <-d.membersSet:
 			d.setMembers(ctx, running)
 		case <-d.linksSet:
@@ -303,7 +303,7 @@ func (d *Detector) own(ctx context.Context, failed <-chan error, running *sync.W
 			d.judged(func(j *judge) { j.tick(now) })
 			if now.Sub(beaten) >= d.cfg.Interval-d.cfg.Interval/(2*ticksPerInterval) {
 				beaten = now
-				d.sendAll(letter{kind: beat})
+				d.sendAll(outgoing{kind: beat})
 			}
 		}
 		d.act(deadline)
@@ -323,7 +323,7 @@ func (d *Detector) judged(f func(*judge)) {
 func (d *Detector) act(deadline *time.Timer) {
 	j := d.judge // only this goroutine writes it
 	for _, a := range j.asks {
-		d.sendTo(a.host, letter{kind: challenge, nonce: a.nonce, to: a.host})
+		d.sendTo(a.host, outgoing{kind: challenge, nonce: a.nonce, to: a.host})
 	}
 	j.asks = j.asks[:0]
 	for ; j.logged < len(j.out); j.logged++ {

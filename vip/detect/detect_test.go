@@ -535,12 +535,12 @@ func TestAHostThatIsJustNotNamedYetIsNotTold(t *testing.T) {
 	now := time.Unix(1000, 0)
 	early := Stranger{Detector: UDP, From: "10.0.0.2", Claims: "b", Reason: noMember}
 	s.note(early, now)
-	s.note(early, now.Add(strangerPatience-1))
+	s.note(early, now.Add(unknownHostGrace-1))
 	if log.String() != "" {
 		t.Errorf("told at once: %s", log)
 	}
-	s.note(early, now.Add(strangerPatience))
-	s.note(early, now.Add(2*strangerPatience))
+	s.note(early, now.Add(unknownHostGrace))
+	s.note(early, now.Add(2*unknownHostGrace))
 	if n := strings.Count(log.String(), "claims=b"); n != 1 {
 		t.Errorf("%d lines, want one", n)
 	}

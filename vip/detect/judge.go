@@ -59,7 +59,7 @@ type member struct {
 	verdict     Kind
 	since       time.Time
 	reason      string
-	ears        map[Via]*ear
+	ears        map[Via]*detectorState
 
 	state        []byte
 	stateCounter uint64
@@ -79,8 +79,8 @@ type member struct {
 	crashes, silences, falseCrashes, falseSilences, doubts uint64
 }
 
-// ear is the state of one detector for a member.
-type ear struct {
+// detectorState is the state of one detector for a member.
+type detectorState struct {
 	DetectorStatus
 	counter uint64 // of the newest packet
 }
@@ -102,9 +102,9 @@ func (j *judge) watch(members []Member) {
 		wanted[p.Host] = true
 		known := j.members[p.Host]
 		if known == nil {
-			known = &member{ears: map[Via]*ear{}}
+			known = &member{ears: map[Via]*detectorState{}}
 			for _, d := range j.detectors {
-				known.ears[d] = &ear{DetectorStatus: DetectorStatus{Detector: d}}
+				known.ears[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
 			}
 			j.members[p.Host] = known
 		}
@@ -120,7 +120,7 @@ func (j *judge) watch(members []Member) {
 func (j *judge) addOptional(d Via) {
 	j.detectors, j.optional = append(j.detectors, d), append(j.optional, d)
 	for _, p := range j.members {
-		p.ears[d] = &ear{DetectorStatus: DetectorStatus{Detector: d}}
+		p.ears[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
 	}
 }
 
@@ -155,7 +155,7 @@ func (j *judge) hear(now time.Time, via Via, p packet) {
 	j.hearState(now, from, p)
 }
 
-func (e *ear) listen(now time.Time, counter uint64) {
+func (e *detectorState) listen(now time.Time, counter uint64) {
 	e.Heard = now
 	e.Heartbeats++
 	e.counter = max(e.counter, counter)
@@ -228,8 +228,8 @@ func (j *judge) takeBack(now time.Time, from *member) {
 
 func (j *judge) revive(now time.Time, from *member, e Event) {
 	from.verdict, from.since, from.reason = Up, now, e.Reason
-	for _, ear := range from.ears {
-		ear.Lost = false
+	for _, detectorState := range from.ears {
+		detectorState.Lost = false
 	}
 	j.emit(now, from, e)
 }
@@ -356,7 +356,7 @@ func (j *judge) listenFor(now time.Time, p *member) {
 }
 
 // compare reports a detector that is quiet while another one hears the member.
-func (j *judge) compare(now time.Time, p *member, e *ear, quiet time.Duration) {
+func (j *judge) compare(now time.Time, p *member, e *detectorState, quiet time.Duration) {
 	mine := now.Sub(later(e.Heard, p.since))
 	switch {
 	case !e.Lost && mine > lostMisses*j.interval && quiet <= j.silence():

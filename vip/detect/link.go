@@ -136,8 +136,8 @@ func (d *Detector) sendLink(ctx context.Context, l *link, conn *rawpacket.Conn, 
 			return
 		case <-l.out.wake:
 		}
-		for _, letter := range l.out.take() {
-			_, _ = conn.WriteTo(frame(broadcast.HardwareAddr, own, d.seal(letter, overLink)), broadcast) // down, or full: the member judges by what comes
+		for _, outgoing := range l.out.take() {
+			_, _ = conn.WriteTo(frame(broadcast.HardwareAddr, own, d.seal(outgoing, overLink)), broadcast) // down, or full: the member judges by what comes
 		}
 	}
 }

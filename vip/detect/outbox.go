@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// letter is a queued message. It gets the newest state when it is sent.
-type letter struct {
+// outgoing is a queued message. It gets the newest state when it is sent.
+type outgoing struct {
 	kind    kind
 	nonce   [nonceBytes]byte
 	to      string
@@ -21,13 +21,13 @@ type outbox struct {
 	wake chan struct{} // capacity 1: there is something
 
 	mu      sync.Mutex // guards letters
-	letters []letter
+	letters []outgoing
 }
 
 func newOutbox() *outbox { return &outbox{wake: make(chan struct{}, 1)} }
 
 // put adds the letter; a heartbeat to the same address that still waits makes another one needless.
-func (o *outbox) put(l letter) {
+func (o *outbox) put(l outgoing) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if len(o.letters) >= outboxDepth {
@@ -42,7 +42,7 @@ func (o *outbox) put(l letter) {
 	poke(o.wake)
 }
 
-func (o *outbox) take() []letter {
+func (o *outbox) take() []outgoing {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	letters := o.letters
@@ -51,7 +51,7 @@ func (o *outbox) take() []letter {
 }
 
 // seal makes the packet of a letter for a channel.
-func (d *Detector) seal(l letter, over channel) []byte {
+func (d *Detector) seal(l outgoing, over channel) []byte {
 	ring := *d.keys.Load()
 	return ring[0].seal(packet{
 		kind: l.kind, channel: over, incarnation: d.incarnation, counter: d.counter.Add(1),
@@ -60,7 +60,7 @@ func (d *Detector) seal(l letter, over channel) []byte {
 }
 
 // sendAll sends to every member over every channel.
-func (d *Detector) sendAll(l letter) {
+func (d *Detector) sendAll(l outgoing) {
 	for s := range d.sessions {
 		s.out.put(l)
 	}
@@ -74,7 +74,7 @@ func (d *Detector) sendAll(l letter) {
 }
 
 // sendTo sends to one member over every channel; on links all hear it.
-func (d *Detector) sendTo(host string, l letter) {
+func (d *Detector) sendTo(host string, l outgoing) {
 	for s := range d.sessions {
 		if s.host == host {
 			s.out.put(l)
@@ -89,9 +89,9 @@ func (d *Detector) sendTo(host string, l letter) {
 	}
 }
 
-// sayFarewell tells the members that this process stops. It bypasses the queues, whose senders are ending.
-func (d *Detector) sayFarewell() {
-	l := letter{kind: farewell}
+// sayGoodbye tells the members that this process stops. It bypasses the queues, whose senders are ending.
+func (d *Detector) sayGoodbye() {
+	l := outgoing{kind: farewell}
 	for s := range d.sessions {
 		_ = s.write(d.seal(l, overSession)) // the others carry it too
 	}

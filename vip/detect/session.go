@@ -74,7 +74,7 @@ func (d *Detector) setMembers(ctx context.Context, running *sync.WaitGroup) {
 			delete(d.members, host)
 		}
 	}
-	d.sendAll(letter{kind: beat})
+	d.sendAll(outgoing{kind: beat})
 }
 
 // keepSession dials the member for ever, and finds out what the end of a session means.
@@ -151,9 +151,9 @@ func (d *Detector) introduce(s *session) error {
 		d.strangers.note(Stranger{Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected"}, time.Now())
 		return errors.New("another host answers at this address")
 	}
-	ours := letter{kind: challenge, to: s.host}
+	ours := outgoing{kind: challenge, to: s.host}
 	_, _ = rand.Read(ours.nonce[:]) // never fails (crypto/rand)
-	if err := s.write(d.seal(letter{kind: answer, nonce: greeting.nonce, to: s.host}, overSession), d.seal(ours, overSession)); err != nil {
+	if err := s.write(d.seal(outgoing{kind: answer, nonce: greeting.nonce, to: s.host}, overSession), d.seal(ours, overSession)); err != nil {
 		return err
 	}
 	return d.awaitAnswer(s, ours.nonce)
@@ -203,7 +203,7 @@ func (d *Detector) greet(s *session, nonce [nonceBytes]byte) error {
 	if err := s.conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return fmt.Errorf("set a deadline: %w", err)
 	}
-	return s.write(d.seal(letter{kind: challenge, nonce: nonce}, overSession))
+	return s.write(d.seal(outgoing{kind: challenge, nonce: nonce}, overSession))
 }
 
 // welcome does the accepting part of the handshake and runs the session; proven is called when it no longer counts
@@ -292,7 +292,7 @@ func (d *Detector) join(now time.Time, s *session) {
 	}
 	d.sessions[s] = struct{}{}
 	d.judged(func(j *judge) { j.greeted(now, s.host, s.incarnation) })
-	s.out.put(letter{kind: beat})
+	s.out.put(outgoing{kind: beat})
 }
 
 func (d *Detector) sendSession(ctx context.Context, s *session) {

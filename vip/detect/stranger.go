@@ -28,9 +28,9 @@ const (
 	strangerLog = 10 * time.Minute
 	// strangerBurst bounds the lines about new strangers in strangerLog.
 	strangerBurst = 8
-	// strangerPatience is how long an authentic host may stay unknown until it is reported: it may have been started a
+	// unknownHostGrace is how long an authentic host may stay unknown until it is reported: it may have been started a
 	// moment before SetMembers names it.
-	strangerPatience = 10 * time.Second
+	unknownHostGrace = 10 * time.Second
 )
 
 const noMember = "authentic, but no member has this name"
@@ -58,7 +58,7 @@ func (s *strangers) note(n Stranger, now time.Time) {
 	k := s.find(n, now)
 	k.Count++
 	k.Last = now
-	if n.Reason == noMember && now.Sub(k.First) < strangerPatience {
+	if n.Reason == noMember && now.Sub(k.First) < unknownHostGrace {
 		return
 	}
 	if !k.logged.IsZero() && now.Sub(k.logged) < strangerLog {

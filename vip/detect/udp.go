@@ -47,21 +47,21 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return nil //nolint:nilerr // the end that was asked for
-		case err != nil && !passing(err):
+		case err != nil && !isTemporary(err):
 			return fmt.Errorf("read UDP heartbeats: %w", err)
 		case err != nil:
 			continue
 		}
 		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
-		d.receive(UDP, overUDP, buffer[:n], from.Addr().String(), func(l letter) {
+		d.receive(UDP, overUDP, buffer[:n], from.Addr().String(), func(l outgoing) {
 			l.address = from
 			d.udpOut.put(l)
 		})
 	}
 }
 
-// passing tells temporary errors from those of the socket.
-func passing(err error) bool {
+// isTemporary tells temporary errors from those of the socket.
+func isTemporary(err error) bool {
 	var timeout net.Error
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM) ||
 		errors.Is(err, syscall.EMSGSIZE) || errors.As(err, &timeout) && timeout.Timeout()
@@ -82,7 +82,7 @@ func (d *Detector) sendUDP(ctx context.Context) {
 
 // receive takes the bytes of one packet: complains of those that are not to be believed, answers challenges through
 // reply, and hands the rest to the judge.
-func (d *Detector) receive(via Via, over channel, b []byte, from string, reply func(letter)) {
+func (d *Detector) receive(via Via, over channel, b []byte, from string, reply func(outgoing)) {
 	p, err := d.keys.Load().open(b, over)
 	if err != nil {
 		d.strangers.note(Stranger{Detector: via, From: from, Claims: p.from, Reason: err.Error()}, time.Now())
@@ -91,12 +91,12 @@ func (d *Detector) receive(via Via, over channel, b []byte, from string, reply f
 	d.believe(via, p, from, reply)
 }
 
-func (d *Detector) believe(via Via, p packet, from string, reply func(letter)) {
+func (d *Detector) believe(via Via, p packet, from string, reply func(outgoing)) {
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // our own broadcast, brought back by a bridge
 	}
 	if p.kind == challenge && p.to == d.cfg.Host && d.answers.allow(time.Now()) {
-		reply(letter{kind: answer, nonce: p.nonce, to: p.from})
+		reply(outgoing{kind: answer, nonce: p.nonce, to: p.from})
 	}
 	d.post(func(now time.Time) {
 		d.judged(func(j *judge) {

@@ -64,10 +64,10 @@ type Flows struct {
 
 // target is where the flows of a VIP are sent on.
 type target struct {
-	host   netip.Addr // without zone
-	index  int        // of the interface
-	circle Circle
-	until  time.Time
+	host  netip.Addr // without zone
+	index int        // of the interface
+	ring  Ring
+	until time.Time
 }
 
 // New adopts what a previous process left, which lasts until its deadlines. The caller must call Close, which changes nothing in the kernel.
@@ -138,9 +138,9 @@ func (f *Flows) Available(vip netip.Addr) error {
 	return fam.available()
 }
 
-// Circle describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. The zero value is a
+// Ring describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. The zero value is a
 // chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
-type Circle struct {
+type Ring struct {
 	Hosts int // this one included, at most [MaxHosts]
 	// Copies means that all hosts but the owner have called Keep for the VIP, and so recognize a copy.
 	Copies bool
@@ -151,7 +151,7 @@ type Circle struct {
 
 // Forward is Pass along a chain.
 func (f *Flows) Forward(vips []netip.Addr, old netip.Addr, until time.Time) error {
-	return f.Pass(vips, old, Circle{}, until)
+	return f.Pass(vips, old, Ring{}, until)
 }
 
 // Pass forwards TCP packets for the VIPs that have no local socket to another host, until the deadline, at most [MaxKeep] from now. old is
@@ -159,7 +159,7 @@ func (f *Flows) Forward(vips []netip.Addr, old netip.Addr, until time.Time) erro
 // IPv4-mapped if it is IPv4. Another call changes host and deadline atomically. The error wraps [ErrElsewhere] if the host is not on the link.
 //
 // A packet that no host of the ring knows returns to the first one, which answers it as usual.
-func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Circle, until time.Time) error {
+func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Ring, until time.Time) error {
 	if c.Hosts > MaxHosts {
 		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", c.Hosts, MaxHosts)
 	}
@@ -181,7 +181,7 @@ func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Circle, until time.Tim
 	}
 	some := map[netip.Addr]target{}
 	for _, vip := range vips {
-		some[vip.Unmap()] = target{host: old.WithZone("").Unmap(), index: index, circle: c, until: until}
+		some[vip.Unmap()] = target{host: old.WithZone("").Unmap(), index: index, ring: c, until: until}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -209,7 +209,7 @@ func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
 		return false
 	}
 	maps.Copy(f.forwarded, some)
-	f.look()
+	f.wakeUp()
 	return true
 }
 
@@ -257,7 +257,7 @@ func (f *Flows) install(fam family, next map[netip.Addr]target) error {
 	maps.Copy(f.guards, guards)
 	maps.DeleteFunc(f.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
 	maps.Copy(f.forwarded, next)
-	f.look()
+	f.wakeUp()
 	return nil
 }
 
@@ -338,7 +338,7 @@ func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	quiet := f.quiet(vips)
+	quiet := f.silenceARP(vips)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var some []addr.Address
@@ -353,7 +353,7 @@ func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
 			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
-	f.look()
+	f.wakeUp()
 	return errors.Join(quiet, f.loopback.Add(some))
 }
 
@@ -397,8 +397,8 @@ func (f *Flows) guard(fam family, some []addr.Address) error {
 	return f.install(fam, f.of(fam))
 }
 
-// quiet makes sure that no interface answers ARP for an address of the loopback.
-func (f *Flows) quiet(vips []netip.Addr) error {
+// silenceARP makes sure that no interface answers ARP for an address of the loopback.
+func (f *Flows) silenceARP(vips []netip.Addr) error {
 	if !slices.ContainsFunc(vips, func(vip netip.Addr) bool { return vip.Unmap().Is4() }) {
 		return nil
 	}
@@ -508,7 +508,7 @@ func (f *Flows) Run(ctx context.Context) error {
 	}
 }
 
-func (f *Flows) look() {
+func (f *Flows) wakeUp() {
 	select {
 	case f.wake <- struct{}{}:
 	default:

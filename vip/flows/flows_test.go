@@ -303,7 +303,7 @@ func alive(all []*flow, wait time.Duration) int {
 	return count
 }
 
-// move is a planned one with second chance: make before break.
+// move is a planned one with connection draining: make before break.
 func (l *lab) move(from, to *edge, address netip.Addr) {
 	l.t.Helper()
 	from.keep(keep)
@@ -387,7 +387,7 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// What the second chance is measured against: without it no flow survives.
+// What the connection draining is measured against: without it no flow survives.
 func TestFlowsDieWithoutIt(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -440,7 +440,7 @@ func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 	})
 }
 
-// And back: the hosts now send on to each other, and a packet that nobody knows must not circle for long.
+// And back: the hosts now send on to each other, and a packet that nobody knows must not ring for long.
 func TestARingEnds(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -656,7 +656,7 @@ func TestRunTidiesUp(t *testing.T) {
 	})
 }
 
-// A restart during the second chance costs no flow.
+// A restart during the connection draining costs no flow.
 func TestANewProcessGoesOn(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)

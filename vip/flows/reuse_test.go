@@ -20,8 +20,8 @@ import (
 	"headgate/vip/flows"
 )
 
-// circle is hosts that share the VIP, each of which sends on to the next one.
-type circle struct {
+// hostRing is hosts that share the VIP, each of which sends on to the next one.
+type hostRing struct {
 	*lab
 	hosts []*edge
 	own   []netip.Addr
@@ -33,10 +33,10 @@ type circle struct {
 	midway  func() // called during a move, while two hosts have the VIP
 }
 
-func newCircle(t *testing.T, n network, hosts int) *circle {
+func newRing(t *testing.T, n network, hosts int) *hostRing {
 	t.Helper()
 	l := newLab(t, n)
-	c := &circle{lab: l, hosts: []*edge{l.old, l.fresh}, own: []netip.Addr{n.old.Addr(), n.fresh.Addr()}, kept: make([]bool, hosts), midway: func() {}}
+	c := &hostRing{lab: l, hosts: []*edge{l.old, l.fresh}, own: []netip.Addr{n.old.Addr(), n.fresh.Addr()}, kept: make([]bool, hosts), midway: func() {}}
 	if hosts == 3 {
 		c.hosts, c.own = append(c.hosts, newEdge(t, l.lan, "third", n.third, n)), append(c.own, n.third.Addr())
 	}
@@ -48,7 +48,7 @@ func newCircle(t *testing.T, n network, hosts int) *circle {
 }
 
 // pass tells a host which others may hold flows.
-func (c *circle) pass(host int) {
+func (c *hostRing) pass(host int) {
 	c.t.Helper()
 	var ring []int
 	known := true // what others hold is known to them, so that they can be sent copies
@@ -59,7 +59,7 @@ func (c *circle) pass(host int) {
 		}
 	}
 	next := ring[(slices.Index(ring, host)+1)%len(ring)]
-	e, ahead := c.hosts[host], flows.Circle{Hosts: len(ring), Copies: known}
+	e, ahead := c.hosts[host], flows.Ring{Hosts: len(ring), Copies: known}
 	if host == c.owner {
 		ahead.Take = c.take
 	}
@@ -67,7 +67,7 @@ func (c *circle) pass(host int) {
 }
 
 // moveTo is a planned move: make before break.
-func (c *circle) moveTo(host int) {
+func (c *hostRing) moveTo(host int) {
 	c.t.Helper()
 	from := c.owner
 	e := c.hosts[host]
@@ -92,7 +92,7 @@ func (c *circle) moveTo(host int) {
 func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		for _, path := range [][]int{{1, 0}, {1, 2, 0}, {1, 2, 1}, {2, 1, 0}, {2, 0, 1}} {
-			c := newCircle(t, n, 1+slices.Max(path))
+			c := newRing(t, n, 1+slices.Max(path))
 			const from = 40_000 // each owner but the last two has closed one from there
 			var again *flow
 			for i, host := range path {
@@ -128,7 +128,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		l.old.leave(n.vip)
 		again := l.dialAgain(from)
 		l.old.do(func() error {
-			return l.old.flows.Pass([]netip.Addr{n.vip}, n.fresh.Addr(), flows.Circle{Take: 1}, time.Now().Add(keep))
+			return l.old.flows.Pass([]netip.Addr{n.vip}, n.fresh.Addr(), flows.Ring{Take: 1}, time.Now().Add(keep))
 		})
 		l.old.take(n.vip)
 		l.old.announce(n.vip)
@@ -167,7 +167,7 @@ func (e *edge) flush() {
 func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 	const many = 20
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newCircle(t, n, 3)
+		c := newRing(t, n, 3)
 		for _, host := range []int{1, 2, 1} {
 			c.moveTo(host)
 			for i, e := range c.hosts {
@@ -188,7 +188,7 @@ func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 // that it keeps connections, and send it copies.
 func TestCopiesToANewProcess(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newCircle(t, n, 2)
+		c := newRing(t, n, 2)
 		c.moveTo(1)
 		old := c.hosts[0]
 		old.flush()
@@ -237,7 +237,7 @@ func (l *lab) closedByServer(from int) {
 // Wherever the VIP goes, connections of all hosts go on.
 func TestFlowsSurviveAnyPath(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newCircle(t, n, 3)
+		c := newRing(t, n, 3)
 		var all []*flow
 		var trace strings.Builder
 		c.midway = func() {
@@ -256,10 +256,10 @@ func TestFlowsSurviveAnyPath(t *testing.T) {
 	})
 }
 
-// What no host knows is reset, as without a second chance: a client that waited would wait in vain.
+// What no host knows is reset, as without connection draining: a client that waited would wait in vain.
 func TestWhatNobodyKnowsIsReset(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newCircle(t, n, 3)
+		c := newRing(t, n, 3)
 		for _, host := range []int{1, 2, 0, 2} {
 			c.moveTo(host)
 		}
@@ -274,7 +274,7 @@ func TestWhatNobodyKnowsIsReset(t *testing.T) {
 func TestHandshakesWithCookies(t *testing.T) {
 	const always = "2"
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newCircle(t, n, 3)
+		c := newRing(t, n, 3)
 		for _, e := range c.hosts {
 			e.Sysctl(t, "net/ipv4/tcp_syncookies", always)
 		}

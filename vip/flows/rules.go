@@ -14,7 +14,7 @@ import (
 // MaxHops is how many hosts of a chain may forward a packet.
 const MaxHops = 4
 
-// MaxHosts is how many hosts may form a [Circle].
+// MaxHosts is how many hosts may form a [Ring].
 const MaxHosts = 5
 
 // A low hop limit marks a packet that another edge host has forwarded. A client's packet arrives with more, unless the client is fifty hops
@@ -71,15 +71,15 @@ const wordBytes = 4
 // in the first byte of a register. The limit of copies is 0 if other hosts do not understand them.
 func (t target) bytes() []byte {
 	limit, copies := byte(MaxHops+1), byte(0)
-	if t.circle.Hosts > 0 {
-		limit = byte(t.circle.Hosts + 1) //nolint:gosec // at most MaxHosts
+	if t.ring.Hosts > 0 {
+		limit = byte(t.ring.Hosts + 1) //nolint:gosec // at most MaxHosts
 	}
-	if t.circle.Copies {
+	if t.ring.Copies {
 		copies = copyHops + limit
 	}
 	b := binary.NativeEndian.AppendUint32(t.host.AsSlice(), uint32(t.index))
 	b = append(b, limit, 0, 0, 0, copies, 0, 0, 0)
-	return binary.NativeEndian.AppendUint32(b, t.circle.Take)
+	return binary.NativeEndian.AppendUint32(b, t.ring.Take)
 }
 
 // parseTarget decodes the result of bytes, or that of an older release without hop limits. addressBytes is the length of an address.
@@ -91,7 +91,7 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 	host, ok := netip.AddrFromSlice(b[:addressBytes])
 	t := target{host: host, index: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
 	if len(b) == length {
-		t.circle = Circle{Hosts: int(b[older]) - 1, Copies: b[older+wordBytes] != 0, Take: binary.NativeEndian.Uint32(b[older+2*wordBytes:])}
+		t.ring = Ring{Hosts: int(b[older]) - 1, Copies: b[older+wordBytes] != 0, Take: binary.NativeEndian.Uint32(b[older+2*wordBytes:])}
 	}
 	return t, ok
 }

@@ -51,11 +51,11 @@ func withRouted(vips, groups []VIP) (extended, others []VIP) {
 func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) bool) {
 	vips, groups := withRouted(m.VIPs, groups)
 	for _, v := range vips {
-		if u := m.groupUnit(v, now); !slices.Equal(u.Addresses, v.Addresses) {
-			u.Addresses, u.texts, m.wanted = v.Addresses, newUnit(v).texts, nil
+		if u := m.groupVIP(v, now); !slices.Equal(u.Addresses, v.Addresses) {
+			u.Addresses, u.texts, m.wanted = v.Addresses, newVIPState(v).texts, nil
 		}
 	}
-	m.units = slices.DeleteFunc(m.units, func(u *unit) bool {
+	m.vipStates = slices.DeleteFunc(m.vipStates, func(u *vipState) bool {
 		gone := u.group != nil && !slices.ContainsFunc(groups, func(v VIP) bool { return v.Name == u.Name })
 		if gone && u.state == Active {
 			m.letGo(u, now, change{to: Backup, reason: Released, detail: "it has no address left"})
@@ -63,7 +63,7 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 		return gone
 	})
 	for _, v := range groups {
-		u := m.groupUnit(v, now)
+		u := m.groupVIP(v, now)
 		old := u.group
 		if slices.Equal(old.wanted, v.Addresses) {
 			continue
@@ -77,17 +77,17 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 		}
 		m.regroup(u)
 	}
-	slices.SortFunc(m.units, func(a, b *unit) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// groupUnit finds the unit of a group, or adds an empty one.
-func (m *machine) groupUnit(v VIP, now time.Time) *unit {
-	if at := slices.IndexFunc(m.units, func(u *unit) bool { return u.Name == v.Name }); at >= 0 {
-		return m.units[at]
+// groupVIP finds the VIP of a group, or adds an empty one.
+func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
+	if at := slices.IndexFunc(m.vipStates, func(u *vipState) bool { return u.Name == v.Name }); at >= 0 {
+		return m.vipStates[at]
 	}
 	v.Addresses = nil
-	u := newUnit(v)
-	u.group, u.since, u.lowered, u.keepsTill = &group{}, now, m.isLowered(v.Name), m.Kept[v.Name]
+	u := newVIPState(v)
+	u.group, u.since, u.lowered, u.drainUntil = &group{}, now, m.isLowered(v.Name), m.Kept[v.Name]
 	for _, p := range m.members {
 		if e := p.state.find(u.id); e != nil {
 			u.heard = max(u.heard, e.Term)
@@ -96,12 +96,12 @@ func (m *machine) groupUnit(v VIP, now time.Time) *unit {
 	if m.settled {
 		u.state, u.reason = Backup, Started
 	}
-	m.units = append(m.units, u)
+	m.vipStates = append(m.vipStates, u)
 	return u
 }
 
-// regroup gives the unit the addresses that are not pending.
-func (m *machine) regroup(u *unit) {
+// regroup gives the VIP the addresses that are not pending.
+func (m *machine) regroup(u *vipState) {
 	g := u.group
 	u.Addresses, g.occupied = nil, nil
 	for _, a := range g.wanted {
@@ -111,12 +111,12 @@ func (m *machine) regroup(u *unit) {
 			g.occupied = append(g.occupied, Occupied{a.IP.String(), text(occupant)})
 		}
 	}
-	fresh := newUnit(u.VIP)
+	fresh := newVIPState(u.VIP)
 	u.interfaces, u.texts, u.bare = fresh.interfaces, append([]string{}, fresh.texts...), fresh.bare
 	m.wanted, m.relink = nil, true
 }
 
-func (m *machine) probePending(u *unit, now time.Time) {
+func (m *machine) probePending(u *vipState, now time.Time) {
 	g := u.group
 	if g == nil || len(g.pending) == 0 || g.probe.token != 0 || now.Before(g.probeAt) {
 		return
@@ -128,7 +128,7 @@ func (m *machine) probePending(u *unit, now time.Time) {
 }
 
 // probedPending admits the addresses for which nobody answers, or only one of our hosts.
-func (m *machine) probedPending(u *unit, now time.Time, r probeResult) {
+func (m *machine) probedPending(u *vipState, now time.Time, r probeResult) {
 	g, before := u.group, len(u.Addresses)
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
 	g.probe, g.probeAt = probing{}, now.Add(g.pause)
@@ -143,7 +143,7 @@ func (m *machine) probedPending(u *unit, now time.Time, r probeResult) {
 }
 
 // withhold removes the addresses for which an unknown machine answers from a group, and returns the other answers.
-func (m *machine) withhold(u *unit, r probeResult) []answer {
+func (m *machine) withhold(u *vipState, r probeResult) []answer {
 	var others []answer
 	for _, a := range r.answers {
 		if m.own(a.hardware) || m.memberWith(a.hardware) != nil {

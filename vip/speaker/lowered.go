@@ -43,7 +43,7 @@ func (m *machine) isLowered(vip string) bool {
 }
 
 func (m *machine) applyLowered() {
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		was := u.lowered
 		if u.lowered = m.isLowered(u.Name); u.lowered && !was {
 			u.sticky = false // a later move by the administrator counts again
@@ -51,9 +51,9 @@ func (m *machine) applyLowered() {
 	}
 }
 
-// relief names who should own a VIP of this host while its priority is lowered. Nothing moves between two lowered hosts: when the
+// preferredOwner names who should own a VIP of this host while its priority is lowered. Nothing moves between two lowered hosts: when the
 // cluster itself fails, all of them are.
-func (m *machine) relief(u *unit, candidates []election.Candidate) election.Host {
+func (m *machine) preferredOwner(u *vipState, candidates []election.Candidate) election.Host {
 	better := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool {
 		return c.Priority == election.MinPriority || c.Draining
 	})

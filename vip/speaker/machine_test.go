@@ -165,7 +165,7 @@ func TestRestartAdopts(t *testing.T) {
 	w.run(30 * time.Second)
 	h.start()
 	w.until("adopted", time.Second, w.oneOwnerEach)
-	if got := h.unit(w.vips[0]).reason; got != Adopted {
+	if got := h.vipState(w.vips[0]).reason; got != Adopted {
 		t.Errorf("owner again by %s", got)
 	}
 	w.quiet(2 * time.Minute)
@@ -304,7 +304,7 @@ func TestReleaseWithNobodyElse(t *testing.T) {
 	h := w.owner()
 	_ = h.machine.release("192.0.2.10")
 	h.step()
-	if len(w.holders(w.vips[0])) != 0 || h.unit(w.vips[0]).reason != Released {
+	if len(w.holders(w.vips[0])) != 0 || h.vipState(w.vips[0]).reason != Released {
 		w.fail("not released")
 	}
 	w.quiet(time.Minute)
@@ -462,7 +462,7 @@ func TestProxyDies(t *testing.T) {
 	if took > 100*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
-	if r := w.other(old).unit(w.vips[0]).reason; r != OwnerUnready {
+	if r := w.other(old).vipState(w.vips[0]).reason; r != OwnerUnready {
 		t.Errorf("taken because of %s", r)
 	}
 	// Nobody could serve it: it stays, and moves as soon as somebody can.
@@ -588,7 +588,7 @@ func TestOwnerWithoutProxyThatNeverHeardOfTheOther(t *testing.T) {
 		w.run(time.Second)
 		old.kill()
 		old.start()
-		w.until("adopted", 2*time.Second, func() bool { return old.unit(w.vips[0]).state == Active })
+		w.until("adopted", 2*time.Second, func() bool { return old.vipState(w.vips[0]).state == Active })
 		w.run(5 * time.Second)
 		w.ownerIs(old)
 		old.hangs = true
@@ -632,7 +632,7 @@ func TestForbidden(t *testing.T) {
 	h := w.owner()
 	h.machine.setHealth(Health{Reason: "another host has this host's name"})
 	h.step()
-	if len(w.holders(w.vips[0])) != 0 || h.unit(w.vips[0]).reason != ProxyNotReady {
+	if len(w.holders(w.vips[0])) != 0 || h.vipState(w.vips[0]).reason != ProxyNotReady {
 		w.fail("not given up")
 	}
 }
@@ -654,7 +654,7 @@ func TestLeavingWithoutProxy(t *testing.T) {
 			w.ownerIs(h)
 			c.do(h)
 			h.step()
-			if got := h.unit(w.vips[0]).reason; len(w.holders(w.vips[0])) != 0 || got != c.want {
+			if got := h.vipState(w.vips[0]).reason; len(w.holders(w.vips[0])) != 0 || got != c.want {
 				w.fail("held by %v, %s", w.holders(w.vips[0]), got)
 			}
 		})
@@ -754,7 +754,7 @@ func TestForeignMachine(t *testing.T) {
 func TestForgedAnnouncements(t *testing.T) {
 	w := settled(t, 2, vip("192.0.2.10"))
 	old := w.owner()
-	u := old.unit(w.vips[0])
+	u := old.vipState(w.vips[0])
 	for range 100 {
 		old.hear(Conflict{u.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
 		before := w.now
@@ -929,7 +929,7 @@ func TestDifferentConfigurations(t *testing.T) {
 	w.vips = all[:1]
 	w.hosts[1].start()
 	w.run(2 * time.Second)
-	if u, _ := w.hosts[0].machine.unit("192.0.2.11"); u.state != Active {
+	if u, _ := w.hosts[0].machine.findVIP("192.0.2.11"); u.state != Active {
 		t.Error("nobody serves the VIP that only one host has")
 	}
 	w.owner()

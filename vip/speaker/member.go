@@ -48,8 +48,8 @@ func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 			clear(p.claiming)
 		}
 	}
-	p.state, p.text, p.err, p.older = m, text, "", !m.Circling
-	p.rise(now)
+	p.state, p.text, p.err, p.older = m, text, "", !m.Ring
+	p.markAlive(now)
 	for _, e := range m.Entries {
 		note(p.able, e.ID, now, func() bool { return p.can(&e) })
 		note(p.claiming, e.ID, now, e.claiming)
@@ -72,14 +72,14 @@ func (p *member) can(e *entry) bool {
 	return e != nil && p.state.Ready && !p.state.Leaving && e.Able
 }
 
-func (p *member) rise(now time.Time) {
+func (p *member) markAlive(now time.Time) {
 	if !p.alive {
 		p.alive, p.proven, p.since, p.reason = true, false, now, ""
 	}
 }
 
-// fall marks the member as not alive.
-func (p *member) fall(now time.Time, reason string) {
+// markDead marks the member as not alive.
+func (p *member) markDead(now time.Time, reason string) {
 	if p.alive {
 		p.since = now
 	}

@@ -68,7 +68,7 @@ type message struct {
 	Draining bool
 	Leaving  bool // the speaker stops
 	Lasting  bool // the host's addresses have the lifetime Timing.Lasting
-	Circling bool // its release supports the forwarding ring (see Next)
+	Ring     bool // its release supports the forwarding ring (see Next)
 	Sharing  bool // it is in the ring, and forwards packets of other hosts' connections
 	Hardware []net.HardwareAddr
 	Entries  []entry
@@ -81,7 +81,7 @@ const (
 	flagDraining
 	flagLeaving
 	flagLasting
-	flagCircling
+	flagRing
 	flagSharing
 )
 
@@ -140,7 +140,7 @@ func (m *message) flags() byte {
 	for _, bit := range []struct {
 		set  bool
 		flag byte
-	}{{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.Lasting, flagLasting}, {m.Circling, flagCircling}, {m.Sharing, flagSharing}} {
+	}{{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.Lasting, flagLasting}, {m.Ring, flagRing}, {m.Sharing, flagSharing}} {
 		if bit.set {
 			f |= bit.flag
 		}
@@ -216,7 +216,7 @@ func decode(text []byte) (*message, error) {
 	f := r.byte()
 	m := &message{
 		Ready: f&flagReady != 0, Draining: f&flagDraining != 0, Leaving: f&flagLeaving != 0, Lasting: f&flagLasting != 0,
-		Circling: f&flagCircling != 0, Sharing: f&flagSharing != 0,
+		Ring: f&flagRing != 0, Sharing: f&flagSharing != 0,
 		Boot: r.u64(), Sequence: r.uvarint(1<<63 - 1),
 	}
 	for range r.count() {

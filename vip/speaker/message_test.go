@@ -15,7 +15,7 @@ func drawMessage(t *rapid.T) *message {
 		Boot: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(1<<63-1).Draw(t, "sequence"),
 		Ready: rapid.Bool().Draw(t, "ready"), Draining: rapid.Bool().Draw(t, "draining"),
 		Leaving: rapid.Bool().Draw(t, "leaving"), Lasting: rapid.Bool().Draw(t, "lasting"),
-		Circling: rapid.Bool().Draw(t, "circling"), Sharing: rapid.Bool().Draw(t, "sharing"),
+		Ring: rapid.Bool().Draw(t, "ring"), Sharing: rapid.Bool().Draw(t, "sharing"),
 	}
 	for range rapid.IntRange(0, maxHardware).Draw(t, "hardware") {
 		m.Hardware = append(m.Hardware, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))

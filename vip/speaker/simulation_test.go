@@ -186,7 +186,7 @@ func (w *world) peaceful() bool {
 		if len(owners) != 1 || !slices.Equal(owners, w.holders(v)) {
 			return false
 		}
-		if v.NoPreempt || w.host(owners[0]).unit(v).sticky {
+		if v.NoPreempt || w.host(owners[0]).vipState(v).sticky {
 			continue
 		}
 		var candidates []election.Candidate

@@ -105,18 +105,18 @@ type Conflict struct {
 // Health reports whether the proxy can serve.
 type Health struct {
 	Ready  bool
-	Why    Lack   // of a proxy that is not ready
-	Reason string // for people: why not, or what is served
+	Why    NotReady // of a proxy that is not ready
+	Reason string   // for people: why not, or what is served
 }
 
-// Lack is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
-type Lack int
+// NotReady is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
+type NotReady int
 
 // The reasons why a proxy is not ready.
 const (
-	Forbidden Lack = iota // this host must not serve: the VIP is given up
-	Dead                  // it certainly does not serve: the VIP stays, unless a silent host might serve it
-	Silent                // it does not answer in time, but may serve on a busy machine: the VIP stays
+	Forbidden NotReady = iota // this host must not serve: the VIP is given up
+	Dead                      // it certainly does not serve: the VIP stays, unless a silent host might serve it
+	Silent                    // it does not answer in time, but may serve on a busy machine: the VIP stays
 )
 
 // VIP is one or more addresses that are elected and move together.
@@ -258,9 +258,9 @@ func (c Config) check() error {
 // maxSleep is the longest wait of the loop, so a longer gap shows that the process was stopped or starved.
 const maxSleep = 100 * time.Millisecond
 
-// together is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step for each
+// conflictBatch is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step for each
 // would keep this real-time process busy for a second.
-const together = 2 * time.Millisecond
+const conflictBatch = 2 * time.Millisecond
 
 // Run owns the VIPs until ctx ends; then it hands them over and returns, after StopTimeout at the latest. The members,
 // the wire and the kernel must live until it has returned. It returns no error: what goes wrong is logged and tried again.
@@ -295,7 +295,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case c := <-s.config.Conflicts:
 			now := time.Now()
 			s.machine.conflict(now, c)
-			if wait := together - now.Sub(stepped); wait > 0 {
+			if wait := conflictBatch - now.Sub(stepped); wait > 0 {
 				timer.Reset(wait)
 				continue
 			}

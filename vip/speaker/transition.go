@@ -1,6 +1,8 @@
 package speaker
 
 import (
+	"log/slog"
+	"slices"
 	"time"
 
 	"headgate/vip/election"
@@ -94,81 +96,37 @@ type Transition struct {
 	At       time.Time     `json:"at"`
 }
 
-// Status is the state of a speaker at one time.
-type Status struct {
-	Host     election.Host `json:"host"`
-	Time     time.Time     `json:"time"`
-	Ready    bool          `json:"ready"`
-	Health   string        `json:"health"` // why the proxy is not ready, or what it serves
-	Draining bool          `json:"draining"`
-	Stopping bool          `json:"stopping"`
-	// Lowered says why this host has the lowest priority for now.
-	Lowered string `json:"lowered,omitempty"`
-	// Lasting reports that no member could take over: the addresses outlive this process for Timing.Lasting.
-	Lasting bool           `json:"lasting"`
-	Stalls  uint64         `json:"stalls"` // how often this process did not run for longer than a lifetime
-	VIPs    []VIPStatus    `json:"vips"`
-	Members []MemberStatus `json:"peers"`
-	// Recent are the last transitions, the oldest first.
-	Recent []Transition `json:"recent"`
-	// OwnerChanges are the last ones among all hosts, the oldest first.
-	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
-}
-
-// VIPStatus is what this host knows of one VIP.
-type VIPStatus struct {
-	Name      string        `json:"name"`
-	Addresses []string      `json:"addresses"` // with prefix and interface: "192.0.2.10/32 eth0"
-	State     State         `json:"state"`
-	Owner     election.Host `json:"owner"` // as far as this host knows; "" for nobody
-	Term      uint32        `json:"term"`
-	Since     time.Time     `json:"since"`  // of State
-	Reason    Reason        `json:"reason"` // of State
-	Priority  uint8         `json:"priority"`
-	Able      bool          `json:"able"`          // apart from the proxy: link up, not released, not refused by the kernel
-	Why       string        `json:"why,omitempty"` // why it is not able
-	Wants     string        `json:"wants"`         // what this host does about it now, for people
-	Successor election.Host `json:"successor"`     // whom it is offered to
-	Occupant  string        `json:"occupant"`      // hardware address that answered a probe, "" for none
-	Conflicts uint64        `json:"conflicts"`     // announcements by others while it was ours
-	Rival     string        `json:"rival"`         // hardware address of the last conflict
-	Manual    bool          `json:"manual"`        // here because the administrator moved it
-	Released  bool          `json:"released"`      // given up because the administrator asked for it
-	Moves     uint64        `json:"becameActive"`  // how often it became active here
-	Views     []View        `json:"views"`         // of each host
-	// OwnerSince is when this host first saw Owner.
-	OwnerSince time.Time `json:"ownerSince,omitzero"`
-	// Occupied are the addresses of a group that are left out, because other machines answer for them.
-	Occupied []Occupied `json:"occupied,omitempty"`
-}
-
-// Occupied is an address, and the hardware address of the machine that has it.
-type Occupied struct {
-	Address  string `json:"address"`
-	Hardware string `json:"hardware"`
-}
-
-// View is what a host said last about a VIP.
-type View struct {
-	Host     election.Host `json:"host"`
-	Claim    string        `json:"claim"` // "none", "adopting", "probing", "active"
-	Able     bool          `json:"able"`
-	Priority uint8         `json:"priority"`
-	Term     uint32        `json:"term"`
-}
-
-// MemberStatus is what this host knows of a member.
-type MemberStatus struct {
-	Host     election.Host `json:"host"`
-	Alive    bool          `json:"alive"`
-	Since    time.Time     `json:"since"` // of Alive
-	Reason   string        `json:"reason"`
-	Crashed  bool          `json:"crashed"` // its speaker's end is proven
-	Ready    bool          `json:"ready"`
-	Draining bool          `json:"draining"`
-	Leaving  bool          `json:"leaving"`
-	Error    string        `json:"error,omitempty"` // its state cannot be read
-}
-
 // recentTransitions is how many a Status reports.
 const recentTransitions = 32
+
+// change is a transition to be made.
+type change struct {
+	to     State
+	reason Reason
+	member election.Host
+	detail string
+}
+
+// change notes and reports a transition; the kernel follows in reconcile.
+func (m *machine) change(u *vipState, now time.Time, c change) {
+	t := Transition{
+		VIP: u.Name, From: u.state, To: c.to, Term: u.highestTerm(), Reason: c.reason, Member: c.member, Detail: c.detail,
+		Priority: u.priority(), At: now,
+	}
+	if c.to == Active {
+		t.Term = u.term
+	}
+	u.state, u.since, u.reason = c.to, now, c.reason
+	m.wanted = nil
+	if t.From == Active && c.reason == HandedOver {
+		u.drainUntil = now.Add(m.KeepFlows)
+	}
+	m.recent = append(m.recent, t)
+	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-recentTransitions):])
+	m.Log.Info("VIP "+t.To.String(), //nolint:sloglint // the state is one of three words
+		slog.String("vip", t.VIP), slog.String("from", t.From.String()), slog.String("reason", string(t.Reason)),
+		slog.Uint64("term", uint64(t.Term)), slog.String("peer", string(t.Member)), slog.String("detail", t.Detail))
+	if m.Observe != nil {
+		m.Observe(t)
+	}
+}

@@ -167,10 +167,10 @@ func (w *world) run(d time.Duration) {
 		e := heap.Pop(&w.queue).(event) //nolint:forcetypeassert // only events are pushed
 		w.now = e.at
 		e.do()
-		w.look()
+		w.checkInvariants()
 	}
 	w.now = end
-	w.look()
+	w.checkInvariants()
 }
 
 // until lets the world go on until so, and says how long that took. It fails after most.
@@ -203,8 +203,8 @@ const (
 	shadowBound = 10 * time.Second
 )
 
-// look holds the world against its laws.
-func (w *world) look() {
+// checkInvariants fails the test if the simulated hosts violate an invariant.
+func (w *world) checkInvariants() {
 	for _, v := range w.vips {
 		w.lookAt(v)
 	}
@@ -291,8 +291,8 @@ func (h *simHost) running() bool {
 	return h.machine != nil && !h.asleep && !h.vanished && !h.off
 }
 
-func (h *simHost) unit(v VIP) *unit {
-	for _, u := range h.machine.units {
+func (h *simHost) vipState(v VIP) *vipState {
+	for _, u := range h.machine.vipStates {
 		if u.Name == v.Name {
 			return u
 		}
@@ -301,7 +301,7 @@ func (h *simHost) unit(v VIP) *unit {
 }
 
 func (h *simHost) speaksFor(v VIP) bool {
-	return len(h.kernel) > 0 && h.running() && h.unit(v).state == Active && h.holds(v.Addresses[0].IP)
+	return len(h.kernel) > 0 && h.running() && h.vipState(v).state == Active && h.holds(v.Addresses[0].IP)
 }
 
 // serves reports that a client that sends to this host is served.
@@ -367,7 +367,7 @@ func (h *simHost) observe(t Transition) {
 // helps reports that it is of use when this host lets a VIP go for its proxy: another host said that it is ready, or the
 // own proxy serves nobody for sure and there is a host that might be ready unheard.
 func (h *simHost) helps(vip string) bool {
-	u, _ := h.machine.unit(vip)
+	u, _ := h.machine.findVIP(vip)
 	for _, p := range h.machine.members {
 		if p.alive && p.can(p.state.find(u.id)) || !p.alive && !p.proven && h.machine.health.Why == Dead {
 			return true
@@ -577,7 +577,7 @@ func (h *simHost) Publish(state []byte) {
 		if err != nil {
 			h.w.fail("%v", err)
 		}
-		m.Circling, m.Sharing = false, false
+		m.Ring, m.Sharing = false, false
 		state = m.encode()
 	}
 	h.state = state

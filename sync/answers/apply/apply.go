@@ -21,8 +21,8 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// servedPatience is how long an answer waits for the proxy.
-const servedPatience = 20 * time.Second
+// servedTimeout is how long an answer waits for the proxy.
+const servedTimeout = 20 * time.Second
 
 // Result is what a change did, or would do.
 type Result struct {
@@ -96,7 +96,7 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 	}
 	if !in.DryRun {
 		exchange.Header.Set("Etag", d.Version.ETag())
-		ctx, cancel := context.WithTimeout(ctx, servedPatience)
+		ctx, cancel := context.WithTimeout(ctx, servedTimeout)
 		defer cancel()
 		result.Served = s.Manifests.AwaitServed(ctx, in.Name)
 	}

@@ -63,9 +63,9 @@ func (s *Service) Operations() []api.Operation {
 		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
 		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.", s.get).For(api.Admin),
 		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The versions that are kept of a manifest, newest first.", s.history),
-		api.Steer("applyManifest", "PUT /manifests/{name}", "Create or replace a manifest: Kubernetes objects in YAML or JSON.", s.put),
-		api.Steer("deleteManifest", "DELETE /manifests/{name}", "Stop serving a manifest.", s.remove),
-		api.Steer("rollbackManifest", "POST /manifests/{name}/rollback", "Serve an earlier version of a manifest again.", s.rollback),
+		api.Write("applyManifest", "PUT /manifests/{name}", "Create or replace a manifest: Kubernetes objects in YAML or JSON.", s.put),
+		api.Write("deleteManifest", "DELETE /manifests/{name}", "Stop serving a manifest.", s.remove),
+		api.Write("rollbackManifest", "POST /manifests/{name}/rollback", "Serve an earlier version of a manifest again.", s.rollback),
 	}
 }
 

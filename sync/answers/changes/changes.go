@@ -81,7 +81,7 @@ func (l *list) takeLast(wanted func(*record) bool) *record {
 	return r
 }
 
-// History implements reconcile.Witness. It is safe for concurrent use.
+// History implements reconcile.Recorder. It is safe for concurrent use.
 type History struct {
 	defaultBody func() int64
 	announce    func(Entry)
@@ -102,7 +102,7 @@ func New(defaultBody func() int64, announce func(Entry)) *History {
 	return &History{defaultBody: defaultBody, announce: announce}
 }
 
-// Reloaded implements reconcile.Witness. A reload that fails again in the same way replaces its last entry.
+// Reloaded implements reconcile.Recorder. A reload that fails again in the same way replaces its last entry.
 func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -116,7 +116,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.announce(e)
 }
 
-// Pushed implements reconcile.Witness.
+// Pushed implements reconcile.Recorder.
 func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	if p.Objects == 0 {
 		return

@@ -25,8 +25,8 @@ func (r *run) daemon() (a account.Account, ok bool) {
 	return account.Find(r.Host.Root, account.Daemon)
 }
 
-// servant is the user that root runs nginx as: the daemon's, if there is one, also in managed mode.
-func (r *run) servant() (a account.Account, ok bool) {
+// nginxUser is the user that root runs nginx as: the daemon's, if there is one, also in managed mode.
+func (r *run) nginxUser() (a account.Account, ok bool) {
 	if r.Host.UID != 0 {
 		return account.Account{}, false
 	}

@@ -35,7 +35,7 @@ func (r *run) folders(context.Context) {
 		}
 		r.folder(f.path, f.mode)
 	}
-	r.room(r.Config.StateDir)
+	r.diskSpace(r.Config.StateDir)
 }
 
 // The modes of folders: of those that hold keys or sockets, and of the one that the proxy's workers pass through.
@@ -137,7 +137,7 @@ const (
 	leastNodes = 64
 )
 
-func (r *run) room(path string) {
+func (r *run) diskSpace(path string) {
 	path = existing(path)
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {

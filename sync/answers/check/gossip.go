@@ -31,8 +31,7 @@ func (p peer) String() string {
 	return p.name + " (" + p.at.Addr().String() + ")"
 }
 
-// gossip looks at the secret and the ports, and asks each other host whether it has the same secret. A running VIP process
-// has done so.
+// gossip checks the secret and the ports, and asks each other host whether it has the same secret, unless a running VIP process already knows.
 func (r *run) gossip(ctx context.Context) {
 	g := r.Config.Gossip
 	if !r.Config.SharesAddresses() || len(g.Peers) == 0 {

@@ -80,7 +80,7 @@ func (r *run) kubeconfigFiles(file string, client *rest.Config) {
 	}
 }
 
-// namedFiles are those beside the token that a kubeconfig names, by their paths; "" and none where it holds them itself.
+// namedFiles are the paths of the files that a kubeconfig names besides the token. Inline data has none.
 type namedFiles struct {
 	key  string
 	open []string // no secrets
@@ -175,8 +175,8 @@ func (r *run) expiry(what string, end time.Time, within time.Duration) {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// tokenExpiry reads the claim exp of a JSON Web Token (RFC 7519 section 4.1.4) without checking its signature, which is the
-// API server's to do. ok is false for a token of another kind, or one without an end.
+// tokenExpiry reads the claim exp of a JSON Web Token (RFC 7519 section 4.1.4) without checking its signature. ok is false for another kind of
+// token, or one that never expires.
 func tokenExpiry(token string) (time.Time, bool) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The sizes of packets, in bytes. Below leastMTU the gossip could not be told to go: that is the least of gossip.mtu.
+// Packet sizes in bytes. leastMTU is the lowest value of gossip.mtu.
 const (
 	icmpHeader = 8
 	ip4Header  = 20
@@ -134,7 +134,7 @@ func openPinger(to netip.Addr) (*pinger, error) {
 	return &pinger{conn: conn, to: to, id: uint16(os.Getpid())}, nil //nolint:gosec // any 16 bits do
 }
 
-// ping reports whether a packet of size bytes in all is answered. One that is larger than the interface allows is not.
+// ping reports whether a packet of this total size is answered. One that exceeds the interface's MTU is not.
 func (p *pinger) ping(ctx context.Context, size int) (bool, error) {
 	for range pings {
 		p.sequence++

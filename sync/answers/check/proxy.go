@@ -29,7 +29,7 @@ func (r *run) proxy(ctx context.Context) {
 	}
 	search := assemble.Search(r.Config)
 	search.Root = r.Host.Root
-	if a, ok := r.servant(); ok {
+	if a, ok := r.nginxUser(); ok {
 		search.As = a.Credential()
 	}
 	found, err := nginxproc.Detect(ctx, search)
@@ -141,7 +141,7 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	// What nginx writes lies in the one folder that may be its own.
 	paths.PID, paths.ErrorLog = filepath.Join(paths.ProxyDir, "nginx.pid"), filepath.Join(paths.ProxyDir, "error.log")
 	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: found.Binary, Output: paths.Output}
-	a, other := r.servant()
+	a, other := r.nginxUser()
 	if other {
 		end, err := a.Share()
 		if err != nil {
@@ -169,8 +169,8 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	return nginxproc.New(cfg).Test(ctx, nginxproc.Conf{Text: conf.Text})
 }
 
-// replacedFiles reports on programs and libraries that the running nginx has loaded and that an upgrade has replaced on disk:
-// what they fix is not in force yet, and modules that nginx loads at a reload may not fit it any more.
+// replacedFiles reports programs and libraries of the running nginx that an upgrade has replaced on disk. Their fixes are not in force yet,
+// and modules that nginx loads at a reload may no longer fit.
 func (r *run) replacedFiles() {
 	if r.Config.Proxy.Mode != config.External {
 		return // a managed nginx is the daemon's
@@ -189,8 +189,7 @@ func (r *run) replacedFiles() {
 	}
 }
 
-// temporaryFolders looks whether the running nginx can write what does not fit into memory: an nginx -t that root has run by hand
-// gives its folders away.
+// temporaryFolders checks that the running nginx can write its temporary files. Running nginx -t as root changes the owner of their folders.
 func (r *run) temporaryFolders() {
 	proxy, ok := account.Find(r.Host.Root, account.Proxy)
 	if _, packaged := r.daemon(); !packaged || !ok || r.proxyPID() == 0 {

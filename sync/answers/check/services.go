@@ -62,7 +62,7 @@ func (r *run) processNames() map[string]int {
 	return names
 }
 
-// networkd looks whether systemd-networkd has the interface of a VIP, and leaves alone what others put there
+// networkd checks whether systemd-networkd manages the interface of a VIP, and whether it then keeps foreign addresses and routes
 // (networkd.conf(5), systemd.network(5)).
 func (r *run) networkd() {
 	for _, name := range r.Config.VIP.Interfaces() {

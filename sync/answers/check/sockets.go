@@ -56,8 +56,7 @@ func parseSockets(text, wanted string) []socket {
 	return all
 }
 
-// parseHexAddress reads "0100007F:0050": words of 32 bits in the order of the machine, which is little-endian
-// wherever we are built for.
+// parseHexAddress reads "0100007F:0050". The address is in 32-bit words of host byte order, which is little-endian on all our platforms.
 func parseHexAddress(text string) (netip.AddrPort, bool) {
 	host, port, _ := strings.Cut(text, ":")
 	raw, err := hex.DecodeString(host)
@@ -188,8 +187,8 @@ func holderOf(a netip.AddrPort, all []listening, ours func(commandLine string) b
 	return found
 }
 
-// conflict reports whether a socket on have keeps one off want. The wildcard of IPv6 may also take IPv4 (unless
-// IPV6_V6ONLY, which /proc does not show; nginx sets it, and our own does not count).
+// conflict reports whether a socket on have prevents one on want. An IPv6 wildcard may also cover IPv4, unless it has IPV6_V6ONLY, which /proc
+// does not show. nginx sets that option, and its own sockets are not counted.
 func conflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false

@@ -75,7 +75,7 @@ func (r *run) vipInterface(name string) (*net.Interface, bool) {
 	return link, true
 }
 
-// subnet wants neighbours to look for the VIP on the link. A VIP that brings a network of its own says so by its prefix.
+// subnet checks that the VIP is in a network of the link, so that neighbours ask for it. A VIP with a prefix brings its own network.
 func (r *run) subnet(vip netip.Prefix, link *net.Interface) {
 	if vip.Bits() < vip.Addr().BitLen() {
 		r.ok("%s brings its network to %s", vip, link.Name)

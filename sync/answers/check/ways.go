@@ -76,7 +76,7 @@ func firstFew(list []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(list[:most], ", "), len(list)-most)
 }
 
-// foreseeWays takes out the pods that need not answer before the daemon runs, because it will add routes to them or use NodePorts.
+// foreseeWays removes the pods that need not answer yet, because the daemon will add routes to them or use NodePorts.
 func (r *run) foreseeWays(ctx context.Context, client kubernetes.Interface, pods []pod) (rest []pod) {
 	asking, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()

@@ -1,8 +1,7 @@
-// Package difference says what would change on the running daemon if it served other manifests: what is pushed, in
-// words of hosts, paths and peers, what makes nginx reload and why, and which problems come and go. The daemon reports
-// what it has applied and with which options it builds (Answer); the caller builds, renders and plans with those, in
-// its own process, and nothing is changed anywhere. Bodies with secrets never leave the daemon: they are compared by
-// their hashes. `headgate diff` prints the result.
+// Package difference computes what would change if the running daemon served other manifests: which hosts, paths and peers are pushed, why
+// nginx reloads, and which problems come and go. The daemon reports its applied state and its options (Answer). The caller builds, renders and
+// plans with those in its own process, and changes nothing. Bodies with secrets never leave the daemon, and are compared by their hashes.
+// `headgate diff` prints the result.
 package difference
 
 import (

@@ -76,8 +76,8 @@ func (r Report) Empty() bool {
 	return len(r.Pushes) == 0 && len(r.Reloads) == 0 && len(r.Problems.New) == 0 && len(r.Problems.Gone) == 0
 }
 
-// Compare builds the folders as the daemon would, and plans the way there from what it has applied. The error is one
-// that keeps everything from being compared, such as a folder that cannot be read.
+// Compare builds the folders as the daemon would, and compares the result with the applied state. An error means that nothing could be
+// compared, as when a folder cannot be read.
 func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now time.Time) (Report, error) {
 	objects, err := read(a, folders, now)
 	if err != nil {
@@ -275,7 +275,7 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 	})
 }
 
-// mostFetched bounds what is asked of a daemon at work: each object is a question of its own, and nobody reads more.
+// mostFetched bounds the objects that are fetched from the daemon, because each costs a request.
 const mostFetched = 500
 
 // fetch gets the daemon's version of an object; nil when it has another one by now, or none.
@@ -321,7 +321,7 @@ func (c *comparison) problems(now []problem.Problem) {
 	c.report.Problems.Gone = missing(have, want)
 }
 
-// identity leaves out where a manifest lies, unless that is all there is: another folder has the same problem elsewhere.
+// identity leaves out a manifest's location unless the problem has no object, so that the same problem matches in another folder.
 func identity(p admin.Problem) admin.Problem {
 	if p.Name != "" {
 		p.Origin = ""

@@ -10,7 +10,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Compare is the function Compare for the daemon itself, which has the objects at hand. It also returns what it built.
+// Compare is like the function Compare, for use inside the daemon. It also returns the build.
 func (m Moment) Compare(ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client) (Report, *compose.Result, error) {
 	return compareObjects(ctx, m.Answer, objects, inside{proxy, m.State}, time.Now())
 }

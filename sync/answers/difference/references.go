@@ -17,8 +17,8 @@ import (
 	"headgate/gateway/redact"
 )
 
-// references look up what pushed objects only name: profiles of nginx.conf, and lists of client addresses. Each is named by a hash
-// of its content, so that the same references serve both sides.
+// references resolve what pushed objects refer to: profiles of nginx.conf, and lists of client addresses. These are named by a hash of their
+// content, so one set serves both sides of a comparison.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
 		Default: defaults, DefaultBody: c.answer.Options.DefaultMaxBodyBytes,

@@ -1,6 +1,5 @@
-// Package explain puts into words what happens to a request: the proxy's own account (its router decides, over
-// the sockets that it has for this), and what the daemon knows of the objects behind it. It decides nothing
-// about requests itself. `headgate explain` prints it.
+// Package explain describes how a request is routed. It combines the answer of the proxy's own router with what the daemon knows about the
+// objects behind it, and decides nothing itself. `headgate explain` prints the result.
 package explain
 
 import (

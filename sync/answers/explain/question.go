@@ -22,8 +22,7 @@ type Question struct {
 	Method string `json:"method,omitempty"`
 	// Header are lines "Name: value". A Host among them takes the place of the URL's; the SNI stays the URL's.
 	Header []string `json:"header,omitempty"`
-	// Client is the address that asks; "" is one that nobody has (RFC 5737). It matters where trustedProxies
-	// are believed.
+	// Client is the client's address; "" means a documentation address (RFC 5737). It matters with trustedProxies.
 	Client string `json:"client,omitempty"`
 	// Address is the one that the client connects to, which tells Gateways apart. With "", it is that of the URL, or else one
 	// that serves the host.

@@ -1,5 +1,5 @@
-// Package overview answers how this host and its group are doing: the hosts, the owners of the VIPs and their moves, the traffic,
-// and what needs a person. The dashboard and `headgate top` show it.
+// Package overview summarizes this host and its group: the hosts, the owners of the VIPs and their moves, the traffic, and what needs
+// attention. The dashboard and `headgate top` show it.
 package overview
 
 import (

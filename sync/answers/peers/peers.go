@@ -1,6 +1,5 @@
-// Package peers says how the proxy sees the peers of an upstream: who is up, draining, down by its health check or ejected,
-// and for how long. The daemon knows which upstreams there are, the proxy the rest; nothing is changed. `headgate backends`
-// prints it.
+// Package peers reports the proxy's view of an upstream's peers: which are up, draining, down or ejected, and for how long. The daemon knows
+// the upstreams, and the proxy their state. `headgate backends` prints it.
 package peers
 
 import (
@@ -113,7 +112,7 @@ func count(u *model.Upstream) Upstream {
 	return out
 }
 
-// find gives the upstream of that name: its ID, or the beginning of one alone ("shop/web" for "shop/web/80#0a1b2c3d").
+// find returns the upstream with that ID, or the only one that begins with it ("shop/web" for "shop/web/80#0a1b2c3d").
 func find(known []*model.Upstream, name string) (string, error) {
 	var matches []string
 	for _, u := range known {

@@ -77,8 +77,7 @@ func count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// Render reads c.Manifests once. The error is one that keeps everything from being rendered; whatever is
-// wrong with one object is a problem of the page.
+// Render reads c.Manifests once. An error means that nothing could be rendered; a mistake in one object is listed as a problem.
 func Render(ctx context.Context, c config.Config) (Page, error) {
 	snapshot, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now())
 	if err != nil {

@@ -19,8 +19,8 @@ const (
 	proxyPrefix = "headgate_proxy_"
 	proxyUp     = proxyPrefix + "up"
 	proxyUpHelp = "1 if the proxy reported its metrics for this scrape; otherwise only those of the daemon are included."
-	// proxyPatience is below the time that Prometheus gives a scrape by default (10 s).
-	proxyPatience = 6 * time.Second
+	// proxyTimeout is below the time that Prometheus gives a scrape by default (10 s).
+	proxyTimeout = 6 * time.Second
 )
 
 // Follow adds the metrics of the proxy to each scrape. ask returns them in text exposition format 0.0.4. It must be called before Serve.
@@ -51,7 +51,7 @@ func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) {
 
 // proxyFamilies returns the proxy's metrics. If it gives no valid answer, the result is only headgate_proxy_up.
 func (m *Metrics) proxyFamilies(ctx context.Context) []*dto.MetricFamily {
-	ctx, cancel := context.WithTimeout(ctx, proxyPatience)
+	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
 	defer cancel()
 	text, err := m.ask(ctx)
 	var families []*dto.MetricFamily

@@ -36,14 +36,14 @@ func (s *Site) Operations() []api.Operation {
 		}),
 		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).For(api.Anonymous),
 		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
-		api.Steer("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).For(api.Local),
-		api.Steer("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body access.TokenRequest }) (access.Issued, error) {
+		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).For(api.Local),
+		api.Write("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body access.TokenRequest }) (access.Issued, error) {
 			return s.Keyring.CreateToken(in.Body, api.ExchangeOf(ctx).Caller.Name)
 		}).For(api.Local),
 		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.", func(_ context.Context, in api.Paging) (api.Page[access.Credential], error) {
 			return api.Paginate(in, s.Keyring.List(), access.Credential.Who), nil
 		}).For(api.Local),
-		api.Steer("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (access.Credential, error) {
+		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (access.Credential, error) {
 			return s.Keyring.Revoke(in.Name)
 		}).For(api.Local),
 	}

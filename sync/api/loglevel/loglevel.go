@@ -63,8 +63,8 @@ func name(l slog.Level) config.LogLevel {
 // maxBody bounds an Answer that is sent.
 const maxBody = 256
 
-// Handler answers GET with the level in force and PUT, with an Answer as JSON, by setting it; 400 says what is wrong. It
-// checks nobody: mount it where only administrators can reach it.
+// Handler answers GET with the current level, and sets it on a PUT of an Answer. It has no authentication, so mount it only where
+// administrators alone can reach it.
 func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method {

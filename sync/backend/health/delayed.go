@@ -18,7 +18,7 @@ const (
 func (c *Checker) Delayed() []string { return *c.delayed.Load() }
 
 // publishDelayed updates Delayed, and signals if it has changed.
-func (w *work) publishDelayed(now time.Time) {
+func (w *scheduler) publishDelayed(now time.Time) {
 	for name, t := range w.tenants {
 		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayLimit {
 			w.delayedAt[name] = now

@@ -26,8 +26,8 @@ const (
 	defaultConcurrency = 512
 	// firstWithin bounds the delay of the first check of a new peer, however long its interval is.
 	firstWithin = 10 * time.Second
-	// again is the delay before a void check is repeated.
-	again = time.Second
+	// voidRetry is the delay before a void check is repeated.
+	voidRetry = time.Second
 	// longStall is the pause of this process after which overdue checks are spread out again.
 	longStall = time.Second
 	// jitter is the fraction by which an interval varies, so that checks drift apart.
@@ -117,21 +117,21 @@ type outcome struct {
 	stalled time.Duration // stalls.total when it began
 }
 
-// work is the state of Run; one goroutine owns it.
-type work struct {
+// scheduler is the state of Run; one goroutine owns it.
+type scheduler struct {
 	*Checker
-	probes  map[key]*probe
-	watched map[model.UpstreamID]*watch
-	queue   queue
-	tenants map[string]*tenant // those with a running or waiting check
-	stalls  stalls
-	running int
-	results chan outcome
-	now     Stats
-	dirty   bool // the verdicts must be published
-	told    teller
-	helped  bool // the lack of resources has been logged
-	tasks   sync.WaitGroup
+	probes         map[key]*probe
+	watched        map[model.UpstreamID]*watch
+	queue          queue
+	tenants        map[string]*tenant // those with a running or waiting check
+	stalls         stalls
+	running        int
+	results        chan outcome
+	now            Stats
+	dirty          bool // the verdicts must be published
+	changeLog      changeLog
+	shortageLogged bool // the lack of resources has been logged
+	tasks          sync.WaitGroup
 
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
 }
@@ -146,13 +146,13 @@ type watch struct {
 // Run checks until ctx ends, and then returns nil without waiting for timeouts. It must run at most once.
 func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &work{
+	w := &scheduler{
 		Checker: c, probes: map[key]*probe{}, watched: map[model.UpstreamID]*watch{}, results: make(chan outcome),
-		tenants: map[string]*tenant{}, told: teller{log: c.log}, delayedAt: map[string]time.Time{},
+		tenants: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
 	defer w.tasks.Wait()
 	defer cancel()
-	beat := time.NewTicker(pulse)
+	beat := time.NewTicker(tickInterval)
 	defer beat.Stop()
 	for {
 		if len(w.probes) == 0 {
@@ -176,21 +176,21 @@ func (c *Checker) Run(ctx context.Context) error {
 }
 
 // beat detects stalls and publishes changes.
-func (w *work) beat() {
+func (w *scheduler) beat() {
 	now := time.Now()
 	if missed := w.stalls.look(now); missed > longStall {
 		w.log.Debug("this process did not run", "for", missed)
 		w.spread(now)
 	}
-	w.told.beat(now)
+	w.changeLog.beat(now)
 	w.publishDelayed(now)
 	if w.dirty {
 		w.publish()
 	}
-	w.tellStats(now)
+	w.publishStats(now)
 }
 
-func (w *work) tellStats(now time.Time) {
+func (w *scheduler) publishStats(now time.Time) {
 	s := w.now
 	s.Running = w.running
 	if due := w.oldest(); !due.IsZero() {
@@ -200,7 +200,7 @@ func (w *work) tellStats(now time.Time) {
 }
 
 // spread reschedules the checks that became due during a stall, so that they do not all start at once.
-func (w *work) spread(now time.Time) {
+func (w *scheduler) spread(now time.Time) {
 	for p := w.queue.next(now); p != nil; p = w.queue.next(now) {
 		p.due = now.Add(1 + upTo(min(p.policy.Interval, firstWithin)))
 		w.queue.add(p)
@@ -208,9 +208,9 @@ func (w *work) spread(now time.Time) {
 }
 
 // start begins the due checks for which there are free slots, the most overdue first.
-func (w *work) start(ctx context.Context) {
+func (w *scheduler) start(ctx context.Context) {
 	now := time.Now()
-	for w.running < w.places() {
+	for w.running < w.slots() {
 		p := w.queue.next(now)
 		if p == nil {
 			return
@@ -230,7 +230,7 @@ func (w *work) start(ctx context.Context) {
 }
 
 // take counts the outcome of a check, and sets the time of the next one.
-func (w *work) take(done outcome) {
+func (w *scheduler) take(done outcome) {
 	p := done.probe
 	if len(p.users) == 0 || errors.Is(done.failure, errShutdown) {
 		return // the probe was removed meanwhile
@@ -241,9 +241,9 @@ func (w *work) take(done outcome) {
 	case done.failure == nil:
 		w.now.Succeeded++
 		w.judge(p, nil)
-	case w.stalls.voids(done.stalled, p.policy.Timeout), w.lacksMeans(done.failure):
+	case w.stalls.voids(done.stalled, p.policy.Timeout), w.lacksResources(done.failure):
 		w.now.Void++
-		p.due = now.Add(upTo(min(again, p.policy.Interval)))
+		p.due = now.Add(upTo(min(voidRetry, p.policy.Interval)))
 		w.queue.add(p)
 		return
 	default:
@@ -268,20 +268,20 @@ func upTo(most time.Duration) time.Duration {
 	return time.Duration(rand.Int64N(int64(most) + 1)) //nolint:gosec // no secret
 }
 
-// lacksMeans reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
-func (w *work) lacksMeans(failure error) bool {
-	if !errors.Is(failure, errNoMeans) {
+// lacksResources reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
+func (w *scheduler) lacksResources(failure error) bool {
+	if !errors.Is(failure, errNoResources) {
 		return false
 	}
-	if !w.helped {
-		w.helped = true
+	if !w.shortageLogged {
+		w.shortageLogged = true
 		w.log.Warn("a health check could not be made: the verdicts stay as they are", "err", failure)
 	}
 	return true
 }
 
-func (w *work) judge(p *probe, failure error) {
-	w.helped = false
+func (w *scheduler) judge(p *probe, failure error) {
+	w.shortageLogged = false
 	before := p.state
 	changed := p.count(failure)
 	w.tally(before, -1)
@@ -295,10 +295,10 @@ func (w *work) judge(p *probe, failure error) {
 	} else {
 		w.now.CameUp++
 	}
-	w.told.tell(p)
+	w.changeLog.record(p)
 }
 
-func (w *work) tally(s state, by int) {
+func (w *scheduler) tally(s state, by int) {
 	switch s {
 	case up:
 		w.now.Up += by
@@ -310,7 +310,7 @@ func (w *work) tally(s state, by int) {
 }
 
 // adopt brings the probes in line with the wanted checks.
-func (w *work) adopt(beat *time.Ticker) {
+func (w *scheduler) adopt(beat *time.Ticker) {
 	w.mu.Lock()
 	wanted := w.wanted
 	w.mu.Unlock()
@@ -328,16 +328,16 @@ func (w *work) adopt(beat *time.Ticker) {
 	}
 	if idle && len(w.probes) > 0 {
 		w.stalls.look(time.Now())
-		beat.Reset(pulse)
+		beat.Reset(tickInterval)
 	}
 	if w.dirty {
 		w.publish()
 	}
-	w.tellStats(time.Now())
+	w.publishStats(time.Now())
 }
 
 // adoptOne updates one upstream. Unchanged peers are recognized by their pointer.
-func (w *work) adoptOne(check compose.Check) {
+func (w *scheduler) adoptOne(check compose.Check) {
 	old := w.watched[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
 		old.check = check
@@ -354,15 +354,15 @@ func (w *work) adoptOne(check compose.Check) {
 		}
 	}
 	if next.policy != nil {
-		next.probes = w.hold(check, next.policy, old)
+		next.probes = w.acquire(check, next.policy, old)
 	}
 	if old != nil {
 		w.dropOthers(check.Upstream, old.probes, next.probes)
 	}
 }
 
-// hold returns the probes of the peers, in their order. A peer whose check has changed keeps its state until the new check decides.
-func (w *work) hold(check compose.Check, p *policy, old *watch) []*probe {
+// acquire returns the probes of the peers, in their order. A peer whose check has changed keeps its state until the new check decides.
+func (w *scheduler) acquire(check compose.Check, p *policy, old *watch) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
 	for i := range check.Peers {
@@ -396,7 +396,7 @@ func (p *probe) inherit(old []*probe) {
 }
 
 // dropOthers releases those of before that are not in after.
-func (w *work) dropOthers(id model.UpstreamID, before, after []*probe) {
+func (w *scheduler) dropOthers(id model.UpstreamID, before, after []*probe) {
 	kept := make(map[*probe]struct{}, len(after))
 	for _, p := range after {
 		kept[p] = struct{}{}
@@ -407,7 +407,7 @@ func (w *work) dropOthers(id model.UpstreamID, before, after []*probe) {
 	}))
 }
 
-func (w *work) release(id model.UpstreamID, probes []*probe) {
+func (w *scheduler) release(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.users, id)
 		w.dirty = w.dirty || p.state == down
@@ -434,7 +434,7 @@ func sameCheck(a, b model.HealthCheck) bool {
 }
 
 // publish stores the verdicts, and signals if they have changed.
-func (w *work) publish() {
+func (w *scheduler) publish() {
 	w.dirty = false
 	verdicts := []snapshot.Verdict{}
 	for _, p := range w.probes {

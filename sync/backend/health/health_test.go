@@ -105,14 +105,14 @@ func TestFallAndRise(t *testing.T) {
 		before := len(s.times("10.0.0.1:80"))
 		s.set("10.0.0.1:80", nil)
 		for len(s.times("10.0.0.1:80")) < before+1 {
-			script.After(pulse)
+			script.After(tickInterval)
 		}
-		script.After(2 * pulse)
+		script.After(2 * tickInterval)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80")
 		for len(s.times("10.0.0.1:80")) < before+2 {
-			script.After(pulse)
+			script.After(tickInterval)
 		}
-		script.After(2 * pulse)
+		script.After(2 * tickInterval)
 		requireDowns(t, c, "")
 		if !changedNow(c) {
 			t.Error("a verdict changed, and nobody was told")
@@ -319,7 +319,7 @@ func TestShutdownWaitsForNoTimeout(t *testing.T) {
 func TestMeansThatLackSayNothing(t *testing.T) {
 	var logged bytes.Buffer
 	inBubble(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, s peersInPlay) {
-		s.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoMeans))
+		s.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
 		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80")})
 		script.After(time.Hour)
 		requireDowns(t, c, "")
@@ -358,13 +358,13 @@ func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
 func TestStalls(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(100, 0).Add(d) }
 	var s stalls
-	for _, d := range []time.Duration{0, pulse, 2 * pulse, 2*pulse + time.Millisecond, 4 * pulse} {
+	for _, d := range []time.Duration{0, tickInterval, 2 * tickInterval, 2*tickInterval + time.Millisecond, 4 * tickInterval} {
 		if s.look(at(d)) != 0 {
 			t.Errorf("nothing stalled at %s", d)
 		}
 	}
 	before := s.total
-	if got, want := s.look(at(4*pulse+time.Second)), time.Second-pulse; got != want {
+	if got, want := s.look(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
 	if !s.voids(before, time.Second) || !s.voids(before, 3*time.Second) || s.voids(before, 5*time.Second) || s.voids(s.total, time.Second) {

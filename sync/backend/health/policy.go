@@ -15,13 +15,13 @@ import (
 
 // The defaults for the zero values of model.HealthCheck.
 const (
-	defaultPath     = "/"
-	defaultInterval = 10 * time.Second
-	defaultTimeout  = time.Second
-	defaultRise     = 2
-	defaultFall     = 3
-	wellFrom        = 200
-	wellTo          = 399
+	defaultPath       = "/"
+	defaultInterval   = 10 * time.Second
+	defaultTimeout    = time.Second
+	defaultRise       = 2
+	defaultFall       = 3
+	defaultStatusFrom = 200
+	defaultStatusTo   = 399
 )
 
 // policy is a model.HealthCheck with its defaults and its request prepared. Equal checks share one.
@@ -42,7 +42,7 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	c.Timeout = min(cmp.Or(max(c.Timeout, 0), defaultTimeout), c.Interval)
 	c.Rise, c.Fall = cmp.Or(c.Rise, defaultRise), cmp.Or(c.Fall, defaultFall)
 	if len(c.Statuses) == 0 {
-		c.Statuses = []model.StatusRange{{From: wellFrom, To: wellTo}}
+		c.Statuses = []model.StatusRange{{From: defaultStatusFrom, To: defaultStatusTo}}
 	}
 	p := &policy{HealthCheck: c, text: fmt.Sprintf("%#v", c)}
 	switch c.Protocol {
@@ -100,8 +100,8 @@ func (p *policy) request(address netip.AddrPort) string {
 	return p.head + host + "\r\n\r\n"
 }
 
-// well returns an error unless the status is an expected one.
-func (p *policy) well(status int) error {
+// checkStatus returns an error unless the status is an expected one.
+func (p *policy) checkStatus(status int) error {
 	for _, r := range p.Statuses {
 		if int(r.From) <= status && status <= int(r.To) {
 			return nil

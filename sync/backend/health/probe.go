@@ -44,24 +44,24 @@ const (
 // count records one result and reports whether the peer went down or came up.
 func (p *probe) count(failure error) bool {
 	p.asked++
-	ill := failure != nil
-	if ill {
+	failing := failure != nil
+	if failing {
 		p.reason = failure
 	}
-	if ill == (p.state == down) {
+	if failing == (p.state == down) {
 		p.streak = 0
-		if !ill {
+		if !failing {
 			p.state = up
 		}
 		return false
 	}
-	if p.state == unknown && !ill {
+	if p.state == unknown && !failing {
 		p.state, p.streak = up, 0
 		return false
 	}
 	p.streak++
 	need, next := p.policy.Fall, down
-	if !ill {
+	if !failing {
 		need, next = p.policy.Rise, up
 	}
 	if p.streak < need {

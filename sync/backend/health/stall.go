@@ -2,8 +2,8 @@ package health
 
 import "time"
 
-// pulse is how often the checker starts due checks and looks for stalls.
-const pulse = 25 * time.Millisecond
+// tickInterval is how often the checker starts due checks and looks for stalls.
+const tickInterval = 25 * time.Millisecond
 
 // stalls measures how long this process did not run, because a signal stopped it or it got no CPU. A failure during a stall says nothing about
 // the peer. A suspended machine does not count, because Go's clock stops, too.
@@ -15,8 +15,8 @@ type stalls struct {
 // look returns the length of the stall since the last call. It must be called at least once a pulse.
 func (s *stalls) look(now time.Time) time.Duration {
 	var missed time.Duration
-	if gap := now.Sub(s.last); !s.last.IsZero() && gap > 2*pulse {
-		missed = gap - pulse
+	if gap := now.Sub(s.last); !s.last.IsZero() && gap > 2*tickInterval {
+		missed = gap - tickInterval
 		s.total += missed
 	}
 	s.last = now

@@ -42,7 +42,7 @@ func checkForever(address string) {
 // take the peer for dead when it goes on; and it must still see that one really fails.
 func TestAStoppedProcessBlamesNobody(t *testing.T) {
 	var asked atomic.Int64
-	var ill atomic.Bool
+	var failing atomic.Bool
 	answer := make(chan struct{}) // one for each request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked.Add(1)
@@ -50,7 +50,7 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 		case <-answer:
 		case <-r.Context().Done():
 		}
-		if ill.Load() {
+		if failing.Load() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
@@ -100,7 +100,7 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 		}
 	}
 
-	ill.Store(true)
+	failing.Store(true)
 	for {
 		select {
 		case answer <- struct{}{}:
@@ -148,7 +148,7 @@ func BenchmarkTenThousandPeers(b *testing.B) {
 func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	child := exec.CommandContext(b.Context(), os.Args[0]) //nolint:gosec // ourselves
 	child.Env = append(os.Environ(), roleVariable+"=server", "HEADGATE_TEST_HEALTH_ADDRESS=0.0.0.0:0")
-	told, err := child.StderrPipe()
+	stderr, err := child.StderrPipe()
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -157,11 +157,11 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	}
 	defer func() { _ = child.Wait() }()
 	defer func() { _ = child.Process.Kill() }()
-	line, err := bufio.NewReader(told).ReadString('\n')
+	line, err := bufio.NewReader(stderr).ReadString('\n')
 	if err != nil {
 		b.Fatal(err)
 	}
-	go func() { _, _ = io.Copy(io.Discard, told) }()
+	go func() { _, _ = io.Copy(io.Discard, stderr) }()
 	_, port, err := net.SplitHostPort(strings.TrimSpace(line))
 	if err != nil {
 		b.Fatal(err)
@@ -177,7 +177,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	go func() { ended <- c.Run(ctx) }()
 	c.Want([]compose.Check{one})
 	for c.Stats().Unknown != 0 || c.Stats().Up == 0 {
-		<-time.After(pulse)
+		<-time.After(tickInterval)
 	}
 	b.ResetTimer()
 	before, was := processTime(), c.Stats()

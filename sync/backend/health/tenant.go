@@ -16,12 +16,12 @@ type tenant struct {
 	waiting queue // due checks beyond its share; empty unless some are running
 }
 
-// places is the total number of concurrent checks.
-func (c *Checker) places() int { return 2 * c.concurrency }
+// slots is the total number of concurrent checks.
+func (c *Checker) slots() int { return 2 * c.concurrency }
 
 // tenantOf returns the namespace that a check counts against. If several share the probe, it is the least busy one, so that no namespace can
 // delay the check of another by asking for the same.
-func (w *work) tenantOf(p *probe) *tenant {
+func (w *scheduler) tenantOf(p *probe) *tenant {
 	var fewest *tenant
 	for id := range p.users {
 		name := namespaceOf(id)
@@ -43,9 +43,9 @@ func namespaceOf(id model.UpstreamID) string {
 }
 
 // admit gives a due probe a slot, or queues it behind the running checks of its namespace.
-func (w *work) admit(p *probe) bool {
+func (w *scheduler) admit(p *probe) bool {
 	t := w.tenantOf(p)
-	if t.running >= w.places()-w.running {
+	if t.running >= w.slots()-w.running {
 		t.waiting.add(p)
 		p.held = t
 		return false
@@ -57,13 +57,13 @@ func (w *work) admit(p *probe) bool {
 }
 
 // leave frees the slot of a probe, and requeues the probes that wait in its namespace.
-func (w *work) leave(p *probe, now time.Time) {
+func (w *scheduler) leave(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
 	w.running--
 	p.tenant = nil
 	// Without a running check, nothing would wake the waiting ones.
-	for free := w.places() - w.running - t.running; free > 0 || t.running == 0; free-- {
+	for free := w.slots() - w.running - t.running; free > 0 || t.running == 0; free-- {
 		next := t.waiting.next(now)
 		if next == nil {
 			break
@@ -77,7 +77,7 @@ func (w *work) leave(p *probe, now time.Time) {
 }
 
 // forget removes a probe from its queue.
-func (w *work) forget(p *probe) {
+func (w *scheduler) forget(p *probe) {
 	if p.held != nil {
 		p.held.waiting.remove(p)
 		p.held = nil
@@ -87,7 +87,7 @@ func (w *work) forget(p *probe) {
 }
 
 // oldest is the earliest due time of a waiting check, or the zero time.
-func (w *work) oldest() time.Time {
+func (w *scheduler) oldest() time.Time {
 	var due time.Time
 	look := func(q queue) {
 		if len(q) > 0 && (due.IsZero() || q[0].due.Before(due)) {

@@ -55,7 +55,7 @@ func Owner(folders ...string) (a Account, ok bool) {
 
 func find(root string, wanted func(name string, uid int) bool) (a Account, ok bool) {
 	const name, number, gid, members = 0, 2, 3, 3 // of passwd(5) and group(5)
-	for _, f := range colons(filepath.Join("/", root, "etc/passwd")) {
+	for _, f := range readColonFile(filepath.Join("/", root, "etc/passwd")) {
 		uid, uidErr := strconv.Atoi(f[number])
 		group, groupErr := strconv.Atoi(f[gid])
 		if errors.Join(uidErr, groupErr) == nil && wanted(f[name], uid) {
@@ -66,7 +66,7 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 	if !ok {
 		return a, false
 	}
-	for _, f := range colons(filepath.Join("/", root, "etc/group")) {
+	for _, f := range readColonFile(filepath.Join("/", root, "etc/group")) {
 		if n, err := strconv.ParseUint(f[number], 10, 32); err == nil && slices.Contains(strings.Split(f[members], ","), a.Name) {
 			a.Groups = append(a.Groups, uint32(n))
 		}
@@ -74,8 +74,8 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 	return a, true
 }
 
-// colons parses a file like /etc/passwd. It skips lines with fewer than four fields.
-func colons(name string) [][]string {
+// readColonFile parses a file like /etc/passwd. It skips lines with fewer than four fields.
+func readColonFile(name string) [][]string {
 	const least = 4
 	text, err := os.ReadFile(name) //nolint:gosec // one of two files of the system
 	if err != nil {

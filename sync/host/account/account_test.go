@@ -60,7 +60,7 @@ func TestAgainHasTheRightsOfTheAccountAlone(t *testing.T) {
 	asRoot(t)
 	t.Setenv(again, "1")
 	var out bytes.Buffer
-	code, err := somebody().Again(t.Context(), []int{unix.CAP_NET_BIND_SERVICE}, &out, io.Discard)
+	code, err := somebody().Reexec(t.Context(), []int{unix.CAP_NET_BIND_SERVICE}, &out, io.Discard)
 	if err != nil || code != 7 {
 		t.Fatalf("exit code %d, %v", code, err)
 	}

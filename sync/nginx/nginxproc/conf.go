@@ -101,13 +101,13 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
 }
 
-// complaint matches an error message of nginx. Once nginx has read the error_log directive, the line begins with a time instead of its name.
-var complaint = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|alert|error)\] (?:\d+#\d+: )?(.*)$`)
+// errorLine matches an error message of nginx. Once nginx has read the error_log directive, the line begins with a time instead of its name.
+var errorLine = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|alert|error)\] (?:\d+#\d+: )?(.*)$`)
 
 // parseTest reads what nginx -t wrote about the file at path.
 func parseTest(output, path string) *ConfError {
 	e := &ConfError{Output: strings.TrimSpace(output)}
-	all := complaint.FindAllStringSubmatch(output, -1)
+	all := errorLine.FindAllStringSubmatch(output, -1)
 	// [emerg] is what keeps nginx from starting. Earlier messages may be about a log that it can do without.
 	first := max(0, slices.IndexFunc(all, func(m []string) bool { return m[1] == "emerg" }))
 	if len(all) == 0 {

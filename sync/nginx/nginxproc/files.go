@@ -50,12 +50,12 @@ func (p *Proxy) writeFiles(files []File) error {
 	return statefile.SyncFolder(p.cfg.FilesDir)
 }
 
-// tidy removes, once, what a killed process may have left: the candidate, unused key files, and the PID files of nginx -t.
-func (p *Proxy) tidy() {
-	if p.tidied {
+// removeLeftovers removes, once, what a killed process may have left: the candidate, unused key files, and the PID files of nginx -t.
+func (p *Proxy) removeLeftovers() {
+	if p.leftoversRemoved {
 		return
 	}
-	p.tidied = true
+	p.leftoversRemoved = true
 	if err := errors.Join(statefile.Remove(p.candidate()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
 		p.cfg.Log.Warn("cannot clean up after a killed process", "err", err)
 	}

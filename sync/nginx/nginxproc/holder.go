@@ -82,7 +82,7 @@ func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 		return Holder{}, false
 	}
 	for _, s := range all {
-		if s.excludes(place{AddrPort: a}) {
+		if s.excludes(endpoint{AddrPort: a}) {
 			return s.holder(), true
 		}
 	}
@@ -90,7 +90,7 @@ func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 }
 
 // occupied returns those of the addresses that other programs listen on.
-func (p *Proxy) occupied(addresses []place) []Taken {
+func (p *Proxy) occupied(addresses []endpoint) []Taken {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (p *Proxy) occupied(addresses []place) []Taken {
 			if !s.excludes(a) {
 				continue
 			}
-			if h := s.holder(); !p.holds(h) {
+			if h := s.holder(); !p.isOurs(h) {
 				found = append(found, Taken{Address: a.String(), UDP: a.udp, By: h})
 				break
 			}
@@ -114,8 +114,8 @@ func (p *Proxy) occupied(addresses []place) []Taken {
 	return found
 }
 
-// holds reports whether the holder is our nginx. An unknown one counts as ours, so that no other program is blamed wrongly.
-func (p *Proxy) holds(h Holder) bool {
+// isOurs reports whether the holder is our nginx. An unknown one counts as ours, so that no other program is blamed wrongly.
+func (p *Proxy) isOurs(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
 		return true
 	}
@@ -143,18 +143,18 @@ func (p *Proxy) controlInodes() map[string]bool {
 // listenDirective finds the addresses of a configuration (https://nginx.org/en/docs/http/ngx_http_core_module.html#listen).
 var listenDirective = regexp.MustCompile(`(?m)^\s*listen\s+([^\s;]+)([^;\n]*)`)
 
-// place is an address to listen on, of TCP or UDP.
-type place struct {
+// endpoint is an address to listen on, of TCP or UDP.
+type endpoint struct {
 	netip.AddrPort
 	udp bool
 }
 
 // addresses are those that a configuration listens on, each once, without unix sockets.
-func addresses(conf []byte) []place {
-	var all []place
+func addresses(conf []byte) []endpoint {
+	var all []endpoint
 	for _, m := range listenDirective.FindAllSubmatch(conf, -1) {
 		a, err := netip.ParseAddrPort(string(m[1]))
-		at := place{a, slices.Contains(strings.Fields(string(m[2])), "quic")}
+		at := endpoint{a, slices.Contains(strings.Fields(string(m[2])), "quic")}
 		if err == nil && !slices.Contains(all, at) {
 			all = append(all, at)
 		}
@@ -163,9 +163,9 @@ func addresses(conf []byte) []place {
 }
 
 // newIn returns the addresses of conf that before does not listen on.
-func newIn(conf, before []byte) []place {
+func newIn(conf, before []byte) []endpoint {
 	known := addresses(before)
-	return slices.DeleteFunc(addresses(conf), func(a place) bool { return slices.Contains(known, a) })
+	return slices.DeleteFunc(addresses(conf), func(a endpoint) bool { return slices.Contains(known, a) })
 }
 
 // listener is a listening TCP socket or an unconnected UDP socket.
@@ -179,7 +179,7 @@ type listener struct {
 }
 
 // excludes reports whether nobody else can listen on a while the socket does (ip(7), ipv6(7); SO_REUSEPORT is not in use).
-func (l listener) excludes(a place) bool {
+func (l listener) excludes(a endpoint) bool {
 	have, want := l.address.Addr(), a.Addr()
 	switch {
 	case l.udp != a.udp, l.address.Port() != a.Port():

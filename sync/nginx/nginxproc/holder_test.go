@@ -59,7 +59,7 @@ func TestExcludes(t *testing.T) {
 		{"[::1]:80", false, "127.0.0.1:80", false},
 	} {
 		l := listener{address: netip.MustParseAddrPort(c.have), only6: c.only6}
-		if got := l.excludes(place{AddrPort: netip.MustParseAddrPort(c.want)}); got != c.same {
+		if got := l.excludes(endpoint{AddrPort: netip.MustParseAddrPort(c.want)}); got != c.same {
 			t.Errorf("%s (only IPv6: %t) keeps others off %s: %t", c.have, c.only6, c.want, got)
 		}
 	}
@@ -206,7 +206,7 @@ func TestOurOwnListenersAreNotAnothers(t *testing.T) {
 	p := New(b.config())
 	b.run(p)
 	b.apply(p, b.conf("one", "", ""))
-	at := []place{{AddrPort: netip.MustParseAddrPort(fmt.Sprintf("127.0.0.1:%d", b.port))}}
+	at := []endpoint{{AddrPort: netip.MustParseAddrPort(fmt.Sprintf("127.0.0.1:%d", b.port))}}
 	if found := p.occupied(at); len(found) > 0 {
 		t.Errorf("%v", found)
 	}

@@ -30,7 +30,7 @@ const firstExtra = 3
 // inherit copies the listening sockets of orphaned workers. That needs Linux 5.6 and the right to trace them. Otherwise it returns none, and
 // the new master binds the addresses itself.
 func (p *Proxy) inherit() listeners {
-	lost, err := p.lost()
+	lost, err := p.findOrphans()
 	if err != nil {
 		return listeners{}
 	}
@@ -81,7 +81,7 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 			return fmt.Errorf("copy descriptor %d of process %d: %w", fd, o.pid, err)
 		}
 		address := listensOn(copied)
-		if address == "" && receives(copied) {
+		if address == "" && isUDPListener(copied) {
 			address = "udp " + link
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
@@ -118,8 +118,8 @@ func listensOn(fd int) string {
 	return ""
 }
 
-// receives reports whether fd is a bound but unconnected UDP socket, as a QUIC listener is.
-func receives(fd int) bool {
+// isUDPListener reports whether fd is a bound but unconnected UDP socket, as a QUIC listener is.
+func isUDPListener(fd int) bool {
 	kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
 	if err != nil || kind != unix.SOCK_DGRAM {
 		return false
@@ -160,9 +160,9 @@ func (l *listeners) close() {
 	}
 }
 
-// relieve ends the orphans once the new master has a worker that accepts connections. If it gets none, they go on serving. So do its own
+// replaceOrphans ends the orphans once the new master has a worker that accepts connections. If it gets none, they go on serving. So do its own
 // workers if it dies now.
-func (p *Proxy) relieve(ctx context.Context, logs *tails, m process, orphans []process) error {
+func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, orphans []process) error {
 	waiting, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
 	defer cancel()
 	var failed error
@@ -180,5 +180,5 @@ func (p *Proxy) relieve(ctx context.Context, logs *tails, m process, orphans []p
 	if err := errors.Join(failed, err); err != nil {
 		return err
 	}
-	return p.endThese(ctx, func(o process) bool { return among(orphans, o) })
+	return p.endOrphansIf(ctx, func(o process) bool { return among(orphans, o) })
 }

@@ -17,14 +17,14 @@ func (*Proxy) Free(a netip.AddrPort) bool { return tryBind(a) == nil }
 // Unavailable says why nginx cannot listen on a TCP address, or "" if it can or does. supervised reports that another
 // unit of systemd has the address, and will want it again after a restart.
 func (p *Proxy) Unavailable(a netip.AddrPort) (why string, supervised bool) {
-	if why, _ = p.lookAt(a); why == "" {
+	if why, _ = p.examinePort(a); why == "" {
 		return "", false
 	}
 	// A worker without a master looks like another program if it closes its sockets while it is examined.
-	return p.lookAt(a)
+	return p.examinePort(a)
 }
 
-func (p *Proxy) lookAt(a netip.AddrPort) (why string, supervised bool) {
+func (p *Proxy) examinePort(a netip.AddrPort) (why string, supervised bool) {
 	switch err := tryBind(a); {
 	case err == nil:
 		return "", false
@@ -36,14 +36,14 @@ func (p *Proxy) lookAt(a netip.AddrPort) (why string, supervised bool) {
 	conf, _ := os.ReadFile(p.cfg.Conf) // if it is missing, nginx has no sockets
 	ours := addresses(conf)
 	all, err := listening()
-	if err != nil && slices.Contains(ours, place{AddrPort: a}) {
+	if err != nil && slices.Contains(ours, endpoint{AddrPort: a}) {
 		return "", false
 	}
 	var holder Holder
-	if at := slices.IndexFunc(all, func(s listener) bool { return s.excludes(place{AddrPort: a}) }); at >= 0 {
+	if at := slices.IndexFunc(all, func(s listener) bool { return s.excludes(endpoint{AddrPort: a}) }); at >= 0 {
 		held := all[at].address
 		switch holder = all[at].holder(); {
-		case !slices.Contains(ours, place{AddrPort: held}) || !p.holds(holder):
+		case !slices.Contains(ours, endpoint{AddrPort: held}) || !p.isOurs(holder):
 		case held == a:
 			return "", false
 		default:
@@ -61,7 +61,7 @@ func (p *Proxy) InUse(a netip.AddrPort) (why string, supervised bool) {
 	}
 	all, _ := listening() // after an error no program is blamed
 	for _, s := range all {
-		if s.address.Addr().Unmap().IsLoopback() || !s.excludes(place{AddrPort: a}) {
+		if s.address.Addr().Unmap().IsLoopback() || !s.excludes(endpoint{AddrPort: a}) {
 			continue
 		}
 		if h := p.otherProgram(s); h != nil {

@@ -28,7 +28,7 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	found, holders := map[netip.AddrPort]UDPSocket{}, map[uint32]*Holder{}
 	for _, a := range wanted {
 		for _, s := range byPort[a.Port()] {
-			if first, ok := found[a]; !s.excludes(place{a, true}) || ok && (first.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
+			if first, ok := found[a]; !s.excludes(endpoint{a, true}) || ok && (first.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
 				continue
 			}
 			h, known := p.udpHolders[s.inode]
@@ -46,7 +46,7 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 
 // otherProgram returns nil for a socket of nginx or the stream process.
 func (p *Proxy) otherProgram(s listener) *Holder {
-	if h := s.holder(); !p.holds(h) && !h.isHeadgate() {
+	if h := s.holder(); !p.isOurs(h) && !h.isHeadgate() {
 		return &h
 	}
 	return nil

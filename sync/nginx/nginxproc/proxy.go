@@ -107,13 +107,13 @@ type Proxy struct {
 	// udpHolders caches the holders by inode, because finding one reads the descriptors of all processes. Only UDPInUse uses it.
 	udpHolders map[uint32]*Holder
 
-	mu         sync.Mutex // guards the master and the files
-	master     process    // zero when none is known
-	child      *os.Process
-	oldMasters []*os.Process      // children of ours that handed over and have not ended yet
-	unwatch    context.CancelFunc // makes Run watch another master; nil before the first
-	known      Condition          // the next value of condition
-	tidied     bool               // the leftovers of a killed process were removed
+	mu               sync.Mutex // guards the master and the files
+	master           process    // zero when none is known
+	child            *os.Process
+	oldMasters       []*os.Process      // children of ours that handed over and have not ended yet
+	unwatch          context.CancelFunc // makes Run watch another master; nil before the first
+	known            Condition          // the next value of condition
+	leftoversRemoved bool               // the leftovers of a killed process were removed
 }
 
 // New makes a Proxy; it starts nothing.
@@ -161,8 +161,8 @@ func (p *Proxy) publish() {
 func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.tidy()
-	return p.find(ctx) && !p.unheard()
+	p.removeLeftovers()
+	return p.find(ctx) && !p.socketRemoved()
 }
 
 // Resume is like Adopt, but in managed mode it starts nginx with the configuration on disk if there is no usable master. running reports
@@ -288,7 +288,7 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	if !p.find(ctx) {
 		return false, nil
 	}
-	if !p.unheard() {
+	if !p.socketRemoved() {
 		return true, nil
 	}
 	if p.cfg.Mode != Managed {
@@ -303,8 +303,8 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// unheard reports that a process listens on the control socket, but its file was removed. A master that shuts down has closed the socket, too.
-func (p *Proxy) unheard() bool {
+// socketRemoved reports that a process listens on the control socket, but its file was removed. A master that shuts down has closed the socket, too.
+func (p *Proxy) socketRemoved() bool {
 	if !removed(p.cfg.Sockets[0]) {
 		return false
 	}
@@ -388,12 +388,12 @@ func (p *Proxy) Run(ctx context.Context) error {
 			cancel()
 			continue
 		}
-		err := p.outlive(watching, m)
+		err := p.supervise(watching, m)
 		cancel()
 		if err != nil {
 			continue // ctx has ended, or there is another master to watch
 		}
-		p.buried(m)
+		p.noteExit(m)
 		if p.cfg.Mode == Managed {
 			p.restart(ctx)
 		}
@@ -409,7 +409,7 @@ func (p *Proxy) watched(ctx context.Context) (process, context.Context, context.
 	return p.master, ctx, p.unwatch
 }
 
-func (p *Proxy) buried(m process) {
+func (p *Proxy) noteExit(m process) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.master == m { // otherwise it has been replaced, and that was logged

@@ -51,7 +51,7 @@ func (e *ReloadError) Error() string {
 func (e *ReloadError) Unwrap() error { return e.Cause }
 
 // failed makes the error of a start or reload from what nginx wrote meanwhile, and from who listens now.
-func (p *Proxy) failed(doing string, logs *tails, cause error) *ReloadError {
+func (p *Proxy) failed(doing string, logs *logTails, cause error) *ReloadError {
 	tail := logs.text()
 	e := &ReloadError{Doing: doing, Tail: tail, Taken: p.occupied(logs.binds), Cause: cause}
 	for _, address := range taken(tail) {
@@ -82,7 +82,7 @@ var (
 )
 
 // reload signals the master and waits for the generation. binds are the addresses that it did not listen on before.
-func (p *Proxy) reload(ctx context.Context, generation string, binds []place) error {
+func (p *Proxy) reload(ctx context.Context, generation string, binds []endpoint) error {
 	logs := p.openTails(binds)
 	if err := p.hangUp(ctx); err != nil {
 		return err
@@ -144,7 +144,7 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 		m = process{pid: pid}
 	}
 	if !inherited.none() {
-		if err := p.relieve(ctx, logs, m, inherited.from); err != nil {
+		if err := p.replaceOrphans(ctx, logs, m, inherited.from); err != nil {
 			return errors.Join(p.failed("start", logs, err), p.discard(ctx, cmd.Process, m))
 		}
 	}
@@ -179,17 +179,17 @@ func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error
 	return err
 }
 
-// bindPatience is longer than nginx tries to listen: five times, with half a second between
+// bindTimeout is longer than nginx tries to listen: five times, with half a second between
 // (ngx_open_listening_sockets).
-const bindPatience = 3 * time.Second
+const bindTimeout = 3 * time.Second
 
 // await polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another program holds
 // an address, or when one of the living processes ends.
-func (p *Proxy) await(ctx context.Context, logs *tails, done func(luapush.State) bool, living ...process) error {
+func (p *Proxy) await(ctx context.Context, logs *logTails, done func(luapush.State) bool, living ...process) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
 	defer cancel()
 	var broken error
-	late := time.Now().Add(bindPatience)
+	late := time.Now().Add(bindTimeout)
 	err := poll(ctx, 10*time.Millisecond, func() bool {
 		for _, l := range living {
 			if !l.alive() {
@@ -209,7 +209,7 @@ func (p *Proxy) await(ctx context.Context, logs *tails, done func(luapush.State)
 			return true
 		}
 		if time.Now().After(late) {
-			late = late.Add(bindPatience)
+			late = late.Add(bindTimeout)
 			if len(p.occupied(logs.binds)) > 0 {
 				broken = errGaveUp
 				return true
@@ -297,16 +297,16 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// tails reads what is added to nginx's logs from a moment on.
-type tails struct {
+// logTails reads what is added to nginx's logs from a moment on.
+type logTails struct {
 	paths   []string
 	offsets []int64
 	// binds are the addresses that nginx is about to bind. In external mode no log says which one failed.
-	binds []place
+	binds []endpoint
 }
 
 // binds are the addresses of the configuration on disk.
-func (p *Proxy) binds() []place {
+func (p *Proxy) binds() []endpoint {
 	text, err := os.ReadFile(p.cfg.Conf)
 	if err != nil {
 		return nil // nginx reports that itself
@@ -314,8 +314,8 @@ func (p *Proxy) binds() []place {
 	return addresses(text)
 }
 
-func (p *Proxy) openTails(binds []place) *tails {
-	t := &tails{binds: binds}
+func (p *Proxy) openTails(binds []endpoint) *logTails {
+	t := &logTails{binds: binds}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {
 		if path == "" {
 			continue
@@ -330,7 +330,7 @@ func (p *Proxy) openTails(binds []place) *tails {
 }
 
 // text gives the last lines of what was added, on one line. A log that cannot be read adds nothing.
-func (t *tails) text() string {
+func (t *logTails) text() string {
 	const most = 2048
 	var all []string
 	for i, path := range t.paths {

@@ -17,8 +17,8 @@ const (
 	lastSweep  = time.Minute
 )
 
-// outlive returns nil when the master has ended, or ctx's error. Meanwhile it ends the strays of a managed one.
-func (p *Proxy) outlive(ctx context.Context, m process) error {
+// supervise returns nil when the master has ended, or ctx's error. Meanwhile it ends the strays of a managed one.
+func (p *Proxy) supervise(ctx context.Context, m process) error {
 	if p.cfg.Mode != Managed {
 		return m.wait(ctx) // Launch ends orphans at the next start of the unit
 	}
@@ -57,18 +57,18 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 			return err
 		}
 	}
-	lost, err := p.lost()
+	lost, err := p.findOrphans()
 	// Our master may be dying just now, and its workers must go on serving. It loses its title before it loses its children.
 	lost = slices.DeleteFunc(lost, func(o process) bool { return o.parent == p.master.pid })
 	if err != nil || len(lost) == 0 || !accepts(p.master) {
 		return err
 	}
 	defer poke(p.changed) // they may have taken a push
-	return p.endThese(ctx, func(o process) bool { return among(lost, o) })
+	return p.endOrphansIf(ctx, func(o process) bool { return among(lost, o) })
 }
 
-// lost lists the workers whose master is gone. They go on serving and hold the ports, but cannot be reloaded.
-func (p *Proxy) lost() ([]process, error) {
+// findOrphans lists the workers whose master is gone. They go on serving and hold the ports, but cannot be reloaded.
+func (p *Proxy) findOrphans() ([]process, error) {
 	all, err := holders(p.cfg.Sockets[0])
 	return slices.DeleteFunc(all, func(h process) bool {
 		parent, ok := inspect(h.parent)
@@ -78,13 +78,13 @@ func (p *Proxy) lost() ([]process, error) {
 
 // endOrphans ends the workers of a dead master: first gracefully, then by force.
 func (p *Proxy) endOrphans(ctx context.Context) error {
-	return p.endThese(ctx, func(process) bool { return true })
+	return p.endOrphansIf(ctx, func(process) bool { return true })
 }
 
-// endThese ends the orphans that match.
-func (p *Proxy) endThese(ctx context.Context, these func(process) bool) error {
+// endOrphansIf ends the orphans that match.
+func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) error {
 	left := func() ([]process, error) {
-		lost, err := p.lost()
+		lost, err := p.findOrphans()
 		return slices.DeleteFunc(lost, func(o process) bool { return !these(o) }), err
 	}
 	for _, step := range []struct {

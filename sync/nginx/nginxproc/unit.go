@@ -16,7 +16,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// What follows is for the commands of a unit of systemd that runs nginx (docs/internals/proxy-unit.md): each is a short-lived
+// This file serves the commands of a unit of systemd that runs nginx (docs/internals/proxy-unit.md): each is a short-lived
 // process of nginx's user, or of root, and nginx detaches itself ("daemon on"). They need Config.PIDFile.
 
 // Install writes c as the configuration, once nginx has checked it, and reloads nothing. The error is a
@@ -77,17 +77,17 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
-	logs := &tails{binds: p.binds()}
+	logs := &logTails{binds: p.binds()}
 	child, err := p.detach(ctx, &inherited)
 	if err != nil {
 		return p.failed("start", logs, err)
 	}
 	inherited.close() // otherwise connections would queue here if all workers ended
-	m, err := p.launched(ctx, child)
+	m, err := p.awaitLaunch(ctx, child)
 	if err != nil {
 		return p.failed("start", logs, err)
 	}
-	if err := p.endThese(ctx, func(o process) bool { return among(inherited.from, o) }); err != nil {
+	if err := p.endOrphansIf(ctx, func(o process) bool { return among(inherited.from, o) }); err != nil {
 		return err
 	}
 	if err := p.await(ctx, logs, func(s luapush.State) bool { return s.MasterPID == m.pid && reported(s, "") }, m); err != nil {
@@ -130,8 +130,8 @@ func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, erro
 	return m, nil
 }
 
-// launched waits for the master that PIDFile names, and for its first worker. child is that master where it is known.
-func (p *Proxy) launched(ctx context.Context, child process) (process, error) {
+// awaitLaunch waits for the master that PIDFile names, and for its first worker. child is that master where it is known.
+func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
 	defer cancel()
 	var m process
@@ -142,14 +142,14 @@ func (p *Proxy) launched(ctx context.Context, child process) (process, error) {
 			return true
 		}
 		var ok bool
-		m, ok = p.named()
+		m, ok = p.masterByPIDFile()
 		return ok && accepts(m)
 	})
 	return m, errors.Join(died, err)
 }
 
-// named returns the live master that PIDFile names. It ignores a stale file whose PID another program has by now.
-func (p *Proxy) named() (process, bool) {
+// masterByPIDFile returns the live master that PIDFile names. It ignores a stale file whose PID another program has by now.
+func (p *Proxy) masterByPIDFile() (process, bool) {
 	text, err := os.ReadFile(p.cfg.PIDFile)
 	if err != nil {
 		return process{}, false
@@ -162,10 +162,10 @@ func (p *Proxy) named() (process, bool) {
 	return m, ok && m.runs(p.cfg.Conf)
 }
 
-// fits refuses a running master of another binary than the configured one, as after a change of proxy.binary. It would not understand the
+// checkBinary refuses a running master of another binary than the configured one, as after a change of proxy.binary. It would not understand the
 // configuration, and an upgrade would only start the same binary again.
-func (p *Proxy) fits() error {
-	m, ok := p.named()
+func (p *Proxy) checkBinary() error {
+	m, ok := p.masterByPIDFile()
 	if !ok || SameProgram(m.program(), p.cfg.Binary) {
 		return nil
 	}
@@ -175,12 +175,12 @@ func (p *Proxy) fits() error {
 // HangUp has the master read the configuration that lies on disk, once nginx has checked it. The error is a
 // *ConfError when it does not accept it, ErrNotRunning when there is no master.
 func (p *Proxy) HangUp(ctx context.Context) error {
-	if err := errors.Join(p.fits(), p.Check(ctx)); err != nil {
+	if err := errors.Join(p.checkBinary(), p.Check(ctx)); err != nil {
 		return err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m, ok := p.named()
+	m, ok := p.masterByPIDFile()
 	if !ok {
 		return ErrNotRunning
 	}
@@ -224,12 +224,12 @@ func (p *Proxy) Abandon(ctx context.Context) error {
 // The error is a *ConfError if the new binary does not accept the configuration, a *ReloadError if it did not come up and the old one still
 // serves, and ErrNotRunning if there is no master.
 func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
-	if err := errors.Join(p.fits(), p.Check(ctx)); err != nil {
+	if err := errors.Join(p.checkBinary(), p.Check(ctx)); err != nil {
 		return false, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before, ok := p.named()
+	before, ok := p.masterByPIDFile()
 	if !ok {
 		return false, ErrNotRunning
 	}
@@ -238,9 +238,9 @@ func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 	}
 	after, err := p.successor(ctx, before)
 	if err != nil {
-		return false, p.failed("upgrade", &tails{}, err)
+		return false, p.failed("upgrade", &logTails{}, err)
 	}
-	if err := p.succeed(ctx, before, after); err != nil {
+	if err := p.completeUpgrade(ctx, before, after); err != nil {
 		return false, err
 	}
 	p.watch(after, nil)
@@ -260,7 +260,7 @@ func (p *Proxy) successor(ctx context.Context, before process) (process, error) 
 	var after process
 	gone := false
 	err := poll(ctx, 5*time.Millisecond, func() bool {
-		m, ok := p.named()
+		m, ok := p.masterByPIDFile()
 		if ok && !m.same(before) && accepts(m) {
 			after = m
 			return true
@@ -274,8 +274,8 @@ func (p *Proxy) successor(ctx context.Context, before process) (process, error) 
 	return after, err
 }
 
-// succeed lets the new master serve alone, and ends the old one. If the new one does not answer, the old one resumes.
-func (p *Proxy) succeed(ctx context.Context, before, after process) error {
+// completeUpgrade lets the new master serve alone, and ends the old one. If the new one does not answer, the old one resumes.
+func (p *Proxy) completeUpgrade(ctx context.Context, before, after process) error {
 	if err := before.signal(unix.SIGWINCH); err != nil {
 		return err
 	}
@@ -283,10 +283,10 @@ func (p *Proxy) succeed(ctx context.Context, before, after process) error {
 	defer cancel()
 	err := poll(retiring, 5*time.Millisecond, func() bool { return !accepts(before) })
 	if err == nil {
-		err = p.await(ctx, &tails{}, func(s luapush.State) bool { return s.MasterPID == after.pid && reported(s, "") }, after)
+		err = p.await(ctx, &logTails{}, func(s luapush.State) bool { return s.MasterPID == after.pid && reported(s, "") }, after)
 	}
 	if err != nil {
-		return errors.Join(p.failed("upgrade", &tails{}, err), before.signal(unix.SIGHUP), after.signal(unix.SIGQUIT))
+		return errors.Join(p.failed("upgrade", &logTails{}, err), before.signal(unix.SIGHUP), after.signal(unix.SIGQUIT))
 	}
 	if err := before.signal(unix.SIGQUIT); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err

@@ -57,7 +57,7 @@ func (b *bench) launchAgain() process {
 	if err := cmd.Run(); err != nil {
 		b.t.Fatal(err)
 	}
-	m, ok := b.unit().named()
+	m, ok := b.unit().masterByPIDFile()
 	if !ok {
 		b.t.Fatal("no master after Launch has returned")
 	}
@@ -247,7 +247,7 @@ func TestAnotherProgram(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 	}
-	if now, ok := b.unit().named(); !ok || !now.same(m) {
+	if now, ok := b.unit().masterByPIDFile(); !ok || !now.same(m) {
 		t.Errorf("master %d became %+v", m.pid, now)
 	}
 }

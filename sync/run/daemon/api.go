@@ -21,7 +21,7 @@ func Operations() []api.Operation { return new(daemon).operations() }
 func (d *daemon) operations() []api.Operation {
 	return slices.Concat(
 		d.answerOperations(),
-		d.steeringOperations(),
+		d.changeOperations(),
 		d.apply.Operations(),
 		d.site.Operations(),
 		d.serviceOperations(),

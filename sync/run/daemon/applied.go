@@ -8,12 +8,12 @@ import (
 	"headgate/sync/assemble"
 )
 
-// momentPatience is below the client's deadline.
-const momentPatience = 8 * time.Second
+// appliedTimeout is below the client's deadline.
+const appliedTimeout = 8 * time.Second
 
 // applied returns the applied state and its inputs, for `headgate diff`.
 func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
-	ctx, cancel := context.WithTimeout(ctx, momentPatience)
+	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
 	defer cancel()
 	m, err := d.loop.Moment(ctx)
 	if err != nil {

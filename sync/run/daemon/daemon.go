@@ -215,7 +215,7 @@ func (d *daemon) buildLoop(binary string) {
 	c := reconcile.Config{
 		Source: d.overlay, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
 		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
-		Control: timedControl{d.control, d.metrics.ObservePush}, MemoryFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
+		Control: timedControl{d.control, d.metrics.ObservePush}, AppliedFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
 	}
 	d.ways = podreach.New(podreach.Config{
 		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: d.log.With("component", "reach"),
@@ -228,7 +228,7 @@ func (d *daemon) buildLoop(binary string) {
 		c.Streams = d.relay
 	}
 	d.inventory = newInventory(d)
-	c.Witness = d.inventory.history
+	c.Recorder = d.inventory.history
 	d.configure(&c, f, builder)
 	d.loop = reconcile.New(c)
 }

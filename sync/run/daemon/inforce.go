@@ -67,7 +67,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.overlay.Applied(p.Result.Problems)
 		gateways := gatewayapi.StatusesOf(p.Result.Report)
 		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
-		d.source.tell(kubestatus.Desired{
+		d.source.afterPass(kubestatus.Desired{
 			Snapshot: p.Objects, Served: p.Result.Served[ingress.Kind], Problems: p.Result.Problems, Classless: kept.Classless,
 			Leases: p.Result.Leases, Gateways: gateways, HostAddresses: func() []netip.Addr { return d.hostAddresses(f) },
 		})

@@ -43,7 +43,7 @@ func newStandalone() source {
 	return source{
 		kind: health.Kind, objects: &noObjects{}, run: idle, writer: idle,
 		health:     func() admin.Source { return health },
-		tell:       func(kubestatus.Desired) {},
+		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: func() []netip.Addr { return nil },
 		signs:      func() lossguard.Signs { return lossguard.Signs{Healthy: true} },

@@ -64,7 +64,7 @@ func sharePools(ctx context.Context, c config.Config, waiting []string) []string
 	if !c.LoadBalancer.Enabled() {
 		return waiting
 	}
-	ctx, cancel := context.WithTimeout(ctx, figuresPatience)
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
 		return waiting

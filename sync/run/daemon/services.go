@@ -17,8 +17,8 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// figuresPatience bounds what a process that hangs costs an answer or a scrape.
-const figuresPatience = 3 * time.Second
+// statsTimeout bounds what a process that hangs costs an answer or a scrape.
+const statsTimeout = 3 * time.Second
 
 func (d *daemon) serviceOperations() []api.Operation {
 	return []api.Operation{
@@ -71,7 +71,7 @@ func (d *daemon) observeStreams(ctx context.Context, m *model.Model) services.Ob
 		return nil
 	}
 	var f streamFigures
-	ctx, cancel := context.WithTimeout(ctx, figuresPatience)
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	asked := make(chan struct{})
 	go func() {

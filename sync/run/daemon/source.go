@@ -30,8 +30,8 @@ type source struct {
 	writer func(context.Context) error
 	// health may be called from any goroutine; Synced is left to the loop.
 	health func() admin.Source
-	// tell is called by the loop after each successful pass. It does not block.
-	tell func(kubestatus.Desired)
+	// afterPass is called by the loop after each successful pass. It does not block.
+	afterPass func(kubestatus.Desired)
 	// publish replaces what is written to the status of Ingresses.
 	publish func(config.Publish) error
 	// setControllers replaces the names that make a GatewayClass ours; nil where everything is read.
@@ -78,7 +78,7 @@ func newFolders(c config.Config, log *slog.Logger) (source, error) {
 			h := folders.Health()
 			return admin.Source{Kind: "manifests", Detail: strings.Join(c.Manifests, ", "), Healthy: h.Healthy, Since: h.Since, Error: h.Reason}
 		},
-		tell:       func(kubestatus.Desired) {},
+		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: func() []netip.Addr { return nil },
 		signs:      func() lossguard.Signs { return assemble.FolderSigns(folders.Health()) },
@@ -119,7 +119,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	s := source{
 		kind: "cluster", objects: cluster, run: cluster.Run, writer: idle,
 		health:     func() admin.Source { return assemble.ClusterHealth(c.Kubeconfig, cluster.Health()) },
-		tell:       func(kubestatus.Desired) {},
+		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: cluster.APIServers,
 		signs:      func() lossguard.Signs { return assemble.ClusterSigns(cluster.Health()) },
@@ -140,7 +140,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	if err != nil {
 		return source{}, err
 	}
-	s.tell, s.writer = writer.Update, writer.Run
+	s.afterPass, s.writer = writer.Update, writer.Run
 	s.publish = func(p config.Publish) error {
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
 	}

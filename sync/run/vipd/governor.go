@@ -51,7 +51,7 @@ func govern(ctx context.Context) error {
 
 // govern runs the governor of a real-time process.
 func (p *Process) govern(ctx context.Context) error {
-	if p.rest == nil {
+	if p.throttle == nil {
 		return nil
 	}
 	if err := govern(ctx); err != nil {

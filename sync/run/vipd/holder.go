@@ -48,7 +48,7 @@ func (p *Process) holderOf(vip netip.Addr) string {
 	if p.speaker == nil {
 		return ""
 	}
-	p.rest.take()
+	p.throttle.yield()
 	address := vip.String()
 	v := findVIP(vipclient.Status{Status: p.speaker.Status()}, address)
 	if v == nil {

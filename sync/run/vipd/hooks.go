@@ -36,8 +36,8 @@ func newHooks(argv []string, log *slog.Logger) *hooks {
 	return &hooks{argv: argv, log: log, queue: make(chan speaker.Transition, maxWaiting), grace: stopGrace}
 }
 
-// tell queues a transition; it never blocks.
-func (h *hooks) tell(t speaker.Transition) {
+// notifyOf queues a transition; it never blocks.
+func (h *hooks) notifyOf(t speaker.Transition) {
 	if len(h.argv) == 0 || hookState(t) == "" {
 		return
 	}

@@ -28,15 +28,15 @@ type kernel struct {
 	bare      map[string]netip.Addr // interface → an IPv4 VIP on it that has no prefix
 	mute      map[string]string     // by interface in bare: the reason that was logged last
 	silence   map[string]silence    // by interface in bare
-	again     *time.Timer           // checks the mute interfaces again
+	recheck   *time.Timer           // checks the mute interfaces again
 }
 
 func newKernel(addresses *addr.Set, keep string, vips []config.VIPGroup, log *slog.Logger) *kernel {
 	k := &kernel{
 		addresses: addresses, keep: keep, lasting: lasting, log: log,
-		ipv4: map[string]bool{}, bare: map[string]netip.Addr{}, mute: map[string]string{}, silence: map[string]silence{}, again: time.AfterFunc(again, addresses.Recheck),
+		ipv4: map[string]bool{}, bare: map[string]netip.Addr{}, mute: map[string]string{}, silence: map[string]silence{}, recheck: time.AfterFunc(recheck, addresses.Recheck),
 	}
-	k.again.Stop()
+	k.recheck.Stop()
 	for _, g := range vips {
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
@@ -120,8 +120,8 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	return link, nil
 }
 
-// again is the time until a mute interface is checked again. No kernel event reports that it got an address.
-const again = time.Second
+// recheck is the time until a mute interface is checked again. No kernel event reports that it got an address.
+const recheck = time.Second
 
 // muted says why clients of the IPv4 VIPs on an interface would get no answer from this host, and how to help it; "" when they would.
 func (k *kernel) muted(name string, vip netip.Addr) string {
@@ -131,7 +131,7 @@ func (k *kernel) muted(name string, vip netip.Addr) string {
 	}
 	if why != "" {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
-		k.again.Reset(again)
+		k.recheck.Reset(recheck)
 	}
 	now := k.silence[name].next(why != "", time.Now())
 	k.silence[name] = now

@@ -26,7 +26,7 @@ type members struct {
 	own       func() []netip.Addr // this host's addresses on the VIPs' networks
 	log       *slog.Logger
 	regrouped <-chan struct{} // signals that own may have changed
-	told      string          // the metadata that was last published
+	published string          // the metadata that was last published
 
 	mu    sync.Mutex // guards known
 	known map[string]member
@@ -50,22 +50,22 @@ const portMeta = "vip="
 // metaEvery is how often the own addresses are looked at.
 const metaEvery = 10 * time.Second
 
-// tell publishes this host's metadata if it has changed.
-func (m *members) tell() {
+// notifyOf publishes this host's metadata if it has changed.
+func (m *members) notifyOf() {
 	text := portMeta + strconv.Itoa(int(m.port))
 	for _, a := range m.own() {
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {
 			text = longer
 		}
 	}
-	if text == m.told {
+	if text == m.published {
 		return
 	}
 	if err := m.gossip.SetMeta([]byte(text)); err != nil {
 		m.log.Error("the others do not hear where the heartbeats go", "err", err)
 		return
 	}
-	m.told = text
+	m.published = text
 }
 
 // memberOf parses a host's metadata. Its detector listens on its gossip address.
@@ -114,9 +114,9 @@ func (m *members) run(ctx context.Context) error {
 		case <-m.gossip.Changed():
 		case <-ticker.C:
 		case <-m.regrouped:
-			m.tell()
+			m.notifyOf()
 		case <-meta.C:
-			m.tell()
+			m.notifyOf()
 		case e := <-m.detector.Events():
 			m.pass(ctx, e)
 		}

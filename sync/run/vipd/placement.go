@@ -186,7 +186,7 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	if at < 0 {
 		return s, nil
 	}
-	rest := *s
-	rest.Peers = slices.DeleteFunc(slices.Clone(s.Peers), barred)
-	return &rest, fmt.Errorf("the peer %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
+	kept := *s
+	kept.Peers = slices.DeleteFunc(slices.Clone(s.Peers), barred)
+	return &kept, fmt.Errorf("the peer %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
 }

@@ -17,7 +17,6 @@ import (
 	"net/netip"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -48,26 +47,26 @@ type Process struct {
 	log     *slog.Logger
 	paths   vipclient.Paths
 
-	scheduler string // for people
-	rest      *rest  // nil: none is needed
-	socket    *socket.Socket
-	metrics   net.Listener // nil: off
-	addresses *addr.Set
-	kernel    *kernel
-	wire      *wire
-	gossip    *gossip.Gossip   // nil: this host is alone
-	detector  *detect.Detector // likewise
-	members   *members
-	proxy     *proxyCheck
-	hooks     *hooks
-	flows     *keeper
-	account   *account
-	routes    *noderoutes.Keeper
-	services  *services
-	keys      *keys
-	startOver chan struct{}    // capacity 1: one token is enough
-	speaker   *speaker.Speaker // nil without VIPs; then only socket, routes and services exist
-	faults    []string         // of this host's settings, found at the start
+	scheduler        string    // for people
+	throttle         *throttle // nil: none is needed
+	socket           *socket.Socket
+	metrics          net.Listener // nil: off
+	addresses        *addr.Set
+	kernel           *kernel
+	wire             *wire
+	gossip           *gossip.Gossip   // nil: this host is alone
+	detector         *detect.Detector // likewise
+	members          *members
+	proxy            *proxyCheck
+	hooks            *hooks
+	flows            *drainer
+	transitionCounts *transitionCounts
+	routes           *noderoutes.Keeper
+	services         *services
+	keys             *keys
+	startOver        chan struct{}    // capacity 1: one token is enough
+	speaker          *speaker.Speaker // nil without VIPs; then only socket, routes and services exist
+	faults           []string         // of this host's settings, found at the start
 
 	memberEvents chan speaker.MemberEvent
 	health       chan speaker.Health
@@ -85,7 +84,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	}
 	p := &Process{
 		config: c, host: host, version: version, started: time.Now(), log: log, paths: vipclient.PathsOf(c), scheduler: Scheduler(),
-		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), rest: newRest(isRealtime()),
+		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), throttle: newThrottle(isRealtime()),
 		startOver: make(chan struct{}, 1),
 	}
 	if err := p.open(ctx); err != nil {
@@ -113,19 +112,19 @@ func (p *Process) open(ctx context.Context) error {
 		}
 	}
 	p.faults = p.checkSettings(p.config.VIP.Interfaces())
-	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Rest: p.rest.take}); err != nil {
+	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Rest: p.throttle.yield}); err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
-	p.wire = newWire(p.log.With("component", "wire"), p.rest.take)
+	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
 	p.wire.prepare(p.config.VIP.All())
 	p.proxy = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
-	p.flows = newKeeper(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.rest.take)
+	p.flows = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
 	p.kernel = newKernel(p.addresses, p.paths.Keep, p.config.VIP.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
 		return err
 	}
-	p.account = newAccount()
+	p.transitionCounts = newTransitionCounts()
 	p.openServices(ctx)
 	return p.openSpeaker()
 }
@@ -201,7 +200,7 @@ func (p *Process) openMembers() error {
 		log: p.log.With("component", "members"), known: map[string]member{},
 	}
 	p.flows.at = p.members.addresses
-	p.members.tell()
+	p.members.notifyOf()
 	return nil
 }
 
@@ -209,54 +208,6 @@ func (p *Process) openMembers() error {
 func (p *Process) own() []netip.Addr {
 	p.kernel.hold()
 	return p.flows.own()
-}
-
-// keys brings the secrets of gossip to the detectors.
-type keys struct {
-	mu       sync.Mutex // guards the rest
-	secrets  []gossip.Secret
-	detector *detect.Detector
-	log      *slog.Logger
-}
-
-// heartbeatLabel derives the detectors' key from the secret.
-const heartbeatLabel = "heartbeat"
-
-func (k *keys) set(secrets []gossip.Secret) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.secrets = secrets
-	k.pass()
-}
-
-func (k *keys) follow(d *detect.Detector, log *slog.Logger) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.detector, k.log = d, log
-	k.pass()
-}
-
-func (k *keys) pass() {
-	if k.detector == nil {
-		return
-	}
-	if err := k.detector.SetKeys(derived(k.secrets, heartbeatLabel)); err != nil {
-		k.log.Error("the heartbeats keep the old key", "err", err)
-	}
-}
-
-func (k *keys) labelled(label string) [][]byte {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return derived(k.secrets, label)
-}
-
-func derived(secrets []gossip.Secret, label string) [][]byte {
-	var list [][]byte
-	for _, s := range secrets {
-		list = append(list, s.Key(label))
-	}
-	return list
 }
 
 func (p *Process) openSpeaker() error {
@@ -281,7 +232,7 @@ func (p *Process) openSpeaker() error {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: election.Host(p.host), VIPs: vips, Groups: p.services.spoken.groups, Impeded: p.services.impeded.Load().vips,
+		Host: election.Host(p.host), VIPs: vips, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
 		Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
@@ -332,10 +283,10 @@ func (p *Process) Publish(state []byte) {
 
 // observe hears of each transition, from the speaker's goroutine.
 func (p *Process) observe(t speaker.Transition) {
-	p.account.count(t)
-	p.hooks.tell(t)
-	p.rest.take()
-	p.flows.tell(t)
+	p.transitionCounts.count(t)
+	p.hooks.notifyOf(t)
+	p.throttle.yield()
+	p.flows.notifyOf(t)
 	if p.services != nil && p.services.copier != nil && t.To == speaker.Active {
 		p.services.copier.Taken()
 	}

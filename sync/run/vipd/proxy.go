@@ -37,8 +37,8 @@ const (
 	// checkEvery is the time between two checks. With the timeout it bounds how long a hung proxy goes unnoticed; a dead one fails the next
 	// check.
 	checkEvery = 30 * time.Millisecond
-	// patience is how many timeouts a proxy gets while its workers wait for a CPU. With 30 busy processes on two cores, 0.4 s was too short.
-	patience = 10
+	// starvedTimeouts is how many timeouts a proxy gets while its workers wait for a CPU. With 30 busy processes on two cores, 0.4 s was too short.
+	starvedTimeouts = 10
 	// late is the delay of a timer that shows that this process itself was stopped or starved.
 	late = 50 * time.Millisecond
 	// questionLimit ends a question that nobody waits for any more.
@@ -48,7 +48,7 @@ const (
 func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: questionLimit})
 	return &proxyCheck{
-		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: lookAt,
+		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
 		veto: func() string { return "" },
 	}
 }
@@ -77,7 +77,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 			now = speaker.Health{Reason: why}
 		}
 		if first || now != last {
-			p.tell(now, last)
+			p.notifyOf(now, last)
 			first, last = false, now
 			send(now)
 		}
@@ -89,7 +89,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	}
 }
 
-func (p *proxyCheck) tell(now, last speaker.Health) {
+func (p *proxyCheck) notifyOf(now, last speaker.Health) {
 	if now.Ready != last.Ready {
 		p.log.Info("the proxy's health changed", "ready", now.Ready, "reason", now.Reason)
 	}
@@ -105,7 +105,7 @@ func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 		state, err := p.state(ctx)
 		answers <- answer{state, err}
 	}()
-	for waits := 0; waits < patience; {
+	for waits := 0; waits < starvedTimeouts; {
 		a, in, answered := p.wait(ctx, answers)
 		switch {
 		case answered:
@@ -115,7 +115,7 @@ func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 		case in:
 			waits++
 			if p.look(p.pids) == hung {
-				waits = patience
+				waits = starvedTimeouts
 			}
 		}
 	}
@@ -168,9 +168,9 @@ const (
 	starved                  // they would run if they got the CPU, or wait for a disk
 )
 
-// lookAt reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)), because on
+// diagnose reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)), because on
 // a busy machine a woken worker may not have run yet.
-func lookAt(pids []int) condition {
+func diagnose(pids []int) condition {
 	asleep := false
 	for _, pid := range pids {
 		switch stateOf(pid) {
@@ -181,7 +181,7 @@ func lookAt(pids []int) condition {
 		}
 	}
 	const crowd = 2 // processes that want to run, for each CPU
-	if asleep && wanting() > crowd*runtime.NumCPU() {
+	if asleep && runnable() > crowd*runtime.NumCPU() {
 		return starved
 	}
 	return hung
@@ -197,8 +197,8 @@ func stateOf(pid int) byte {
 	return 0
 }
 
-// wanting is the number of runnable threads; 0 if it is unknown.
-func wanting() int {
+// runnable is the number of runnable threads; 0 if it is unknown.
+func runnable() int {
 	text, err := os.ReadFile("/proc/loadavg")
 	words := strings.Fields(string(text))
 	if err != nil || len(words) < 4 {

@@ -128,18 +128,18 @@ func TestLookAtProcesses(t *testing.T) {
 		_ = spin.Wait()
 	}()
 	is := func(want byte) bool { return stateOf(spin.Process.Pid) == want }
-	eventually(t, "it runs", func() bool { return is('R') && lookAt([]int{spin.Process.Pid}) == starved })
+	eventually(t, "it runs", func() bool { return is('R') && diagnose([]int{spin.Process.Pid}) == starved })
 	if err := spin.Process.Signal(unix.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "it is stopped", func() bool { return is('T') })
-	if got := lookAt([]int{spin.Process.Pid}); got != hung {
+	if got := diagnose([]int{spin.Process.Pid}); got != hung {
 		t.Error("a stopped worker counts as starved")
 	}
-	if got := lookAt(nil); got != hung {
+	if got := diagnose(nil); got != hung {
 		t.Error("no worker counts as starved")
 	}
-	if stateOf(os.Getpid()) == 0 || wanting() == 0 {
+	if stateOf(os.Getpid()) == 0 || runnable() == 0 {
 		t.Error("the states of this host cannot be read")
 	}
 }

@@ -31,7 +31,7 @@ func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 		if key.Transport == model.UDP {
 			protocol = unix.IPPROTO_UDP
 		}
-		bindings, err := nat.Bindings(service, s.p.rest.take)
+		bindings, err := nat.Bindings(service, s.p.throttle.yield)
 		failed = errors.Join(failed, err)
 		for client, b := range bindings {
 			all = append(all, conntrack.Flow{
@@ -52,7 +52,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
 		}
 	}
 	for service, list := range lists {
-		held, err := nat.Bindings(service, s.p.rest.take)
+		held, err := nat.Bindings(service, s.p.throttle.yield)
 		for i := range list {
 			list[i].From = held[list[i].Client].Peer
 		}
@@ -71,7 +71,7 @@ func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if service := s.served.Load().services[key]; nat.Sticky(service) {
-		return nat.Rebind(service, list, s.p.rest.take)
+		return nat.Rebind(service, list, s.p.throttle.yield)
 	}
 	return nil
 }

@@ -15,13 +15,13 @@ const (
 	chainsCheck = 5 * time.Second
 )
 
-// passage is the last reading of the kernel's counters. It is never changed once it is made.
-type passage struct {
+// counters is the last reading of the kernel's counters. It is never changed once it is made.
+type counters struct {
 	totals nat.Totals
 	drops  []nat.Drops
-	// walled are those of the drops that a forward chain without a rule for the services explains. The others may be bans of single
+	// firewalled are those of the drops that a forward chain without a rule for the services explains. The others may be bans of single
 	// clients. Neither moves an address, because any client can cause them.
-	walled []nat.Drops
+	firewalled []nat.Drops
 
 	closed     firewall.Chains
 	closedRead time.Time
@@ -32,7 +32,7 @@ func (s *services) count() {
 	if s.rules == nil {
 		return
 	}
-	old, next := s.passage.Load(), &passage{totals: s.rules.Totals()}
+	old, next := s.counters.Load(), &counters{totals: s.rules.Totals()}
 	next.drops = s.rules.Drops()
 	for _, d := range next.drops {
 		if d.InARow < manyDrops {
@@ -42,14 +42,14 @@ func (s *services) count() {
 			next.closed, next.closedRead = old.closed, old.closedRead
 		}
 		if time.Since(next.closedRead) > chainsCheck {
-			chains, _ := firewall.ReadNFTables(s.p.rest.take) // the next check tries again
+			chains, _ := firewall.ReadNFTables(s.p.throttle.yield) // the next check tries again
 			next.closed, next.closedRead = chains.Closed(firewall.Forward), time.Now()
 		}
 		if slices.ContainsFunc(next.closed, func(c firewall.Chain) bool { return c.Sees(d.Family) }) {
-			next.walled = append(next.walled, d)
+			next.firewalled = append(next.firewalled, d)
 		}
 	}
-	s.passage.Store(next)
+	s.counters.Store(next)
 }
 
 // dropsNow does not wait for the next check.
@@ -57,5 +57,5 @@ func (s *services) dropsNow() []nat.Drops {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count()
-	return s.passage.Load().drops
+	return s.counters.Load().drops
 }

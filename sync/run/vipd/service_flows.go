@@ -59,7 +59,7 @@ func (s *services) copyFlows(ctx context.Context) {
 }
 
 func (s *services) deleteFlows() error {
-	table, err := conntrack.Open(s.p.rest.take)
+	table, err := conntrack.Open(s.p.throttle.yield)
 	if err != nil {
 		return err
 	}

@@ -23,8 +23,8 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if s == nil || s.served.Load().desired.Empty() {
 		return nil
 	}
-	v, passage := s.served.Load(), s.passage.Load()
-	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: passage.totals, Flushes: v.flushes, Problems: v.problems()}
+	v, counters := s.served.Load(), s.counters.Load()
+	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: counters.totals, Flushes: v.flushes, Problems: v.problems()}
 	add := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 	}
@@ -45,7 +45,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	for _, hardware := range slices.Sorted(maps.Keys(occupied)) {
 		unserved(group.OccupiedText(hardware, occupied[hardware]...))
 	}
-	for _, d := range passage.walled {
+	for _, d := range counters.firewalled {
 		text := d.String() + seeDoctor
 		unserved(text)
 		status.Firewalled = append(status.Firewalled, text)
@@ -70,7 +70,7 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 	v, all := s.served.Load(), map[forward.Key]forward.Figures{}
 	if len(v.services) > 0 && v.err == nil {
 		var err error
-		if all, err = nat.Figures(s.p.rest.take); err == nil {
+		if all, err = nat.Figures(s.p.throttle.yield); err == nil {
 			err = s.countActive(v, all)
 		}
 		if err != nil {
@@ -96,7 +96,7 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 // blockedHere is the obstacle of a service, unless another host serves it.
 func (s *services) blockedHere(v *served, key forward.Key) error {
 	o, blocked := s.impeded.Load().services[key]
-	for _, d := range s.passage.Load().walled {
+	for _, d := range s.counters.Load().firewalled {
 		if service := v.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
 			o.Message, blocked = d.String(), true
 		}
@@ -112,7 +112,7 @@ func (s *services) blockedHere(v *served, key forward.Key) error {
 
 // countActive leaves out the copies of other hosts' flows.
 func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) error {
-	table, err := conntrack.Open(s.p.rest.take)
+	table, err := conntrack.Open(s.p.throttle.yield)
 	if err != nil {
 		return err
 	}

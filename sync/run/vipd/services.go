@@ -39,20 +39,20 @@ type services struct {
 	copier *flowsync.Copier // nil: this host is alone, or copies are off
 	// served is never nil, and never changed.
 	served    atomic.Pointer[served]
-	impeded   atomic.Pointer[impeded] // likewise
-	passage   atomic.Pointer[passage] // likewise
-	copyError atomic.Value            // string
-	outdated  atomic.Bool             // some flows may be outdated
-	changed   chan struct{}           // capacity 1: served has changed
-	watching  chan struct{}           // closed once host is set
+	impeded   atomic.Pointer[impeded]  // likewise
+	counters  atomic.Pointer[counters] // likewise
+	copyError atomic.Value             // string
+	outdated  atomic.Bool              // some flows may be outdated
+	changed   chan struct{}            // capacity 1: served has changed
+	watching  chan struct{}            // closed once host is set
 
-	mu      sync.Mutex       // guards the rest
-	desired *forward.Desired // nil: unknown, so the kernel stays as it is
-	rules   *nat.Rules
-	host    *hostnet.Watcher
-	site    site
-	spoken  *placement // the placement that the speaker has
-	flushes int
+	mu        sync.Mutex       // guards the rest
+	desired   *forward.Desired // nil: unknown, so the kernel stays as it is
+	rules     *nat.Rules
+	host      *hostnet.Watcher
+	site      site
+	announced *placement // the placement that the speaker has
+	flushes   int
 }
 
 // served is what the kernel was given last.
@@ -68,14 +68,14 @@ type served struct {
 // openServices brings the stored services into the kernel: their rules must be there before the speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
-	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.rest.take, Log: s.log}
-	s.spoken = newPlacement(p.config, site{}, nil)
-	s.served.Store(&served{placement: s.spoken})
+	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.throttle.yield, Log: s.log}
+	s.announced = newPlacement(p.config, site{}, nil)
+	s.served.Store(&served{placement: s.announced})
 	s.impeded.Store(new(impeded))
-	s.passage.Store(new(passage))
+	s.counters.Store(new(counters))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.copier = flowsync.New(flowsync.Config{
-			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.rest.take, Log: p.log.With("component", "flowsync"),
+			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.throttle.yield, Log: p.log.With("component", "flowsync"),
 		})
 	}
 	p.services = s
@@ -129,7 +129,7 @@ func (s *services) pass(ctx context.Context, at *placement) {
 // prepare opens what a host without services does not need.
 func (s *services) prepare() (err error) {
 	if s.rules == nil {
-		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.rest.take); err != nil {
+		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.throttle.yield); err != nil {
 			return err
 		}
 		if s.copier != nil {
@@ -137,7 +137,7 @@ func (s *services) prepare() (err error) {
 		}
 	}
 	if s.host == nil && !s.desired.Empty() {
-		if s.host, err = hostnet.NewWatcher(s.spoken.network.VIPs, func() {}, s.log); err != nil {
+		if s.host, err = hostnet.NewWatcher(s.announced.network.VIPs, func() {}, s.log); err != nil {
 			return err
 		}
 		close(s.watching)
@@ -174,7 +174,7 @@ func (s *services) place() *placement {
 	}
 	// An address stays on its interface while that has no network, as when systemd-networkd reconfigures it.
 	addresses := maps.Clone(s.desired.Addresses)
-	for _, g := range s.spoken.groups {
+	for _, g := range s.announced.groups {
 		for _, a := range g.Addresses {
 			if named, wanted := addresses[a.IP]; wanted && named == "" && s.site.networkOf(a.IP) < 0 {
 				addresses[a.IP] = a.Interface
@@ -205,17 +205,17 @@ func (v *served) admit(old *served) {
 
 // install blocks the other ports of an address before the address is added, and unblocks them only after it is removed.
 func (s *services) install(ctx context.Context, v *served) error {
-	if v.placement != s.spoken {
-		gone := slices.DeleteFunc(slices.Clone(s.spoken.network.Pooled), func(a netip.Addr) bool { return v.vipOf[a] != "" })
+	if v.placement != s.announced {
+		gone := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), func(a netip.Addr) bool { return v.vipOf[a] != "" })
 		both := *v.network
 		both.Pooled = slices.Concat(both.Pooled, gone)
 		if err := s.rules.Apply(v.services, &both); err != nil {
 			return err
 		}
-		if err := s.speak(ctx, v.groups, gone); err != nil {
+		if err := s.setSpeakerGroups(ctx, v.groups, gone); err != nil {
 			return err
 		}
-		s.spoken = v.placement
+		s.announced = v.placement
 	}
 	if err := s.rules.Apply(v.services, v.network); err != nil {
 		return err
@@ -226,8 +226,8 @@ func (s *services) install(ctx context.Context, v *served) error {
 	return nil
 }
 
-func (s *services) speak(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
-	known := interfacesOf(s.spoken.groups)
+func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
+	known := interfacesOf(s.announced.groups)
 	s.p.checkSettings(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
 	if s.p.detector != nil && s.p.config.VIP.LinkHeartbeat { // hosts that share only this network must still be able to hand over
 		s.p.detector.AlsoUse(interfacesOf(groups))

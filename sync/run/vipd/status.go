@@ -12,21 +12,23 @@ import (
 	"headgate/vip/speaker"
 )
 
-// account counts transitions.
-type account struct {
+// transitionCounts counts transitions.
+type transitionCounts struct {
 	mu     sync.Mutex // guards counts
 	counts map[vipclient.Count]uint64
 }
 
-func newAccount() *account { return &account{counts: map[vipclient.Count]uint64{}} }
+func newTransitionCounts() *transitionCounts {
+	return &transitionCounts{counts: map[vipclient.Count]uint64{}}
+}
 
-func (a *account) count(t speaker.Transition) {
+func (a *transitionCounts) count(t speaker.Transition) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.counts[vipclient.Count{VIP: t.VIP, State: t.To.String(), Reason: t.Reason}]++
 }
 
-func (a *account) list() []vipclient.Count {
+func (a *transitionCounts) list() []vipclient.Count {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	list := []vipclient.Count{}
@@ -45,7 +47,7 @@ func (p *Process) status() vipclient.Status {
 	s := p.groupStatus()
 	s.Version, s.PID, s.Started, s.Time, s.Scheduler, s.Routes = p.version, os.Getpid(), p.started, now, p.scheduler, p.countRoutes()
 	if p.speaker != nil {
-		s.Flows, s.Counts, s.Degraded = p.flows.status(), p.account.list(), s.Faults()
+		s.Flows, s.Counts, s.Degraded = p.flows.status(), p.transitionCounts.list(), s.Faults()
 	}
 	if s.Services = p.services.status(s); s.Services != nil {
 		s.Degraded = append(s.Degraded, s.Services.Problems...)

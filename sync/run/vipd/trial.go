@@ -49,7 +49,7 @@ func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
 	defer outbound.Wait()
 	outbound.Go(func() {
 		_ = inBatches(untried(t.Outbound), p.host, t.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { // it cannot fail
-			return connectAll(ctx, batch, known, p.rest.take), nil
+			return connectAll(ctx, batch, known, p.throttle.yield), nil
 		})
 	})
 	// Each port is tried by the first member that can.

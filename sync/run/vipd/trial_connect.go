@@ -40,11 +40,11 @@ func (p *Process) answerConnect(ctx context.Context, question []byte) ([]byte, e
 	if json.Unmarshal(question, &addresses) != nil || len(addresses) > batchSize {
 		return nil, errors.New("it does not understand the question")
 	}
-	return json.Marshal(connectAll(ctx, addresses, p.targets(ctx), p.rest.take))
+	return json.Marshal(connectAll(ctx, addresses, p.targets(ctx), p.throttle.yield))
 }
 
 // connectAll connects to all at once, sends nothing, and closes the connections.
-func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip.AddrPort]target, rest func()) []vipclient.Outcome {
+func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip.AddrPort]target, throttle func()) []vipclient.Outcome {
 	var networks []netip.Prefix
 	own, _ := net.InterfaceAddrs() // without them, no shared address counts as closed
 	for _, a := range own {
@@ -56,7 +56,7 @@ func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip
 	var running sync.WaitGroup
 	for i, at := range addresses {
 		running.Go(func() {
-			rest()
+			throttle()
 			if target, is := known[at]; is {
 				outcomes[i] = target.connect(ctx, networks)
 			} else {

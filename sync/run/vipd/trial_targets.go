@@ -55,7 +55,7 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 		add(at, nil)
 	}
 	for key, s := range v.services {
-		if p.rest.take(); key.Transport == model.TCP {
+		if p.throttle.yield(); key.Transport == model.TCP {
 			add(key.Address, s)
 		}
 	}

@@ -189,10 +189,10 @@ func serveProcess(t *testing.T) config.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{routes: new(noderoutes.Keeper), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, account: newAccount(), flows: newKeeper(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
+	p := &Process{routes: new(noderoutes.Keeper), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(), flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: p.health, Observe: p.account.count,
+		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: p.health, Observe: p.transitionCounts.count,
 		VIPs: []speaker.VIP{{Name: "web", Addresses: []speaker.Address{{IP: netip.MustParseAddr("192.0.2.10"), Bits: 32, Interface: "eth0"}}}},
 	})
 	if err != nil {
@@ -299,7 +299,7 @@ func TestHooks(t *testing.T) {
 		{VIP: "web", To: speaker.Backup, Reason: speaker.LinkDown, Priority: 1},
 		{VIP: "web", To: speaker.Backup, Reason: speaker.Stopped, Priority: 254},
 	} {
-		h.tell(tr)
+		h.notifyOf(tr)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // what waits is told anyway
@@ -323,7 +323,7 @@ func TestHooksThatFail(t *testing.T) {
 	for _, argv := range [][]string{{"/bin/ls", "/no-such-folder"}, {"/no-such-program"}} {
 		h := newHooks(argv, slog.New(slog.NewTextHandler(&log, nil)))
 		for range maxWaiting + 1 {
-			h.tell(speaker.Transition{VIP: "web", To: speaker.Active})
+			h.notifyOf(speaker.Transition{VIP: "web", To: speaker.Active})
 		}
 		for len(h.queue) > 1 {
 			<-h.queue
@@ -350,7 +350,7 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	h.grace = 300 * time.Millisecond
 	const changes = 3
 	for range changes {
-		h.tell(speaker.Transition{VIP: "web", To: speaker.Active})
+		h.notifyOf(speaker.Transition{VIP: "web", To: speaker.Active})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -20,7 +20,7 @@ import (
 // because an interface may come later than this process.
 type wire struct {
 	log       *slog.Logger
-	rest      func() // between two frames of many
+	throttle  func() // between two frames of many
 	conflicts chan speaker.Conflict
 	closed    chan struct{}
 	once      sync.Once
@@ -54,8 +54,8 @@ type refusal struct {
 // reopen is the shortest time between two tries.
 const reopen = 500 * time.Millisecond
 
-func newWire(log *slog.Logger, rest func()) *wire {
-	return &wire{log: log, rest: rest, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[place]link{}, refused: map[place]refusal{}}
+func newWire(log *slog.Logger, throttle func()) *wire {
+	return &wire{log: log, throttle: throttle, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[place]link{}, refused: map[place]refusal{}}
 }
 
 // prepare opens the packet sockets before any session with a member. The kernel closes a killed process's files from the newest to the oldest,
@@ -138,7 +138,7 @@ func (w *wire) pass(next func() (speaker.Conflict, bool)) {
 		if !more {
 			return
 		}
-		w.rest()
+		w.throttle()
 		select {
 		case w.conflicts <- c:
 		case <-w.closed:
@@ -156,7 +156,7 @@ func (w *wire) Announce(a speaker.Address) error {
 	if err != nil {
 		return err
 	}
-	w.rest()
+	w.throttle()
 	return l.Announce(a.IP)
 }
 
@@ -169,7 +169,7 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	if err != nil {
 		return nil, false, err
 	}
-	w.rest()
+	w.throttle()
 	return l.Probe(ctx, a.IP)
 }
 

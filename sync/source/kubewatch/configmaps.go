@@ -59,7 +59,7 @@ type configMapWatch struct {
 	read    cache.DoneChecker
 }
 
-// begin starts the watches, and waits for them for at most namedPatience.
+// begin starts the watches, and waits for them for at most namedTimeout.
 func (c *configMaps) begin(ctx context.Context) {
 	c.mu.Lock()
 	c.run = context.WithValue(ctx, optionalRequest{}, true)
@@ -68,10 +68,10 @@ func (c *configMaps) begin(ctx context.Context) {
 	}
 	pending := c.follow() //nolint:contextcheck // it takes c.run, as later calls do
 	c.mu.Unlock()
-	patience, cancel := context.WithTimeout(ctx, namedPatience)
+	limit, cancel := context.WithTimeout(ctx, namedTimeout)
 	defer cancel()
 	for _, settled := range pending {
-		await(patience, settled)
+		await(limit, settled)
 	}
 }
 

@@ -57,7 +57,7 @@ func serves(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind
 }
 
 func discover(ctx context.Context, client kubernetes.Interface, into runtime.Object, path ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, optionalPatience)
+	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	return client.Discovery().RESTClient().Get().AbsPath(append([]string{"/apis"}, path...)...).Do(ctx).Into(into)
 }

@@ -25,8 +25,8 @@ const (
 	pollInterval  = 5 * time.Second
 	retryInterval = time.Second
 	pollTimeout   = 3 * time.Second
-	// failuresToTell keeps one lost packet from counting as an outage.
-	failuresToTell = 2
+	// failuresToReport keeps one lost packet from counting as an outage.
+	failuresToReport = 2
 
 	readyPath = "/readyz"
 )
@@ -130,7 +130,7 @@ func (h *health) take(err error) bool {
 	first := h.lastError == ""
 	h.lastError = h.explain(err)
 	switch {
-	case h.healthy && h.failures >= failuresToTell:
+	case h.healthy && h.failures >= failuresToReport:
 		h.healthy, h.since = false, time.Now()
 		h.log.Warn("the API server cannot be used: what was read last stays", "err", h.lastError)
 	case !h.healthy && first:

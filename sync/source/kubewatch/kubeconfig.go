@@ -22,8 +22,8 @@ const (
 	rescanInterval = 30 * time.Second
 	// quiet is how long the files must rest before they are read: they may be written in several steps.
 	quiet = 100 * time.Millisecond
-	// patience bounds the wait for rest.
-	patience = time.Second
+	// settleTimeout bounds the wait for rest.
+	settleTimeout = time.Second
 )
 
 // fingerprint distinguishes one set of credentials from another; zero: none yet.

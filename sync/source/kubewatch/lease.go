@@ -14,9 +14,9 @@ const (
 	// leasePeriod is the time between two readings of the Lease. They are only a safeguard, because running hosts see the changes themselves.
 	leasePeriod = 30 * time.Second
 	// leaseRetry follows a reading that failed, or that found a previous release as the writer, which lasts only until a host of this release
-	// writes. leasePatience bounds a reading, because a session waits for the first one.
-	leaseRetry    = time.Second
-	leasePatience = 5 * time.Second
+	// writes. leaseTimeout bounds a reading, because a session waits for the first one.
+	leaseRetry   = time.Second
+	leaseTimeout = 5 * time.Second
 )
 
 // followLease polls the notes that the edge hosts keep on the Lease, until ctx ends. It calls looked after the first reading. It does not
@@ -47,7 +47,7 @@ func (s *session) followLease(ctx context.Context, lease snapshot.Key, looked fu
 
 // readLease is false when it is worth another try soon.
 func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
-	ctx, cancel := context.WithTimeout(ctx, leasePatience)
+	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
 	object, err := s.client.CoordinationV1().Leases(lease.Namespace).Get(ctx, lease.Name, metav1.GetOptions{})
 	switch {

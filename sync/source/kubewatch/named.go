@@ -25,8 +25,8 @@ import (
 // ask for. Where more are named, namespaces get fair shares.
 const maxNamed = 600
 
-// namedPatience is how long a session that is otherwise complete waits for them.
-const namedPatience = 5 * time.Second
+// namedTimeout is how long a session that is otherwise complete waits for them.
+const namedTimeout = 5 * time.Second
 
 // keeps selects what is kept of a Secret that is read by name: certificates and users.
 func keeps(key string, value []byte) bool {
@@ -75,7 +75,7 @@ type namedWatch struct {
 }
 
 // begin is called once the lists are complete, because listed Secrets need no watch. It returns when all wanted ones are read, or after
-// namedPatience.
+// namedTimeout.
 func (n *named) begin(ctx context.Context) {
 	n.mu.Lock()
 	n.run = ctx
@@ -85,12 +85,12 @@ func (n *named) begin(ctx context.Context) {
 		reads = append(reads, w.read)
 	}
 	n.mu.Unlock()
-	patience := time.NewTimer(namedPatience)
-	defer patience.Stop()
+	limit := time.NewTimer(namedTimeout)
+	defer limit.Stop()
 	for _, read := range reads {
 		select {
 		case <-read.Done():
-		case <-patience.C:
+		case <-limit.C:
 			n.log.Warn("some named Secrets are not read yet")
 			return
 		case <-ctx.Done():
@@ -121,7 +121,7 @@ func (n *named) follow() bool {
 		return false
 	}
 	watched, left := n.toWatch()
-	n.tell(left)
+	n.markLeftOut(left)
 	for key, w := range n.watches {
 		if _, stays := watched[key]; !stays {
 			w.cancel()
@@ -167,8 +167,8 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left 
 	return watched, left
 }
 
-// tell marks each Secret as left out, and logs once that some are.
-func (n *named) tell(left []snapshot.Key) {
+// markLeftOut marks each Secret as left out, and logs once that some are.
+func (n *named) markLeftOut(left []snapshot.Key) {
 	if slices.Equal(left, n.leftOut) {
 		return
 	}

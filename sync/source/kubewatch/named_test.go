@@ -76,7 +76,7 @@ func TestNamedSecretsAreSharedOut(t *testing.T) {
 	}
 	look := func() (map[string]int, map[string]int) {
 		watched, left := n.toWatch()
-		n.tell(left)
+		n.markLeftOut(left)
 		read, told := map[string]int{}, map[string]int{}
 		for key := range watched {
 			read[key.Namespace]++

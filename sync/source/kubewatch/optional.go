@@ -17,9 +17,9 @@ import (
 
 const (
 	defaultRecheck = 15 * time.Second
-	// optionalPatience is how long a session that is otherwise complete waits for an optional kind that is neither
+	// optionalTimeout is how long a session that is otherwise complete waits for an optional kind that is neither
 	// listed nor refused.
-	optionalPatience = 15 * time.Second
+	optionalTimeout = 15 * time.Second
 )
 
 // optionalRequest marks the context of requests for optional kinds. Their answers say nothing about the health of the
@@ -51,10 +51,10 @@ func notListedYet(kind snapshot.Kind) snapshot.Unread {
 
 // awaitOptionals gives the optional kinds time to be part of the first snapshot.
 func (s *session) awaitOptionals(ctx context.Context, optionals []*optional) {
-	patience, cancel := context.WithTimeout(ctx, optionalPatience)
+	limit, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	for _, o := range optionals {
-		if !await(patience, o.settled) && ctx.Err() == nil {
+		if !await(limit, o.settled) && ctx.Err() == nil {
 			s.log.Warn("an optional kind is not listed yet: serving without it", "resource", o.kind.Resource)
 		}
 	}
@@ -76,7 +76,7 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 
 func (o *optional) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
-	overdue := time.AfterFunc(optionalPatience, func() {
+	overdue := time.AfterFunc(optionalTimeout, func() {
 		if o.session.tables.markOverdue(o.kind) {
 			o.session.changed()
 		}

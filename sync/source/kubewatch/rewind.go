@@ -37,10 +37,10 @@ const (
 	relist
 )
 
-// lookBack checks for a restored etcd when the API server answers again after a break. outage says that the break was long enough to be
+// detectRewind checks for a restored etcd when the API server answers again after a break. outage says that the break was long enough to be
 // reported. After a restore, watches resume without an error, but send no event until the resourceVersion has passed the old one (seen with
 // 1.36). It returns false if the check must be repeated.
-func (s *session) lookBack(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
+func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
 	for _, l := range s.lists {
 		seen := l.version()
 		if !cache.IsDone(l.done) || seen == "" {

@@ -48,7 +48,7 @@ func TestLookBack(t *testing.T) {
 			version: func() string { return c.seen },
 			now:     func(context.Context) (string, error) { return c.now, c.err },
 		}}}
-		if found := s.lookBack(t.Context(), c.outage); found != c.found {
+		if found := s.detectRewind(t.Context(), c.outage); found != c.found {
 			t.Errorf("%s: found out: %v", c.name, found)
 		}
 		got := nothing

@@ -73,7 +73,7 @@ type list struct {
 }
 
 // newSession builds clients and informers; nothing is sent before start.
-func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logger, signs *signs) (*session, error) {
+func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logger, callbacks *callbacks) (*session, error) {
 	s := &session{
 		host:   cluster.Host,
 		log:    log.With("apiServer", cluster.Host),
@@ -85,13 +85,13 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 
 		demanded: make(chan struct{}),
 	}
-	changed := signs.changed
+	changed := callbacks.changed
 	s.changed, s.lease = changed, config.Lease
 	s.health = newHealth(s.log, config.Kubeconfig)
-	s.health.back = s.lookBack
+	s.health.back = s.detectRewind
 	s.health.mark = func(what string) {
 		if !s.stopping.Load() {
-			signs.mark(what)
+			callbacks.mark(what)
 		}
 	}
 	s.addresses = newServerAddresses(cluster.Host, changed)

@@ -55,15 +55,15 @@ type Config struct {
 
 // Source is the snapshot of a cluster. Its methods may be called from any goroutine.
 type Source struct {
-	config  Config
-	log     *slog.Logger
-	changed chan struct{} // capacity 1: a signal, not a queue
-	memo    *memo         // owned by Run
-	signs   *signs
-	store   *store
-	print   fingerprint             // of the newest session; owned by Run
-	token   fingerprint             // of the tokenFile when the last session began; owned by Run
-	current atomic.Pointer[session] // the one that answers; nil before the first complete one
+	config    Config
+	log       *slog.Logger
+	changed   chan struct{} // capacity 1: a signal, not a queue
+	memo      *memo         // owned by Run
+	callbacks *callbacks
+	store     *store
+	print     fingerprint             // of the newest session; owned by Run
+	token     fingerprint             // of the tokenFile when the last session began; owned by Run
+	current   atomic.Pointer[session] // the one that answers; nil before the first complete one
 
 	mu               sync.Mutex // guards what follows
 	candidate        *session
@@ -96,7 +96,7 @@ func New(config Config) (*Source, error) {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.controllers, s.store = config.Controllers, &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
-	s.signs = &signs{changed: s.signalFrom}
+	s.callbacks = &callbacks{changed: s.signalFrom}
 	return s, nil
 }
 
@@ -179,7 +179,7 @@ func (s *Source) Health() Health {
 		h = Health{Since: since, LastError: trouble}
 	}
 	h.Kubeconfig = trouble
-	h.Troubled, h.Trouble = s.signs.last()
+	h.Troubled, h.Trouble = s.callbacks.last()
 	return h
 }
 
@@ -207,7 +207,7 @@ func (s *Source) sessions() []*session {
 
 // Run watches until ctx ends, and returns nil then. It must run at most once.
 func (s *Source) Run(ctx context.Context) error {
-	credentials := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: patience, Logger: s.log})
+	credentials := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: settleTimeout, Logger: s.log})
 	defer credentials.Close()
 	rescan := time.NewTicker(rescanInterval)
 	defer rescan.Stop()
@@ -256,7 +256,7 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 		return used
 	}
 	s.token = loaded.token
-	fresh, err := newSession(s.config, loaded.config, s.memo, s.log, s.signs)
+	fresh, err := newSession(s.config, loaded.config, s.memo, s.log, s.callbacks)
 	if err != nil {
 		s.note(err.Error())
 		return used
@@ -305,7 +305,7 @@ func (s *Source) note(trouble string) {
 	if before == trouble {
 		return
 	}
-	s.signs.mark("the kubeconfig changed")
+	s.callbacks.mark("the kubeconfig changed")
 	switch {
 	case trouble == "":
 		s.log.Info("the kubeconfig can be used")
@@ -346,7 +346,7 @@ func (s *Source) swap() {
 	s.candidate, s.sure = nil, false
 	s.mu.Unlock()
 	if !sure && s.current.Load() != nil {
-		s.signs.mark("everything was read over a new connection")
+		s.callbacks.mark("everything was read over a new connection")
 	}
 	if old := s.current.Load(); old != nil && old.host == fresh.host {
 		fresh.configMaps.inherit(old.tables.snapshot())

@@ -47,8 +47,8 @@ func (l Limits) orDefaults() Limits {
 	return l
 }
 
-// absurd reports whether the loss is large enough to be doubted.
-func (l Limits) absurd(before, now Sizes) bool {
+// massive reports whether the loss is large enough to be doubted.
+func (l Limits) massive(before, now Sizes) bool {
 	return before.each(now, func(before, now int) bool {
 		lost := before - now
 		return lost >= l.Minimum && lost*100 > l.Share*before
@@ -145,7 +145,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsho
 	troubled, why := signs.troubled(now)
 	grew := false
 	// Check even without a change, because the fault may be reported after the loss.
-	if troubled && !released && f.limits.absurd(base, f.now) {
+	if troubled && !released && f.limits.massive(base, f.now) {
 		grew = f.hold(now, s, why)
 	}
 	if s != f.in || released || grew {
@@ -166,11 +166,11 @@ func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsh
 	if !troubled && signs.Elsewhere {
 		troubled, why = true, "the daemon has just started"
 	}
-	absurd := f.limits.absurd(f.remembered, f.now)
+	massive := f.limits.massive(f.remembered, f.now)
 	switch {
-	case !absurd && !f.withheld.IsZero():
+	case !massive && !f.withheld.IsZero():
 		f.lastEnding = CameBack
-	case !absurd || (f.withheld.IsZero() && !troubled):
+	case !massive || (f.withheld.IsZero() && !troubled):
 	case f.withheld.IsZero():
 		f.withheld, f.why, f.before = now, why, f.remembered
 		return nil

@@ -42,8 +42,8 @@ type Config struct {
 }
 
 const (
-	// lookPeriod is the time between two checks without a change. They catch faults that are reported after a loss, and expired holds.
-	lookPeriod = time.Second
+	// checkPeriod is the time between two checks without a change. They catch faults that are reported after a loss, and expired holds.
+	checkPeriod = time.Second
 	// relistPeriod is the time between two requests for another reading.
 	relistPeriod = time.Minute
 	// savePeriod bounds how often the file is written.
@@ -61,16 +61,16 @@ type Guard struct {
 	log     *slog.Logger
 	changed chan struct{} // capacity 1: a signal, not a queue
 
-	mu       sync.Mutex // guards what follows
-	filter   *Filter
-	current  time.Time // when the source was last known to be current
-	seen     bool      // the source was complete
-	tooOld   bool      // reported
-	holds    uint64
-	relisted time.Time
-	given    *snapshot.Snapshot // what Snapshot returned last
-	told     Sizes              // the held amount that was last logged
-	toldAt   time.Time
+	mu          sync.Mutex // guards what follows
+	filter      *Filter
+	current     time.Time // when the source was last known to be current
+	seen        bool      // the source was complete
+	tooOld      bool      // reported
+	holds       uint64
+	relisted    time.Time
+	given       *snapshot.Snapshot // what Snapshot returned last
+	loggedSizes Sizes              // the held amount that was last logged
+	toldAt      time.Time
 
 	// These belong to Run.
 	saved      record
@@ -134,23 +134,23 @@ func (g *Guard) pass(now time.Time) (*snapshot.Snapshot, bool) {
 	}
 	before := g.filter.Report()
 	out := g.filter.Pass(now, s, signs)
-	g.tell(now, before, g.filter.Report())
+	g.logChanges(now, before, g.filter.Report())
 	return out, out != nil
 }
 
-// tell logs what began, what grew and what ended.
-func (g *Guard) tell(now time.Time, before, after Report) {
+// logChanges logs what began, what grew and what ended.
+func (g *Guard) logChanges(now time.Time, before, after Report) {
 	switch {
 	case before.Since.IsZero() && !after.Since.IsZero():
 		g.holds++
-		g.told, g.toldAt = after.Held(), now
+		g.loggedSizes, g.toldAt = after.Held(), now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
 			"advice", "headgate accept lets them go at once")
 	case !before.Since.IsZero() && after.Since.IsZero():
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastEnding()), "serves", after.Now.String())
-	case after.Held().minus(g.told) != (Sizes{}) && now.Sub(g.toldAt) >= growthPeriod:
-		g.told, g.toldAt = after.Held(), now
+	case after.Held().minus(g.loggedSizes) != (Sizes{}) && now.Sub(g.toldAt) >= growthPeriod:
+		g.loggedSizes, g.toldAt = after.Held(), now
 		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(), "has", after.Now.String(), "until", after.Until)
 	}
 }
@@ -182,7 +182,7 @@ func (g *Guard) Accept() Report {
 		return Report{}
 	}
 	g.filter.Accept()
-	g.tell(time.Now(), before, g.filter.Report())
+	g.logChanges(time.Now(), before, g.filter.Report())
 	signal(g.changed)
 	return before
 }
@@ -229,7 +229,7 @@ func (g *Guard) Condition() Condition {
 
 // Run does the periodic checks until ctx ends, and then returns nil.
 func (g *Guard) Run(ctx context.Context) error {
-	look := time.NewTicker(lookPeriod)
+	look := time.NewTicker(checkPeriod)
 	defer look.Stop()
 	for {
 		select {

@@ -85,7 +85,7 @@ func routes(t *testing.T, g *Guard) int {
 	return len(s.Ingresses)
 }
 
-func told(g *Guard) bool {
+func signalled(g *Guard) bool {
 	select {
 	case <-g.Changed():
 		return true
@@ -108,7 +108,7 @@ func TestGuardAsksAgainAndLetsGo(t *testing.T) {
 		after(time.Hour)
 		c.remove(0, 30)
 		s.edit(func() { s.snap, s.signs.Trouble, s.signs.What = c.snapshot(), time.Now(), "a watch broke off" })
-		if !told(g) || routes(t, g) != 40 {
+		if !signalled(g) || routes(t, g) != 40 {
 			t.Errorf("%d routes", routes(t, g))
 		}
 		if got := g.Condition(); got.Held().Routes != 30 || got.Holds != 1 || got.Age != 0 {
@@ -122,11 +122,11 @@ func TestGuardAsksAgainAndLetsGo(t *testing.T) {
 			t.Errorf("age %s", got)
 		}
 		after(15 * time.Second)
-		if s.relists != 1 || !told(g) || routes(t, g) != 10 {
+		if s.relists != 1 || !signalled(g) || routes(t, g) != 10 {
 			t.Errorf("%d readings, %d routes", s.relists, routes(t, g))
 		}
 		after(time.Hour)
-		if s.relists != 1 || told(g) {
+		if s.relists != 1 || signalled(g) {
 			t.Error("it asks although nothing is held")
 		}
 	})
@@ -149,12 +149,12 @@ func TestGuardSeesTroubleAfterTheLoss(t *testing.T) {
 		if got := routes(t, g); got != 0 {
 			t.Fatalf("a loss in good order is held: %d", got)
 		}
-		told(g)
+		signalled(g)
 		s.mu.Lock()
 		s.signs.Healthy = false
 		s.mu.Unlock()
 		after(2 * time.Second)
-		if !told(g) || routes(t, g) != 40 {
+		if !signalled(g) || routes(t, g) != 40 {
 			t.Errorf("%d routes", routes(t, g))
 		}
 	})
@@ -171,11 +171,11 @@ func TestGuardAccepts(t *testing.T) {
 		if got := routes(t, g); got != 40 {
 			t.Fatalf("%d routes", got)
 		}
-		told(g)
+		signalled(g)
 		if got := g.Accept(); got.Before.Routes != 40 || got.Now.Routes != 0 {
 			t.Errorf("accepted %+v", got)
 		}
-		if !told(g) || routes(t, g) != 0 || !g.Condition().Since.IsZero() {
+		if !signalled(g) || routes(t, g) != 0 || !g.Condition().Since.IsZero() {
 			t.Errorf("%d routes, %+v", routes(t, g), g.Condition())
 		}
 	})
@@ -286,9 +286,9 @@ func TestGuardTakesOtherLimits(t *testing.T) {
 		if got := routes(t, g); got != before-10 {
 			t.Fatalf("%d routes of %d: a loss below the minimum", got, before)
 		}
-		told(g)
+		signalled(g)
 		g.SetLimits(Limits{Minimum: 5, Share: 1, Hold: time.Minute}, time.Hour)
-		if !told(g) || g.Condition().MaxAge != time.Hour {
+		if !signalled(g) || g.Condition().MaxAge != time.Hour {
 			t.Errorf("nobody is told, or %+v", g.Condition())
 		}
 		c.remove(10, 20)

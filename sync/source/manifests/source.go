@@ -43,8 +43,8 @@ const (
 	// quiet is how long a folder must be unchanged before it is read. An editor's save is several events, and the moment between its unlink
 	// and its rename must not count as a removal.
 	quiet = 60 * time.Millisecond
-	// patience bounds that wait.
-	patience = 500 * time.Millisecond
+	// settleTimeout bounds that wait.
+	settleTimeout = 500 * time.Millisecond
 )
 
 // Config says what to read.
@@ -192,7 +192,7 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 func (s *Source) Run(ctx context.Context) error {
 	s.seen = resumeFirstSeen(s.config.StateDir, s.log)
 	s.good.resume(s.log)
-	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: patience, Logger: s.log})
+	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: settleTimeout, Logger: s.log})
 	defer w.Close()
 	for _, f := range s.folders {
 		f.watch = w

@@ -27,9 +27,9 @@ const (
 	noteLimit     = 1024
 	instanceLimit = 128
 
-	// memory is how long a resolved Problem is remembered, so that its return is counted on the same Event. The API server keeps Events as
+	// retention is how long a resolved Problem is remembered, so that its return is counted on the same Event. The API server keeps Events as
 	// long by default.
-	memory = time.Hour
+	retention = time.Hour
 )
 
 // noteKey is what makes a Problem the same Problem.
@@ -41,12 +41,12 @@ type noteKey struct {
 
 // note is a current or recently resolved Problem, or its resolution.
 type note struct {
-	key    noteKey
-	object problem.Object
-	kind   string    // corev1.EventTypeNormal or EventTypeWarning
-	times  int       // how often it began, as far as we know
-	told   int       // the value of times that an Event reports
-	gone   time.Time // when it ended; zero while it is there
+	key      noteKey
+	object   problem.Object
+	kind     string    // corev1.EventTypeNormal or EventTypeWarning
+	times    int       // how often it began, as far as we know
+	reported int       // the value of times that an Event reports
+	gone     time.Time // when it ended; zero while it is there
 
 	name string   // of its Event, for job; "" before the first
 	seen sighting // of its Event; zero while nothing is known of it
@@ -90,23 +90,23 @@ func (n *notes) update(d *Desired, now time.Time) {
 		case present[key]:
 		case one.gone.IsZero():
 			one.gone = now
-			// Report the resolution only if the Problem was reported, and the object has no other of its kind. tell resolves one whose Event
+			// Report the resolution only if the Problem was reported, and the object has no other of its kind. markReported resolves one whose Event
 			// is being written right now.
-			if one.told > 0 && !still[noteKey{key.uid, key.reason, ""}] {
+			if one.reported > 0 && !still[noteKey{key.uid, key.reason, ""}] {
 				n.end(one)
 			}
-		case now.Sub(one.gone) > memory:
+		case now.Sub(one.gone) > retention:
 			delete(n.current, key)
 		}
 	}
 	n.forgetEnds(d.Snapshot, now)
 }
 
-// tell notes that the Event has been written for the nth occurrence. It returns true if the Problem was resolved meanwhile, which must be
+// markReported notes that the Event has been written for the nth occurrence. It returns true if the Problem was resolved meanwhile, which must be
 // reported.
-func (n *notes) tell(one *note, times int) bool {
-	first := one.told == 0
-	one.told = max(one.told, times)
+func (n *notes) markReported(one *note, times int) bool {
+	first := one.reported == 0
+	one.reported = max(one.reported, times)
 	if !first || one.kind != corev1.EventTypeWarning || one.gone.IsZero() {
 		return false
 	}
@@ -126,7 +126,7 @@ func (n *notes) forgetEnds(s *snapshot.Snapshot, now time.Time) {
 	}
 	kinds := snapshot.Kinds()
 	for key, one := range n.ends {
-		if !exists(kinds, s, one.object) || now.Sub(one.gone) > memory {
+		if !exists(kinds, s, one.object) || now.Sub(one.gone) > retention {
 			delete(n.ends, key)
 		}
 	}

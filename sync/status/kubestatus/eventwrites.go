@@ -51,7 +51,7 @@ func (w *Writer) eventJobs(now time.Time) (jobs []job, next time.Time) {
 		due := one.seen.last.Add(w.notes.period)
 		switch {
 		case !one.gone.IsZero():
-		case one.told < one.times:
+		case one.reported < one.times:
 			jobs = append(jobs, w.eventJob(one, one.times))
 		case !due.After(now):
 			repeated = append(repeated, w.eventJob(one, one.times))
@@ -60,7 +60,7 @@ func (w *Writer) eventJobs(now time.Time) (jobs []job, next time.Time) {
 		}
 	}
 	for _, one := range w.notes.ends {
-		if one.told < one.times {
+		if one.reported < one.times {
 			jobs = append(jobs, w.eventJob(one, one.times))
 		}
 	}
@@ -80,7 +80,7 @@ func (w *Writer) eventJob(one *note, times int) job {
 		one.name = "event " + one.namespace() + "/" + one.eventName()
 	}
 	// A Problem that came back is counted, unless another host wrote its Event and so has counted it.
-	returned := times > 1 && one.told < times && (one.told > 0 || one.kind == corev1.EventTypeNormal)
+	returned := times > 1 && one.reported < times && (one.reported > 0 || one.kind == corev1.EventTypeNormal)
 	known := one.seen
 	return job{
 		name:   one.name,
@@ -93,7 +93,7 @@ func (w *Writer) eventJob(one *note, times int) job {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			one.seen = seen
-			if w.notes.tell(one, times) {
+			if w.notes.markReported(one, times) {
 				w.signal()
 			}
 			return nil

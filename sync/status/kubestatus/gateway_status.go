@@ -137,7 +137,7 @@ func (g *gatewayWriter) writeStatus(
 	if version == seen.ResourceVersion {
 		rewrites = 0
 	}
-	if rewrites == freeRewrites && g.logged.tellOnce("contested "+o.kind) {
+	if rewrites == freeRewrites && g.logged.firstTime("contested "+o.kind) {
 		g.log.Warn("another writer keeps changing our status: writing less often", "what", o.kind+" "+o.key.String(),
 			"advice", "give each installation of headgate its own controllerNames")
 	}

@@ -221,7 +221,7 @@ func (g *gatewayWriter) logFailure(o object, err error, earlier int) {
 		if o.kind == kindInfrastructure {
 			advice = servicesDenied
 		}
-		if g.logged.tellOnce(advice) {
+		if g.logged.firstTime(advice) {
 			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)
 		}
 	case earlier == 2:

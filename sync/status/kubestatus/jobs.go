@@ -30,11 +30,11 @@ type job struct {
 
 // tries counts the failures of jobs.
 type tries struct {
-	mu      sync.Mutex // guards what follows; jobs run in parallel
-	failed  map[string]failure
-	written map[string]string // by UID: the resourceVersion that a status write was based on
-	patched map[string]string // the same for Services
-	told    map[string]bool   // refusals that were logged
+	mu       sync.Mutex // guards what follows; jobs run in parallel
+	failed   map[string]failure
+	written  map[string]string // by UID: the resourceVersion that a status write was based on
+	patched  map[string]string // the same for Services
+	reported map[string]bool   // refusals that were logged
 }
 
 type failure struct {
@@ -43,7 +43,7 @@ type failure struct {
 }
 
 func newTries() *tries {
-	return &tries{failed: map[string]failure{}, written: map[string]string{}, told: map[string]bool{}}
+	return &tries{failed: map[string]failure{}, written: map[string]string{}, reported: map[string]bool{}}
 }
 
 // due gives the jobs whose time has come, at most a batch, and when to look again.
@@ -103,14 +103,14 @@ func (t *tries) succeed(name string) {
 	delete(t.failed, name)
 }
 
-// tellOnce reports whether a text is new, so that it is logged once.
-func (t *tries) tellOnce(text string) bool {
+// firstTime reports whether a text is new, so that it is logged once.
+func (t *tries) firstTime(text string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.told[text] {
+	if t.reported[text] {
 		return false
 	}
-	t.told[text] = true
+	t.reported[text] = true
 	return true
 }
 
@@ -149,7 +149,7 @@ func (w *Writer) do(ctx context.Context, j job, t *tries) {
 	case errors.Is(err, context.Canceled):
 	case apierrors.IsForbidden(err):
 		t.fail(j.name, time.Now())
-		if t.tellOnce(j.denied) {
+		if t.firstTime(j.denied) {
 			w.log.Warn("the API server refuses a write", "advice", j.denied, "err", err)
 		}
 	case apierrors.IsConflict(err):

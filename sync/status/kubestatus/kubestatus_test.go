@@ -156,7 +156,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 			defer w.mu.Unlock()
 			for _, list := range []map[noteKey]*note{w.notes.current, w.notes.ends} {
 				for _, one := range list {
-					one.told, one.seen = one.times, sighting{one.times, time.Now()}
+					one.reported, one.seen = one.times, sighting{one.times, time.Now()}
 				}
 			}
 		}
@@ -181,7 +181,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		count("ends again", 1, d())
 		written()
 		count("stays away", 0, d())
-		<-time.After(memory + time.Minute)
+		<-time.After(retention + time.Minute)
 		count("is forgotten", 0, d())
 		if len(w.notes.current)+len(w.notes.ends) != 0 {
 			t.Errorf("%d and %d left", len(w.notes.current), len(w.notes.ends))
@@ -209,10 +209,10 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	if len(n.ends) != 0 {
 		t.Fatalf("the end of what nobody was told: %v", n.ends)
 	}
-	if !n.tell(one, 1) || len(n.ends) != 1 {
+	if !n.markReported(one, 1) || len(n.ends) != 1 {
 		t.Fatalf("the Problem was told after it ended: ends %v, want one", n.ends)
 	}
-	if n.tell(one, 1) {
+	if n.markReported(one, 1) {
 		t.Error("the end is new a second time")
 	}
 
@@ -223,7 +223,7 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	one = n.current[noteKey{"1", problem.BackendNotFound, "no web"}]
 	there.Problems = there.Problems[1:]
 	n.update(&there, time.Unix(2, 0))
-	if n.tell(one, 1) || len(n.ends) != 0 {
+	if n.markReported(one, 1) || len(n.ends) != 0 {
 		t.Errorf("ends %v while another Problem of the kind is there", n.ends)
 	}
 }
@@ -295,7 +295,7 @@ func TestTries(t *testing.T) {
 	if due, _ := tries.due(one, now); len(due) != 1 {
 		t.Error("a success ends the back-off")
 	}
-	if !tries.tellOnce("a") || tries.tellOnce("a") || !tries.tellOnce("b") {
+	if !tries.firstTime("a") || tries.firstTime("a") || !tries.firstTime("b") {
 		t.Error("each text is told once")
 	}
 }
@@ -393,20 +393,20 @@ func TestLeadership(t *testing.T) {
 	var l leadership
 	over, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("over"))
-	if l.begin(over) || l.untilTheEnd() {
+	if l.begin(over) || l.ledAtStop() {
 		t.Error("a term that is over must not begin")
 	}
-	if !l.begin(t.Context()) || !l.untilTheEnd() {
+	if !l.begin(t.Context()) || !l.ledAtStop() {
 		t.Error("a term must begin")
 	}
 	if !l.end() || l.end() {
 		t.Error("a term ends once")
 	}
-	if !l.untilTheEnd() {
+	if !l.ledAtStop() {
 		t.Error("an end that was asked for keeps what was ours")
 	}
 	l.lose()
-	if l.untilTheEnd() {
+	if l.ledAtStop() {
 		t.Error("a lost term is lost")
 	}
 }

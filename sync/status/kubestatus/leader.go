@@ -52,8 +52,8 @@ func (l *leadership) lose() {
 	l.led = false
 }
 
-// untilTheEnd reports whether this process was the leader when it was stopped.
-func (l *leadership) untilTheEnd() bool {
+// ledAtStop reports whether this process was the leader when it was stopped.
+func (l *leadership) ledAtStop() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.led
@@ -91,7 +91,7 @@ func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
 				Client:     leases{w.config.Client, w.noteClassless},
 				LockConfig: resourcelock.ResourceLockConfig{Identity: w.config.Identity},
 			},
-			tell: w.tellLease,
+			tell: w.logLeaseFault,
 		},
 		LeaseDuration:   w.config.LeaseDuration,
 		RenewDeadline:   w.config.RenewDeadline,
@@ -124,16 +124,16 @@ func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
 	})
 }
 
-// tellLease logs a fault of the Lease once.
-func (w *Writer) tellLease(l *lock, what string, err error) {
+// logLeaseFault logs a fault of the Lease once.
+func (w *Writer) logLeaseFault(l *lock, what string, err error) {
 	text := ""
 	if err != nil {
 		text = what + " " + apierrorReason(err)
 	}
-	if text == l.told {
+	if text == l.reported {
 		return
 	}
-	l.told = text
+	l.reported = text
 	lease := w.config.LeaseNamespace + "/" + w.config.LeaseName
 	switch {
 	case err == nil:
@@ -208,8 +208,8 @@ func (l notedLeases) Update(ctx context.Context, lease *coordinationv1.Lease, op
 // lock logs the faults that client-go's election would only send to klog.
 type lock struct {
 	*resourcelock.LeaseLock
-	tell func(l *lock, what string, err error)
-	told string
+	tell     func(l *lock, what string, err error)
+	reported string
 }
 
 // Get implements resourcelock.Interface.
@@ -240,7 +240,7 @@ func (l *lock) note(ctx context.Context, what string, err error) {
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
-	if err == nil && what == "get" && l.told != "" && l.told[:3] != "get" {
+	if err == nil && what == "get" && l.reported != "" && l.reported[:3] != "get" {
 		return // a refused write is not over because the read works
 	}
 	l.tell(l, what, err)

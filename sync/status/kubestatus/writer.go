@@ -251,7 +251,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 	w.work(ctx)
 	election.Wait()
-	if addresses, clearThem := w.published(); w.leader.untilTheEnd() && clearThem && len(addresses) > 0 {
+	if addresses, clearThem := w.published(); w.leader.ledAtStop() && clearThem && len(addresses) > 0 {
 		w.clearUnlessSucceeded(context.WithoutCancel(ctx))
 	}
 	return nil

@@ -49,7 +49,7 @@ func (s *Server) Stored() *forward.Desired {
 	return d
 }
 
-// ServeHTTP answers a GET with the figures. A PUT replaces what is desired, and a PATCH changes it; both wait for the kernel.
+// ServeHTTP answers a GET with the counters. A PUT replaces what is desired, and a PATCH changes it; both wait for the kernel.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:

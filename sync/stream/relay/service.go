@@ -34,8 +34,8 @@ const (
 	unreachable  outcome = "peer unreachable"
 )
 
-// share counts the connections of one namespace. A namespace may have as many as are still free, so that it takes at most half
-// of what the others leave.
+// share counts the connections of one namespace. It may have only as many as are still free, so it takes at most half of what the others
+// leave.
 type share struct {
 	used atomic.Int64
 	free *atomic.Int64 // of all namespaces

@@ -7,22 +7,22 @@ import (
 	"headgate/vip/election"
 )
 
-// judge decides this host's state for a VIP. reconcile then applies it to the kernel.
-func (m *machine) judge(u *unit, now time.Time) {
+// decide decides this host's state for a VIP. reconcile then applies it to the kernel.
+func (m *machine) decide(u *vipState, now time.Time) {
 	switch u.state {
 	case Active:
-		m.judgeActive(u, now)
+		m.decideActive(u, now)
 	case Backup:
-		m.judgeBackup(u, now)
+		m.decideBackup(u, now)
 	case Init: // until the start-up wait ends
 	}
 }
 
-// judgeActive gives the VIP up when it must, and offers it when another host should have it.
-func (m *machine) judgeActive(u *unit, now time.Time) {
-	rival, word := m.strongest(u)
+// decideActive gives the VIP up when it must, and offers it when another host should have it.
+func (m *machine) decideActive(u *vipState, now time.Time) {
+	rival, claimed := m.strongest(u)
 	if rival != nil {
-		if why := m.yields(u, rival, word, now); why != "" {
+		if why := m.yields(u, rival, claimed, now); why != "" {
 			c := change{to: Backup, reason: why, member: rival.host}
 			if why == ProxyNotReady {
 				c.detail = m.health.Reason
@@ -31,9 +31,9 @@ func (m *machine) judgeActive(u *unit, now time.Time) {
 			return
 		}
 	} else {
-		u.rivalFrom = time.Time{}
+		u.conflictSince = time.Time{}
 	}
-	if why := m.cannot(u, now); why != "" && !u.released {
+	if why := m.obstacle(u, now); why != "" && !u.released {
 		m.letGo(u, now, change{to: Backup, reason: LinkDown, detail: why})
 		return
 	}
@@ -41,87 +41,87 @@ func (m *machine) judgeActive(u *unit, now time.Time) {
 		u.checkAt, u.check = time.Time{}, m.startProbe(u)
 	}
 	if !m.health.Ready {
-		m.escape(u, now)
+		m.evacuation(u, now)
 		return
 	}
-	u.unready, u.escape = time.Time{}, escape{}
-	m.offerOn(u, now)
+	u.unready, u.evacuation = time.Time{}, evacuation{}
+	m.updateOffer(u, now)
 }
 
 // yields returns why this owner gives way to another owner, or "". The lower term gives way at once. An owner with the weaker claim does so as
 // soon as it hears of us. If it stays, it cannot hear us, and rank decides. It may not know of us at all, and then only we can end the
 // conflict.
-func (m *machine) yields(u *unit, rival *member, word *entry, now time.Time) Reason {
-	better := better(u, rival, word, m.Host, u.priority())
+func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Time) Reason {
+	better := better(u, rival, claimed, m.Host, u.priority())
 	switch {
-	case word.Term > u.term && u.offer.to == rival.host && !u.unready.IsZero():
+	case claimed.Term > u.term && u.offer.to == rival.host && !u.unready.IsZero():
 		return ProxyNotReady
-	case word.Term > u.term && u.offer.to == rival.host:
+	case claimed.Term > u.term && u.offer.to == rival.host:
 		return HandedOver
-	case word.Term > u.term:
+	case claimed.Term > u.term:
 		return HigherTerm
-	case word.Term == u.term && better:
+	case claimed.Term == u.term && better:
 		return LowerRank
 	}
 	if m.health.Ready && !rival.state.Ready {
 		u.contest(now, contestedEvery)
 		return "" // it will give the VIP up once it sees that we answer
 	}
-	if u.rivalFrom.IsZero() || u.rivalHost != rival.host {
-		u.rivalFrom, u.rivalHost = now, rival.host
+	if u.conflictSince.IsZero() || u.conflictHost != rival.host {
+		u.conflictSince, u.conflictHost = now, rival.host
 		u.scheduleAnnounces(now, 0) // a neighbour may have heard the other owner last
 	}
-	switch stays := now.Sub(u.rivalFrom); {
-	case better && stays > rivalPatience:
+	switch stays := now.Sub(u.conflictSince); {
+	case better && stays > conflictTimeout:
 		return LowerRank
-	case stays > deafPatience:
+	case stays > unheardTimeout:
 		return DeafRival
 	}
 	u.contest(now, contestedEvery)
 	return ""
 }
 
-// escape tracks the handover of a VIP whose proxy cannot serve.
-type escape struct {
+// evacuation tracks the handover of a VIP whose proxy cannot serve.
+type evacuation struct {
 	from  time.Time // since when another host could serve it; zero if none can
 	alone bool      // at first no host could
 }
 
-// escape hands over a VIP whose proxy cannot serve. The VIP is first offered to a host that can, for a short time, so that the address is
+// evacuation hands over a VIP whose proxy cannot serve. The VIP is first offered to a host that can, for a short time, so that the address is
 // never without an owner. While no host can, the VIP stays. Without an owner clients would time out instead of being refused, and a proxy that
 // was wrongly judged hung, as all proxies of a busy machine may be, would stop serving.
-func (m *machine) escape(u *unit, now time.Time) {
+func (m *machine) evacuation(u *vipState, now time.Time) {
 	if u.unready.IsZero() {
-		u.unready, u.offer, u.escape = now, offer{}, escape{}
+		u.unready, u.offer, u.evacuation = now, offer{}, evacuation{}
 	}
 	to := election.Owner(election.Policy{VIP: u.Name}, m.candidates(u, now), "")
 	if to == "" {
-		m.holdOut(u, now)
+		m.keepUnserved(u, now)
 		return
 	}
-	if u.escape.from.IsZero() {
-		u.escape.from = now
+	if u.evacuation.from.IsZero() {
+		u.evacuation.from = now
 	}
-	passed := now.Sub(u.escape.from)
-	if u.escape.alone && m.health.Why == Silent {
-		passed -= commonPatience // whatever stalled all proxies may be about to end for ours, too
+	passed := now.Sub(u.evacuation.from)
+	if u.evacuation.alone && m.health.Why == Silent {
+		passed -= commonStallGrace // whatever stalled all proxies may be about to end for ours, too
 	}
 	switch {
 	case passed < 0:
 	case u.offer.to != to: // make an offer first, however late it is
 		u.offer = offer{to: to, at: now}
-	case now.Sub(u.offer.at) >= escapePatience && !m.fading(to, now):
+	case now.Sub(u.offer.at) >= evacuationTimeout && !m.fading(to, now):
 		m.letGo(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
-// holdOut keeps a VIP that no host can serve, unless it must be given up.
-func (m *machine) holdOut(u *unit, now time.Time) {
-	u.offer, u.escape = offer{}, escape{alone: true}
+// keepUnserved keeps a VIP that no host can serve, unless it must be given up.
+func (m *machine) keepUnserved(u *vipState, now time.Time) {
+	u.offer, u.evacuation = offer{}, evacuation{alone: true}
 	switch {
 	case u.released:
 		m.letGo(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
-	case m.health.Why == Forbidden, m.health.Why == Dead && m.unheard() && now.Sub(u.unready) >= escapePatience:
+	case m.health.Why == Forbidden, m.health.Why == Dead && m.unheard() && now.Sub(u.unready) >= evacuationTimeout:
 		m.letGo(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
@@ -142,13 +142,13 @@ func (m *machine) fading(host election.Host, now time.Time) bool {
 	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
 }
 
-// offerOn offers the VIP to the host that the election or the administrator has chosen.
-func (m *machine) offerOn(u *unit, now time.Time) {
+// updateOffer offers the VIP to the host that the election or the administrator has chosen.
+func (m *machine) updateOffer(u *vipState, now time.Time) {
 	candidates := m.candidates(u, now)
 	policy := election.Policy{VIP: u.Name, NoPreempt: u.NoPreempt || u.sticky}
 	to := election.Owner(policy, candidates, m.Host)
 	if u.lowered && !u.sticky && !m.draining {
-		to = m.relief(u, candidates)
+		to = m.preferredOwner(u, candidates)
 	}
 	if !m.stopping.IsZero() || u.released { // even to a host that is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
@@ -173,12 +173,12 @@ func (m *machine) offerOn(u *unit, now time.Time) {
 		m.Log.Debug("offering a VIP", "vip", u.Name, "to", to)
 	case now.Sub(u.offer.at) >= m.Timing.OfferTimeout:
 		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", u.Name, "successor", to)
-		if u.spurned == nil {
-			u.spurned = map[election.Host]time.Time{}
+		if u.skipped == nil {
+			u.skipped = map[election.Host]time.Time{}
 		}
-		u.spurned[to] = now.Add(spurnPause)
+		u.skipped[to] = now.Add(skipPause)
 		u.wanted, u.offer = "", offer{}
-		m.offerOn(u, now)
+		m.updateOffer(u, now)
 	}
 }
 
@@ -187,29 +187,29 @@ func ready(candidates []election.Candidate, host election.Host) bool {
 }
 
 // letGo ends this host's ownership of a VIP.
-func (m *machine) letGo(u *unit, now time.Time, c change) {
+func (m *machine) letGo(u *vipState, now time.Time, c change) {
 	// Nobody else has the VIP, so its next owner needs no probe. A host that was stalled, or whose link was down, cannot know that.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		u.freed = freed{u.term, now, m.Host}
 	}
-	u.rest()
+	u.reset()
 	m.change(u, now, c)
 }
 
-// judgeBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
-func (m *machine) judgeBackup(u *unit, now time.Time) {
-	owner, word := m.strongest(u)
-	able := m.health.Ready && m.cannot(u, now) == "" && m.stopping.IsZero()
+// decideBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
+func (m *machine) decideBackup(u *vipState, now time.Time) {
+	owner, claimed := m.strongest(u)
+	able := m.health.Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
 	if owner != nil {
 		u.freeSince, u.probe, u.nextProbe, u.occupant = time.Time{}, probing{}, time.Time{}, nil
-		if able && word.Offered == hostID(m.Host) {
+		if able && claimed.Offered == hostID(m.Host) {
 			c := change{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.state.Ready {
 				c.reason = OwnerUnready
 			}
 			m.take(u, now, c)
-			u.sticky = word.Manual
-		} else if able && m.deaf(u, owner, now) {
+			u.sticky = claimed.Manual
+		} else if able && m.ownerIgnoresUs(u, owner, now) {
 			m.take(u, now, change{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
 		} else if able && !now.Before(m.graceTill) {
 			m.probeEarly(u, owner, now)
@@ -227,7 +227,7 @@ func (m *machine) judgeBackup(u *unit, now time.Time) {
 	if !turn || now.Before(u.freeSince.Add(wait)) {
 		return
 	}
-	free := m.freedom(u, now)
+	free := m.vacancy(u, now)
 	switch {
 	case !free.probe:
 		if !m.adopting(u, now) {
@@ -242,8 +242,8 @@ func (m *machine) judgeBackup(u *unit, now time.Time) {
 	}
 }
 
-// deaf reports that the owner cannot serve the VIP, and does not hear that this host, the next in rank, can.
-func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
+// ownerIgnoresUs reports that the owner cannot serve the VIP, and does not hear that this host, the next in rank, can.
+func (m *machine) ownerIgnoresUs(u *vipState, owner *member, now time.Time) bool {
 	wait, turn := m.turn(u, now)
 	if owner.state.Ready || !turn {
 		u.ownerUnready = time.Time{}
@@ -252,42 +252,42 @@ func (m *machine) deaf(u *unit, owner *member, now time.Time) bool {
 	if u.ownerUnready.IsZero() {
 		u.ownerUnready = now
 	}
-	return now.Sub(u.ownerUnready) >= deafOwner+wait && !now.Before(m.graceTill)
+	return now.Sub(u.ownerUnready) >= ownerOfferTimeout+wait && !now.Before(m.graceTill)
 }
 
 // turn returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best one does not wait, and each next
 // one waits claimStep longer.
-func (m *machine) turn(u *unit, now time.Time) (time.Duration, bool) {
+func (m *machine) turn(u *vipState, now time.Time) (time.Duration, bool) {
 	ranked := election.Rank(u.Name, m.candidates(u, now))
 	at := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
 	return time.Duration(at) * claimStep, at >= 0
 }
 
-// freedom is why a VIP has no owner, and whether a probe must confirm it.
-type freedom struct {
+// vacancy is why a VIP has no owner, and whether a probe must confirm it.
+type vacancy struct {
 	change
 	probe   bool
 	contest time.Duration // how long the old owner's kernel may still answer
 }
 
-func (m *machine) freedom(u *unit, now time.Time) freedom {
-	top := u.top()
-	if f := u.freed; f.term == top && f.host != "" && now.Sub(f.at) < wordLasts {
-		return freedom{change: change{to: Active, reason: OwnerReleased, member: f.host}}
+func (m *machine) vacancy(u *vipState, now time.Time) vacancy {
+	top := u.highestTerm()
+	if f := u.freed; f.term == top && f.host != "" && now.Sub(f.at) < releaseValidFor {
+		return vacancy{change: change{to: Active, reason: OwnerReleased, member: f.host}}
 	}
-	owner, word := m.owning(u, func(p *member) bool { return !p.alive })
+	owner, claimed := m.owning(u, func(p *member) bool { return !p.alive })
 	switch {
 	case owner == nil:
-		return freedom{change: change{to: Active, reason: Vacant}, probe: true}
-	case word.Term < top: // a later owner may still have it
-		return freedom{change: change{to: Active, reason: Vacant}, probe: true, contest: m.Timing.Lasting}
+		return vacancy{change: change{to: Active, reason: Vacant}, probe: true}
+	case claimed.Term < top: // a later owner may still have it
+		return vacancy{change: change{to: Active, reason: Vacant}, probe: true, contest: m.Timing.Lasting}
 	}
 	// An owner that is cut off switches to the long lifetime, without our hearing of it.
 	lasts := m.Timing.Lasting
 	if owner.proven && !owner.state.Lasting {
 		lasts = m.Timing.Lifetime
 	}
-	f := freedom{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
+	f := vacancy{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
 	// After a speaker has crashed, its kernel answers until the address expires. Any later answer is from another machine.
 	if owner.proven && now.Sub(owner.since) < lasts+kernelMargin {
 		f.reason, f.probe = OwnerCrashed, false
@@ -297,13 +297,13 @@ func (m *machine) freedom(u *unit, now time.Time) freedom {
 
 // claimedByOther reports that another host is about to take the VIP and goes first: it is adopting the VIP, or probing while we are not, or
 // probing with the better rank.
-func (m *machine) claimedByOther(u *unit, now time.Time) bool {
+func (m *machine) claimedByOther(u *vipState, now time.Time) bool {
 	if m.adopting(u, now) {
 		return true
 	}
 	for _, p := range m.members {
 		e := p.state.find(u.id)
-		if !p.alive || e == nil || e.Claim != claimProbing || now.Sub(p.claiming[u.id]) > claimPatience {
+		if !p.alive || e == nil || e.Claim != claimProbing || now.Sub(p.claiming[u.id]) > claimTimeout {
 			continue
 		}
 		if u.probe.token == 0 || better(u, p, e, m.Host, u.priority()) {
@@ -313,10 +313,10 @@ func (m *machine) claimedByOther(u *unit, now time.Time) bool {
 	return false
 }
 
-func (m *machine) adopting(u *unit, now time.Time) bool {
+func (m *machine) adopting(u *vipState, now time.Time) bool {
 	for _, p := range m.members {
 		e := p.state.find(u.id)
-		if p.alive && e != nil && e.Claim == claimAdopting && now.Sub(p.claiming[u.id]) <= claimPatience {
+		if p.alive && e != nil && e.Claim == claimAdopting && now.Sub(p.claiming[u.id]) <= claimTimeout {
 			return true
 		}
 	}
@@ -324,13 +324,13 @@ func (m *machine) adopting(u *unit, now time.Time) bool {
 }
 
 // take makes this host the owner, with a term above all that were heard.
-func (m *machine) take(u *unit, now time.Time, c change) {
-	free := freedom{}
+func (m *machine) take(u *vipState, now time.Time, c change) {
+	free := vacancy{}
 	if c.reason == OwnerCrashed || c.reason == OwnerSilent || c.reason == Vacant {
-		free = m.freedom(u, now)
+		free = m.vacancy(u, now)
 	}
-	u.rest()
-	u.term = saturating(u.top())
+	u.reset()
+	u.term = saturating(u.highestTerm())
 	u.moves++
 	u.announced = now
 	u.scheduleAnnounces(now, free.contest)
@@ -338,30 +338,4 @@ func (m *machine) take(u *unit, now time.Time, c change) {
 		u.checkAt = now // taken without a probe: check that no silent host answers for it
 	}
 	m.change(u, now, c)
-}
-
-// wants says in a few words what this host does about the VIP.
-func (m *machine) wants(u *unit, now time.Time) string {
-	owner, _ := m.strongest(u)
-	switch {
-	case u.state == Init:
-		return "looks around"
-	case u.state == Active && u.offer.to != "":
-		return "gives it to " + string(u.offer.to)
-	case u.state == Active && !m.health.Ready:
-		return "keeps it although its proxy is not ready, for no other host can serve it"
-	case u.state == Active && u.defend.IsZero() && u.rivalFrom.IsZero():
-		return "serves it"
-	case u.state == Active:
-		return "serves it and defends it against " + text(u.rival)
-	case owner != nil:
-		return "stands by"
-	case !m.health.Ready:
-		return "waits for the proxy: " + m.health.Reason
-	case m.cannot(u, now) != "":
-		return "cannot take it: " + m.cannot(u, now)
-	case u.occupant != nil:
-		return "refuses to take it: " + text(u.occupant) + " answers for it"
-	}
-	return "is about to take it, unless a better host does"
 }

@@ -9,7 +9,7 @@ import (
 
 // reconcile applies the decisions to the kernel. An address is added before it is announced, and removed before its loss is published.
 func (m *machine) reconcile(now time.Time) {
-	if m.fresh && slices.ContainsFunc(m.units, func(u *unit) bool { return u.state == Init }) {
+	if m.fresh && slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return u.state == Init }) {
 		return // leave the previous run's addresses alone until their owner is clear
 	}
 	const passes = 2 // the second pass removes what the kernel refused in the first
@@ -44,7 +44,7 @@ const refreshes = 6
 func (m *machine) desired() []Address {
 	if m.wanted == nil {
 		m.wanted = []Address{}
-		for _, u := range m.units {
+		for _, u := range m.vipStates {
 			if u.state == Active {
 				m.wanted = append(m.wanted, u.Addresses...)
 			}
@@ -77,7 +77,7 @@ func (m *machine) lacks(desired []Address) bool {
 // readd logs that another program removed an address, and announces the VIPs again.
 func (m *machine) readd(now time.Time) {
 	m.Log.Warn("somebody else removed an address of a VIP that this host owns: it was added again")
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		if u.state == Active {
 			u.scheduleAnnounces(now, 0)
 		}
@@ -96,7 +96,7 @@ func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration
 		return
 	}
 	m.fresh, m.lifetime, m.appliedAt = false, lifetime, now
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		if u.state == Active {
 			u.refusals = 0
 		}
@@ -114,7 +114,7 @@ func (m *machine) refused(now time.Time, err error) {
 	}
 	m.fresh = false
 	lacked := lackedBy(held)
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		lacks := slices.ContainsFunc(u.Addresses, lacked)
 		if u.state != Active || !lacks {
 			continue
@@ -132,7 +132,7 @@ func (m *machine) watch() {
 	m.Wire.Watch(m.desired())
 }
 
-func (m *machine) announce(u *unit) {
+func (m *machine) announce(u *vipState) {
 	for _, a := range u.Addresses {
 		if err := m.Wire.Announce(a); err != nil {
 			m.Log.Warn("announcement not sent: neighbours may keep the old owner for a while", "vip", u.Name, "address", a.IP, "err", err)
@@ -146,7 +146,7 @@ func (m *machine) finish(now time.Time) {
 	if m.stopping.IsZero() || m.stopped {
 		return
 	}
-	moving := slices.ContainsFunc(m.units, func(u *unit) bool { return u.state == Active && u.offer.to != "" })
+	moving := slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return u.state == Active && u.offer.to != "" })
 	if moving && now.Sub(m.stopping) < m.Timing.StopTimeout {
 		return
 	}
@@ -158,7 +158,7 @@ func (m *machine) finish(now time.Time) {
 		}
 		return
 	}
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		if u.state == Active {
 			m.letGo(u, now, change{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
 		}
@@ -183,7 +183,7 @@ func (m *machine) publish(now time.Time) {
 func (m *machine) message(now time.Time) *message {
 	msg := &message{
 		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stopping.IsZero(),
-		Lasting: m.lifetime >= m.Timing.Lasting, Circling: true, Sharing: m.KeepFlows > 0,
+		Lasting: m.lifetime >= m.Timing.Lasting, Ring: true, Sharing: m.KeepFlows > 0,
 	}
 	for _, l := range m.links {
 		if len(l.HardwareAddr) == hardwareBytes {
@@ -192,14 +192,14 @@ func (m *machine) message(now time.Time) *message {
 	}
 	slices.SortFunc(msg.Hardware, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
 	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
-	for _, u := range m.units {
-		e := entry{ID: u.id, Claim: m.claim(u), Able: m.cannot(u, now) == "", Priority: u.priority(), Term: u.top()}
+	for _, u := range m.vipStates {
+		e := entry{ID: u.id, Claim: m.claim(u), Able: m.obstacle(u, now) == "", Priority: u.priority(), Term: u.highestTerm()}
 		if u.state == Active {
 			e.Term, e.Manual = u.term, u.offer.manual
 			if u.offer.to != "" {
 				e.Offered = hostID(u.offer.to)
 			}
-		} else if m.answersOn(u, now) {
+		} else if m.drainsConnections(u, now) {
 			e.Offered = hostID(m.Host)
 		}
 		msg.Entries = append(msg.Entries, e)
@@ -213,7 +213,7 @@ func (m *machine) message(now time.Time) *message {
 // hardwareBytes is the length of an Ethernet address.
 const hardwareBytes = 6
 
-func (m *machine) claim(u *unit) claimState {
+func (m *machine) claim(u *vipState) claimState {
 	switch {
 	case u.state == Active:
 		return claimActive
@@ -245,7 +245,7 @@ func (m *machine) next(now time.Time) time.Time {
 	if m.dirty || m.failed {
 		sooner(m.retryAt)
 	}
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		if u.state == Active {
 			sooner(u.nextAnnounce(now))
 			sooner(u.checkAt)

@@ -21,24 +21,24 @@ const program = "/proc/self/exe"
 // umask of the packaged units: the daemon writes what nginx, another user, reads.
 const umask = 0o022
 
-// outputPatience is how long to wait for the end of a process's output after it has ended. An nginx that it started may hold the pipe open.
-const outputPatience = 200 * time.Millisecond
+// outputTimeout is how long to wait for the end of a process's output after it has ended. An nginx that it started may hold the pipe open.
+const outputTimeout = 200 * time.Millisecond
 
-// Again runs this process's command line again as the account, with exactly these capabilities (CAP_…), and returns its exit code. The child
+// Reexec runs this process's command line again as the account, with exactly these capabilities (CAP_…), and returns its exit code. The child
 // gets neither our terminal nor its session, because it could inject input there. SIGHUP is passed on, and the end of ctx becomes SIGTERM.
-func (a Account) Again(ctx context.Context, capabilities []int, out, errOut io.Writer) (code int, err error) {
+func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.Writer) (code int, err error) {
 	syscall.Umask(umask)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // a cancellation would kill it
 	cmd.Args = os.Args
-	cmd.Stdout, cmd.Stderr = careless{out}, careless{errOut}
-	cmd.WaitDelay = outputPatience
+	cmd.Stdout, cmd.Stderr = lossyWriter{out}, lossyWriter{errOut}
+	cmd.WaitDelay = outputTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
 	hangups := make(chan os.Signal, 1)
 	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
 	}
-	err = a.forGood(capabilities, func() error {
+	err = a.permanently(capabilities, func() error {
 		if err := cmd.Start(); err != nil {
 			return fmt.Errorf("run as %s: %w", a.Name, err)
 		}
@@ -67,10 +67,10 @@ func (a Account) Again(ctx context.Context, capabilities []int, out, errOut io.W
 	return code, nil
 }
 
-// Instead is like Again, but replaces this process, so that systemd sees the same PID. It returns only on an error.
-func (a Account) Instead(capabilities []int) error {
+// ReplaceProcess is like Reexec, but replaces this process, so that systemd sees the same PID. It returns only on an error.
+func (a Account) ReplaceProcess(capabilities []int) error {
 	syscall.Umask(umask)
-	return a.forGood(capabilities, func() error {
+	return a.permanently(capabilities, func() error {
 		return fmt.Errorf("run as %s: %w", a.Name, unix.Exec(program, os.Args, os.Environ()))
 	})
 }
@@ -85,17 +85,17 @@ func HasTerminal() bool {
 	return true
 }
 
-// careless ignores write errors, because a closed output would end the child.
-type careless struct{ io.Writer }
+// lossyWriter ignores write errors, because a closed output would end the child.
+type lossyWriter struct{ io.Writer }
 
-func (c careless) Write(p []byte) (int, error) {
+func (c lossyWriter) Write(p []byte) (int, error) {
 	_, _ = c.Writer.Write(p) // see above
 	return len(p), nil
 }
 
-// forGood runs f on a thread that has permanently become the account, with these capabilities. Processes that f starts inherit that, and
+// permanently runs f on a thread that has permanently become the account, with these capabilities. Processes that f starts inherit that, and
 // cannot regain rights even through a set-user-ID program.
-func (a Account) forGood(capabilities []int, f func() error) error {
+func (a Account) permanently(capabilities []int, f func() error) error {
 	answer := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, see Look

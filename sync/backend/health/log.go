@@ -13,8 +13,8 @@ const (
 	lineWindow     = time.Minute
 )
 
-// teller logs changes of state.
-type teller struct {
+// changeLog logs changes of state.
+type changeLog struct {
 	log    *slog.Logger
 	since  time.Time // when the window began
 	lines  int
@@ -22,7 +22,7 @@ type teller struct {
 	backUp int
 }
 
-func (t *teller) tell(p *probe) {
+func (t *changeLog) record(p *probe) {
 	if t.lines == 0 {
 		t.since = time.Now()
 	}
@@ -48,7 +48,7 @@ func (t *teller) tell(p *probe) {
 }
 
 // beat ends an expired window.
-func (t *teller) beat(now time.Time) {
+func (t *changeLog) beat(now time.Time) {
 	if t.lines == 0 || now.Sub(t.since) < lineWindow {
 		return
 	}

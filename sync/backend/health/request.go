@@ -27,13 +27,13 @@ const (
 
 // The reasons why a check fails.
 var (
-	errTimeout  = errors.New("no answer in time")
-	errRefused  = errors.New("connection refused")
-	errClosed   = errors.New("the connection was closed before the answer")
-	errNotHTTP  = errors.New("the answer is not HTTP/1")
-	errTooLong  = errors.New("the head of the answer is too long")
-	errNoMeans  = errors.New("this host lacks the means for a check") // says nothing about the peer
-	errShutdown = errors.New("checks end")
+	errTimeout     = errors.New("no answer in time")
+	errRefused     = errors.New("connection refused")
+	errClosed      = errors.New("the connection was closed before the answer")
+	errNotHTTP     = errors.New("the answer is not HTTP/1")
+	errTooLong     = errors.New("the head of the answer is too long")
+	errNoResources = errors.New("this host lacks the means for a check") // says nothing about the peer
+	errShutdown    = errors.New("checks end")
 )
 
 // wire runs checks over the network. net/http would cost three times as much to write one line and read one.
@@ -60,7 +60,7 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, address)
 	if err != nil {
-		return words(err)
+		return stableError(err)
 	}
 	defer func() {
 		_ = conn.SetLinger(0) // a reset: thousands of checks a minute leave no TIME_WAIT behind
@@ -72,14 +72,14 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if err := conn.SetDeadline(deadline); err != nil {
-		return words(err)
+		return stableError(err)
 	}
 	if p.tls == nil {
 		return w.exchange(conn, address, p)
 	}
 	secure := tls.Client(conn, p.tls)
 	if err := secure.HandshakeContext(ctx); err != nil {
-		return words(err)
+		return stableError(err)
 	}
 	return w.exchange(secure, address, p)
 }
@@ -87,7 +87,7 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 // exchange sends one request and judges the status of the final answer. Redirects are a status like any other.
 func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
 	if _, err := io.WriteString(conn, p.request(address)); err != nil {
-		return words(err)
+		return stableError(err)
 	}
 	from, _ := w.readers.Get().(*bufio.Reader)
 	from.Reset(conn)
@@ -95,9 +95,9 @@ func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) e
 	from.Reset(nil)
 	w.readers.Put(from)
 	if err != nil {
-		return words(err)
+		return stableError(err)
 	}
-	return p.well(status)
+	return p.checkStatus(status)
 }
 
 // readStatus reads the head of an answer to its end. Interim ones are skipped (RFC 9110 section 15.2); 101 was not asked for and is final.
@@ -174,8 +174,8 @@ func parseStatusLine(line []byte) (int, bool) {
 	return status, err == nil && status >= 100
 }
 
-// words turns a network error into one whose text is the same each time.
-func words(err error) error {
+// stableError turns a network error into one whose text is the same each time.
+func stableError(err error) error {
 	var timed interface{ Timeout() bool }
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.As(err, &timed) && timed.Timeout():
@@ -187,7 +187,7 @@ func words(err error) error {
 	}
 	for _, own := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL} {
 		if errors.Is(err, own) {
-			return fmt.Errorf("%w: %w", errNoMeans, own)
+			return fmt.Errorf("%w: %w", errNoResources, own)
 		}
 	}
 	var number syscall.Errno

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// signs are the callbacks by which sessions report to their source.
-type signs struct {
+// callbacks are the callbacks by which sessions report to their source.
+type callbacks struct {
 	changed func() // what a session knows is different
 
 	mu   sync.Mutex // guards what follows
@@ -15,13 +15,13 @@ type signs struct {
 }
 
 // mark notes a fault of the connection. It must precede its consequences, such as a new list.
-func (s *signs) mark(what string) {
+func (s *callbacks) mark(what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.at, s.what = time.Now(), what
 }
 
-func (s *signs) last() (time.Time, string) {
+func (s *callbacks) last() (time.Time, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.at, s.what

@@ -2,9 +2,9 @@ package vipd
 
 import "time"
 
-// passes is how long an interface may lack an address of the host before that counts. systemd-networkd removes the address for a moment when
+// muteGrace is how long an interface may lack an address of the host before that counts. systemd-networkd removes the address for a moment when
 // it reconfigures the interface, and a VIP that moved for that would move back at once.
-const passes = 2 * time.Second
+const muteGrace = 2 * time.Second
 
 // silence tracks how long the VIPs on an interface have been unable to answer.
 type silence struct {
@@ -21,6 +21,6 @@ func (s silence) next(mute bool, now time.Time) silence { //nolint:revive // fla
 	if s.since.IsZero() {
 		s.since = now
 	}
-	s.passing = s.answered && now.Sub(s.since) < passes
+	s.passing = s.answered && now.Sub(s.since) < muteGrace
 	return s
 }

@@ -10,8 +10,8 @@ import (
 	"headgate/vip/election"
 )
 
-// unit is the state of one VIP on this host.
-type unit struct {
+// vipState is the state of one VIP on this host.
+type vipState struct {
 	VIP
 	interfaces []string // of its addresses, each once
 	texts      []string // its addresses, for people; never changed
@@ -27,17 +27,17 @@ type unit struct {
 	moves  uint64
 	held   bool // the kernel holds all its addresses from the run before; only while Init
 
-	lowered  bool          // see Speaker.LowerPriority
-	released bool          // the administrator does not want it here
-	sticky   bool          // the administrator moved it here; only while Active
-	wanted   election.Host // the target of a move that the administrator ordered; only while Active
-	wantedAt time.Time
-	unready  time.Time // since when the proxy cannot serve this VIP; zero if it can
-	escape   escape
+	lowered    bool          // see Speaker.LowerPriority
+	released   bool          // the administrator does not want it here
+	sticky     bool          // the administrator moved it here; only while Active
+	wanted     election.Host // the target of a move that the administrator ordered; only while Active
+	wantedAt   time.Time
+	unready    time.Time // since when the proxy cannot serve this VIP; zero if it can
+	evacuation evacuation
 
-	keepsTill time.Time // the end of connection draining after a handover
-	sharing   []Holder  // the holders that were last passed to Share
-	shared    bool      // Share has been called
+	drainUntil time.Time // the end of connection draining after a handover
+	sharing    []Holder  // the holders that were last passed to Share
+	shared     bool      // Share has been called
 
 	blocked  time.Time // the kernel refused the addresses, so it is not able until then
 	refusals int
@@ -54,23 +54,23 @@ type unit struct {
 	ownerUnready time.Time
 
 	// Active
-	offer     offer
-	spurned   map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
-	announces []time.Time                 // due ones, in order
-	contested time.Time                   // announcements repeat until then, because an old owner's kernel may still answer
-	announced time.Time
-	defend    time.Time // when to answer a conflict; zero if there is none
-	check     probing   // the probe for other machines that answer for our VIP
-	checkAt   time.Time // zero: nothing to check
-	rivalFrom time.Time // since when another host has a weaker claim to it; zero if none has
-	rivalHost election.Host
-	conflicts uint64
-	rival     net.HardwareAddr
-	told      time.Time // when the last conflict was logged
+	offer          offer
+	skipped        map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
+	announces      []time.Time                 // due ones, in order
+	contested      time.Time                   // announcements repeat until then, because an old owner's kernel may still answer
+	announced      time.Time
+	defend         time.Time // when to answer a conflict; zero if there is none
+	check          probing   // the probe for other machines that answer for our VIP
+	checkAt        time.Time // zero: nothing to check
+	conflictSince  time.Time // since when another host has a weaker claim to it; zero if none has
+	conflictHost   election.Host
+	conflicts      uint64
+	rival          net.HardwareAddr
+	conflictLogged time.Time // when the last conflict was logged
 }
 
-func newUnit(v VIP) *unit {
-	u := &unit{VIP: v, id: vipID(v.Name), bare: true}
+func newVIPState(v VIP) *vipState {
+	u := &vipState{VIP: v, id: vipID(v.Name), bare: true}
 	for _, a := range v.Addresses {
 		u.bare = u.bare && a.IP.Is4() && a.Bits == a.IP.BitLen()
 		u.texts = append(u.texts, fmt.Sprintf("%s/%d %s", a.IP, a.Bits, a.Interface))
@@ -114,10 +114,10 @@ type probing struct {
 const (
 	// claimStep is how much longer each next rank waits before it takes a free VIP.
 	claimStep = 200 * time.Millisecond
-	// claimPatience is how long another host's probing is waited for.
-	claimPatience = time.Second
-	// wordLasts is how long an owner's report that it gave a VIP up makes a probe unnecessary.
-	wordLasts = 2 * time.Second
+	// claimTimeout is how long another host's probing is waited for.
+	claimTimeout = time.Second
+	// releaseValidFor is how long an owner's report that it gave a VIP up makes a probe unnecessary.
+	releaseValidFor = 2 * time.Second
 	// probePause and maxProbePause bound the time between probes while a silent host's kernel still answers for a VIP.
 	probePause    = 100 * time.Millisecond
 	maxProbePause = 200 * time.Millisecond
@@ -129,22 +129,22 @@ const (
 	defenceGap = 100 * time.Millisecond
 	// contestedEvery is how often the winner announces while an old owner's kernel may still answer.
 	contestedEvery = time.Second
-	// rivalContest is how long an owner repeats its announcements after a silent host announced the VIP, too.
-	rivalContest = 5 * time.Second
+	// conflictAnnounceFor is how long an owner repeats its announcements after a silent host announced the VIP, too.
+	conflictAnnounceFor = 5 * time.Second
 	// checkGap is the shortest time between two probes for other machines that answer.
 	checkGap = 500 * time.Millisecond
-	// rivalPatience is how long an owner waits for one with a weaker claim to give way. After that it assumes that it is not heard, and rank
+	// conflictTimeout is how long an owner waits for one with a weaker claim to give way. After that it assumes that it is not heard, and rank
 	// decides.
-	rivalPatience = time.Second
-	// deafPatience is the same if we have the better rank, and our announcements have not made the other owner give way.
-	deafPatience = 3 * time.Second
-	// escapePatience is how long a VIP whose proxy cannot serve waits for a host that can.
-	escapePatience = 100 * time.Millisecond
-	// commonPatience is added to that if all proxies were silent and another one is back first.
-	commonPatience = 200 * time.Millisecond
-	// deafOwner is how long a host that can serve waits for an offer from an owner that cannot. It covers commonPatience and the delay of a
+	conflictTimeout = time.Second
+	// unheardTimeout is the same if we have the better rank, and our announcements have not made the other owner give way.
+	unheardTimeout = 3 * time.Second
+	// evacuationTimeout is how long a VIP whose proxy cannot serve waits for a host that can.
+	evacuationTimeout = 100 * time.Millisecond
+	// commonStallGrace is added to that if all proxies were silent and another one is back first.
+	commonStallGrace = 200 * time.Millisecond
+	// ownerOfferTimeout is how long a host that can serve waits for an offer from an owner that cannot. It covers commonStallGrace and the delay of a
 	// message.
-	deafOwner = 600 * time.Millisecond
+	ownerOfferTimeout = 600 * time.Millisecond
 	// refreshAnnounce is how often an owner announces for switches that forget.
 	refreshAnnounce = 30 * time.Second
 	// kernelMargin is how much longer than asked for the kernel keeps an address (measured: up to 0.3 s).
@@ -152,14 +152,14 @@ const (
 	// refusalPause follows a refusal of the kernel, doubling with each up to maxRefusalPause.
 	refusalPause    = time.Second
 	maxRefusalPause = 30 * time.Second
-	// spurnPause is how long a successor that did not take over is passed over.
-	spurnPause = 10 * time.Second
+	// skipPause is how long a successor that did not take over is passed over.
+	skipPause = 10 * time.Second
 	// requestLasts is how long a request for a move is published.
 	requestLasts = 2 * time.Second
-	// tellGap is the shortest time between two log lines about conflicts of one VIP.
-	tellGap = 10 * time.Second
-	// healthPatience is how long the start waits for the proxy's first health report.
-	healthPatience = 2 * time.Second
+	// conflictLogGap is the shortest time between two log lines about conflicts of one VIP.
+	conflictLogGap = 10 * time.Second
+	// healthTimeout is how long the start waits for the proxy's first health report.
+	healthTimeout = 2 * time.Second
 )
 
 // announceAfter is the schedule of a new owner's announcements. They repeat, because a frame may be lost, or a neighbour may be within its
@@ -168,7 +168,7 @@ func announceAfter() []time.Duration {
 	return []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond}
 }
 
-func (u *unit) priority() uint8 {
+func (u *vipState) priority() uint8 {
 	if u.lowered {
 		return election.MinPriority
 	}
@@ -178,16 +178,16 @@ func (u *unit) priority() uint8 {
 	return u.Priority
 }
 
-// top is the highest term that is known.
-func (u *unit) top() uint32 { return max(u.term, u.heard) }
+// highestTerm is the highest term that is known.
+func (u *vipState) highestTerm() uint32 { return max(u.term, u.heard) }
 
-func (u *unit) has(ip netip.Addr) bool {
+func (u *vipState) has(ip netip.Addr) bool {
 	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
 // scheduleAnnounces restarts the series of announcements. contest is how long the old owner's kernel may still answer, or 0; the series lasts
 // beyond that.
-func (u *unit) scheduleAnnounces(now time.Time, contest time.Duration) {
+func (u *vipState) scheduleAnnounces(now time.Time, contest time.Duration) {
 	u.announces = u.announces[:0]
 	for _, after := range announceAfter() {
 		u.announces = append(u.announces, now.Add(after))
@@ -198,14 +198,14 @@ func (u *unit) scheduleAnnounces(now time.Time, contest time.Duration) {
 	}
 }
 
-func (u *unit) contest(now time.Time, d time.Duration) {
+func (u *vipState) contest(now time.Time, d time.Duration) {
 	if until := now.Add(d); until.After(u.contested) {
 		u.contested = until
 	}
 }
 
 // announceDue reports whether to announce now, and takes what was due off the list.
-func (u *unit) announceDue(now time.Time) bool {
+func (u *vipState) announceDue(now time.Time) bool {
 	due := !u.defend.IsZero() && !now.Before(u.defend) || !now.Before(u.nextRepeat(now))
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
 		u.announces, due = u.announces[1:], true
@@ -216,7 +216,7 @@ func (u *unit) announceDue(now time.Time) bool {
 	return due
 }
 
-func (u *unit) nextRepeat(now time.Time) time.Time {
+func (u *vipState) nextRepeat(now time.Time) time.Time {
 	if now.Before(u.contested) {
 		return u.announced.Add(contestedEvery)
 	}
@@ -224,7 +224,7 @@ func (u *unit) nextRepeat(now time.Time) time.Time {
 }
 
 // nextAnnounce is when announceDue will be true; only while Active.
-func (u *unit) nextAnnounce(now time.Time) time.Time {
+func (u *vipState) nextAnnounce(now time.Time) time.Time {
 	next := u.nextRepeat(now)
 	if len(u.announces) > 0 && u.announces[0].Before(next) {
 		next = u.announces[0]
@@ -236,18 +236,18 @@ func (u *unit) nextAnnounce(now time.Time) time.Time {
 }
 
 // want notes that the administrator wants the VIP moved.
-func (u *unit) want(to election.Host, now time.Time) {
+func (u *vipState) want(to election.Host, now time.Time) {
 	u.wanted, u.wantedAt = to, now
-	delete(u.spurned, to)
+	delete(u.skipped, to)
 }
 
-// rest resets the state of owning and claiming.
-func (u *unit) rest() {
+// reset resets the state of owning and claiming.
+func (u *vipState) reset() {
 	u.sticky, u.wanted, u.offer, u.announces = false, "", offer{}, nil
-	u.contested, u.defend, u.checkAt, u.rivalFrom, u.unready = time.Time{}, time.Time{}, time.Time{}, time.Time{}, time.Time{}
+	u.contested, u.defend, u.checkAt, u.conflictSince, u.unready = time.Time{}, time.Time{}, time.Time{}, time.Time{}, time.Time{}
 	u.probe, u.check, u.early = probing{}, probing{}, early{}
-	u.spurned = nil
+	u.skipped = nil
 	u.freeSince, u.nextProbe, u.pause, u.occupant, u.ownerUnready = time.Time{}, time.Time{}, 0, nil, time.Time{}
-	u.escape = escape{}
+	u.evacuation = evacuation{}
 	u.held = false
 }

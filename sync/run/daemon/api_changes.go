@@ -33,39 +33,39 @@ type levelInput struct {
 	Body loglevel.Answer
 }
 
-// steeringOperations change something, as the commands of the same names do.
-func (d *daemon) steeringOperations() []api.Operation {
+// changeOperations change something, as the commands of the same names do.
+func (d *daemon) changeOperations() []api.Operation {
 	return []api.Operation{
-		api.Steer("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
+		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
 			return d.order(ctx, "drain", vipclient.Order{})
 		}),
-		api.Steer("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
+		api.Write("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
 			return d.order(ctx, "undrain", vipclient.Order{})
 		}),
-		api.Steer("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (vipclient.Done, error) {
+		api.Write("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (vipclient.Done, error) {
 			if in.Body.Host == "" {
 				return vipclient.Done{}, api.Errorf(http.StatusBadRequest, `host is missing: send a body such as {"host": "edge2"}`)
 			}
 			return d.order(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
 		}),
-		api.Steer("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipclient.Done, error) {
+		api.Write("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipclient.Done, error) {
 			return d.order(ctx, "release", vipclient.Order{VIP: in.VIP})
 		}),
-		api.Steer("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
+		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
 			return d.accept(), nil
 		}),
 		api.Read("previewReload", "GET /reload", "What a reload would change.", func(context.Context, api.None) (admin.Reconfiguration, error) {
 			r, err := d.Compare()
 			return r.Normal(), withStatus(http.StatusConflict, err)
 		}).For(api.Admin), // errors quote the file
-		api.Steer("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
+		api.Write("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 			r, err := d.Reload(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
 		}),
 		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {
 			return d.logLevel(ctx, in, "")
 		}),
-		api.Steer("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.", func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
+		api.Write("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.", func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
 			level, err := loglevel.Parse(string(in.Body.Level))
 			if err != nil {
 				return loglevel.Answer{}, withStatus(http.StatusBadRequest, err)

@@ -100,7 +100,7 @@ func TestAnswers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			address, requests := answering(t, text(c.answer))
 			p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Path: "/healthz?full=1", Statuses: c.statuses, Timeout: 10 * time.Second})
-			if got := told(newWire().check(t.Context(), address, p)); got != c.want {
+			if got := errorText(newWire().check(t.Context(), address, p)); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 			want := "GET /healthz?full=1 HTTP/1.1\r\nUser-Agent: headgate-health\r\nAccept: */*\r\nConnection: close\r\nHost: " + address.String() + "\r\n\r\n"
@@ -111,7 +111,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-func told(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
@@ -193,7 +193,7 @@ func TestHTTPS(t *testing.T) {
 	}
 	status = http.StatusInternalServerError
 	p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTPS, Timeout: 10 * time.Second})
-	if err := newWire().check(t.Context(), address, p); told(err) != "status 500, expected 200-399" {
+	if err := newWire().check(t.Context(), address, p); errorText(err) != "status 500, expected 200-399" {
 		t.Errorf("got %v", err)
 	}
 }
@@ -216,7 +216,7 @@ func TestPolicies(t *testing.T) {
 		{model.HealthCheck{Protocol: "gopher"}, `protocol "gopher" is not http`},
 		{model.HealthCheck{}, `protocol "" is not http`},
 	} {
-		if _, err := newPolicy(c.check); !errors.Is(err, errPolicy) || !strings.Contains(told(err), c.want) {
+		if _, err := newPolicy(c.check); !errors.Is(err, errPolicy) || !strings.Contains(errorText(err), c.want) {
 			t.Errorf("%+v: %v, want %q", c.check, err, c.want)
 		}
 	}

@@ -18,7 +18,7 @@ type keptVIPs struct {
 }
 
 // setGroups adds those service addresses to the configured VIPs on which a process serves TCP.
-func (k *keeper) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
+func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
 	local := map[netip.Addr]bool{}
 	for key, s := range services {
 		if s.Local && key.Transport == model.TCP {
@@ -41,10 +41,10 @@ func (k *keeper) setGroups(groups []speaker.VIP, services map[forward.Key]*forwa
 	}
 }
 
-func (k *keeper) addresses(vip string) []netip.Addr { return k.current.Load().vips[vip] }
+func (k *drainer) addresses(vip string) []netip.Addr { return k.current.Load().vips[vip] }
 
 // expire takes addresses that are no longer ours off the loopback.
-func (k *keeper) expire(gone []netip.Addr) error {
+func (k *drainer) expire(gone []netip.Addr) error {
 	if k.flows == nil || len(gone) == 0 {
 		return nil
 	}

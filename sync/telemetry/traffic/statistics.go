@@ -1,6 +1,6 @@
-// Package traffic keeps figures of the requests that the proxy has answered: of the last hour for the host, and of the last half
-// minute for each route. Workers report only routes that had requests, so the cost depends neither on the number of routes nor
-// on who is looking. sync/run/daemon runs it.
+// Package traffic keeps statistics of the requests that the proxy has answered: for the host over the last hour, and for each route over the
+// last half minute. Workers report only routes that had requests, so the cost depends neither on the number of routes nor on the readers.
+// sync/run/daemon runs it.
 package traffic
 
 import (

@@ -78,7 +78,7 @@ func TestTheLastWordIsLost(t *testing.T) {
 	}
 }
 
-// While there is a host of an older version there is no circle. Once it is upgraded it takes part at once, with what it had.
+// While there is a host of an older version there is no ring. Once it is upgraded it takes part at once, with what it had.
 func TestAnOlderVersion(t *testing.T) {
 	w := newWorld(t, 1, 3, vip("192.0.2.10", noPreempt))
 	a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]

@@ -22,11 +22,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// keeper drains the connections that are open at a planned move (vip/flows). The new owner forwards them to the old one, from before it
+// drainer drains the connections that are open at a planned move (vip/flows). The new owner forwards them to the old one, from before it
 // announces. The old owner answers them, from before its address goes. If only the old owner's VIP process died, its proxy still runs, and
 // requests in progress get afterCrash to end.
-type keeper struct {
-	rest       func()       // between orders, which may be many
+type drainer struct {
+	throttle   func()       // between orders, which may be many
 	flows      *flows.Flows // nil: off
 	keep       time.Duration
 	log        *slog.Logger
@@ -39,9 +39,9 @@ type keeper struct {
 	at         func(host string) []netip.Addr // the addresses of another host
 
 	// Only the speaker's goroutine uses these. The keys are VIPs.
-	holders map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
-	led     map[string]lead             // where packets go
-	takes   map[string]uint32           // flows.Ring.Take of the VIPs that another host handed over
+	holders  map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
+	nextHops map[string]nextHop          // where packets go
+	takes    map[string]uint32           // flows.Ring.Take of the VIPs that another host handed over
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // by VIP: it is here
@@ -50,24 +50,24 @@ type keeper struct {
 	orders   map[string]int // by VIP: the number of the last one
 }
 
-// lead is where packets without a local connection are forwarded.
-type lead struct {
-	to     election.Host
-	circle flows.Circle
-	at     time.Time // when the kernel was updated
+// nextHop is where packets without a local connection are forwarded.
+type nextHop struct {
+	to   election.Host
+	ring flows.Ring
+	at   time.Time // when the kernel was updated
 }
 
 // order tells the kernel where to forward packets. A newer one for the same VIP cancels it.
 type order struct {
 	vip    string
 	at     []netip.Addr
-	circle flows.Circle
+	ring   flows.Ring
 	until  time.Time
 	number int
 }
 
-// waiting is how many orders may be queued. The speaker's goroutine carries out further ones itself.
-const waiting = 16
+// maxQueued is how many orders may be queued. The speaker's goroutine carries out further ones itself.
+const maxQueued = 16
 
 // afterCrash is how long connections are forwarded to a host whose VIP process died. Its kernel or Cleanup keeps the address that long. It is
 // short, because we do not know whether anything answers there.
@@ -76,14 +76,14 @@ const afterCrash = 2 * time.Second
 // errNoAddress says that the old owner keeps no connections.
 var errNoAddress = errors.New("the old owner reported no address in a network of this host")
 
-// newKeeper never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
-func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest func()) *keeper {
-	k := &keeper{
+// newDrainer never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
+func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throttle func()) *drainer {
+	k := &drainer{
 		keep: time.Duration(c.VIP.KeepFlows), log: log, regrouped: make(chan struct{}, 1),
 		configured: keptVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
-		refused:    map[bool]string{}, later: make(chan order, waiting), orders: map[string]int{}, owned: map[string]bool{},
-		host: election.Host(host), holders: map[string][]speaker.Holder{}, led: map[string]lead{}, takes: map[string]uint32{},
-		at: func(string) []netip.Addr { return nil }, rest: rest,
+		refused:    map[bool]string{}, later: make(chan order, maxQueued), orders: map[string]int{}, owned: map[string]bool{},
+		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takes: map[string]uint32{},
+		at: func(string) []netip.Addr { return nil }, throttle: throttle,
 	}
 	for _, g := range c.VIP.All() {
 		k.configured.interfaces[g.Name] = g.Interface
@@ -98,7 +98,7 @@ func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest f
 	if k.keep == 0 || len(c.Gossip.Peers) == 0 {
 		return k
 	}
-	f, err := flows.New(flows.Config{StateFile: stateFile, Interfaces: c.VIP.Interfaces(), Log: log, Rest: rest})
+	f, err := flows.New(flows.Config{StateFile: stateFile, Interfaces: c.VIP.Interfaces(), Log: log, Rest: throttle})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
 		k.refused[false], k.refused[true] = err.Error(), err.Error()
@@ -110,7 +110,7 @@ func newKeeper(c config.Config, host, stateFile string, log *slog.Logger, rest f
 }
 
 // try asks the kernel once for each family.
-func (k *keeper) try() {
+func (k *drainer) try() {
 	for _, ipv6 := range []bool{false, true} {
 		at := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 		if at < 0 {
@@ -124,7 +124,7 @@ func (k *keeper) try() {
 }
 
 // own are the addresses at which other hosts on the VIPs' networks reach this one.
-func (k *keeper) own() []netip.Addr {
+func (k *drainer) own() []netip.Addr {
 	if k.flows == nil {
 		return nil
 	}
@@ -152,9 +152,9 @@ func distinct(names map[string]string) []string {
 	return slices.Compact(list)
 }
 
-// tell handles a transition. It runs in the speaker's goroutine, because the kernel must be ready before the addresses are announced or
+// notifyOf handles a transition. It runs in the speaker's goroutine, because the kernel must be ready before the addresses are announced or
 // removed.
-func (k *keeper) tell(t speaker.Transition) {
+func (k *drainer) notifyOf(t speaker.Transition) {
 	now := time.Now()
 	k.mu.Lock()
 	k.owned[t.VIP] = t.To == speaker.Active
@@ -169,44 +169,44 @@ func (k *keeper) tell(t speaker.Transition) {
 		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
 		}
-		if k.circles(t.VIP) { // a chain stays as it is
+		if k.hasRing(t.VIP) { // a chain stays as it is
 			k.follow(t.VIP, k.soon)
 		}
-	case t.Reason == speaker.HandedOver && k.circles(t.VIP):
+	case t.Reason == speaker.HandedOver && k.hasRing(t.VIP):
 		k.follow(t.VIP, k.now)
 	case t.Reason == speaker.HandedOver: // a chain: the previous owner forwards in its turn
-		k.forward(t.VIP, t.Member, flows.Circle{Take: k.takes[t.VIP]}, k.now)
+		k.forward(t.VIP, t.Member, flows.Ring{Take: k.takes[t.VIP]}, k.now)
 	case t.Reason == speaker.OwnerCrashed: // older forwarding ends at its own deadline
-		delete(k.led, t.VIP) // that host joins the ring when its speaker is back
+		delete(k.nextHops, t.VIP) // that host joins the ring when its speaker is back
 		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
-	case t.To == speaker.Active && k.circles(t.VIP): // the previous owner has not reported a handover, so no copies
+	case t.To == speaker.Active && k.hasRing(t.VIP): // the previous owner has not reported a handover, so no copies
 		k.follow(t.VIP, k.soon)
 	}
 }
 
 // share learns which other hosts may hold connections of a VIP, in the speaker's goroutine.
-func (k *keeper) share(vip string, holders []speaker.Holder) {
+func (k *drainer) share(vip string, holders []speaker.Holder) {
 	k.holders[vip] = holders
 	taken := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner }) // a transition follows
-	if k.flows != nil && k.circles(vip) && !taken && k.takesPart(vip) {
+	if k.flows != nil && k.hasRing(vip) && !taken && k.takesPart(vip) {
 		k.follow(vip, k.soon)
 	}
 }
 
-// circles reports whether the hosts of a VIP form a ring.
-func (k *keeper) circles(vip string) bool {
+// hasRing reports whether the hosts of a VIP form a ring.
+func (k *drainer) hasRing(vip string) bool {
 	return k.holders[vip] != nil && len(k.holders[vip]) < flows.MaxHosts
 }
 
 // takesPart reports whether this host owns the VIP, or drains its connections.
-func (k *keeper) takesPart(vip string) bool {
+func (k *drainer) takesPart(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	all := k.addresses(vip)
 	return len(all) > 0 && (k.owned[vip] || k.flows.KeptUntil(all[0]).After(time.Now()))
 }
 
-func (k *keeper) owns(vip string) bool {
+func (k *drainer) owns(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.owned[vip]
@@ -214,21 +214,21 @@ func (k *keeper) owns(vip string) bool {
 
 // follow forwards to the next host of the ring. If there is none any more, forwarding ends after a short time, in case the host comes back.
 // Unknown packets are then reset.
-func (k *keeper) follow(vip string, carryOut func(order)) {
+func (k *drainer) follow(vip string, carryOut func(order)) {
 	holders := k.holders[vip]
 	if next := speaker.Next(k.host, holders); next != "" {
-		k.forward(vip, next, flows.Circle{Hosts: len(holders) + 1, Copies: k.othersKeep(vip), Take: k.takes[vip]}, carryOut)
+		k.forward(vip, next, flows.Ring{Hosts: len(holders) + 1, Copies: k.othersKeep(vip), Take: k.takes[vip]}, carryOut)
 		return
 	}
-	if last := k.led[vip]; last.to != "" {
-		delete(k.led, vip)
-		last.circle.Copies = false // it may have been the owner, which never reported a handover
-		carryOut(order{vip: vip, at: k.at(string(last.to)), circle: last.circle, until: time.Now().Add(min(k.keep, afterCrash))})
+	if last := k.nextHops[vip]; last.to != "" {
+		delete(k.nextHops, vip)
+		last.ring.Copies = false // it may have been the owner, which never reported a handover
+		carryOut(order{vip: vip, at: k.at(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keep, afterCrash))})
 	}
 }
 
 // othersKeep reports whether all other hosts of the ring, except the owner, have reported a handover.
-func (k *keeper) othersKeep(vip string) bool {
+func (k *drainer) othersKeep(vip string) bool {
 	owners := 0
 	for _, h := range k.holders[vip] {
 		if h.Owner {
@@ -240,7 +240,7 @@ func (k *keeper) othersKeep(vip string) bool {
 
 // followCrashed forwards to a crashed owner. That takes 0.5 ms for each family, but 15 ms if earlier forwarding must be rewritten, which is
 // done in the background so that new connections do not wait.
-func (k *keeper) followCrashed(o order) {
+func (k *drainer) followCrashed(o order) {
 	if k.flows.Forwards(k.addresses(o.vip)) {
 		k.soon(o)
 		return
@@ -249,7 +249,7 @@ func (k *keeper) followCrashed(o order) {
 }
 
 // soon queues an order for run, so that neither clients nor another host wait for it.
-func (k *keeper) soon(o order) {
+func (k *drainer) soon(o order) {
 	o.number = k.next(o.vip)
 	select {
 	case k.later <- o:
@@ -259,12 +259,12 @@ func (k *keeper) soon(o order) {
 }
 
 // now carries an order out before the speaker goes on.
-func (k *keeper) now(o order) {
+func (k *drainer) now(o order) {
 	k.next(o.vip)
 	k.forwardAt(o)
 }
 
-func (k *keeper) next(vip string) int {
+func (k *drainer) next(vip string) int {
 	k.ordering.Lock()
 	defer k.ordering.Unlock()
 	k.orders[vip]++
@@ -272,17 +272,17 @@ func (k *keeper) next(vip string) int {
 }
 
 // forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
-func (k *keeper) forward(vip string, to election.Host, c flows.Circle, carryOut func(order)) {
+func (k *drainer) forward(vip string, to election.Host, c flows.Ring, carryOut func(order)) {
 	const recent = time.Second
-	next, before := lead{to, c, time.Now()}, k.led[vip]
-	if before.to == to && before.circle == c && next.at.Sub(before.at) < min(recent, k.keep/2) {
+	next, before := nextHop{to, c, time.Now()}, k.nextHops[vip]
+	if before.to == to && before.ring == c && next.at.Sub(before.at) < min(recent, k.keep/2) {
 		return
 	}
-	k.led[vip] = next
-	carryOut(order{vip: vip, at: k.at(string(to)), circle: c, until: next.at.Add(k.keep)})
+	k.nextHops[vip] = next
+	carryOut(order{vip: vip, at: k.at(string(to)), ring: c, until: next.at.Add(k.keep)})
 }
 
-func (k *keeper) forwardAt(o order) {
+func (k *drainer) forwardAt(o order) {
 	vips := k.addresses(o.vip)
 	for _, ipv6 := range []bool{false, true} {
 		mine := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
@@ -296,7 +296,7 @@ func (k *keeper) forwardAt(o order) {
 }
 
 // forwardTo tries the addresses of the other host until one is on a network of this one.
-func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
+func (k *drainer) forwardTo(vips []netip.Addr, o order) error {
 	err := errNoAddress
 	for _, a := range o.at {
 		if a.Is6() != vips[0].Is6() {
@@ -305,14 +305,14 @@ func (k *keeper) forwardTo(vips []netip.Addr, o order) error {
 		if a.IsLinkLocalUnicast() { // an IPv4 one belongs to a host that has no other address there
 			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[o.vip])
 		}
-		if err = k.flows.Pass(vips, a, o.circle, o.until); err == nil {
+		if err = k.flows.Pass(vips, a, o.ring, o.until); err == nil {
 			return nil
 		}
 	}
 	return err
 }
 
-func (k *keeper) run(ctx context.Context) error {
+func (k *drainer) run(ctx context.Context) error {
 	if k.flows == nil {
 		<-ctx.Done()
 		return nil
@@ -326,7 +326,7 @@ func (k *keeper) run(ctx context.Context) error {
 				return nil
 			case o := <-k.later:
 				k.catchUp(o)
-				k.rest()
+				k.throttle()
 			}
 		}
 	})
@@ -334,7 +334,7 @@ func (k *keeper) run(ctx context.Context) error {
 }
 
 // catchUp carries out a queued order, unless a newer one has cancelled it.
-func (k *keeper) catchUp(o order) {
+func (k *drainer) catchUp(o order) {
 	k.ordering.Lock()
 	defer k.ordering.Unlock()
 	if o.number == k.orders[o.vip] {
@@ -343,14 +343,14 @@ func (k *keeper) catchUp(o order) {
 }
 
 // close leaves the kernel as it is. Draining ends at its deadlines.
-func (k *keeper) close() {
+func (k *drainer) close() {
 	if k.flows != nil {
 		k.flows.Close()
 	}
 }
 
 // status lists the VIPs that are being drained.
-func (k *keeper) status() []vipclient.Flow {
+func (k *drainer) status() []vipclient.Flow {
 	list := []vipclient.Flow{}
 	if k.flows == nil {
 		return list
@@ -377,7 +377,7 @@ func (k *keeper) status() []vipclient.Flow {
 }
 
 // kept returns the deadlines of the VIPs that the previous run handed over.
-func (k *keeper) kept() map[string]time.Time {
+func (k *drainer) kept() map[string]time.Time {
 	list := map[string]time.Time{}
 	if k.flows == nil {
 		return list
@@ -393,7 +393,7 @@ func (k *keeper) kept() map[string]time.Time {
 }
 
 // lasts is how long this host stays in the ring after a planned move; 0 if it does not join.
-func (k *keeper) lasts() time.Duration {
+func (k *drainer) lasts() time.Duration {
 	if k.flows == nil || len(k.refused) > 0 {
 		return 0
 	}

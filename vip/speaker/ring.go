@@ -41,7 +41,7 @@ const silentHolds = 10 * time.Second
 
 // sharing returns the other hosts that may hold connections of the VIP, including those whose speaker has ended. It returns nil while there is
 // a host of an older release, which always forwards to the previous owner.
-func (m *machine) sharing(u *unit, now time.Time) []Holder {
+func (m *machine) sharing(u *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, p := range m.members {
 		if p.older && (p.alive || now.Sub(p.since) < m.KeepFlows) {
@@ -49,7 +49,7 @@ func (m *machine) sharing(u *unit, now time.Time) []Holder {
 		}
 		e := p.state.find(u.id)
 		_, keeps := p.keeping[u.id]
-		keeps = keeps || p.gave(e, u.top())
+		keeps = keeps || p.gave(e, u.highestTerm())
 		owns := e != nil && p.state.Sharing && (e.Claim == claimActive || e.Claim == claimAdopting)
 		patience := silentHolds
 		if p.proven {
@@ -73,8 +73,8 @@ func (p *member) keeps(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 
-// tellSharing calls Config.Share if the holders of a VIP have changed.
-func (m *machine) tellSharing(u *unit, now time.Time) {
+// updateRing calls Config.Share if the holders of a VIP have changed.
+func (m *machine) updateRing(u *vipState, now time.Time) {
 	if m.Share == nil || m.KeepFlows == 0 || !m.settled { // a host that just started has not heard all members
 		return
 	}
@@ -86,7 +86,7 @@ func (m *machine) tellSharing(u *unit, now time.Time) {
 	m.Share(u.Name, holders)
 }
 
-// answersOn reports that this host is draining connections of a VIP that it handed over.
-func (m *machine) answersOn(u *unit, now time.Time) bool {
-	return u.state != Active && now.Before(u.keepsTill)
+// drainsConnections reports that this host is draining connections of a VIP that it handed over.
+func (m *machine) drainsConnections(u *vipState, now time.Time) bool {
+	return u.state != Active && now.Before(u.drainUntil)
 }

@@ -8,13 +8,13 @@ import (
 // busy is a process on a core of its own.
 type busy struct{ now, used, unrested, longest time.Duration }
 
-func (b *busy) rest() *rest {
-	return &rest{clock: func() (time.Duration, time.Duration) { return b.now, b.used }, sleep: b.idle}
+func (b *busy) throttle() *throttle {
+	return &throttle{clock: func() (time.Duration, time.Duration) { return b.now, b.used }, sleep: b.idle}
 }
 
 func (b *busy) idle(d time.Duration) {
 	b.now += d
-	if d >= respite {
+	if d >= pauseLength {
 		b.unrested = 0
 	}
 }
@@ -28,14 +28,14 @@ func (b *busy) work(d time.Duration) {
 func TestRest(t *testing.T) {
 	for _, piece := range []time.Duration{10 * time.Microsecond, 700 * time.Microsecond, 5 * time.Millisecond} {
 		var b busy
-		r := b.rest()
+		r := b.throttle()
 		for range 10_000 {
-			r.take()
+			r.yield()
 			b.work(piece)
 			b.idle(piece / 100) // too short for anybody
 		}
-		if b.longest > stretch+2*piece {
-			t.Errorf("pieces of %s: worked for %s without a rest, want at most %s", piece, b.longest, stretch+2*piece)
+		if b.longest > maxStretch+2*piece {
+			t.Errorf("pieces of %s: worked for %s without a rest, want at most %s", piece, b.longest, maxStretch+2*piece)
 		}
 	}
 }
@@ -43,12 +43,12 @@ func TestRest(t *testing.T) {
 // A process with little to do is never held up, and neither is one that others need not wait for.
 func TestRestIsNotInTheWay(t *testing.T) {
 	var b busy
-	r := b.rest()
+	r := b.throttle()
 	r.sleep = func(time.Duration) { t.Fatal("it rested") }
 	for range 1000 {
-		r.take()
+		r.yield()
 		b.work(2 * time.Millisecond)
-		b.idle(respite)
+		b.idle(pauseLength)
 	}
-	newRest(false).take()
+	newThrottle(false).yield()
 }

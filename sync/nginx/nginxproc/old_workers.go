@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// oldLoads bounds the earlier configurations whose workers still serve connections. WebSockets may last for days, and each worker keeps its
+// maxOldLoads bounds the earlier configurations whose workers still serve connections. WebSockets may last for days, and each worker keeps its
 // memory. Without a bound, a tenant who forces reload after reload could exhaust the host.
-const oldLoads = 8
+const maxOldLoads = 8
 
-// signalReload sends SIGHUP to a master. If that leaves more than oldLoads earlier configurations, the workers of the oldest are ended with
+// signalReload sends SIGHUP to a master. If that leaves more than maxOldLoads earlier configurations, the workers of the oldest are ended with
 // their connections.
 func (p *Proxy) signalReload(m process) error {
-	surplus := beyond(children(m.pid))
+	surplus := surplusWorkers(children(m.pid))
 	if err := m.signal(unix.SIGHUP); err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (p *Proxy) signalReload(m process) error {
 			continue
 		}
 		p.cfg.Log.Warn("worker of a previous configuration ended with its connections: too many reloads while they were open",
-			"pid", w.pid, "bound", oldLoads)
+			"pid", w.pid, "bound", maxOldLoads)
 	}
 	return nil
 }
@@ -37,14 +37,14 @@ func (p *Proxy) signalReload(m process) error {
 // DrainingLoads returns how many earlier configurations still have workers, and the limit beyond which the oldest are ended.
 func (p *Proxy) DrainingLoads() (now, most int) {
 	old, present := split(children(p.Condition().MasterPID))
-	return (len(old) + present - 1) / present, oldLoads
+	return (len(old) + present - 1) / present, maxOldLoads
 }
 
-// beyond lists the old workers that exceed the limit after the next reload.
-func beyond(workers []process) []process {
+// surplusWorkers lists the old workers that exceed the limit after the next reload.
+func surplusWorkers(workers []process) []process {
 	old, present := split(workers)
 	// Each configuration is assumed to have as many workers as the present one, although an older one may have fewer left.
-	surplus := len(old) - (oldLoads-1)*present
+	surplus := len(old) - (maxOldLoads-1)*present
 	return old[:max(0, surplus)]
 }
 

@@ -33,12 +33,12 @@ func (n *notebook) Pushed(_ uint64, p Push) {
 func TestTheWitnessGetsOldBodiesAlsoAfterARestart(t *testing.T) {
 	scenario(t, func(t *testing.T, w *world) {
 		var n notebook
-		w.cfg.Witness = &n
+		w.cfg.Recorder = &n
 		w.serve("a")
 		w.follow("b", "push")
 		w.stop()
 		w.daemon("second")
-		w.cfg.Witness = &n
+		w.cfg.Recorder = &n
 		w.start()
 		w.follow("c", "push")
 		w.stop()

@@ -8,9 +8,9 @@ import (
 	"headgate/internal/statefile"
 )
 
-// memory is the stored description of the applied configuration. After a restart of the daemon it avoids a needless reload, and after a boot
+// storedConfig is the stored description of the applied configuration. After a restart of the daemon it avoids a needless reload, and after a boot
 // it provides the profiles that the state log needs. It holds the private keys of TLS identities, and only its file mode protects them.
-type memory struct {
+type storedConfig struct {
 	Generation  string            `json:"generation"`
 	Profiles    map[string]string `json:"profiles"`
 	ProfileList []model.Profile   `json:"profileList"`
@@ -30,8 +30,8 @@ type memory struct {
 	Opened []model.Listener `json:"opened,omitempty"`
 }
 
-func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) memory {
-	m := memory{
+func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) storedConfig {
+	m := storedConfig{
 		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: standard,
 		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
@@ -47,7 +47,7 @@ type identity struct {
 	Certificate, Key, CA []byte // these shadow the fields of Identity
 }
 
-func (m memory) parts() parts {
+func (m storedConfig) parts() parts {
 	p := parts{fastcgi: m.FastCGI}
 	for _, i := range m.Identities {
 		i.Identity.Certificate, i.Identity.Key, i.Identity.CA = i.Certificate, i.Key, i.CA
@@ -56,17 +56,19 @@ func (m memory) parts() parts {
 	return p
 }
 
-func (m memory) config() nginxconf.Config {
+func (m storedConfig) config() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS,
 		FastCGI: m.FastCGI, Identities: m.parts().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Passthrough: m.Passthrough, Globals: m.Globals,
 	}
 }
 
-// readMemory returns the zero memory if there is no file. It changes nothing, so other processes may call it.
-func readMemory(path string) (memory, error) { return statefile.Read(path, statefile.JSON[memory]) }
+// readStoredConfig returns the zero memory if there is no file. It changes nothing, so other processes may call it.
+func readStoredConfig(path string) (storedConfig, error) {
+	return statefile.Read(path, statefile.JSON[storedConfig])
+}
 
-func (m memory) write(path string) error {
+func (m storedConfig) write(path string) error {
 	if err := statefile.Save(path, m, 0o640); err != nil {
 		return fmt.Errorf("remember the applied configuration: %w", err)
 	}

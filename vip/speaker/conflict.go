@@ -10,7 +10,7 @@ import (
 )
 
 // startProbe asks who answers for the VIP; probed gets the result.
-func (m *machine) startProbe(u *unit) probing {
+func (m *machine) startProbe(u *vipState) probing {
 	m.token++
 	m.probe(probe{token: m.token, vip: u.id, addresses: u.Addresses})
 	return probing{token: m.token}
@@ -18,7 +18,7 @@ func (m *machine) startProbe(u *unit) probing {
 
 // probed handles the result of a probe, unless that was abandoned meanwhile.
 func (m *machine) probed(now time.Time, r probeResult) {
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		switch {
 		case u.id != r.vip:
 		case u.group != nil && u.group.probe.token == r.token:
@@ -36,7 +36,7 @@ func (m *machine) probed(now time.Time, r probeResult) {
 }
 
 // probeEarly probes a VIP once when its owner becomes quiet, if this host is the next in rank.
-func (m *machine) probeEarly(u *unit, owner *member, now time.Time) {
+func (m *machine) probeEarly(u *vipState, owner *member, now time.Time) {
 	if !owner.quiet.After(u.early.began) || now.Sub(owner.quiet) >= earlyLasts {
 		return
 	}
@@ -49,7 +49,7 @@ func (m *machine) probeEarly(u *unit, owner *member, now time.Time) {
 
 // probedEarly uses the early probe after the owner fell silent: its result, or the probe itself if it is still running. It reports whether the
 // VIP is free.
-func (m *machine) probedEarly(u *unit, now time.Time) bool {
+func (m *machine) probedEarly(u *vipState, now time.Time) bool {
 	e := u.early
 	owner, _ := m.owning(u, func(p *member) bool { return !p.alive })
 	if owner == nil || owner.host != e.owner || e.began.Before(owner.quiet) || now.Sub(e.began) >= earlyLasts {
@@ -63,7 +63,7 @@ func (m *machine) probedEarly(u *unit, now time.Time) bool {
 }
 
 // probedFree takes a free VIP for which nobody answers.
-func (m *machine) probedFree(u *unit, now time.Time, r probeResult) {
+func (m *machine) probedFree(u *vipState, now time.Time, r probeResult) {
 	if u.state != Backup {
 		return
 	}
@@ -78,7 +78,7 @@ func (m *machine) probedFree(u *unit, now time.Time, r probeResult) {
 		u.nextProbe = now.Add(probeRetry)
 		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", u.Name, "err", r.err)
 	case m.stillFree(u, now):
-		m.take(u, now, m.freedom(u, now).change)
+		m.take(u, now, m.vacancy(u, now).change)
 	}
 }
 
@@ -102,18 +102,18 @@ func (m *machine) own(hardware net.HardwareAddr) bool {
 }
 
 // stillFree checks again what may have changed during a probe.
-func (m *machine) stillFree(u *unit, now time.Time) bool {
+func (m *machine) stillFree(u *vipState, now time.Time) bool {
 	owner, _ := m.strongest(u)
 	_, turn := m.turn(u, now)
 	// Of two hosts that probe at once, the better one goes on. Its message may just have arrived.
 	u.probe.token = m.token
 	first := !m.claimedByOther(u, now)
 	u.probe.token = 0
-	return owner == nil && turn && first && m.health.Ready && m.cannot(u, now) == "" && m.stopping.IsZero()
+	return owner == nil && turn && first && m.health.Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
 }
 
 // refuse leaves a VIP to whoever answers for it, and asks again later.
-func (m *machine) refuse(u *unit, now time.Time, occupant net.HardwareAddr) {
+func (m *machine) refuse(u *vipState, now time.Time, occupant net.HardwareAddr) {
 	p := m.memberWith(occupant)
 	longest := maxProbePause
 	if p == nil {
@@ -145,7 +145,7 @@ func (m *machine) memberWith(hardware net.HardwareAddr) *member {
 // conflict defends a VIP that another machine announces (RFC 5227 section 2.4 (b)). It never gives up, because a forged announcement must not
 // move the VIP. If the sender may be a silent member, a probe follows.
 func (m *machine) conflict(now time.Time, c Conflict) {
-	for _, u := range m.units {
+	for _, u := range m.vipStates {
 		if u.state != Active || !u.has(c.IP) || m.own(c.HardwareAddr) {
 			continue
 		}
@@ -157,13 +157,13 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 		u.rival = bytes.Clone(c.HardwareAddr)
 		// The kernel of a crashed speaker is expected to answer for a while.
 		if p == nil || !p.proven || !now.Before(u.contested) {
-			m.tell(u, now, p)
+			m.logConflict(u, now, p)
 		}
 		u.defend = later(now, u.announced.Add(defenceGap))
 		if p == nil && m.health.Ready || p != nil && p.alive {
 			continue
 		}
-		u.contest(now, rivalContest) // both repeat their announcements until one gives way, in case frames are lost
+		u.contest(now, conflictAnnounceFor) // both repeat their announcements until one gives way, in case frames are lost
 		if u.checkAt.IsZero() && u.check.token == 0 {
 			u.checkAt = later(now, u.announced.Add(checkGap))
 		}
@@ -171,16 +171,16 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 }
 
 // outranks reports whether the member claims the VIP with a higher term.
-func (m *machine) outranks(u *unit, p *member) bool {
+func (m *machine) outranks(u *vipState, p *member) bool {
 	e := p.state.find(u.id)
 	return e != nil && e.Claim == claimActive && e.Term > u.term
 }
 
-func (m *machine) tell(u *unit, now time.Time, p *member) {
-	if now.Sub(u.told) < tellGap && !u.told.IsZero() {
+func (m *machine) logConflict(u *vipState, now time.Time, p *member) {
+	if now.Sub(u.conflictLogged) < conflictLogGap && !u.conflictLogged.IsZero() {
 		return
 	}
-	u.told = now
+	u.conflictLogged = now
 	var host election.Host
 	if p != nil {
 		host = p.host
@@ -191,7 +191,7 @@ func (m *machine) tell(u *unit, now time.Time, p *member) {
 
 // checked handles another machine that answers for our VIP. Of two members that cannot hear each other, the better rank keeps it. The other
 // one probes until the answers stop.
-func (m *machine) checked(u *unit, now time.Time, r probeResult) {
+func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
 	hardware := m.foreign(r)
 	if u.state != Active || hardware == nil {
 		return
@@ -203,7 +203,7 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 	}
 	u.rival = hardware
 	u.conflicts++
-	m.tell(u, now, p)
+	m.logConflict(u, now, p)
 	u.contest(now, contestedEvery)
 	if m.keeps(u, p) {
 		return
@@ -218,7 +218,7 @@ func (m *machine) checked(u *unit, now time.Time, r probeResult) {
 
 // keeps reports whether this host keeps a VIP for which another machine answers; p is nil if that is not a member. A host that can serve the
 // VIP wins, then the better rank. Only a host that cannot serve gives way to an unknown machine, which may be a member that it never heard.
-func (m *machine) keeps(u *unit, p *member) bool {
+func (m *machine) keeps(u *vipState, p *member) bool {
 	if p == nil {
 		return m.health.Ready
 	}

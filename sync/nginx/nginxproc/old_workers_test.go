@@ -47,15 +47,15 @@ func TestOldLoadsAreBounded(t *testing.T) {
 	p := New(b.config())
 	extra := fmt.Sprintf("server { listen unix:%s; location / { content_by_lua_block { ngx.req.read_body() ngx.print(ngx.req.get_body_data()) } } }", b.path("held.sock"))
 	var held []net.Conn
-	const loads = oldLoads + 3
+	const loads = maxOldLoads + 3
 	for n := range loads {
 		b.apply(p, b.conf(fmt.Sprintf("g%d", n), "", extra))
 		b.eventually("the new generation", b.serves(fmt.Sprintf("g%d", n)))
 		b.eventually("the old worker shuts down", func() bool { return count(p, workerTitle) == 1 })
 		held = append(held, b.hold())
 	}
-	b.eventually("old workers end", func() bool { return count(p, workerTitle+" is shutting down") == oldLoads })
-	if now, most := p.DrainingLoads(); now != oldLoads || most != oldLoads {
+	b.eventually("old workers end", func() bool { return count(p, workerTitle+" is shutting down") == maxOldLoads })
+	if now, most := p.DrainingLoads(); now != maxOldLoads || most != maxOldLoads {
 		t.Errorf("%d earlier loads of %d", now, most)
 	}
 	var served []bool
@@ -67,7 +67,7 @@ func TestOldLoadsAreBounded(t *testing.T) {
 		}
 		served = append(served, err == nil && string(answer) == "HTTP/1.1 200 OK")
 	}
-	cut := loads - 1 - oldLoads
+	cut := loads - 1 - maxOldLoads
 	want := slices.Concat(slices.Repeat([]bool{false}, cut), slices.Repeat([]bool{true}, loads-cut))
 	if !slices.Equal(served, want) {
 		t.Errorf("served %v, want %v", served, want)

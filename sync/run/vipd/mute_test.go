@@ -19,8 +19,8 @@ func TestSilence(t *testing.T) {
 		{time.Hour + time.Second, true, true},
 		{time.Hour + time.Second, false, false},
 		{2 * time.Hour, true, true},
-		{2*time.Hour + passes, true, false},
-		{2*time.Hour + 2*passes, true, false},
+		{2*time.Hour + muteGrace, true, false},
+		{2*time.Hour + 2*muteGrace, true, false},
 		{3 * time.Hour, false, false},
 	} {
 		if s = s.next(look.mute, start.Add(look.after)); s.passing != look.passing {

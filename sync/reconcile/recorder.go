@@ -14,9 +14,9 @@ import (
 // maxEdits bounds the objects that a Push lists, so that recording a large push stays cheap.
 const maxEdits = 50
 
-// Witness is notified of reloads and pushes. It is called on the loop's goroutine and must not block. A reload and the push that needed it
+// Recorder is notified of reloads and pushes. It is called on the loop's goroutine and must not block. A reload and the push that needed it
 // have the same pass number.
-type Witness interface {
+type Recorder interface {
 	Reloaded(pass uint64, r Reload)
 	Pushed(pass uint64, p Push)
 }
@@ -45,17 +45,17 @@ type Edit struct {
 // noteReload records a reload that succeeded or failed.
 func (l *Loop) noteReload(r Reload) {
 	l.now.LastReload = r
-	if l.cfg.Witness != nil {
-		l.cfg.Witness.Reloaded(l.now.Passes, r)
+	if l.cfg.Recorder != nil {
+		l.cfg.Recorder.Reloaded(l.now.Passes, r)
 	}
 }
 
-// witnessPush collects the old bodies while they are still there, and returns what to call after the commit.
-func (l *Loop) witnessPush(state luastate.State, delta plan.Delta) (committed func()) {
-	if l.cfg.Witness == nil {
+// recordPush collects the old bodies while they are still there, and returns what to call after the commit.
+func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed func()) {
+	if l.cfg.Recorder == nil {
 		return func() {}
 	}
-	p := Push{Time: time.Now(), Objects: len(delta.Set) + len(delta.Delete), Config: l.applied.Config, Default: l.memory.Default}
+	p := Push{Time: time.Now(), Objects: len(delta.Set) + len(delta.Delete), Config: l.applied.Config, Default: l.storedConfig.Default}
 	add := func(pointer, hash string) {
 		if len(p.Edits) == maxEdits {
 			return
@@ -81,7 +81,7 @@ func (l *Loop) witnessPush(state luastate.State, delta plan.Delta) (committed fu
 	}
 	return func() {
 		p.Revision, p.Took = l.applied.Revision, time.Since(p.Time)
-		l.cfg.Witness.Pushed(l.now.Passes, p)
+		l.cfg.Recorder.Pushed(l.now.Passes, p)
 	}
 }
 

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// stretch is how long this process may run without a pause. Meanwhile the proxy's work on that core waits.
-	stretch = 3 * time.Millisecond
-	// respite is the length of the pause. The proxy needs about 0.1 ms for a request.
-	respite = time.Millisecond
+	// maxStretch is how long this process may run without a pause. Meanwhile the proxy's work on that core waits.
+	maxStretch = 3 * time.Millisecond
+	// pauseLength is the length of the pause. The proxy needs about 0.1 ms for a request.
+	pauseLength = time.Millisecond
 	// heapGrowth is the percentage by which the heap, a few MiB, may grow between two collections. The collector never pauses, and its sweeper
 	// spins while another real-time process keeps one of our threads off a core.
 	heapGrowth = 400
 )
 
-// rest throttles a real-time process with short pauses during long work, such as adding a thousand addresses.
-type rest struct {
+// throttle throttles a real-time process with short pauses during long work, such as adding a thousand addresses.
+type throttle struct {
 	clock func() (now, used time.Duration) // used is CPU time
 	sleep func(time.Duration)              // of the whole process
 	mu    sync.Mutex                       // guards the rest
@@ -29,19 +29,19 @@ type rest struct {
 	used  time.Duration
 }
 
-// newRest returns nil if no throttle is needed. It also limits the process to two cores, because all its threads preempt the proxy, and the
+// newThrottle returns nil if no throttle is needed. It also limits the process to two cores, because all its threads preempt the proxy, and the
 // collector uses every core that it may. With one core, a blocking system call would delay failure detection.
-func newRest(realtime bool) *rest { //nolint:revive // flag-parameter: a property of the process
+func newThrottle(realtime bool) *throttle { //nolint:revive // flag-parameter: a property of the process
 	if !realtime {
 		return nil
 	}
 	runtime.GOMAXPROCS(min(2, runtime.NumCPU()))
 	debug.SetGCPercent(heapGrowth)
-	return &rest{clock: processClock, sleep: holdStill}
+	return &throttle{clock: processClock, sleep: rawSleep}
 }
 
-// take pauses if that is due. Call it between the small steps of long work.
-func (r *rest) take() {
+// yield pauses if that is due. Call it between the small steps of long work.
+func (r *throttle) yield() {
 	if r == nil {
 		return
 	}
@@ -50,9 +50,9 @@ func (r *rest) take() {
 	now, used := r.clock()
 	ran := used - r.used
 	switch {
-	case now-r.now-ran >= respite: // the process was idle for that long anyway
-	case ran >= stretch:
-		r.sleep(respite)
+	case now-r.now-ran >= pauseLength: // the process was idle for that long anyway
+	case ran >= maxStretch:
+		r.sleep(pauseLength)
 		now, used = r.clock()
 	default:
 		return
@@ -72,8 +72,8 @@ func timeOf(clock int32) time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// holdStill sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.
-func holdStill(d time.Duration) {
+// rawSleep sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.
+func rawSleep(d time.Duration) {
 	t := unix.NsecToTimespec(int64(d))
 	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0) //nolint:gosec // an interrupted sleep is one, too
 }

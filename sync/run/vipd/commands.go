@@ -1,0 +1,141 @@
+package vipd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"headgate/internal/statefile"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/host/socket"
+	"headgate/vip/election"
+	"headgate/vip/speaker"
+)
+
+// maxOrderBytes bounds an Order.
+const maxOrderBytes = 4096
+
+func (p *Process) command(do func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if p.speaker == nil {
+			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip"})
+			return
+		}
+		var order vipclient.Order
+		if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&order); err != nil {
+			socket.WriteJSON(w, http.StatusBadRequest, vipclient.Done{Error: "the body is not a valid command: " + err.Error()})
+			return
+		}
+		// A command that was interrupted is finished anyway.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), vipclient.MoveTimeout)
+		defer cancel()
+		message, err := do(ctx, order)
+		if err != nil {
+			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: err.Error()})
+			return
+		}
+		socket.WriteJSON(w, http.StatusOK, vipclient.Done{Message: message})
+	}
+}
+
+func (p *Process) move(ctx context.Context, o vipclient.Order) (string, error) {
+	if err := p.speaker.Move(ctx, o.VIP, election.Host(o.Host)); err != nil {
+		return "", err
+	}
+	owned := func(s vipclient.Status) bool {
+		v := findVIP(s, o.VIP)
+		return v != nil && string(v.Owner) == o.Host
+	}
+	if !p.await(ctx, owned) {
+		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why", o.Host, o.VIP, vipclient.MoveTimeout)
+	}
+	return fmt.Sprintf("%s is at %s", o.VIP, o.Host), nil
+}
+
+// findVIP finds a VIP by its name or one of its addresses.
+func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
+	for i, v := range s.VIPs {
+		if v.Name == name {
+			return &s.VIPs[i]
+		}
+		for _, a := range v.Addresses {
+			if ip, _, _ := strings.Cut(a, "/"); ip == name {
+				return &s.VIPs[i]
+			}
+		}
+	}
+	return nil
+}
+
+func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error) {
+	if err := p.speaker.Release(ctx, o.VIP); err != nil {
+		return "", err
+	}
+	if !p.await(ctx, func(s vipclient.Status) bool { v := findVIP(s, o.VIP); return v != nil && string(v.Owner) != p.host }) {
+		return "", fmt.Errorf("%s is still here after %s", o.VIP, vipclient.MoveTimeout)
+	}
+	v := findVIP(p.status(), o.VIP)
+	if v.Owner == "" {
+		return o.VIP + " is released; no other host can serve it", nil
+	}
+	return fmt.Sprintf("%s is released; it is at %s", o.VIP, v.Owner), nil
+}
+
+func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
+	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil { //nolint:gosec // it says nothing
+		return "", fmt.Errorf("note that the host is drained: %w", err)
+	}
+	if err := p.speaker.Drain(ctx); err != nil {
+		return "", err
+	}
+	if p.await(ctx, func(s vipclient.Status) bool { return len(ownedVIPs(s)) == 0 || s.Draining && s.Lasting }) {
+		if owned := ownedVIPs(p.status()); len(owned) > 0 {
+			return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")), nil
+		}
+		return "drained: this host owns no VIP", nil
+	}
+	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
+}
+
+// ownedVIPs names the VIPs that this host owns.
+func ownedVIPs(s vipclient.Status) []string {
+	var names []string
+	for _, v := range s.VIPs {
+		if v.Owner == s.Host {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error) {
+	if err := statefile.Remove(p.paths.Drained); err != nil {
+		return "", fmt.Errorf("note that the host is not drained: %w", err)
+	}
+	if err := p.speaker.Undrain(ctx); err != nil {
+		return "", err
+	}
+	return "undrained: this host takes VIPs again", nil
+}
+
+// await polls the status until the condition holds. It returns false if ctx ends first.
+func (p *Process) await(ctx context.Context, so func(vipclient.Status) bool) bool {
+	const look = 10 * time.Millisecond
+	ticker := time.NewTicker(look)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-ticker.C:
+		}
+		if so(p.status()) {
+			return true
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package vipd
+
+import (
+	"log/slog"
+	"sync"
+
+	"headgate/sync/gossip"
+	"headgate/vip/detect"
+)
+
+// keys brings the secrets of gossip to the detectors.
+type keys struct {
+	mu       sync.Mutex // guards the rest
+	secrets  []gossip.Secret
+	detector *detect.Detector
+	log      *slog.Logger
+}
+
+// heartbeatLabel derives the detectors' key from the secret.
+const heartbeatLabel = "heartbeat"
+
+func (k *keys) set(secrets []gossip.Secret) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.secrets = secrets
+	k.pass()
+}
+
+func (k *keys) follow(d *detect.Detector, log *slog.Logger) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.detector, k.log = d, log
+	k.pass()
+}
+
+func (k *keys) pass() {
+	if k.detector == nil {
+		return
+	}
+	if err := k.detector.SetKeys(derived(k.secrets, heartbeatLabel)); err != nil {
+		k.log.Error("the heartbeats keep the old key", "err", err)
+	}
+}
+
+func (k *keys) labelled(label string) [][]byte {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return derived(k.secrets, label)
+}
+
+func derived(secrets []gossip.Secret, label string) [][]byte {
+	var list [][]byte
+	for _, s := range secrets {
+		list = append(list, s.Key(label))
+	}
+	return list
+}

@@ -1,0 +1,97 @@
+package manifests
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestFirstSeenTimes(t *testing.T) {
+	state := t.TempDir()
+	d := newDesk(t, Config{StateDir: state})
+	d.write("a.yaml", ingress("a", "a.test"))
+	d.scan()
+	d.now = noon.Add(time.Hour + time.Millisecond)
+	d.write("b.yaml", ingress("b", "b.test"))
+	d.scan()
+	if err := d.source.seen.save(); err != nil {
+		t.Fatal(err)
+	}
+
+	again := newDesk(t, Config{StateDir: state, Folders: []string{d.folder}})
+	again.folder, again.now = d.folder, noon.Add(48*time.Hour)
+	s := again.scan()
+	if a, b := s.Ingresses[0].Created, s.Ingresses[1].Created; !a.Equal(noon) || !b.Equal(noon.Add(time.Hour)) {
+		t.Errorf("after a restart: a %v, b %v", a, b)
+	}
+
+	move := func(from, to string, away time.Duration) time.Time {
+		t.Helper()
+		if err := os.Remove(filepath.Join(d.folder, from)); err != nil {
+			t.Fatal(err)
+		}
+		again.scan()
+		again.now = again.now.Add(away)
+		again.scan()
+		again.write(to, ingress("a", "a.test"))
+		return again.scan().Ingresses[0].Created
+	}
+	if got := move("a.yaml", "c.yaml", grace/2); !got.Equal(noon) {
+		t.Errorf("moved to another file in half a minute: %v", got)
+	}
+	if got := move("c.yaml", "a.yaml", 2*grace); !got.Equal(again.now) {
+		t.Errorf("an object that was away is a new one: %v", got)
+	}
+
+	if err := os.WriteFile(filepath.Join(state, firstSeenFile), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := loadFirstSeen(state); err == nil || !strings.Contains(err.Error(), firstSeenFile) {
+		t.Errorf("a broken file of times must be told, got %v", err)
+	}
+}
+
+// A file of times that cannot be used must not keep anything from being served.
+func TestABrokenFileOfTimesIsSetAside(t *testing.T) {
+	for _, text := range []string{"", "{", "null", `{"version": 2}`, `{"version": 1, "objects": [{"seen": "yesterday"}]}`} {
+		t.Run(text, func(t *testing.T) {
+			state, folder := t.TempDir(), t.TempDir()
+			path := filepath.Join(state, firstSeenFile)
+			for name, content := range map[string]string{path: text, filepath.Join(folder, "a.yaml"): ingress("a", "a.test")} {
+				if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			var log strings.Builder
+			source, err := New(Config{Folders: []string{folder}, StateDir: state, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			ended := make(chan error, 1)
+			go func() { ended <- source.Run(ctx) }()
+			select {
+			case <-source.Changed():
+			case err := <-ended:
+				t.Fatalf("ended: %v", err)
+			}
+			cancel()
+			if err := <-ended; err != nil {
+				t.Fatal(err)
+			}
+			if aside, err := os.ReadFile(path + ".refused"); err != nil || string(aside) != text {
+				t.Errorf("set aside: %q, %v", aside, err)
+			}
+			if !strings.Contains(log.String(), "level=WARN") || !strings.Contains(log.String(), path+".refused") {
+				t.Errorf("log: %s", log.String())
+			}
+			if seen, err := loadFirstSeen(state); err != nil || len(seen.entries) != 1 {
+				t.Errorf("the new file: %v, %v", seen, err)
+			}
+		})
+	}
+}

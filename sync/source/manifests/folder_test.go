@@ -1,0 +1,202 @@
+package manifests
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
+	d := newDesk(t, Config{})
+	d.write("a.yaml", service)
+	if _, complete := d.source.Snapshot(); complete {
+		t.Error("before the first look the snapshot must not count as complete")
+	}
+	d.scan()
+	if !d.changed() {
+		t.Error("the first look is a change")
+	}
+	s := d.scan()
+	d.write("a.yaml", service)
+	if d.scan() != s || d.changed() {
+		t.Error("the same content again is no change")
+	}
+	d.write("a.yaml", service+"\n# a comment\n")
+	if d.scan() != s || d.changed() {
+		t.Error("a comment is no change")
+	}
+	d.write("b.yaml", ingress("a", "a.test"))
+	if next := d.scan(); next == s || !d.changed() || next.Services[0] != s.Services[0] {
+		t.Error("a new file is a change, and what was there keeps its pointer")
+	}
+}
+
+func TestDuplicates(t *testing.T) {
+	second := t.TempDir()
+	first := t.TempDir()
+	d := newDesk(t, Config{Folders: []string{first, second}})
+	d.folder = second
+	d.write("a.yaml", ingress("a", "second.test"))
+	d.folder = first
+	d.write("b.yaml", ingress("a", "b.test"))
+	d.write("a.yaml", ingress("a", "a.test")+"---\n"+ingress("a", "again.test"))
+	at := func(folder, name string) string { return filepath.Join(folder, name) }
+	fault := func(origin string) string {
+		return "fault " + origin + " Ingress default/a: " + at(first, "a.yaml:1") + " already defines this Ingress, and the first by file name is served: rename one of the two, or keep only the one with the right access control"
+	}
+	expect(t, d.scan(), "Ingress default/a a.test @"+at(first, "a.yaml:1"),
+		fault(at(first, "a.yaml:18")), fault(at(first, "b.yaml:1")), fault(at(second, "a.yaml:1")))
+}
+
+func TestFilesThatAreNearlyNamedLikeManifestsAreReported(t *testing.T) {
+	d := newDesk(t, Config{})
+	for _, name := range []string{"a.YAML", "b.yaml.txt", "c.txt", "d.yaml.off"} {
+		d.write(name, ingress("a", "a.test"))
+	}
+	const advice = ": the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"
+	expect(t, d.scan(), "warning a.YAML"+advice, "warning b.yaml.txt"+advice)
+}
+
+// A folder that is missing, from the start or later, is told in the log and costs health; it comes back by itself.
+func TestHealth(t *testing.T) {
+	var log strings.Builder
+	folder := filepath.Join(t.TempDir(), "site")
+	other := t.TempDir()
+	d := newDesk(t, Config{Folders: []string{folder, other}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	if h := d.source.Health(); !h.Healthy || h.Since.IsZero() {
+		t.Errorf("before the first look: %+v", h)
+	}
+	gone := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
+	look := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
+		t.Helper()
+		log.Reset()
+		d.source.scan(d.now)
+		if h := d.source.Health(); h.Healthy != healthy || !h.Since.Equal(since) || h.Reason != reason {
+			t.Errorf("%s: %+v, want %t since %v: %s", step, h, healthy, since, reason)
+		}
+		if got := strings.Count(log.String(), "\n"); got != len(lines) {
+			t.Errorf("%s: %d lines of log, want %d:\n%s", step, got, len(lines), log.String())
+		}
+		for _, line := range lines {
+			if !strings.Contains(log.String(), line) {
+				t.Errorf("%s: log lacks %s:\n%s", step, line, log.String())
+			}
+		}
+		d.now = d.now.Add(time.Minute)
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	start := d.now
+	look("missing at the start", false, start, gone, `level=WARN msg="a folder of manifests cannot be read" reason="`+gone)
+	look("still missing", false, start, gone)
+	if _, complete := d.source.Snapshot(); complete {
+		t.Error("a source that lacks a folder is complete")
+	}
+	must(os.WriteFile(folder, nil, 0o600))
+	look("a file", false, start, "the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
+	must(os.Remove(folder))
+	must(os.Mkdir(folder, 0o700))
+	must(os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(service), 0o600))
+	back := d.now
+	look("made", true, back, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
+	look("still there", true, back, "")
+	must(os.Rename(folder, folder+".away"))
+	away := d.now
+	look("vanished", false, away, gone+"; what it last held is still served", "level=WARN")
+	if s, complete := d.source.Snapshot(); !complete || len(s.Services) != 1 {
+		t.Errorf("of a folder that vanished: %v, complete %t", show(s), complete)
+	}
+	must(os.Rename(folder+".away", folder))
+	look("back", true, d.now, "", "level=INFO")
+}
+
+func TestLinksStayInTheFolder(t *testing.T) {
+	d := newDesk(t, Config{})
+	outside := filepath.Join(t.TempDir(), "outside.yaml")
+	if err := os.WriteFile(outside, []byte(service), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	link := func(target, name string) {
+		t.Helper()
+		if err := os.Symlink(target, filepath.Join(d.folder, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	link(outside, "absolute.yaml")
+	link("nowhere.yaml", "dangling.yaml")
+	if err := os.Mkdir(filepath.Join(d.folder, "folder.yaml"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	link("folder.yaml", "linked.yaml")
+	d.write(".hidden.yaml", "nonsense: [")
+	d.write("notes.txt", "nonsense: [")
+	d.write("shop.yaml~", "nonsense: [")
+	const kept = "; what it last held is still served"
+	expect(t, d.scan(),
+		"fault absolute.yaml: the symbolic link leads out of the folder, and is not followed: copy the file into the folder"+kept,
+		"fault dangling.yaml: the symbolic link leads nowhere: remove it or its file's name must be corrected"+kept,
+		"fault linked.yaml: this is neither a regular file nor a link to one: remove it or give it another ending"+kept)
+}
+
+func TestAFolderThatVanishesKeepsWhatItHeld(t *testing.T) {
+	d := newDesk(t, Config{})
+	d.write("a.yaml", service)
+	d.scan()
+	if err := os.Rename(d.folder, d.folder+".away"); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, d.scan(), "Service default/web @a.yaml:1",
+		"fault "+d.folder+": the folder does not exist: create it, or correct manifests (--manifests); what it last held is still served")
+	if err := os.Rename(d.folder+".away", d.folder); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, d.scan(), "Service default/web @a.yaml:1")
+}
+
+func TestLimits(t *testing.T) {
+	d := newDesk(t, Config{})
+	big, err := os.Create(filepath.Join(d.folder, "big.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := big.Truncate(maxFileBytes + 1); err != nil {
+		t.Fatal(err)
+	}
+	if err := big.Close(); err != nil {
+		t.Fatal(err)
+	}
+	d.write("long.yaml", "a: "+strings.Repeat("x", maxObjectBytes))
+	d.write("bomb.yaml", "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\ng: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")
+	expect(t, d.scan(),
+		"fault big.yaml: the file is larger than 16 MiB: split it; what it last held is still served",
+		"fault bomb.yaml:1: with its aliases resolved, the document is larger than 3 MiB: no API server would take it",
+		"fault long.yaml:1: the document is larger than 3 MiB: no API server would take it")
+}
+
+func TestReadOnce(t *testing.T) {
+	folder := t.TempDir()
+	if err := os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(service), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, err := Read(Config{Folders: []string{folder}}, noon)
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect(t, s, "Service default/web @a.yaml:1")
+	if _, err := Read(Config{Folders: []string{folder + "/none"}}, noon); err == nil {
+		t.Error("a missing folder must be an error")
+	}
+	if _, err := New(Config{}); err == nil {
+		t.Error("no folder must be an error")
+	}
+	if _, err := New(Config{Folders: []string{folder, folder + "/."}}); err == nil {
+		t.Error("a folder named twice must be an error")
+	}
+}

@@ -1,0 +1,77 @@
+package manifests
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestWhatWasGoodStays(t *testing.T) {
+	d := newDesk(t, Config{})
+	good := ingress("a", "a.test") + "---\n" + ingress("b", "b.test")
+	d.write("f.yaml", good)
+	before := d.scan()
+	a := before.Ingresses[0]
+
+	d.write("f.yaml", strings.Replace(good, "b.test\n", "b.test\n    hosst: x\n", 1))
+	s := d.scan()
+	expect(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+		"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: there is no such field: correct its spelling (capitals count) or remove it; its last good version is still served")
+	if s.Ingresses[0] != a || s.Ingresses[1] != d.scan().Ingresses[1] {
+		t.Error("what did not change must keep its pointer")
+	}
+	if b := s.Ingresses[1]; b.Draft == nil || b.OnlyDraft() || !b.Draft.Metadata().Created.Equal(before.Ingresses[1].Created) || before.Ingresses[1].Draft != nil {
+		t.Errorf("what went bad must become a copy with a draft of its age: %+v", b.Meta)
+	}
+
+	d.write("f.yaml", "a: [")
+	s = d.scan()
+	expect(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+		"fault f.yaml:1: this is not YAML: did not find expected node content; the objects the file last held are still served")
+
+	d.write("f.yaml", strings.Replace(good, "name: b", "nam: b", 1))
+	expect(t, d.scan(), "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+		"fault f.yaml:21 Ingress default/: metadata.nam: there is no such field: correct its spelling (capitals count) or remove it",
+		"fault f.yaml:20 Ingress default/: metadata.name: is missing: give the object a name")
+
+	d.write("f.yaml", ingress("a", "a.test"))
+	expect(t, d.scan(), "Ingress default/a a.test @f.yaml:1")
+	if err := os.Remove(filepath.Join(d.folder, "f.yaml")); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, d.scan())
+}
+
+// A mistake that is still there when headgate starts again takes nothing more away, and brings nothing back that is gone.
+func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
+	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
+	path := filepath.Join(config.Folders[0], "f.yaml")
+	const last, held = "; its last good version is still served", "; the objects the file last held are still served"
+	const noField = "there is no such field: correct its spelling (capitals count) or remove it"
+	a, b, c := ingress("a", "a.test"), ingress("b", "b.test"), ingress("c", "c.test")
+	broken := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
+	list := "apiVersion: networking.k8s.io/v1\nkind: IngressList\nitems:\n- metadata: {name: l}\n  spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}\n"
+	var before []string
+	for _, step := range []struct {
+		content string
+		want    []string
+	}{
+		{a + "---\n" + b, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18"}},
+		{a + "---\n" + broken, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + last}},
+		{c + "---\n" + broken, []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + last}},
+		{"a: [", []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:1: this is not YAML: did not find expected node content" + held}},
+		{list, []string{"Ingress default/l - @f.yaml:4"}},
+		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + held}},
+		{service, []string{"Service default/web @f.yaml:1"}},
+	} {
+		t.Run("", func(t *testing.T) {
+			wait := running(t, config)
+			wait(before...)
+			replace(t, path, step.content)
+			wait(step.want...)
+			before = step.want
+		})
+	}
+}

@@ -1,0 +1,164 @@
+package manifests
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// running starts Run and gives a function that waits for a snapshot with these lines.
+func running(t *testing.T, config Config) func(want ...string) {
+	t.Helper()
+	source, err := New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- source.Run(ctx) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Errorf("Run: %v", err)
+		}
+	})
+	return func(want ...string) {
+		t.Helper()
+		deadline := time.After(10 * time.Second)
+		for {
+			s, complete := source.Snapshot()
+			if complete && slices.Equal(show(s), want) {
+				return
+			}
+			select {
+			case <-source.Changed():
+			case <-deadline:
+				t.Fatalf("complete %v, got\n  %s\nwant\n  %s", complete, strings.Join(show(s), "\n  "), strings.Join(want, "\n  "))
+			}
+		}
+	}
+}
+
+func replace(t *testing.T, path, content string) {
+	t.Helper()
+	temp := path + ".tmp"
+	if err := os.WriteFile(temp, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(temp, path); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRunSeesEdits(t *testing.T) {
+	folder := filepath.Join(t.TempDir(), "conf", "manifests")
+	wait := running(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), Rescan: time.Hour})
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	wait()
+	path := filepath.Join(folder, "a.yaml")
+	replace(t, path, ingress("a", "one.test"))
+	wait("Ingress default/a one.test @a.yaml:1")
+	replace(t, path, ingress("a", "two.test"))
+	wait("Ingress default/a two.test @a.yaml:1")
+	// As vim does it: the old file becomes the backup, a new one takes the name.
+	if err := os.Rename(path, path+"~"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(ingress("a", "three.test")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wait("Ingress default/a three.test @a.yaml:1")
+	if err := os.Rename(folder, folder+".old"); err != nil {
+		t.Fatal(err)
+	}
+	wait("Ingress default/a three.test @a.yaml:1",
+		"fault "+folder+": the folder does not exist: create it, or correct manifests (--manifests); what it last held is still served")
+	if err := os.Mkdir(folder, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	wait()
+	replace(t, path, ingress("a", "four.test"))
+	wait("Ingress default/a four.test @a.yaml:1")
+}
+
+func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
+	folder := t.TempDir()
+	generation := func(name, host string) {
+		t.Helper()
+		if err := os.Mkdir(filepath.Join(folder, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(folder, name, "a.yaml"), []byte(ingress("a", host)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Symlink(name, filepath.Join(folder, "..data_tmp")); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Rename(filepath.Join(folder, "..data_tmp"), filepath.Join(folder, "..data")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	generation("..2026_1", "one.test")
+	if err := os.Symlink("..data/a.yaml", filepath.Join(folder, "a.yaml")); err != nil {
+		t.Fatal(err)
+	}
+	wait := running(t, Config{Folders: []string{folder}, Rescan: time.Hour})
+	wait("Ingress default/a one.test @a.yaml:1")
+	generation("..2026_2", "two.test")
+	if err := os.RemoveAll(filepath.Join(folder, "..2026_1")); err != nil {
+		t.Fatal(err)
+	}
+	wait("Ingress default/a two.test @a.yaml:1")
+}
+
+func TestRunFollowsAFolderThatIsALink(t *testing.T) {
+	base := t.TempDir()
+	for _, name := range []string{"one", "two"} {
+		if err := os.Mkdir(filepath.Join(base, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(base, name, "a.yaml"), []byte(ingress("a", name+".test")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	link := filepath.Join(base, "current")
+	if err := os.Symlink("one", link); err != nil {
+		t.Fatal(err)
+	}
+	wait := running(t, Config{Folders: []string{link}, Rescan: time.Hour})
+	wait("Ingress default/a one.test @a.yaml:1")
+	if err := os.Symlink("two", link+".new"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(link+".new", link); err != nil {
+		t.Fatal(err)
+	}
+	wait("Ingress default/a two.test @a.yaml:1")
+	replace(t, filepath.Join(base, "two", "a.yaml"), ingress("a", "three.test"))
+	wait("Ingress default/a three.test @a.yaml:1")
+}
+
+func TestTheRescanFindsWhatNoEventTold(t *testing.T) {
+	folder := t.TempDir()
+	wait := running(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
+	wait()
+	// The directory's own events do not tell of a write through another hard link.
+	other := filepath.Join(t.TempDir(), "a")
+	if err := os.WriteFile(other, []byte(ingress("a", "one.test")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Link(other, filepath.Join(folder, "a.yaml")); err != nil {
+		t.Fatal(err)
+	}
+	wait("Ingress default/a one.test @a.yaml:1")
+	if err := os.WriteFile(other, []byte(ingress("a", "two.test")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	wait("Ingress default/a two.test @a.yaml:1")
+}

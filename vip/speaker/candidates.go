@@ -1,0 +1,79 @@
+package speaker
+
+import (
+	"time"
+
+	"headgate/vip/election"
+)
+
+// obstacle says why this host cannot own the VIP, apart from the state of the proxy; "" if it can.
+func (m *machine) obstacle(u *vipState, now time.Time) string {
+	for _, name := range u.interfaces {
+		switch l := m.links[name]; {
+		case !l.Up:
+			return name + " is down or does not exist"
+		case u.bare && l.Mute != "":
+			return l.Mute
+		}
+	}
+	switch {
+	case len(u.Addresses) == 0:
+		return "none of its addresses is known to be free"
+	case u.released:
+		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
+	case now.Before(u.blocked):
+		return "the kernel refused its addresses"
+	}
+	return ""
+}
+
+// candidates are this host and the live members that have the VIP. One that ignored an offer is not ready for a while.
+func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
+	list := []election.Candidate{m.self(u, now)}
+	for _, p := range m.members {
+		e := p.state.find(u.id)
+		if !p.alive || e == nil {
+			continue
+		}
+		since, able := p.able[u.id]
+		list = append(list, election.Candidate{
+			Host: p.host, Priority: e.Priority, Draining: p.state.Draining,
+			Ready:   able && !now.Before(u.skipped[p.host]),
+			Settled: able && now.Sub(since) >= u.PreemptDelay,
+		})
+	}
+	return list
+}
+
+// self is this host as a candidate.
+func (m *machine) self(u *vipState, now time.Time) election.Candidate {
+	return election.Candidate{
+		Host: m.Host, Priority: u.priority(), Draining: m.draining, Settled: true,
+		Ready: m.health.Ready && (u.state == Active || m.obstacle(u, now) == ""),
+	}
+}
+
+// strongest returns the live member with the strongest claim to the VIP, and its entry; nil if no member owns it.
+func (m *machine) strongest(u *vipState) (*member, *entry) {
+	return m.owning(u, func(p *member) bool { return p.alive })
+}
+
+func (m *machine) owning(u *vipState, which func(*member) bool) (*member, *entry) {
+	var best *member
+	var claimed *entry
+	for _, p := range m.members {
+		e := p.state.find(u.id)
+		if e == nil || e.Claim != claimActive || !which(p) {
+			continue
+		}
+		if best == nil || e.Term > claimed.Term || e.Term == claimed.Term && better(u, p, e, best.host, claimed.Priority) {
+			best, claimed = p, e
+		}
+	}
+	return best, claimed
+}
+
+// better reports whether the member has the better rank than another host.
+func better(u *vipState, p *member, e *entry, other election.Host, priority uint8) bool {
+	return election.Better(u.Name, election.Candidate{Host: p.host, Priority: e.Priority}, election.Candidate{Host: other, Priority: priority})
+}

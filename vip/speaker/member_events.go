@@ -1,0 +1,114 @@
+package speaker
+
+import (
+	"bytes"
+	"time"
+)
+
+// memberEvent updates the state of a member.
+func (m *machine) memberEvent(now time.Time, e MemberEvent) {
+	if e.Host == m.Host {
+		return
+	}
+	p := m.members[e.Host]
+	if p == nil {
+		p = newMember(e.Host, now)
+		m.members[e.Host] = p
+	}
+	switch e.Kind {
+	case MemberHeard:
+		m.heard(now, p, e.State)
+	case MemberCrashed:
+		m.reannounceAfterLoss(now, p)
+		p.markDead(now, e.Reason)
+		p.proven = true
+	case MemberSilent:
+		m.reannounceAfterLoss(now, p)
+		p.markDead(now, e.Reason)
+	case MemberQuiet:
+		p.quiet = now
+	case MemberGone:
+		p.markDead(now, e.Reason)
+		if m.holderOf(p) == nil {
+			delete(m.members, e.Host)
+		}
+	}
+}
+
+// reannounceAfterLoss announces our VIPs again when a host is lost during a move. A successor may have announced the address without our hearing of it, and
+// an old owner may not have removed it. Either answers until the address expires in its kernel.
+func (m *machine) reannounceAfterLoss(now time.Time, p *member) {
+	for _, u := range m.vipStates {
+		e := p.state.find(u.id)
+		if u.state == Active && p.alive && (u.offer.to == p.host || e != nil && e.Claim == claimActive) {
+			u.scheduleAnnounces(now, m.Timing.Lifetime)
+		}
+	}
+}
+
+// holderOf returns a VIP whose last known owner is the member, or nil.
+func (m *machine) holderOf(p *member) *vipState {
+	for _, u := range m.vipStates {
+		if e := p.state.find(u.id); e != nil && e.Claim == claimActive && e.Term >= u.heard {
+			return u
+		}
+	}
+	return nil
+}
+
+func (m *machine) heard(now time.Time, p *member, text []byte) {
+	if len(text) == 0 || bytes.Equal(text, p.text) {
+		if len(text) == 0 && !p.alive && p.proven {
+			p.state, p.text = nil, nil // what it owned ended with the run that crashed
+		}
+		revived := !p.alive
+		p.markAlive(now)
+		if revived && p.state != nil {
+			m.learn(now, p, p.state)
+			for _, e := range p.state.Entries {
+				note(p.able, e.ID, now, func() bool { return p.can(&e) })
+			}
+		}
+		return
+	}
+	state, err := decode(text)
+	if err != nil {
+		if p.err == "" {
+			m.Log.Warn("the messages of a host cannot be read: it is not a candidate", "peer", p.host, "err", err)
+		}
+		p.markAlive(now)
+		p.state, p.text, p.err = nil, bytes.Clone(text), err.Error()
+		return
+	}
+	old, news := p.hear(now, state, bytes.Clone(text))
+	if !news {
+		return
+	}
+	m.learn(now, p, old)
+	for _, r := range p.fresh() {
+		m.requested(now, p, r)
+	}
+}
+
+// learn compares the state of a member with the one before.
+func (m *machine) learn(now time.Time, p *member, old *message) {
+	for _, u := range m.vipStates {
+		before, after := old.find(u.id), p.state.find(u.id)
+		if after == nil {
+			continue
+		}
+		lost := before != nil && before.Claim == claimActive && after.Claim != claimActive
+		if lost && after.Claim != claimAdopting && before.Term >= u.highestTerm() {
+			u.freed = freed{before.Term, now, p.host}
+		}
+		u.heard = max(u.heard, after.Term)
+		adopting := before != nil && before.Claim == claimAdopting
+		switch {
+		case u.state != Active:
+		case after.Claim == claimAdopting && !adopting: // its previous run may have announced the VIP
+			u.scheduleAnnounces(now, m.Timing.Lifetime)
+		case lost, adopting && after.Claim == claimNone:
+			u.scheduleAnnounces(now, 0) // the other host has removed the addresses: tell the neighbours at once
+		}
+	}
+}

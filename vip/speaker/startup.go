@@ -1,0 +1,110 @@
+package speaker
+
+import (
+	"hash/fnv"
+	"slices"
+	"time"
+
+	"headgate/vip/election"
+)
+
+// begin reads the addresses that the previous run left.
+func (m *machine) begin(now time.Time) {
+	m.started, m.stepped, m.relink = now, now, true
+	m.beginWait(now)
+	held, err := m.Kernel.Held()
+	if err != nil {
+		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
+	}
+	lacked := lackedBy(held)
+	m.setGroups(now, m.Groups, lacked)
+	for _, u := range m.vipStates {
+		u.since = now
+		u.held = len(u.Addresses) > 0 && !slices.ContainsFunc(u.Addresses, func(a Address) bool { return !a.Routed && lacked(a) })
+	}
+}
+
+// beginWait begins the start-up wait. Nothing is claimed until every expected member is ready, or the time is up. So hosts that start together have
+// one owner from the beginning. The wait differs by host, so that of two hosts that cannot hear each other, the second gets an answer to its
+// probe.
+func (m *machine) beginWait(now time.Time) {
+	const spread = 150 // ms
+	m.settled, m.settleAt = false, now
+	if m.Members > 0 {
+		h := fnv.New32a()
+		_, _ = h.Write([]byte(m.Host)) // documented never to fail
+		m.settleAt = now.Add(m.Timing.Settle + time.Duration(h.Sum32()%spread)*time.Millisecond)
+	}
+}
+
+// settle ends the start-up wait when it is time.
+func (m *machine) settle(now time.Time) {
+	if m.settled {
+		return
+	}
+	if !m.known && now.Before(m.started.Add(healthTimeout)) {
+		return
+	}
+	ready := 0
+	for _, p := range m.members {
+		if p.alive && p.state != nil && p.state.Ready {
+			ready++
+		}
+	}
+	if ready < m.Members && now.Before(m.settleAt) || now.Before(m.graceTill) {
+		return
+	}
+	m.settled = true
+	for _, u := range m.vipStates {
+		if u.state == Init {
+			m.settleVIP(u, now)
+		}
+	}
+}
+
+func (m *machine) settleVIP(u *vipState, now time.Time) {
+	rival, _ := m.strongest(u)
+	if u.held && rival == nil && m.stopping.IsZero() && m.obstacle(u, now) == "" && (m.health.Ready || m.nobodyCan(u, now)) {
+		m.take(u, now, change{to: Active, reason: Adopted})
+		return
+	}
+	m.change(u, now, change{to: Backup, reason: Started})
+}
+
+// nobodyCan reports that this host, whose proxy is not ready, may keep what its kernel held: every expected host was
+// heard, and none is ready.
+func (m *machine) nobodyCan(u *vipState, now time.Time) bool {
+	alive := 0
+	for _, p := range m.members {
+		if p.alive {
+			alive++
+		}
+	}
+	return m.known && m.health.Why != Forbidden && alive >= m.Members && len(election.Rank(u.Name, m.candidates(u, now))) == 0
+}
+
+// stall detects that this process did not run for a while. It then processes the queued events before it claims anything. If the addresses
+// have expired meanwhile, it gives up all VIPs.
+func (m *machine) stall(now time.Time) {
+	const slept = maxSleep + 100*time.Millisecond
+	const grace = 100 * time.Millisecond
+	if now.Sub(m.stepped) > slept {
+		m.graceTill = now.Add(grace)
+	}
+	if len(m.tried) == 0 || now.Sub(m.appliedAt) < m.lifetime {
+		return
+	}
+	why := change{to: Init, reason: Stalled, detail: "not refreshed for " + now.Sub(m.appliedAt).Round(time.Millisecond).String()}
+	if m.failed {
+		why.reason = KernelRefused
+	} else {
+		m.stalls++
+		m.Log.Warn("this process did not run for longer than the kernel keeps an address: it gives up its VIPs and starts over")
+	}
+	for _, u := range m.vipStates {
+		if u.state == Active {
+			m.letGo(u, now, why)
+		}
+	}
+	m.beginWait(now)
+}

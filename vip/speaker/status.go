@@ -1,0 +1,165 @@
+package speaker
+
+import (
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"headgate/vip/election"
+)
+
+// Status is the state of a speaker at one time.
+type Status struct {
+	Host     election.Host `json:"host"`
+	Time     time.Time     `json:"time"`
+	Ready    bool          `json:"ready"`
+	Health   string        `json:"health"` // why the proxy is not ready, or what it serves
+	Draining bool          `json:"draining"`
+	Stopping bool          `json:"stopping"`
+	// Lowered says why this host has the lowest priority for now.
+	Lowered string `json:"lowered,omitempty"`
+	// Lasting reports that no member could take over: the addresses outlive this process for Timing.Lasting.
+	Lasting bool           `json:"lasting"`
+	Stalls  uint64         `json:"stalls"` // how often this process did not run for longer than a lifetime
+	VIPs    []VIPStatus    `json:"vips"`
+	Members []MemberStatus `json:"peers"`
+	// Recent are the last transitions, the oldest first.
+	Recent []Transition `json:"recent"`
+	// OwnerChanges are the last ones among all hosts, the oldest first.
+	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
+}
+
+// VIPStatus is what this host knows of one VIP.
+type VIPStatus struct {
+	Name      string        `json:"name"`
+	Addresses []string      `json:"addresses"` // with prefix and interface: "192.0.2.10/32 eth0"
+	State     State         `json:"state"`
+	Owner     election.Host `json:"owner"` // as far as this host knows; "" for nobody
+	Term      uint32        `json:"term"`
+	Since     time.Time     `json:"since"`  // of State
+	Reason    Reason        `json:"reason"` // of State
+	Priority  uint8         `json:"priority"`
+	Able      bool          `json:"able"`          // apart from the proxy: link up, not released, not refused by the kernel
+	Why       string        `json:"why,omitempty"` // why it is not able
+	Wants     string        `json:"wants"`         // what this host does about it now, for people
+	Successor election.Host `json:"successor"`     // whom it is offered to
+	Occupant  string        `json:"occupant"`      // hardware address that answered a probe, "" for none
+	Conflicts uint64        `json:"conflicts"`     // announcements by others while it was ours
+	Rival     string        `json:"rival"`         // hardware address of the last conflict
+	Manual    bool          `json:"manual"`        // here because the administrator moved it
+	Released  bool          `json:"released"`      // given up because the administrator asked for it
+	Moves     uint64        `json:"becameActive"`  // how often it became active here
+	Views     []View        `json:"views"`         // of each host
+	// OwnerSince is when this host first saw Owner.
+	OwnerSince time.Time `json:"ownerSince,omitzero"`
+	// Occupied are the addresses of a group that are left out, because other machines answer for them.
+	Occupied []Occupied `json:"occupied,omitempty"`
+}
+
+// Occupied is an address, and the hardware address of the machine that has it.
+type Occupied struct {
+	Address  string `json:"address"`
+	Hardware string `json:"hardware"`
+}
+
+// View is what a host said last about a VIP.
+type View struct {
+	Host     election.Host `json:"host"`
+	Claim    string        `json:"claim"` // "none", "adopting", "probing", "active"
+	Able     bool          `json:"able"`
+	Priority uint8         `json:"priority"`
+	Term     uint32        `json:"term"`
+}
+
+// MemberStatus is what this host knows of a member.
+type MemberStatus struct {
+	Host     election.Host `json:"host"`
+	Alive    bool          `json:"alive"`
+	Since    time.Time     `json:"since"` // of Alive
+	Reason   string        `json:"reason"`
+	Crashed  bool          `json:"crashed"` // its speaker's end is proven
+	Ready    bool          `json:"ready"`
+	Draining bool          `json:"draining"`
+	Leaving  bool          `json:"leaving"`
+	Error    string        `json:"error,omitempty"` // its state cannot be read
+}
+
+// snapshot builds the Status.
+func (m *machine) snapshot(now time.Time) Status {
+	s := Status{
+		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining, Lowered: m.lowered,
+		Stopping: !m.stopping.IsZero(), Lasting: m.lifetime >= m.Timing.Lasting, Stalls: m.stalls, Recent: m.recent,
+		VIPs: []VIPStatus{}, Members: []MemberStatus{},
+	}
+	for _, u := range m.vipStates {
+		s.VIPs = append(s.VIPs, m.vipStatus(u, now))
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.members)) {
+		p := m.members[name]
+		status := MemberStatus{Host: p.host, Alive: p.alive, Since: p.since, Reason: p.reason, Crashed: p.proven, Error: p.err}
+		if p.state != nil {
+			status.Ready, status.Draining, status.Leaving = p.state.Ready, p.state.Draining, p.state.Leaving
+		}
+		s.Members = append(s.Members, status)
+	}
+	return s
+}
+
+func (m *machine) vipStatus(u *vipState, now time.Time) VIPStatus {
+	why := m.obstacle(u, now)
+	s := VIPStatus{
+		Name: u.Name, State: u.state, Term: u.highestTerm(), Since: u.since, Reason: u.reason, Priority: u.priority(),
+		Able: why == "", Why: why, Wants: m.wants(u, now), Successor: u.offer.to, Occupant: text(u.occupant),
+		Conflicts: u.conflicts, Rival: text(u.rival), Manual: u.sticky, Released: u.released, Moves: u.moves, Addresses: u.texts,
+	}
+	if u.group != nil {
+		s.Occupied = u.group.occupied
+	}
+	own := View{Host: m.Host, Claim: m.claim(u).String(), Able: why == "", Priority: u.priority(), Term: u.highestTerm()}
+	s.Views = []View{own}
+	if u.state == Active {
+		s.Owner = m.Host
+	} else if rival, _ := m.strongest(u); rival != nil {
+		s.Owner = rival.host
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.members)) {
+		if e := m.members[name].state.find(u.id); e != nil {
+			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.Able, Priority: e.Priority, Term: e.Term})
+		}
+	}
+	return s
+}
+
+// wants says in a few words what this host does about the VIP.
+func (m *machine) wants(u *vipState, now time.Time) string {
+	owner, _ := m.strongest(u)
+	switch {
+	case u.state == Init:
+		return "looks around"
+	case u.state == Active && u.offer.to != "":
+		return "gives it to " + string(u.offer.to)
+	case u.state == Active && !m.health.Ready:
+		return "keeps it although its proxy is not ready, for no other host can serve it"
+	case u.state == Active && u.defend.IsZero() && u.conflictSince.IsZero():
+		return "serves it"
+	case u.state == Active:
+		return "serves it and defends it against " + text(u.rival)
+	case owner != nil:
+		return "stands by"
+	case !m.health.Ready:
+		return "waits for the proxy: " + m.health.Reason
+	case m.obstacle(u, now) != "":
+		return "cannot take it: " + m.obstacle(u, now)
+	case u.occupant != nil:
+		return "refuses to take it: " + text(u.occupant) + " answers for it"
+	}
+	return "is about to take it, unless a better host does"
+}
+
+func text(a net.HardwareAddr) string { return a.String() }
+
+// String returns the name that the status shows.
+func (c claimState) String() string {
+	return []string{"none", "adopting", "probing", "active"}[c&3]
+}
