@@ -5,7 +5,7 @@ import (
 	"maps"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/htpasswd"
+	"headgate/gateway/filter/basicauth/htpasswd"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"

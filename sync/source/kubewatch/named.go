@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"headgate/gateway/fairshare"
-	"headgate/gateway/htpasswd"
+	"headgate/gateway/filter/basicauth/htpasswd"
 	"headgate/gateway/snapshot"
 )
 
