@@ -10,8 +10,8 @@ func affinity() Annotation {
 		Example: "cookie",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inWords([]string{"cookie"}, func(v *Values, _ string) { v.balancing().Affinity = true }),
+		Lenient: true,
+		Parse:   Word([]string{"cookie"}, func(v *Values, _ string) { v.balancing().Affinity = true }),
 	}
 }
 
@@ -25,11 +25,11 @@ func affinityMode() Annotation {
 		Example: "persistent",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: inWords([]string{"balanced", "persistent"}, func(v *Values, word string) {
+		Lenient: true,
+		Parse: Word([]string{"balanced", "persistent"}, func(v *Values, word string) {
 			v.balancing().Cookie.Persistent = word == "persistent"
 		}),
-		idle: withoutAffinity,
+		Idle: withoutAffinity,
 	}
 }
 

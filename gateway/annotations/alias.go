@@ -16,15 +16,15 @@ func aliasFamily() []Annotation {
 		Doc: "Further names for the host of the Ingress (the first in alphabetical order, if it has several). They serve all paths of " +
 			"that host, with the certificate of spec.tls that fits them or else that of the host. A rule for the same name takes " +
 			"precedence, then the oldest alias. Only the namespace of the host's oldest Ingress can give it aliases.",
-		Values:  fmt.Sprintf("up to %d host names or one-label wildcards, separated by commas; no regular expressions", maxEntries),
-		Default: "no aliases", Example: "shop.example.org, *.shop.example.org", Risk: High, Scope: Host, lenient: true,
-		parse:   inLists(hostName, func(v *Values) *List { return &v.Aliases }),
-		skipped: func(v *Values) string { return v.Aliases.Skipped },
+		Values:  fmt.Sprintf("up to %d host names or one-label wildcards, separated by commas; no regular expressions", MaxEntries),
+		Default: "no aliases", Example: "shop.example.org, *.shop.example.org", Risk: High, Scope: Host, Lenient: true,
+		Parse:   Entries(hostName, func(v *Values) *List { return &v.Aliases }),
+		Skipped: func(v *Values) string { return v.Aliases.Skipped },
 	}, {
 		Name: "from-to-www-redirect",
 		Doc: "Redirects www.HOST to each host of the Ingress (308), or HOST to a host that begins with \"www.\", unless the other name has a " +
 			"rule of its own. For https, a certificate in spec.tls must cover the other name.",
-		Values: boolValues, Default: "false", Example: "true", Risk: Low, Scope: Host, lenient: true,
-		parse: inBooleans(func(v *Values, on bool) { v.FromToWWW = on }),
+		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Host, Lenient: true,
+		Parse: Boolean(func(v *Values, on bool) { v.FromToWWW = on }),
 	}}
 }

@@ -1,13 +1,15 @@
 // Package annotations reads the annotations of an Ingress, and our own ones of a Service, into typed values.
 // Each annotation, or family of them, has a file of its own with parsers, limits, documentation and examples;
-// All and OfService are the only lists. The names and meanings of All are those of ingress-nginx. No string
+// those of filters are in gateway/filter. The names and meanings on an Ingress are those of ingress-nginx. No string
 // leaves this package unparsed.
 //
 // It is pure: gateway/source/ingress and gateway/compose run it, the reference page is made from the lists.
 package annotations
 
 import (
+	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -53,8 +55,11 @@ const (
 	Service Scope = "service"
 )
 
-// Annotation describes one annotation.
-type Annotation struct {
+// Annotation is one that a Reader reads.
+type Annotation = Of[Values]
+
+// Of describes one annotation that is parsed into an S.
+type Of[S any] struct {
 	Name    string // without the prefix
 	Doc     string // what it does, in sentences
 	Values  string // what may be written: unit and range
@@ -62,79 +67,45 @@ type Annotation struct {
 	Example string // a value that parses
 	Risk    Risk
 	Scope   Scope
-	// guards is set where the annotation says who may come in: paths whose value is invalid are closed.
-	guards bool
-	// needs names the annotation that this one is a companion of. Without that one, or with an empty value, it is not read.
-	needs string
-	// asksAlone is set where the companion shows by itself that the paths are not for everybody: without the other, they are closed.
-	asksAlone bool
-	// lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
-	lenient bool
-	// capped is set where ingress-nginx has no upper bound. A value above ours counts as that bound, with a warning.
-	capped bool
-	parse  func(value string, into *Values) error
-	// clash reports that the value cannot go with those of the other annotations; it is asked when all could be
+	// Guards is set where the annotation says who may come in: paths whose value is invalid are closed. For those of a filter it
+	// follows from filter.Kind.Access.
+	Guards bool
+	// Needs names the annotation that this one is a companion of. Without that one, or with an empty value, it is not read.
+	Needs string
+	// AsksAlone is set where the companion shows by itself that the paths are not for everybody: without the other, they are closed.
+	AsksAlone bool
+	// Lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
+	Lenient bool
+	// Capped is set where ingress-nginx has no upper bound. A value above ours counts as that bound, with a warning.
+	Capped bool
+	// Parse reads a value into its field. The error says what to write instead.
+	Parse func(value string, into *S) error
+	// Clash reports that the value cannot go with those of the other annotations; it is asked when all could be
 	// parsed. The annotation is then as invalid as one that does not parse. May be nil.
-	clash func(*Values) error
-	// idle says why the annotation does nothing beside the others, or gives "". May be nil.
-	idle func(*Values) string
-	// incomplete reports that the annotation is idle although it asks for a check. The paths are then closed. May be nil.
-	incomplete func(*Values) bool
-	// skipped returns List.Skipped of an annotation that is a List. May be nil.
-	skipped func(*Values) string
+	Clash func(*S) error
+	// Idle says why the annotation does nothing beside the others, or gives "". May be nil.
+	Idle func(*S) string
+	// Incomplete reports that the annotation is idle although it asks for a check. The paths are then closed. May be nil.
+	Incomplete func(*S) bool
+	// Skipped returns List.Skipped of an annotation that is a List. May be nil.
+	Skipped func(*S) string
 }
 
-// Parse reads value into its field of into. The error says what to write instead; into is then unchanged.
-func (a Annotation) Parse(value string, into *Values) error { return a.parse(value, into) }
-
-// All lists every annotation of an Ingress that headgate serves, sorted by name.
-func All() []Annotation {
-	all := []Annotation{
+// OfRouting lists the annotations of an Ingress that belong to no filter. gateway/filter/all adds the others.
+func OfRouting() []Annotation {
+	return slices.Concat(aliasFamily(), obsoleteFamily(), redirectFamily(), []Annotation{
 		affinity(),
 		affinityMode(),
 		allowlist(),
-		authAlwaysSetCookie(),
-		authCacheDuration(),
-		authCacheKey(),
-		authKeepalive(),
-		authKeepaliveRequests(),
-		authKeepaliveShareVars(),
-		authKeepaliveTimeout(),
-		authMethod(),
-		authProxySetHeaders(),
-		authRealm(),
-		authRequestRedirect(),
-		authResponseHeaders(),
-		authSecret(),
-		authSecretType(),
-		authSignIn(),
-		authSignInRedirectParam(),
-		authSnippet(),
-		authType(),
-		authURL(),
 		backendProtocol(),
-		canary(), canaryByCookie(), canaryByHeader(), canaryByHeaderPattern(), canaryByHeaderValue(), canaryWeight(), canaryWeightTotal(),
-		affinityCanaryBehavior(),
-		authTLSErrorPage(), authTLSMatchCN(), authTLSPassCertificateToUpstream(), authTLSSecret(), authTLSVerifyClient(), authTLSVerifyDepth(),
-		sslCiphers(), sslPreferServerCiphers(),
-		mirrorHost(), mirrorRequestBody(), mirrorTarget(),
-		enableModSecurity(), enableOWASPCoreRules(), modSecurityTransactionID(),
-		enableOpenTelemetry(), openTelemetryOperationName(), openTelemetryTrustIncomingSpan(),
+		sslCiphers(),
+		sslPreferServerCiphers(),
 		clientBodyBufferSize(),
 		denylist(),
 		enableAccessLog(),
-		enableGlobalAuth(),
 		fastCGIIndex(),
 		fastCGIParams(),
 		forceSSLRedirect(),
-		limitAllowlist(),
-		limitBurstMultiplier(),
-		limitConnections(),
-		limitRate(),
-		limitRateAfter(),
-		limitRPM(),
-		limitRPS(),
-		limitWhitelist(),
 		loadBalance(),
 		preserveTrailingSlash(),
 		proxyBodySize(),
@@ -159,7 +130,6 @@ func All() []Annotation {
 		proxySSLVerify(),
 		proxySSLVerifyDepth(),
 		rewriteTarget(),
-		satisfy(),
 		serviceUpstream(),
 		sessionCookieChangeOnFailure(),
 		sessionCookieConditionalSameSiteNone(),
@@ -178,10 +148,7 @@ func All() []Annotation {
 		upstreamVhost(),
 		useRegex(),
 		whitelist(),
-	}
-	all = slices.Concat(all, aliasFamily(), corsFamily(), errorPageFamily(), headerFamily(), obsoleteFamily(), redirectFamily(), snippetFamily())
-	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
-	return all
+	})
 }
 
 // OfService lists every annotation of a Service, sorted by name.
@@ -216,35 +183,26 @@ func OfService() []Annotation {
 
 // Values are the parsed annotations of one object. The zero value means that none is set.
 type Values struct {
-	// RewriteTarget is empty when it is not set.
+	// RewriteTarget is empty when it is not set. RewriteURL is set instead for a URL with variables.
 	RewriteTarget claim.Rewrite
+	RewriteURL    model.Template
 	UseRegex      bool
 	// SSLRedirect is nil when it is not set: the configuration decides.
 	SSLRedirect           *bool
 	ForceSSLRedirect      bool
 	PreserveTrailingSlash bool
-	Redirects             Redirects
+	RelativeRedirects     bool
+	RedirectWithPort      bool
 	Aliases               List
 	FromToWWW             bool
-	CORS                  CORS
-	Headers               Headers
-	ErrorPages            claim.ErrorPages
 	claim.Settings
-	Canary             Canary
-	ClientCertificates claim.ClientCertificates
-	Ciphers            model.Ciphers
-	Passthrough        bool
-	// Authentication and limits; each pointer is nil when nothing of it is set.
-	Password                 *claim.PasswordAuth
-	ExternalAuth             *ExternalAuth
-	ClientLimits             *ClientLimits
-	SatisfyAny, NoGlobalAuth bool
-	Firewall                 model.Firewall
-	Mirror                   claim.Mirror
-	Tracing                  Tracing
+	Ciphers     model.Ciphers
+	Passthrough bool
 	// SourceRanges are the client addresses that may come in, or may not.
 	SourceRanges *SourceRanges
 	Addresses    claim.AddressWish
+	// Families holds the value of each Family of which an annotation is set, by its type.
+	Families map[reflect.Type]any
 }
 
 func (v *Values) proxying() *claim.Proxying {
@@ -289,12 +247,9 @@ type Reader struct {
 	typed *Reader
 }
 
-// NewReader makes a Reader of All; "" means DefaultPrefix. It is safe for concurrent use.
-func NewReader(prefix string) *Reader {
-	if prefix == "" {
-		prefix = DefaultPrefix
-	}
-	r := newReader(prefix, All())
+// NewReader makes a Reader of the annotations of an Ingress; "" means DefaultPrefix. It is safe for concurrent use.
+func NewReader(prefix string, list []Annotation) *Reader {
+	r := newReader(cmp.Or(prefix, DefaultPrefix), list)
 	r.without = "the Ingress is served without it"
 	r.typed = newTypedReader(r.without)
 	for _, a := range OfService() {
@@ -321,6 +276,9 @@ func newReader(prefix string, list []Annotation) *Reader {
 // Prefix is what the names begin with, "/" included.
 func (r *Reader) Prefix() string { return r.prefix }
 
+// Knows reports whether there is an annotation of that name, which is written without its prefix.
+func (r *Reader) Knows(name string) bool { return r.known[name].Name != "" }
+
 // Read reads the annotations under the prefix, and no others; of those that belong on another object it reports. Faults are
 // sorted by name. Values that come with a fault of kind Invalid are those that could be read; they need not go together.
 func (r *Reader) Read(in map[string]string) (Values, []Fault) {
@@ -336,16 +294,16 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			if f, found := r.unknown(full, in); found {
 				faults, readable = append(faults, f), readable && f.Kind != Invalid
 			}
-		} else if why := r.unread(a, in); why != "" && a.asksAlone && strings.TrimSpace(value) != "" {
+		} else if why := r.unread(a, in); why != "" && a.AsksAlone && strings.TrimSpace(value) != "" {
 			faults, readable = append(faults, Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
-				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", full, a.needs)}), false
+				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", full, a.Needs)}), false
 		} else if why != "" {
 			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
 		} else if err := a.Parse(a.Trim(value), &values); err != nil {
 			f := r.wrongValue(a, err, in, &values)
 			faults, readable = append(faults, f), readable && f.Kind != Invalid
-		} else if a.skipped != nil && a.skipped(&values) != "" {
-			faults = append(faults, Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", full, a.skipped(&values))})
+		} else if a.Skipped != nil && a.Skipped(&values) != "" {
+			faults = append(faults, Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", full, a.Skipped(&values))})
 		}
 	}
 	if readable {
@@ -357,14 +315,14 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 
 // unread says why a companion of another annotation is not read, or returns "".
 func (r *Reader) unread(a Annotation, in map[string]string) string {
-	if a.needs == "" {
+	if a.Needs == "" {
 		return ""
 	}
-	if _, set := in[r.prefix+a.needs]; !set && r.preset.values[a.needs] == "" {
-		if a.guards {
-			return a.needs + " is not set, so this one keeps nobody out; add it"
+	if _, set := in[r.prefix+a.Needs]; !set && r.preset.values[a.Needs] == "" {
+		if a.Guards {
+			return a.Needs + " is not set, so this one keeps nobody out; add it"
 		}
-		return a.needs + " is not set; add it, or remove this one"
+		return a.Needs + " is not set; add it, or remove this one"
 	}
 	if in[r.prefix+a.Name] == "" {
 		return "it is empty; write a value, or remove it"
@@ -380,19 +338,19 @@ func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []
 		if !ok || !strings.HasPrefix(full, r.prefix) {
 			continue
 		}
-		if a.incomplete != nil && a.incomplete(values) {
+		if a.Incomplete != nil && a.Incomplete(values) {
 			faults = append(faults, Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
-				"annotation %s: %s, or remove this one to open the paths to everybody", full, a.idle(values))})
+				"annotation %s: %s, or remove this one to open the paths to everybody", full, a.Idle(values))})
 			continue
 		}
-		if a.clash != nil {
-			if err := a.clash(values); err != nil {
+		if a.Clash != nil {
+			if err := a.Clash(values); err != nil {
 				faults = append(faults, a.invalid(full, err))
 				continue
 			}
 		}
-		if a.idle != nil && !slices.ContainsFunc(found, func(f Fault) bool { return f.Name == full }) {
-			if why := a.idle(values); why != "" {
+		if a.Idle != nil && !slices.ContainsFunc(found, func(f Fault) bool { return f.Name == full }) {
+			if why := a.Idle(values); why != "" {
 				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
 			}
 		}
@@ -405,7 +363,7 @@ func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []
 func (r *Reader) Guards(in map[string]string) string {
 	var guards []string
 	for full, value := range in {
-		if name, ours := strings.CutPrefix(full, r.prefix); ours && r.known[name].guards && r.unread(r.known[name], in) == "" && !strings.HasSuffix(name, "-source-range") {
+		if name, ours := strings.CutPrefix(full, r.prefix); ours && r.known[name].Guards && r.unread(r.known[name], in) == "" && !strings.HasSuffix(name, "-source-range") {
 			guards = append(guards, name+strconv.Quote(value))
 		}
 	}

@@ -10,11 +10,13 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 )
 
 func TestRegistry(t *testing.T) {
-	for list, all := range map[string][]annotations.Annotation{"All": annotations.All(), "OfService": annotations.OfService()} {
+	sorted := all.Annotations()
+	for list, all := range map[string][]annotations.Annotation{"Ingress": sorted, "OfService": annotations.OfService()} {
 		testRegistry(t, list, all)
 	}
 }
@@ -39,33 +41,36 @@ func testRegistry(t *testing.T, list string, all []annotations.Annotation) {
 	}
 }
 
-// TestKnowsIngressNginx counts the names of ingress-nginx v1.15: 136 and two older spellings.
-func TestKnowsIngressNginx(t *testing.T) {
-	unique := map[string]bool{}
-	for _, name := range annotations.Names() {
-		if risk, known := annotations.Known(name); !known || risk == "" {
-			t.Errorf("Known(%q) = %q, %v", name, risk, known)
-		}
-		unique[name] = true
+func names() (list []string) {
+	for _, a := range all.Annotations() {
+		list = append(list, a.Name)
 	}
-	if len(unique) != 138 || len(annotations.Names()) != 138 {
-		t.Errorf("%d names, %d of them different, want 138", len(annotations.Names()), len(unique))
+	return list
+}
+
+func TestRisks(t *testing.T) {
+	risks := map[string]annotations.Risk{}
+	for _, a := range all.Annotations() {
+		if risks[a.Name] != "" {
+			t.Errorf("there are two annotations %s", a.Name)
+		}
+		risks[a.Name] = a.Risk
 	}
 	for name, want := range map[string]annotations.Risk{
 		"server-snippet": annotations.Critical, "server-alias": annotations.High, "whitelist-source-range": annotations.Medium,
 		"ssl-redirect": annotations.Low,
 	} {
-		if risk, _ := annotations.Known(name); risk != want {
-			t.Errorf("risk of %s is %q, want %q", name, risk, want)
+		if risks[name] != want {
+			t.Errorf("risk of %s is %q, want %q", name, risks[name], want)
 		}
 	}
-	if _, known := annotations.Known("no-such-thing"); known {
-		t.Error("an unknown name is known")
+	if r := all.NewReader(""); r.Knows("no-such-thing") || !r.Knows("enable-cors") {
+		t.Error("Knows is wrong")
 	}
 }
 
 func TestRead(t *testing.T) {
-	values, faults := annotations.NewReader("").Read(map[string]string{
+	values, faults := all.NewReader("").Read(map[string]string{
 		"nginx.ingress.kubernetes.io/use-regex":               "true",
 		"nginx.ingress.kubernetes.io/rewrite-target":          "/$1",
 		"nginx.ingress.kubernetes.io/ssl-redirect":            "0",
@@ -86,7 +91,7 @@ func TestRead(t *testing.T) {
 }
 
 func TestFaults(t *testing.T) {
-	values, faults := annotations.NewReader("edge.example").Read(map[string]string{
+	values, faults := all.NewReader("edge.example").Read(map[string]string{
 		"edge.example/use-regex":                   "yes",
 		"edge.example/rewrite_target":              "/",
 		"edge.example/USE-REGEX":                   "true",
@@ -118,7 +123,7 @@ func TestFaults(t *testing.T) {
 }
 
 func TestNearest(t *testing.T) {
-	r := annotations.NewReader("")
+	r := all.NewReader("")
 	for wrong, hint := range map[string]string{
 		"rewrite_target": "rewrite-target", "ssl-redirec": "ssl-redirect", "proxybodysize": "proxy-body-size",
 		"cors-allow-origins": "cors-allow-origin", "x": "", "completely-different": "", "canary-wieght": "canary-weight",
@@ -199,25 +204,25 @@ func FuzzParseRewriteTarget(f *testing.F) {
 
 // FuzzRead gives every annotation every value: parsers never panic, and a value that is refused changes nothing.
 func FuzzRead(f *testing.F) {
-	for _, a := range annotations.All() {
+	for _, a := range all.Annotations() {
 		f.Add(a.Name, a.Example)
 		f.Add(a.Name, "")
 	}
 	f.Add("rewrite-taget", "/")
 	f.Add("auth-url", "http://$host")
-	names := annotations.Names()
+	known := names()
 	f.Fuzz(func(t *testing.T, name, value string) {
 		full := annotations.DefaultPrefix + "/" + name
-		values, faults := annotations.NewReader("").Read(map[string]string{full: value})
+		values, faults := all.NewReader("").Read(map[string]string{full: value})
 		if len(faults) > 1 {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
-		if len(faults) == 1 && !readable(annotations.All(), name, value) {
+		if len(faults) == 1 && !readable(all.Annotations(), name, value) {
 			capped := faults[0].Kind == annotations.Defaulted && !strings.Contains(faults[0].Message, "the default is used")
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" && !capped {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)
 			}
-			if known := slices.Contains(names, name); known == (faults[0].Kind == annotations.Unknown) {
+			if is := slices.Contains(known, name); is == (faults[0].Kind == annotations.Unknown) {
 				t.Errorf("%q: kind %s although known is %v", name, faults[0].Kind, known)
 			}
 		}
@@ -226,12 +231,12 @@ func FuzzRead(f *testing.F) {
 
 func TestReadIsStable(t *testing.T) {
 	in := map[string]string{}
-	for _, name := range annotations.Names() {
+	for _, name := range names() {
 		in[annotations.DefaultPrefix+"/"+name] = "nonsense"
 	}
-	_, want := annotations.NewReader("").Read(in)
+	_, want := all.NewReader("").Read(in)
 	for range 20 {
-		if _, got := annotations.NewReader("").Read(maps.Clone(in)); !slices.Equal(got, want) {
+		if _, got := all.NewReader("").Read(maps.Clone(in)); !slices.Equal(got, want) {
 			t.Fatal("equal annotations give different faults")
 		}
 	}

@@ -23,19 +23,19 @@ func protocolOf(value string) model.Protocol {
 
 func backendProtocol() Annotation {
 	words := []string{"HTTP", "HTTPS", "AUTO_HTTP", "GRPC", "GRPCS", "FCGI"}
-	parse := inWordsOfAnyCase(words, func(v *Values, word string) {
+	parse := WordOfAnyCase(words, func(v *Values, word string) {
 		v.proxying().Protocol, v.proxying().AutoHTTP = protocolOf(word), word == "AUTO_HTTP"
 	})
 	return Annotation{
 		Name: "backend-protocol",
 		Doc: "Protocol of the peers. GRPC is HTTP/2 without TLS, HTTPS and GRPCS use TLS (see proxy-ssl-secret), FCGI is FastCGI. " +
 			"AUTO_HTTP is HTTPS for requests that came over TLS and HTTP for others, on the same port.",
-		Values:  wordValues(words),
+		Values:  WordValues(words),
 		Default: "HTTP",
 		Example: "HTTPS",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   parse,
+		Lenient: true,
+		Parse:   parse,
 	}
 }

@@ -16,9 +16,9 @@ func parseBool(value string) (bool, error) {
 	return b, nil
 }
 
-// inBooleans makes a parse function for a boolean.
-func inBooleans(set func(*Values, bool)) func(string, *Values) error {
-	return func(value string, into *Values) error {
+// Boolean makes a parse function for a boolean.
+func Boolean[S any](set func(*S, bool)) func(string, *S) error {
+	return func(value string, into *S) error {
 		on, err := parseBool(value)
 		if err == nil {
 			set(into, on)
@@ -27,4 +27,5 @@ func inBooleans(set func(*Values, bool)) func(string, *Values) error {
 	}
 }
 
-const boolValues = `"true" or "false"`
+// BooleanValues documents the values of Boolean.
+const BooleanValues = `"true" or "false"`

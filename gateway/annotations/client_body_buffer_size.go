@@ -13,9 +13,9 @@ func clientBodyBufferSize() Annotation {
 		Example: "64k",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse: inSizes(kib, maxBodyBuffer, func(v *Values, n int64) {
+		Lenient: true,
+		Capped:  true,
+		Parse: inSizes(kib, maxBodyBuffer, func(v *Values, n int64) {
 			v.proxying().BodyBuffer = uint16(roundUp(n, kib)) //nolint:gosec // at most 16384
 		}),
 	}

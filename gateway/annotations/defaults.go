@@ -8,15 +8,23 @@ import (
 
 // Defaults are the administrator's values for annotations that an Ingress does not have, or whose wrong value means the default.
 type Defaults struct {
-	// Values are written as in annotations, by name. Each passed Check.
+	// Values are written as in annotations, by name. Each can be parsed.
 	Values map[string]string `json:",omitempty"`
 	// Allow and Deny stand for allowlist-source-range and denylist-source-range.
 	Allow, Deny []netip.Prefix `json:",omitempty"`
 }
 
-// Check says what is wrong with a value for the annotation of that name, which must be one of All.
-func Check(name, value string) error {
-	return NewReader("").known[name].Parse(value, &Values{})
+// Parse reads the administrator's values for annotations, which are named without a prefix. It returns the errors by name.
+func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
+	values, errs := &Values{}, map[string]error{}
+	for name, text := range texts {
+		if text != "" && r.Knows(name) {
+			if err := r.Set(name, text, values); err != nil {
+				errs[name] = err
+			}
+		}
+	}
+	return values, errs
 }
 
 // preset is what a Reader begins each object with. The lists are shared, because they may be long.
@@ -44,7 +52,7 @@ func (r *Reader) defaults() Values {
 	values := Values{SourceRanges: r.preset.ranges}
 	for name, value := range r.preset.values {
 		if a, known := r.known[name]; known {
-			_ = a.Parse(value, &values) // it passed Check
+			_ = a.Parse(value, &values) // the configuration has checked it
 		}
 	}
 	return values

@@ -25,12 +25,12 @@ func eject() Annotation {
 		Name: "eject",
 		Doc: "Passive health checks: a peer that fails several times in a row gets no requests for a while, and longer each time. If " +
 			"more than half of the peers are ejected, all are used.",
-		Values:  onOffValues,
+		Values:  OnOffValues,
 		Default: "the setting upstreams.eject (on)",
 		Example: "off",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   onOff(func(v *Values, on bool) { v.balancing().Eject = &on }),
+		Parse:   OnOff(func(v *Values, on bool) { v.balancing().Eject = &on }),
 	}
 }
 
@@ -46,15 +46,15 @@ func ejectFailures() Annotation {
 		Name: "eject-failures",
 		Doc: "Number of failures in a row after which a peer is ejected. Failed connections, time-outs and answers with one of " +
 			"eject-statuses are failures.",
-		Values:  numberValues(1, maxEjectFailures),
+		Values:  NumberValues(1, maxEjectFailures),
 		Default: "the setting upstreams.ejectFailures (3)",
 		Example: "5",
 		Risk:    Low,
 		Scope:   Service,
-		parse: inNumbers(1, maxEjectFailures, func(v *Values, n int) {
+		Parse: Number(1, maxEjectFailures, func(v *Values, n int) {
 			v.balancing().EjectFailures = uint16(n) //nolint:gosec // at most 1000
 		}),
-		idle: ejectedNever,
+		Idle: ejectedNever,
 	}
 }
 
@@ -67,14 +67,14 @@ func ejectStatuses() Annotation {
 		Example: "502 503",
 		Risk:    Low,
 		Scope:   Service,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			statuses, err := parseStatuses(value)
 			if err == nil {
 				into.balancing().EjectStatuses = statuses
 			}
 			return err
 		},
-		idle: ejectedNever,
+		Idle: ejectedNever,
 	}
 }
 
@@ -107,13 +107,13 @@ func ejectTime() Annotation {
 	return Annotation{
 		Name:    "eject-time",
 		Doc:     "Length of the first ejection of a peer. Each further one is twice as long, up to eject-max-time.",
-		Values:  timeValues(minEjectTime, maxEjectTime),
+		Values:  TimeValues(minEjectTime, maxEjectTime),
 		Default: "the setting upstreams.ejectTime (5s)",
 		Example: "10s",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inSeconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
-		idle:    ejectedNever,
+		Parse:   Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
+		Idle:    ejectedNever,
 	}
 }
 
@@ -121,18 +121,18 @@ func ejectMaxTime() Annotation {
 	return Annotation{
 		Name:    "eject-max-time",
 		Doc:     "Longest ejection of a peer. Each ejection is extended by up to a fifth, so that peers that failed together do not return together.",
-		Values:  timeValues(minEjectTime, maxEjectMaxTime),
+		Values:  TimeValues(minEjectTime, maxEjectMaxTime),
 		Default: "the setting upstreams.ejectMaxTime (300s), or eject-time where that is longer",
 		Example: "120s",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inSeconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
-		clash: func(v *Values) error {
+		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
+		Clash: func(v *Values) error {
 			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
 				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", duration(v.Balancing.EjectMaxTime), duration(first))
 			}
 			return nil
 		},
-		idle: ejectedNever,
+		Idle: ejectedNever,
 	}
 }

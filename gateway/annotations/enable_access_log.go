@@ -4,12 +4,12 @@ func enableAccessLog() Annotation {
 	return Annotation{
 		Name:    "enable-access-log",
 		Doc:     "Writes requests to these paths to the access log, if there is one.",
-		Values:  boolValues,
+		Values:  BooleanValues,
 		Default: "true",
 		Example: "false",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.NoAccessLog = !on }),
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.NoAccessLog = !on }),
 	}
 }

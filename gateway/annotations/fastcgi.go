@@ -16,14 +16,14 @@ func fastCGIIndex() Annotation {
 		Example: "index.php",
 		Risk:    Medium,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			index, err := model.ParseFastCGIIndex(value)
 			if err == nil {
 				into.FastCGIIndex = index
 			}
 			return err
 		},
-		idle: func(v *Values) string {
+		Idle: func(v *Values) string {
 			if v.Proxying == nil || v.Proxying.Protocol != model.ProtocolFastCGI {
 				return `backend-protocol is not "FCGI"`
 			}
@@ -38,8 +38,8 @@ func fastCGIParams() Annotation {
 		Doc: "Sends each entry of a ConfigMap as a parameter, with backend-protocol FCGI. Values may contain $" +
 			strings.Join(model.FastCGIVariables(), ", $") + ". The paths answer 503 if the ConfigMap is missing, wrong or larger than 8 KiB. " +
 			"A change reloads nginx.",
-		Values: configMapValues, Default: "the standard parameters", Example: "php-params", Risk: Medium, Scope: Paths,
-		parse: inRefs(func(v *Values) *claim.Ref { return &v.FastCGIParams }),
-		idle:  fastCGIIndex().idle,
+		Values: ConfigMapValues, Default: "the standard parameters", Example: "php-params", Risk: Medium, Scope: Paths,
+		Parse: Reference(func(v *Values) *claim.Ref { return &v.FastCGIParams }),
+		Idle:  fastCGIIndex().Idle,
 	}
 }

@@ -10,8 +10,8 @@ func forceSSLRedirect() Annotation {
 		Example: "true",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {
 				into.ForceSSLRedirect = on

@@ -54,12 +54,12 @@ func healthCheck() Annotation {
 		Name: "health-check",
 		Doc: "Active health checks of each peer of the Service. http and https send GET and check the status (certificates are not " +
 			"verified), tcp opens a connection. A peer that fails gets no requests while another one is healthy.",
-		Values:  wordValues(words),
+		Values:  WordValues(words),
 		Default: "none",
 		Example: "http",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inWords(words, func(v *Values, word string) { v.check().Protocol = model.Protocol(word) }),
+		Parse:   Word(words, func(v *Values, word string) { v.check().Protocol = model.Protocol(word) }),
 	}
 }
 
@@ -72,14 +72,14 @@ func healthCheckPath() Annotation {
 		Example: "/healthz",
 		Risk:    Low,
 		Scope:   Service,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			if err := checkRequestTarget(value); err != nil {
 				return err
 			}
 			into.check().Path = value
 			return nil
 		},
-		idle: withoutHTTP,
+		Idle: withoutHTTP,
 	}
 }
 
@@ -108,14 +108,14 @@ func healthCheckHost() Annotation {
 		Example: "shop.example.com",
 		Risk:    Low,
 		Scope:   Service,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			name, err := parseSingleName(value)
 			if err == nil {
 				into.check().Host = string(name)
 			}
 			return err
 		},
-		idle: withoutHTTP,
+		Idle: withoutHTTP,
 	}
 }
 
@@ -123,13 +123,13 @@ func healthCheckInterval() Annotation {
 	return Annotation{
 		Name:    "health-check-interval",
 		Doc:     "Time between two health checks of a peer.",
-		Values:  timeValues(minCheckInterval, maxCheckInterval),
+		Values:  TimeValues(minCheckInterval, maxCheckInterval),
 		Default: duration(defaultCheckInterval),
 		Example: "5s",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inSeconds(minCheckInterval, maxCheckInterval, func(v *Values, d time.Duration) { v.check().Interval = d }),
-		idle:    withoutCheck,
+		Parse:   Seconds(minCheckInterval, maxCheckInterval, func(v *Values, d time.Duration) { v.check().Interval = d }),
+		Idle:    withoutCheck,
 	}
 }
 
@@ -137,13 +137,13 @@ func healthCheckTimeout() Annotation {
 	return Annotation{
 		Name:    "health-check-timeout",
 		Doc:     "Time-out of a health check, at most health-check-interval.",
-		Values:  timeValues(minCheckTimeout, maxCheckTimeout),
+		Values:  TimeValues(minCheckTimeout, maxCheckTimeout),
 		Default: duration(defaultCheckTimeout),
 		Example: "2s",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inSeconds(minCheckTimeout, maxCheckTimeout, func(v *Values, d time.Duration) { v.check().Timeout = d }),
-		clash: func(v *Values) error {
+		Parse:   Seconds(minCheckTimeout, maxCheckTimeout, func(v *Values, d time.Duration) { v.check().Timeout = d }),
+		Clash: func(v *Values) error {
 			interval := v.Balancing.Check.Interval
 			if interval == 0 {
 				interval = defaultCheckInterval
@@ -154,7 +154,7 @@ func healthCheckTimeout() Annotation {
 			}
 			return nil
 		},
-		idle: withoutCheck,
+		Idle: withoutCheck,
 	}
 }
 
@@ -162,15 +162,15 @@ func healthCheckRise() Annotation {
 	return Annotation{
 		Name:    "health-check-rise",
 		Doc:     "Number of successful health checks in a row after which a failed peer gets requests again.",
-		Values:  numberValues(1, maxCheckCount),
+		Values:  NumberValues(1, maxCheckCount),
 		Default: "2",
 		Example: "2",
 		Risk:    Low,
 		Scope:   Service,
-		parse: inNumbers(1, maxCheckCount, func(v *Values, n int) {
+		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
 			v.check().Rise = uint8(n) //nolint:gosec // at most 100
 		}),
-		idle: withoutCheck,
+		Idle: withoutCheck,
 	}
 }
 
@@ -178,15 +178,15 @@ func healthCheckFall() Annotation {
 	return Annotation{
 		Name:    "health-check-fall",
 		Doc:     "Number of failed health checks in a row after which a peer gets no more requests.",
-		Values:  numberValues(1, maxCheckCount),
+		Values:  NumberValues(1, maxCheckCount),
 		Default: "3",
 		Example: "3",
 		Risk:    Low,
 		Scope:   Service,
-		parse: inNumbers(1, maxCheckCount, func(v *Values, n int) {
+		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
 			v.check().Fall = uint8(n) //nolint:gosec // at most 100
 		}),
-		idle: withoutCheck,
+		Idle: withoutCheck,
 	}
 }
 
@@ -199,14 +199,14 @@ func healthCheckStatus() Annotation {
 		Example: "200-299,404",
 		Risk:    Low,
 		Scope:   Service,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			ranges, err := parseStatusRanges(value)
 			if err == nil {
 				into.check().Statuses = ranges
 			}
 			return err
 		},
-		idle: withoutHTTP,
+		Idle: withoutHTTP,
 	}
 }
 

@@ -17,12 +17,12 @@ func maxRequestsPerPeer() Annotation {
 		Name: "max-requests-per-peer",
 		Doc: "Maximum number of requests in flight to one peer, from this host. A peer that has reached it is skipped. If all have " +
 			"reached it, requests wait (see queue) or get 503.",
-		Values:  numberValues(1, mostRequestsPerPeer),
+		Values:  NumberValues(1, mostRequestsPerPeer),
 		Default: "no limit",
 		Example: "100",
 		Risk:    Low,
 		Scope:   Service,
-		parse: inNumbers(1, mostRequestsPerPeer, func(v *Values, n int) {
+		Parse: Number(1, mostRequestsPerPeer, func(v *Values, n int) {
 			v.balancing().Limits.PeerRequests = uint32(n) //nolint:gosec // in range
 		}),
 	}
@@ -32,15 +32,15 @@ func queue() Annotation {
 	return Annotation{
 		Name:    "queue",
 		Doc:     "Maximum number of requests, in each worker of nginx, that wait until a peer has fewer than max-requests-per-peer in flight.",
-		Values:  numberValues(0, mostQueued),
+		Values:  NumberValues(0, mostQueued),
 		Default: "0: 503 at once",
 		Example: "200",
 		Risk:    Low,
 		Scope:   Service,
-		parse: inNumbers(0, mostQueued, func(v *Values, n int) {
+		Parse: Number(0, mostQueued, func(v *Values, n int) {
 			v.balancing().Limits.Queue = uint32(n) //nolint:gosec // in range
 		}),
-		idle: func(v *Values) string {
+		Idle: func(v *Values) string {
 			if v.Balancing.Limits.PeerRequests == 0 {
 				return "there is no headgate.io/max-requests-per-peer to wait for; write it, or remove this one"
 			}
@@ -53,13 +53,13 @@ func queueTimeout() Annotation {
 	return Annotation{
 		Name:    "queue-timeout",
 		Doc:     "Longest time that a request waits in the queue before it gets 503.",
-		Values:  timeValues(minQueueTimeout, maxQueueTimeout),
+		Values:  TimeValues(minQueueTimeout, maxQueueTimeout),
 		Default: "1s",
 		Example: "500ms",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inSeconds(minQueueTimeout, maxQueueTimeout, func(v *Values, d time.Duration) { v.balancing().Limits.QueueTimeout = d }),
-		idle: func(v *Values) string {
+		Parse:   Seconds(minQueueTimeout, maxQueueTimeout, func(v *Values, d time.Duration) { v.balancing().Limits.QueueTimeout = d }),
+		Idle: func(v *Values) string {
 			if v.Balancing.Limits.PeerRequests == 0 || v.Balancing.Limits.Queue == 0 {
 				return "there is no queue; write headgate.io/max-requests-per-peer and headgate.io/queue, or remove this one"
 			}
@@ -72,12 +72,12 @@ func maxRequests() Annotation {
 	return Annotation{
 		Name:    "max-requests",
 		Doc:     "Maximum number of requests in flight to all peers of the Service together, from this host (circuit breaker). Further ones get 503.",
-		Values:  numberValues(1, mostRequests),
+		Values:  NumberValues(1, mostRequests),
 		Default: "no limit",
 		Example: "1000",
 		Risk:    Low,
 		Scope:   Service,
-		parse: inNumbers(1, mostRequests, func(v *Values, n int) {
+		Parse: Number(1, mostRequests, func(v *Values, n int) {
 			v.balancing().Limits.Requests = uint32(n) //nolint:gosec // in range
 		}),
 	}
@@ -87,11 +87,11 @@ func slowStart() Annotation {
 	return Annotation{
 		Name:    "slow-start",
 		Doc:     "Time in which the share of requests to a new or returning peer grows to its full size.",
-		Values:  timeValues(0, maxSlowStart),
+		Values:  TimeValues(0, maxSlowStart),
 		Default: "0: at once",
 		Example: "30s",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inSeconds(0, maxSlowStart, func(v *Values, d time.Duration) { v.balancing().SlowStart = d }),
+		Parse:   Seconds(0, maxSlowStart, func(v *Values, d time.Duration) { v.balancing().SlowStart = d }),
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"unicode"
 )
 
-// maxEntries bounds a List.
-const maxEntries = 256
+// MaxEntries bounds a List.
+const MaxEntries = 256
 
 // List holds the usable entries of a list in which a wrong entry costs only itself.
 type List struct {
@@ -18,20 +18,21 @@ type List struct {
 	Skipped string
 }
 
-func splitEntries(value string) []string {
+// SplitEntries splits at commas and spaces.
+func SplitEntries(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// inLists makes a parse function for a List; entry checks and normalizes one entry.
-func inLists(entry func(string) (string, error), field func(*Values) *List) func(string, *Values) error {
-	return func(value string, into *Values) error {
-		words := splitEntries(value)
+// Entries makes a parse function for a List; entry checks and normalizes one entry.
+func Entries[S any](entry func(string) (string, error), field func(*S) *List) func(string, *S) error {
+	return func(value string, into *S) error {
+		words := SplitEntries(value)
 		if len(words) == 0 {
 			return errors.New("the list is empty; write an entry or remove the annotation")
 		}
 		var list List
-		if len(words) > maxEntries {
-			words, list.Skipped = words[:maxEntries], fmt.Sprintf("the list has %d entries; only the first %d are used", len(words), maxEntries)
+		if len(words) > MaxEntries {
+			words, list.Skipped = words[:MaxEntries], fmt.Sprintf("the list has %d entries; only the first %d are used", len(words), MaxEntries)
 		}
 		for _, word := range words {
 			switch parsed, err := entry(word); {

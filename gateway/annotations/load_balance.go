@@ -22,7 +22,7 @@ func loadBalance() Annotation {
 		Example: "ewma",
 		Risk:    Low,
 		Scope:   Paths,
-		parse:   inWords(algorithms(), func(v *Values, word string) { v.balancing().Algorithm = model.Algorithm(word) }),
+		Parse:   Word(algorithms(), func(v *Values, word string) { v.balancing().Algorithm = model.Algorithm(word) }),
 	}
 }
 
@@ -35,6 +35,6 @@ func serviceLoadBalance() Annotation {
 		Example: "p2c",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inWords(algorithms(), func(v *Values, word string) { v.balancing().Algorithm = model.Algorithm(word) }),
+		Parse:   Word(algorithms(), func(v *Values, word string) { v.balancing().Algorithm = model.Algorithm(word) }),
 	}
 }

@@ -65,7 +65,7 @@ func (r *Reader) meantGuard(full string, in map[string]string) string {
 	name := strings.ToLower(strings.ReplaceAll(full[cut:], "_", "-"))
 	for _, reader := range r.readers() {
 		meant := reader.nearest(name)
-		if a := reader.known[meant]; a.guards && a.needs == "" && spelling.Distance(name, meant) <= 1 && in[reader.prefix+meant] == "" {
+		if a := reader.known[meant]; a.Guards && a.Needs == "" && spelling.Distance(name, meant) <= 1 && in[reader.prefix+meant] == "" {
 			return reader.prefix + meant
 		}
 	}

@@ -8,10 +8,10 @@ import (
 	"headgate/gateway/problem"
 )
 
-// inNumbers makes a parse function for a whole number within low and high, both not below 0. A sign is refused: "-0"
+// Number makes a parse function for a whole number within low and high, both not below 0. A sign is refused: "-0"
 // means nothing that "0" does not.
-func inNumbers(low, high int, set func(*Values, int)) func(string, *Values) error {
-	return func(value string, into *Values) error {
+func Number[S any](low, high int, set func(*S, int)) func(string, *S) error {
+	return func(value string, into *S) error {
 		n, err := strconv.ParseUint(value, 10, strconv.IntSize-1)
 		switch {
 		case errors.Is(err, strconv.ErrRange):
@@ -25,7 +25,7 @@ func inNumbers(low, high int, set func(*Values, int)) func(string, *Values) erro
 	}
 }
 
-// numberValues documents the values of inNumbers.
-func numberValues(low, high int) string {
+// NumberValues documents the values of Number.
+func NumberValues(low, high int) string {
 	return fmt.Sprintf("a whole number from %d to %d", low, high)
 }

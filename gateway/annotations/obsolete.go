@@ -5,9 +5,9 @@ func obsoleteFamily() []Annotation {
 	obsolete := func(name, why string) Annotation {
 		return Annotation{
 			Name: name, Doc: "Has no effect: " + why + ".",
-			Values: boolValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, lenient: true,
-			parse: inBooleans(func(*Values, bool) {}),
-			idle:  func(*Values) string { return why + "; remove it" },
+			Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, Lenient: true,
+			Parse: Boolean(func(*Values, bool) {}),
+			Idle:  func(*Values) string { return why + "; remove it" },
 		}
 	}
 	return []Annotation{

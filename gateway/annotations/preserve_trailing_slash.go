@@ -9,8 +9,8 @@ func preserveTrailingSlash() Annotation {
 		Example: "true",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {
 				into.PreserveTrailingSlash = on

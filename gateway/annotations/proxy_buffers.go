@@ -25,13 +25,13 @@ func proxyBuffering() Annotation {
 		Name: "proxy-buffering",
 		Doc: "Reads the answer of a peer as fast as it arrives, and buffers what the client has not yet received, in memory and then " +
 			"in a temporary file. If off, the answer is passed on as it arrives.",
-		Values:  onOffValues,
+		Values:  OnOffValues,
 		Default: "off",
 		Example: "on",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   onOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
+		Lenient: true,
+		Parse:   OnOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
 	}
 }
 
@@ -40,13 +40,13 @@ func proxyRequestBuffering() Annotation {
 		Name: "proxy-request-buffering",
 		Doc: "Reads the whole body of a request before a peer is contacted. If off, the body is passed on as it arrives, and the " +
 			"request cannot be sent to another peer once a part of it has been sent.",
-		Values:  onOffValues,
+		Values:  OnOffValues,
 		Default: "on",
 		Example: "off",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   onOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
+		Lenient: true,
+		Parse:   OnOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
 	}
 }
 
@@ -60,12 +60,12 @@ func proxyBufferSize() Annotation {
 		Example: "8k",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse: inSizes(kib, maxBufferBytes, func(v *Values, n int64) {
+		Lenient: true,
+		Capped:  true,
+		Parse: inSizes(kib, maxBufferBytes, func(v *Values, n int64) {
 			v.proxying().BufferSize = uint16(roundUp(n, kib)) //nolint:gosec // at most 1024
 		}),
-		clash: func(v *Values) error {
+		Clash: func(v *Values) error {
 			size, number := buffersOf(v.Proxying)
 			if held := int64(size) * kib * int64(number); held > maxHeldBytes {
 				return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
@@ -94,14 +94,14 @@ func proxyBuffersNumber() Annotation {
 	return Annotation{
 		Name:    "proxy-buffers-number",
 		Doc:     "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
-		Values:  numberValues(minBuffers, maxBuffers),
+		Values:  NumberValues(minBuffers, maxBuffers),
 		Default: "4",
 		Example: "8",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse: inNumbers(minBuffers, maxBuffers, func(v *Values, n int) {
+		Lenient: true,
+		Capped:  true,
+		Parse: Number(minBuffers, maxBuffers, func(v *Values, n int) {
 			v.proxying().Buffers = uint16(n) //nolint:gosec // at most 256
 		}),
 	}
@@ -117,11 +117,11 @@ func proxyBusyBuffersSize() Annotation {
 		Example: "8k",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse: inSizes(kib, maxHeldBytes, func(v *Values, n int64) {
+		Lenient: true,
+		Parse: inSizes(kib, maxHeldBytes, func(v *Values, n int64) {
 			v.proxying().BusyBuffers = uint16(roundUp(n, kib)) //nolint:gosec // at most 16384
 		}),
-		clash: func(v *Values) error {
+		Clash: func(v *Values) error {
 			if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
 				return nil // the default is used
 			}
@@ -144,9 +144,9 @@ func proxyMaxTempFileSize() Annotation {
 		Example: "0",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse: inSizes(0, maxTempBytes, func(v *Values, n int64) {
+		Lenient: true,
+		Capped:  true,
+		Parse: inSizes(0, maxTempBytes, func(v *Values, n int64) {
 			v.proxying().MaxTempFile = noTemporaryFile
 			if n > 0 {
 				v.proxying().MaxTempFile = int32(roundUp(n, mib)) //nolint:gosec // at most 2^20
@@ -164,12 +164,12 @@ func proxyHTTPVersion() Annotation {
 		Example: "1.0",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse: inWords([]string{"1.0", "1.1"}, func(v *Values, word string) {
+		Lenient: true,
+		Parse: Word([]string{"1.0", "1.1"}, func(v *Values, word string) {
 			old := word == "1.0"
 			v.proxying().HTTP10 = &old
 		}),
-		idle: func(v *Values) string {
+		Idle: func(v *Values) string {
 			switch v.Proxying.Protocol {
 			case model.ProtocolGRPC, model.ProtocolGRPCS, model.ProtocolFastCGI:
 				return "backend-protocol is neither HTTP nor HTTPS"
@@ -190,8 +190,8 @@ func proxyBodySize() Annotation {
 		Example: "8m",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inSizes(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
+		Lenient: true,
+		Capped:  true,
+		Parse:   inSizes(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
 	}
 }

@@ -51,8 +51,8 @@ func proxyNextUpstream() Annotation {
 		Example: "error timeout http_502",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			on, also, err := ParseNextUpstream(value)
 			if err == nil {
 				into.proxying().RetryOn, into.proxying().NonIdempotent = on, also
@@ -124,14 +124,14 @@ func proxyNextUpstreamTries() Annotation {
 	return Annotation{
 		Name:    "proxy-next-upstream-tries",
 		Doc:     "Maximum number of peers that a request is sent to, including the first; 0 means all.",
-		Values:  numberValues(0, maxTries),
+		Values:  NumberValues(0, maxTries),
 		Default: "the setting upstreams.nextUpstreamTries (3)",
 		Example: "2",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse: inNumbers(0, maxTries, func(v *Values, n int) {
+		Lenient: true,
+		Capped:  true,
+		Parse: Number(0, maxTries, func(v *Values, n int) {
 			if n == 0 {
 				n = UnlimitedTries
 			}
@@ -144,13 +144,13 @@ func proxyNextUpstreamTimeout() Annotation {
 	return Annotation{
 		Name:    "proxy-next-upstream-timeout",
 		Doc:     "How long after its start a request may still be sent to another peer; 0 means no limit.",
-		Values:  timeValues(0, maxRetryTotal),
+		Values:  TimeValues(0, maxRetryTotal),
 		Default: "the setting upstreams.nextUpstreamTimeout (0)",
 		Example: "10",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inSeconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
+		Lenient: true,
+		Capped:  true,
+		Parse:   Seconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
 	}
 }

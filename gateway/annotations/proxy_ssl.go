@@ -12,7 +12,7 @@ import (
 
 const (
 	maxSecretNameBytes = 253
-	maxVerifyDepth     = 100
+	MaxVerifyDepth     = 100
 )
 
 // withoutSecret follows ingress-nginx, where proxy-ssl-secret turns on all the others.
@@ -42,23 +42,23 @@ func proxySSLSecret() Annotation {
 		Example: "shop/peers",
 		Risk:    Medium,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			namespace, name, found := strings.Cut(value, "/")
 			if !found {
 				namespace, name = "", value
 			}
-			if !objectName(name) || (found && !objectName(namespace)) {
+			if !IsObjectName(name) || (found && !IsObjectName(namespace)) {
 				return fmt.Errorf("%s names no Secret; write namespace/name", model.QuoteWord(value))
 			}
 			into.peerTLS().SecretNamespace, into.peerTLS().Secret = namespace, name
 			return nil
 		},
-		idle: withoutTLS,
+		Idle: withoutTLS,
 	}
 }
 
-// objectName reports whether s may name an object (RFC 1123 subdomain).
-func objectName(s string) bool {
+// IsObjectName reports whether s may name an object (RFC 1123 subdomain).
+func IsObjectName(s string) bool {
 	if s == "" || len(s) > maxSecretNameBytes {
 		return false
 	}
@@ -77,13 +77,13 @@ func proxySSLVerify() Annotation {
 		Name: "proxy-ssl-verify",
 		Doc: "Verifies the certificate of peers against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
 			"fails, the client gets 502.",
-		Values:  onOffValues,
+		Values:  OnOffValues,
 		Default: "off",
 		Example: "on",
 		Risk:    Low,
 		Scope:   Paths,
-		parse:   onOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
-		idle:    withoutSecret,
+		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
+		Idle:    withoutSecret,
 	}
 }
 
@@ -91,16 +91,16 @@ func proxySSLVerifyDepth() Annotation {
 	return Annotation{
 		Name:    "proxy-ssl-verify-depth",
 		Doc:     "Maximum number of intermediate authorities between the certificate of a peer and one in ca.crt, with proxy-ssl-verify.",
-		Values:  numberValues(1, maxVerifyDepth),
+		Values:  NumberValues(1, MaxVerifyDepth),
 		Default: "1",
 		Example: "2",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse: inNumbers(1, maxVerifyDepth, func(v *Values, n int) {
+		Lenient: true,
+		Parse: Number(1, MaxVerifyDepth, func(v *Values, n int) {
 			v.peerTLS().Depth = uint8(n) //nolint:gosec // at most 100
 		}),
-		idle: withoutSecret,
+		Idle: withoutSecret,
 	}
 }
 
@@ -113,14 +113,14 @@ func proxySSLName() Annotation {
 		Example: "pay.shop.svc",
 		Risk:    High,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			name, err := parseSingleName(value)
 			if err == nil {
 				into.peerTLS().Name = name
 			}
 			return err
 		},
-		idle: withoutSecret,
+		Idle: withoutSecret,
 	}
 }
 
@@ -128,14 +128,14 @@ func proxySSLServerName() Annotation {
 	return Annotation{
 		Name:    "proxy-ssl-server-name",
 		Doc:     "Sends proxy-ssl-name to peers as the TLS server name (SNI).",
-		Values:  onOffValues,
+		Values:  OnOffValues,
 		Default: "off",
 		Example: "on",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   onOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
-		idle:    withoutSecret,
+		Lenient: true,
+		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
+		Idle:    withoutSecret,
 	}
 }
 
@@ -151,14 +151,14 @@ func proxySSLProtocols() Annotation {
 		Example: "TLSv1.3",
 		Risk:    Low,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			versions, err := parseTLSVersions(value)
 			if err == nil {
 				into.peerTLS().Protocols = versions
 			}
 			return err
 		},
-		idle: withoutSecret,
+		Idle: withoutSecret,
 	}
 }
 
@@ -185,13 +185,13 @@ func proxySSLCiphers() Annotation {
 		Example: "ECDHE+AESGCM:ECDHE+CHACHA20",
 		Risk:    Medium,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			list, err := model.ParseCiphers(value)
 			if err == nil {
 				into.peerTLS().Ciphers = list
 			}
 			return err
 		},
-		idle: withoutSecret,
+		Idle: withoutSecret,
 	}
 }

@@ -13,14 +13,14 @@ func proxyConnectTimeout() Annotation {
 	return Annotation{
 		Name:    "proxy-connect-timeout",
 		Doc:     "Longest time to connect to a peer.",
-		Values:  timeValues(minProxyTimeout, maxConnectTimeout),
+		Values:  TimeValues(minProxyTimeout, maxConnectTimeout),
 		Default: "the setting upstreams.connectTimeout (5s)",
 		Example: "5",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inSeconds(minProxyTimeout, maxConnectTimeout, func(v *Values, d time.Duration) { v.proxying().Connect = d }),
+		Lenient: true,
+		Capped:  true,
+		Parse:   Seconds(minProxyTimeout, maxConnectTimeout, func(v *Values, d time.Duration) { v.proxying().Connect = d }),
 	}
 }
 
@@ -28,14 +28,14 @@ func proxySendTimeout() Annotation {
 	return Annotation{
 		Name:    "proxy-send-timeout",
 		Doc:     "Longest pause between two writes of a request to a peer.",
-		Values:  timeValues(minProxyTimeout, maxProxyTimeout),
+		Values:  TimeValues(minProxyTimeout, maxProxyTimeout),
 		Default: "the setting upstreams.sendTimeout (60s)",
 		Example: "60",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inSeconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Send = d }),
+		Lenient: true,
+		Capped:  true,
+		Parse:   Seconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Send = d }),
 	}
 }
 
@@ -43,13 +43,13 @@ func proxyReadTimeout() Annotation {
 	return Annotation{
 		Name:    "proxy-read-timeout",
 		Doc:     "Longest pause between two reads of an answer from a peer. A WebSocket that is idle for longer is closed.",
-		Values:  timeValues(minProxyTimeout, maxProxyTimeout),
+		Values:  TimeValues(minProxyTimeout, maxProxyTimeout),
 		Default: "the setting upstreams.readTimeout (60s)",
 		Example: "3600",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inSeconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Read = d }),
+		Lenient: true,
+		Capped:  true,
+		Parse:   Seconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Read = d }),
 	}
 }

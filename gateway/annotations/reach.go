@@ -11,11 +11,11 @@ func reach() Annotation {
 		Name: "reach",
 		Doc: "Where requests are sent. auto: to pods where they answer, otherwise to the NodePort. pod: always to pods. nodeport: to the " +
 			"NodePort of the nodes that run its pods. service: to the ClusterIP, like service-upstream of an Ingress, which takes precedence.",
-		Values:  wordValues(modes),
+		Values:  WordValues(modes),
 		Default: "the setting reach.mode (auto)",
 		Example: "nodeport",
 		Risk:    Low,
 		Scope:   Service,
-		parse:   inWords(modes, func(v *Values, word string) { v.balancing().Reach = model.ReachMode(word) }),
+		Parse:   Word(modes, func(v *Values, word string) { v.balancing().Reach = model.ReachMode(word) }),
 	}
 }

@@ -8,22 +8,25 @@ import (
 	"headgate/gateway/model"
 )
 
-// parseRef reads "name" or "namespace/name".
-func parseRef(value string) (claim.Ref, error) {
+// ConfigMapValues documents a Reference to a ConfigMap.
+const ConfigMapValues = "name or namespace/name of a ConfigMap in the namespace of the Ingress, or of one in sharedConfigMaps"
+
+// ParseRef reads "name" or "namespace/name".
+func ParseRef(value string) (claim.Ref, error) {
 	namespace, name, both := strings.Cut(strings.TrimSpace(value), "/")
 	if !both {
 		namespace, name = "", namespace
 	}
-	if !objectName(name) || both && !objectName(namespace) {
+	if !IsObjectName(name) || both && !IsObjectName(namespace) {
 		return claim.Ref{}, fmt.Errorf("%s is not the name of an object; write name or namespace/name", model.QuoteWord(value))
 	}
 	return claim.Ref{Namespace: namespace, Name: name}, nil
 }
 
-// inRefs makes a parse function for the name of another object.
-func inRefs(field func(*Values) *claim.Ref) func(string, *Values) error {
-	return func(value string, into *Values) error {
-		ref, err := parseRef(value)
+// Reference makes a parse function for the name of another object.
+func Reference[S any](field func(*S) *claim.Ref) func(string, *S) error {
+	return func(value string, into *S) error {
+		ref, err := ParseRef(value)
 		if err == nil {
 			*field(into) = ref
 		}

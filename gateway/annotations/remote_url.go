@@ -20,8 +20,8 @@ var (
 		`((?:[/?]|\$\{(?:request_uri|uri)\})[^ #]*)?$`)
 )
 
-// parseRemoteURL reads the URL of a server that the proxy sends requests to. Errors quote at most its host: the rest may hold a token.
-func parseRemoteURL(value string) (*claim.URL, error) {
+// ParseRemoteURL reads the URL of a server that the proxy sends requests to. Errors quote at most its host: the rest may hold a token.
+func ParseRemoteURL(value string) (*claim.URL, error) {
 	text, err := model.ParseTemplate(strings.TrimSpace(value))
 	if err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ func TestParseRemoteURL(t *testing.T) {
 		"http://auth.$http_host/x":        "&{false auth.$host 80 /x}",
 		"http://a.example$request_uri":    "&{false a.example 80 ${request_uri}}",
 	} {
-		if got, err := parseRemoteURL(value); err != nil || fmt.Sprint(got) != want {
+		if got, err := ParseRemoteURL(value); err != nil || fmt.Sprint(got) != want {
 			t.Errorf("%s: %v, %v; want %s", value, got, err, want)
 		}
 	}
@@ -21,7 +21,7 @@ func TestParseRemoteURL(t *testing.T) {
 		"a.example", "ftp://a/", "http://", "http://./", "http://a..b/", "http://*.a/", "http://a:0/", "http://a:65536/", "http://[1]/", "http://unix:/x",
 		"http://ann:hidden@a/", "http://a/?token=hidden#x", "http://a/ b", "http://a/\r\nX: y", "http://$arg_to/", "http://a$http_x", "http://a/$", "http://a/${host",
 	} {
-		if got, err := parseRemoteURL(value); err == nil || strings.Contains(err.Error(), "hidden") {
+		if got, err := ParseRemoteURL(value); err == nil || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%q: %v, %v; want an error without credentials", value, got, err)
 		}
 	}

@@ -18,7 +18,7 @@ func retryBudget() Annotation {
 		Example: "10%",
 		Risk:    Low,
 		Scope:   Service,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			budget, err := ParseRetryBudget(value)
 			if err == nil {
 				into.balancing().RetryBudget = budget

@@ -31,7 +31,7 @@ func rewriteTarget() Annotation {
 		Example: "/$2",
 		Risk:    Medium,
 		Scope:   Host,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			if urlWithVariables.MatchString(value) && namedVariable.MatchString(value) {
 				return parseRewriteURL(value, into)
 			}
@@ -69,7 +69,7 @@ func parseRewriteURL(value string, into *Values) error {
 	default:
 		to += "${is_args}${args}"
 	}
-	into.Redirects.Rewritten = to
+	into.RewriteURL = to
 	return nil
 }
 

@@ -10,9 +10,9 @@ import (
 	"headgate/gateway/problem"
 )
 
-// inSeconds makes a parse function for a time within low and high.
-func inSeconds(low, high time.Duration, set func(*Values, time.Duration)) func(string, *Values) error {
-	return func(value string, into *Values) error {
+// Seconds makes a parse function for a time within low and high.
+func Seconds[S any](low, high time.Duration, set func(*S, time.Duration)) func(string, *S) error {
+	return func(value string, into *S) error {
 		d, err := parseSeconds(value, low, high)
 		if err == nil {
 			set(into, d)
@@ -47,8 +47,8 @@ func parseTime(value string) (time.Duration, error) {
 	return d, nil
 }
 
-// timeValues documents the values of inSeconds.
-func timeValues(low, high time.Duration) string {
+// TimeValues documents the values of Seconds.
+func TimeValues(low, high time.Duration) string {
 	return fmt.Sprintf("a number of seconds, or one with its unit, from %s to %s", duration(low), duration(high))
 }
 

@@ -27,20 +27,20 @@ func sessionCookieName() Annotation {
 		Example: "route",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
-			if err := checkCookieName(value); err != nil {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
+			if err := CheckCookieName(value); err != nil {
 				return err
 			}
 			into.balancing().Cookie.Name = value
 			return nil
 		},
-		idle: withoutAffinity,
+		Idle: withoutAffinity,
 	}
 }
 
-// checkCookieName accepts a token (RFC 9110 section 5.6.2) without "$" and "|", which other readers of cookies misread.
-func checkCookieName(value string) error {
+// CheckCookieName accepts a token (RFC 9110 section 5.6.2) without "$" and "|", which other readers of cookies misread.
+func CheckCookieName(value string) error {
 	switch {
 	case value == "":
 		return errors.New("the value is empty; write a name or remove the annotation")
@@ -66,15 +66,15 @@ func sessionCookiePath() Annotation {
 		Example: "/shop",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			if err := checkCookiePath(value); err != nil {
 				return err
 			}
 			into.balancing().Cookie.Path = value
 			return nil
 		},
-		idle: withoutAffinity,
+		Idle: withoutAffinity,
 	}
 }
 
@@ -103,15 +103,15 @@ func sessionCookieDomain() Annotation {
 		Example: "example.com",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			name, err := parseSingleName(strings.TrimPrefix(value, "."))
 			if err == nil {
 				into.balancing().Cookie.Domain = string(name)
 			}
 			return err
 		},
-		idle: withoutAffinity,
+		Idle: withoutAffinity,
 	}
 }
 
@@ -136,10 +136,10 @@ func sessionCookieExpires() Annotation {
 		Example: "172800",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
-		idle:    withoutAffinity,
+		Lenient: true,
+		Capped:  true,
+		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
+		Idle:    withoutAffinity,
 	}
 }
 
@@ -152,33 +152,33 @@ func sessionCookieMaxAge() Annotation {
 		Example: "172800",
 		Risk:    Medium,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
-		idle:    withoutAffinity,
+		Lenient: true,
+		Capped:  true,
+		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
+		Idle:    withoutAffinity,
 	}
 }
 
 // inAges makes a parse function for whole seconds: a cookie knows nothing finer.
 func inAges(set func(*Values, time.Duration)) func(string, *Values) error {
-	return inNumbers(1, int(maxCookieAge/time.Second), func(v *Values, n int) { set(v, time.Duration(n)*time.Second) })
+	return Number(1, int(maxCookieAge/time.Second), func(v *Values, n int) { set(v, time.Duration(n)*time.Second) })
 }
 
-func ageValues() string { return "seconds, " + numberValues(1, int(maxCookieAge/time.Second)) }
+func ageValues() string { return "seconds, " + NumberValues(1, int(maxCookieAge/time.Second)) }
 
 func sessionCookieSameSite() Annotation {
 	words := []string{string(model.SameSiteNone), string(model.SameSiteLax), string(model.SameSiteStrict)}
 	return Annotation{
 		Name:    "session-cookie-samesite",
 		Doc:     "SameSite attribute of the cookie of affinity. Browsers only accept None together with Secure.",
-		Values:  wordValues(words),
+		Values:  WordValues(words),
 		Default: "none: the browser decides",
 		Example: "Lax",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inWordsOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
-		idle:    withoutAffinity,
+		Lenient: true,
+		Parse:   WordOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
+		Idle:    withoutAffinity,
 	}
 }
 
@@ -186,14 +186,14 @@ func sessionCookieConditionalSameSiteNone() Annotation {
 	return Annotation{
 		Name:    "session-cookie-conditional-samesite-none",
 		Doc:     "Omits SameSite=None for clients that are known to misinterpret it.",
-		Values:  boolValues,
+		Values:  BooleanValues,
 		Default: "false",
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
-		idle: func(v *Values) string {
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
+		Idle: func(v *Values) string {
 			if why := withoutAffinity(v); why != "" {
 				return why
 			}
@@ -209,14 +209,14 @@ func sessionCookieSecure() Annotation {
 	return Annotation{
 		Name:    "session-cookie-secure",
 		Doc:     "Secure attribute of the cookie of affinity, whatever the scheme of the request.",
-		Values:  boolValues,
+		Values:  BooleanValues,
 		Default: "Secure when the request came over https",
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
-		idle:    withoutAffinity,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
+		Idle:    withoutAffinity,
 	}
 }
 
@@ -224,13 +224,13 @@ func sessionCookieChangeOnFailure() Annotation {
 	return Annotation{
 		Name:    "session-cookie-change-on-failure",
 		Doc:     "If the peer of a client fails, binds the client to the peer that answered instead.",
-		Values:  boolValues,
+		Values:  BooleanValues,
 		Default: "false: the client goes back to its own peer",
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
-		idle:    withoutAffinity,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
+		Idle:    withoutAffinity,
 	}
 }

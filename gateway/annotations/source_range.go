@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxNetworks bounds a list. With two such lists of IPv6 addresses what is pushed stays below 1 MiB, the most that an object may have.
-const maxNetworks = 5000
+// MaxNetworks bounds a list. With two such lists of IPv6 addresses what is pushed stays below 1 MiB, the most that an object may have.
+const MaxNetworks = 5000
 
 const allowlistSourceRange = "allowlist-source-range"
 
@@ -38,14 +38,14 @@ func sourceRange(name, doc string, list func(*SourceRanges) *[]netip.Prefix) Ann
 		Name: name,
 		Doc: doc + " The address is that of the connection, or the one that a trusted proxy names (trustedProxies, useForwardedHeaders). " +
 			"Redirects to https are answered before the list is checked.",
-		Values:  fmt.Sprintf("networks and addresses of IPv4 and IPv6 with commas between them, at most %d", maxNetworks),
+		Values:  fmt.Sprintf("networks and addresses of IPv4 and IPv6 with commas between them, at most %d", MaxNetworks),
 		Default: "all addresses are allowed",
 		Example: "10.0.0.0/8, 2001:db8::/32, 192.0.2.7",
 		Risk:    Medium,
 		Scope:   Paths,
-		guards:  true,
-		parse: func(value string, into *Values) error {
-			networks, err := parseNetworks(value)
+		Guards:  true,
+		Parse: func(value string, into *Values) error {
+			networks, err := ParseNetworks(value)
 			if err == nil {
 				*list(into.sourceRanges()) = networks
 			}
@@ -62,7 +62,7 @@ func allowlist() Annotation {
 func whitelist() Annotation {
 	a := sourceRange("whitelist-source-range", "The older name of allowlist-source-range, which takes precedence.",
 		func(s *SourceRanges) *[]netip.Prefix { return &s.Whitelist })
-	a.idle = func(v *Values) string {
+	a.Idle = func(v *Values) string {
 		if v.SourceRanges != nil && v.SourceRanges.Allow != nil {
 			return allowlistSourceRange + " is also set, and takes precedence; remove one of the two"
 		}
@@ -76,12 +76,13 @@ func denylist() Annotation {
 		func(s *SourceRanges) *[]netip.Prefix { return &s.Deny })
 }
 
-func parseNetworks(value string) ([]netip.Prefix, error) {
+// ParseNetworks reads networks and addresses with commas between them.
+func ParseNetworks(value string) ([]netip.Prefix, error) {
 	if strings.TrimSpace(value) == "" {
 		return nil, errors.New("the list is empty; write networks such as 10.0.0.0/8, or remove the annotation to let everybody in")
 	}
-	if n := strings.Count(value, ",") + 1; n > maxNetworks {
-		return nil, fmt.Errorf("the list has %d entries; write at most %d, with larger networks", n, maxNetworks)
+	if n := strings.Count(value, ",") + 1; n > MaxNetworks {
+		return nil, fmt.Errorf("the list has %d entries; write at most %d, with larger networks", n, MaxNetworks)
 	}
 	var all []netip.Prefix
 	for text := range strings.SplitSeq(value, ",") {

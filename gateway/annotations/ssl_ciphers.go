@@ -13,8 +13,8 @@ func sslCiphers() Annotation {
 			"A change reloads nginx.",
 		Values:  `a cipher list of OpenSSL: names separated by ":", "," or spaces`,
 		Default: "ECDHE with AES-GCM or ChaCha20", Example: "ECDHE+AES256:!SHA1", Risk: Low, Scope: Host,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			words := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(":, \n", r) })
 			list, err := model.ParseCiphers(strings.Join(words, ":"))
 			if err == nil {
@@ -29,8 +29,8 @@ func sslPreferServerCiphers() Annotation {
 	return Annotation{
 		Name:   "ssl-prefer-server-ciphers",
 		Doc:    "Chooses the cipher by the order of ssl-ciphers instead of the client's order. The same rules apply as to ssl-ciphers.",
-		Values: boolValues, Default: "true", Example: "false", Risk: Low, Scope: Host,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.Ciphers.ClientOrder = !on }),
+		Values: BooleanValues, Default: "true", Example: "false", Risk: Low, Scope: Host,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.Ciphers.ClientOrder = !on }),
 	}
 }

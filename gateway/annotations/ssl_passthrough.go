@@ -6,12 +6,12 @@ func sslPassthrough() Annotation {
 		Doc: "Sends TLS connections for the hosts of the Ingress, by their server name and without decrypting them, to the backend of the path /. " +
 			"Source ranges apply to the connections. With authentication on the host, it is refused and TLS ends at the gateway. " +
 			"Other paths and annotations apply to plain HTTP only.",
-		Values:  boolValues,
+		Values:  BooleanValues,
 		Default: "false",
 		Example: "true",
 		Risk:    Low,
 		Scope:   Host,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.Passthrough = on }),
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.Passthrough = on }),
 	}
 }

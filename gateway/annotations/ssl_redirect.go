@@ -10,8 +10,8 @@ func sslRedirect() Annotation {
 		Example: "false",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {
 				into.SSLRedirect = &on

@@ -18,7 +18,7 @@ func streamFamily() []Annotation {
 	const proxied = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
 	versions := []string{"off", "v1", "v2"}
 	flag := func(name, doc string, set func(*Values, bool)) Annotation {
-		return Annotation{Name: name, Doc: doc + proxied, Values: boolValues, Default: "false", Example: "true", Risk: Low, Scope: Service, parse: inBooleans(set)}
+		return Annotation{Name: name, Doc: doc + proxied, Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Service, Parse: Boolean(set)}
 	}
 	return []Annotation{
 		flag("accept-proxy-protocol", "Expects a PROXY protocol header, v1 or v2, on each TCP connection to the load balancer. "+
@@ -27,8 +27,8 @@ func streamFamily() []Annotation {
 		flag("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) { v.balancing().Stream.Retry = on }),
 		{
 			Name: "proxy-protocol", Doc: "Begins each TCP connection to a pod with a PROXY protocol header, which names the client." + proxied,
-			Values: wordValues(versions), Default: "off", Example: "v2", Risk: Low, Scope: Service,
-			parse: inWords(versions, func(v *Values, word string) { v.balancing().Stream.SendProxy = uint8(slices.Index(versions, word)) }),
+			Values: WordValues(versions), Default: "off", Example: "v2", Risk: Low, Scope: Service,
+			Parse: Word(versions, func(v *Values, word string) { v.balancing().Stream.SendProxy = uint8(slices.Index(versions, word)) }),
 		},
 	}
 }
@@ -54,16 +54,16 @@ func OfAddresses() []Annotation {
 	return []Annotation{{
 		Name: "address-pool", Doc: "The pool that a load balancer gets its addresses from." + also,
 		Values: poolValues, Default: "any pool that assigns automatically", Example: "public", Risk: Low, Scope: Service,
-		parse: matching(poolName, poolValues, func(v *Values, name string) { v.Addresses.Pool = name }),
+		Parse: matching(poolName, poolValues, func(v *Values, name string) { v.Addresses.Pool = name }),
 	}, {
 		Name: "allow-shared-ip", Doc: "Load balancers with the same value share an address if their ports differ." + also,
 		Values: keyValues, Default: "the address is not shared", Example: "dns", Risk: Low, Scope: Service,
-		parse: matching(sharingKey, keyValues, func(v *Values, key string) { v.Addresses.SharingKey = key }),
+		Parse: matching(sharingKey, keyValues, func(v *Values, key string) { v.Addresses.SharingKey = key }),
 	}, {
 		Name: "loadBalancerIPs", Doc: "The addresses that a load balancer asks for. They must be in a pool." + also,
 		Values: "an address, or one of each family with a comma between them", Default: "spec.loadBalancerIP, or any free address",
 		Example: "192.0.2.20,2001:db8::20", Risk: Low, Scope: Service,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			wanted, err := ParseWanted(value)
 			if err == nil {
 				into.Addresses.Wanted = wanted

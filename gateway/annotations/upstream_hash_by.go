@@ -41,8 +41,8 @@ func upstreamHashBy() Annotation {
 		Example: "$request_uri$host",
 		Risk:    High,
 		Scope:   Paths,
-		lenient: true,
-		parse: func(value string, into *Values) error {
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
 			parts, err := ParseHashBy(value)
 			if err == nil {
 				into.balancing().Hash = parts
@@ -57,14 +57,14 @@ func upstreamHashBySubset() Annotation {
 		Name: "upstream-hash-by-subset",
 		Doc: "Makes upstream-hash-by select a group of upstream-hash-by-subset-size peers instead of one; each request gets a random " +
 			"peer of the group. This spreads uneven loads.",
-		Values:  boolValues,
+		Values:  BooleanValues,
 		Default: "false",
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		parse:   inBooleans(func(v *Values, on bool) { v.balancing().HashSubset = on }),
-		idle:    withoutHash,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().HashSubset = on }),
+		Idle:    withoutHash,
 	}
 }
 
@@ -72,15 +72,15 @@ func upstreamHashBySubsetSize() Annotation {
 	return Annotation{
 		Name:    "upstream-hash-by-subset-size",
 		Doc:     "Number of peers in a group of upstream-hash-by-subset.",
-		Values:  numberValues(minSubset, maxSubset),
+		Values:  NumberValues(minSubset, maxSubset),
 		Default: fmt.Sprint(claim.DefaultSubset),
 		Example: "3",
 		Risk:    Low,
 		Scope:   Paths,
-		lenient: true,
-		capped:  true,
-		parse:   inNumbers(minSubset, maxSubset, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
-		idle: func(v *Values) string {
+		Lenient: true,
+		Capped:  true,
+		Parse:   Number(minSubset, maxSubset, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
+		Idle: func(v *Values) string {
 			if why := withoutHash(v); why != "" {
 				return why
 			}

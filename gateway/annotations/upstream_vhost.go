@@ -30,7 +30,7 @@ func upstreamVhost() Annotation {
 		Example: "$service_name.$namespace.svc",
 		Risk:    Low,
 		Scope:   Paths,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			host, err := parsePeerHost(value)
 			if err == nil {
 				into.PeerHost = host

@@ -12,7 +12,7 @@ func useRegex() Annotation {
 		Example: "true",
 		Risk:    Low,
 		Scope:   Host,
-		parse: func(value string, into *Values) error {
+		Parse: func(value string, into *Values) error {
 			on, err := parseBool(value)
 			if err == nil {
 				into.UseRegex = on

@@ -9,13 +9,14 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 )
 
 // TestValues gives each annotation what it must take, at the ends of its range, and what it must refuse with a hint.
 func TestValues(t *testing.T) {
 	known := map[string]annotations.Annotation{}
-	for _, a := range annotations.All() {
+	for _, a := range all.Annotations() {
 		known[a.Name] = a
 	}
 	for _, a := range annotations.OfService() {
@@ -257,7 +258,7 @@ func TestTogether(t *testing.T) {
 		for k, v := range c.in {
 			in[annotations.DefaultPrefix+"/"+k] = v
 		}
-		_, faults := annotations.NewReader("").Read(in)
+		_, faults := all.NewReader("").Read(in)
 		got := map[string]annotations.FaultKind{}
 		for _, f := range faults {
 			got[strings.TrimPrefix(f.Name, annotations.DefaultPrefix+"/")] = f.Kind
@@ -292,7 +293,7 @@ func TestServiceReader(t *testing.T) {
 // TestServiceAnnotationOnAnIngress: it does nothing there, which nobody would notice before the peers fail.
 func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	in := map[string]string{"headgate.io/eject": "nonsense", "headgate.io/deny-paths": "/a"}
-	values, faults := annotations.NewReader("").Read(in)
+	values, faults := all.NewReader("").Read(in)
 	if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}
@@ -300,7 +301,7 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 		t.Errorf("faults %+v", faults)
 	}
 	// Where the administrator gives Ingresses that prefix, the names are theirs.
-	if _, faults := annotations.NewReader("headgate.io").Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
+	if _, faults := all.NewReader("headgate.io").Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
 		t.Errorf("under a prefix of Ingresses: %+v", faults)
 	}
 }

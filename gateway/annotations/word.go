@@ -7,42 +7,43 @@ import (
 	"headgate/gateway/model"
 )
 
-// inWords makes a parse function for one of some words.
-func inWords(words []string, set func(*Values, string)) func(string, *Values) error {
-	return func(value string, into *Values) error {
+// Word makes a parse function for one of some words.
+func Word[S any](words []string, set func(*S, string)) func(string, *S) error {
+	return func(value string, into *S) error {
 		for _, w := range words {
 			if value == w {
 				set(into, w)
 				return nil
 			}
 		}
-		return fmt.Errorf("%s is not known; write %s", model.QuoteWord(value), wordValues(words))
+		return fmt.Errorf("%s is not known; write %s", model.QuoteWord(value), WordValues(words))
 	}
 }
 
-// inWordsOfAnyCase is inWords for words that ingress-nginx takes in capitals and small letters; set gets the
+// WordOfAnyCase is Word for words that ingress-nginx takes in capitals and small letters; set gets the
 // word as it stands in the list.
-func inWordsOfAnyCase(words []string, set func(*Values, string)) func(string, *Values) error {
-	return func(value string, into *Values) error {
+func WordOfAnyCase[S any](words []string, set func(*S, string)) func(string, *S) error {
+	return func(value string, into *S) error {
 		for _, w := range words {
 			if strings.EqualFold(value, w) {
 				set(into, w)
 				return nil
 			}
 		}
-		return fmt.Errorf("%s is not known; write %s", model.QuoteWord(value), wordValues(words))
+		return fmt.Errorf("%s is not known; write %s", model.QuoteWord(value), WordValues(words))
 	}
 }
 
-// onOff makes a parse function for nginx's flags.
-func onOff(set func(*Values, bool)) func(string, *Values) error {
-	return inWords([]string{"on", "off"}, func(v *Values, word string) { set(v, word == "on") })
+// OnOff makes a parse function for nginx's flags.
+func OnOff[S any](set func(*S, bool)) func(string, *S) error {
+	return Word([]string{"on", "off"}, func(v *S, word string) { set(v, word == "on") })
 }
 
-const onOffValues = `"on" or "off"`
+// OnOffValues documents the values of OnOff.
+const OnOffValues = `"on" or "off"`
 
-// wordValues documents the values of inWords: `"a", "b" or "c"`.
-func wordValues(words []string) string {
+// WordValues documents the values of Word: `"a", "b" or "c"`.
+func WordValues(words []string) string {
 	quoted := make([]string, len(words))
 	for i, w := range words {
 		quoted[i] = `"` + w + `"`

@@ -22,8 +22,8 @@ func (e rangeError) Error() string {
 }
 
 // Trim removes the space around a value, as a Reader does before it parses. As in ingress-nginx, a boolean keeps it and so is wrong.
-func (a Annotation) Trim(value string) string {
-	if a.Values == boolValues {
+func (a Of[S]) Trim(value string) string {
+	if a.Values == BooleanValues {
 		return value
 	}
 	return strings.TrimSpace(value)
@@ -33,19 +33,19 @@ func (a Annotation) Trim(value string) string {
 func (r *Reader) wrongValue(a Annotation, err error, in map[string]string, into *Values) Fault {
 	full := r.prefix + a.Name
 	var outside rangeError
-	if a.capped && errors.As(err, &outside) && outside.above && a.Parse(outside.high, into) == nil {
+	if a.Capped && errors.As(err, &outside) && outside.above && a.Parse(outside.high, into) == nil {
 		return Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", full, err, outside.high)}
 	}
 	empty := a.Scope != Service && strings.TrimSpace(in[full]) == "" // templates leave these behind
 	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && in[r.prefix+"proxy-ssl-secret"] == ""
 	f := a.invalid(full, err)
-	if !a.guards && (a.lenient || empty || unused) {
+	if !a.Guards && (a.Lenient || empty || unused) {
 		f.Kind = Defaulted
 		f.Message += "; until then the default is used: " + a.Default
 	}
 	return f
 }
 
-func (a Annotation) invalid(full string, err error) Fault {
-	return Fault{Name: full, Kind: Invalid, Closes: a.guards, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
+func (a Of[S]) invalid(full string, err error) Fault {
+	return Fault{Name: full, Kind: Invalid, Closes: a.Guards, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
 }

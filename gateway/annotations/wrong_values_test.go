@@ -7,10 +7,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
 )
 
 func readOne(name, value string) (annotations.Values, []annotations.Fault) {
-	return annotations.NewReader("").Read(map[string]string{annotations.DefaultPrefix + "/" + name: value})
+	return all.NewReader("").Read(map[string]string{annotations.DefaultPrefix + "/" + name: value})
 }
 
 // ingress-nginx serves an Ingress with any of these values.
@@ -47,7 +48,7 @@ func TestWrongValuesOpenNothing(t *testing.T) {
 	for name, value := range map[string]string{
 		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes", "proxy-ssl-verify": "true",
 	} {
-		_, faults := annotations.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
+		_, faults := all.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
 		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {
 			t.Errorf("%s: %q: faults %+v", name, value, faults)
 		}
@@ -71,7 +72,7 @@ func TestASecretInThePlaceOfANameIsNotQuoted(t *testing.T) {
 	} {
 		in := map[string]string{prefix + "auth-url": "http://auth.test/", prefix + "auth-type": "basic", prefix + "auth-secret": "users"}
 		in[prefix+name] = value
-		_, faults := annotations.NewReader("").Read(in)
+		_, faults := all.NewReader("").Read(in)
 		if len(faults) == 0 {
 			t.Errorf("%s: %q is accepted", name, value)
 		}

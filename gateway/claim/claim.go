@@ -51,7 +51,7 @@ type Claim struct {
 	Guards string
 	// Redirects is set if a redirect is to hide the backends. A last good version without one is not served.
 	Redirects bool
-	// Patterns are the regular expressions of Filters.Rules.
+	// Patterns are the regular expressions of snippets.
 	Patterns []Pattern
 	// Unchecked are regular expressions of matches whose RegexVerdict the source waits for.
 	Unchecked []string
@@ -66,6 +66,11 @@ type Claim struct {
 	Canary *Canary
 	// Problems are those that can be seen without looking at other objects.
 	Problems []problem.Problem
+}
+
+// Pattern is a regular expression outside of a path, which the proxy must accept before the claim is served.
+type Pattern struct {
+	Text, Field string
 }
 
 // Key names the object.

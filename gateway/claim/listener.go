@@ -53,7 +53,7 @@ func (l *Listener) TLSNaming(host model.HostName) *TLS {
 	return &l.TLS[l.names[at].index]
 }
 
-// ClientCertificates asks the clients of a host for a certificate. See model.ClientCertificate.
+// ClientCertificates asks the clients of a host for a certificate. See package clientcertificate.
 type ClientCertificates struct {
 	// Secret holds the authorities. It has no name if the settings cannot be read.
 	Secret    Ref

@@ -85,47 +85,28 @@ type Filters struct {
 	ToHTTPS           Redirect
 	KeepTrailingSlash bool // in the redirect to https
 	RedirectWithPort  bool // likewise
-	// ResponseHeaders names a ConfigMap of headers.
-	ResponseHeaders Ref
-	// ErrorPages may be nil.
-	ErrorPages *ErrorPages
 	// Rewrite applies to matches by regular expression only.
 	Rewrite Rewrite
-	// Auth and ClientLimits are nil where there are none.
-	Auth         *Auth
-	ClientLimits *ClientLimits
-	// Firewall is nil if requests are not inspected.
-	Firewall *model.Firewall
-	// Mirror is nil if requests are not copied.
-	Mirror *Mirror
-	// Copies and Checks are mirrors and authentication servers that are named as backends.
-	Copies []Copy
-	Checks []AuthzCheck
+	// List has at most one filter of each kind. gateway/compose resolves those that depend on other objects.
+	List []model.Filter
+	// Checks are those of List that keep clients out of an Ingress.
+	Checks []model.Filter
+	// Callees are the backends that those of List send requests of their own to.
+	Callees []Callee
+	// Bytes is an upper bound of what List adds to a route in the memory of the proxy.
+	Bytes int
 	// Invalid says why a filter cannot be applied. The requests get 500.
 	Invalid string
 	// Unserved says why access control that the author asked for cannot be served. The requests get an error.
 	Unserved string
-	// Rules is nil without snippets.
-	Rules *Rules
-	// Steps are those that depend on no other object.
-	Steps []model.Step
-	// Bytes is an upper bound of what all steps add to a route in the memory of the proxy.
-	Bytes int
 }
 
-// Add appends a step that takes at most the given number of bytes.
-func (f *Filters) Add(step model.Step, bytes int) {
-	f.Steps = append(f.Steps, step)
-	f.Bytes += bytes
-}
-
-// ErrorPages asks for another backend to answer in place of errors.
-type ErrorPages struct {
-	Statuses model.Statuses
-	// OwnOnly lets the errors of peers pass.
-	OwnOnly bool
-	// Service also stands in for a backend without endpoints. With "", the configuration decides who serves the pages.
-	Service string
+// Callee is a backend that the proxy sends requests of its own to.
+type Callee struct {
+	Backend Backend
+	// Settings give protocol and TLS. HTTP2 asks for that version whatever they say.
+	Settings *Settings
+	HTTP2    bool
 }
 
 // Redirect says when a request over http is redirected to https.

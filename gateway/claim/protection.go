@@ -3,18 +3,29 @@ package claim
 import (
 	"slices"
 	"strings"
+
+	"headgate/gateway/model"
 )
 
 // Protects reports whether the claim asks for a check on one of its paths.
 func (c *Claim) Protects(p *Path) bool {
 	f := p.Filters
+	exempts := func(check model.Filter) bool {
+		e, may := check.(Exempter)
+		return may && e.Exempts(p)
+	}
 	switch {
 	case p.Guards != "" || f.Unserved != "" || c.Withheld != "" || c.Clients != nil:
 		return true
-	case f.Auth.Exempts(p):
-		return c.Listener.ClientCertificates != nil || f.Firewall != nil || f.Rules != nil && f.Rules.Restricts
+	case !slices.ContainsFunc(f.Checks, exempts):
+		return c.Guards != ""
 	}
-	return c.Guards != ""
+	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(f.Checks, func(check model.Filter) bool { return !exempts(check) })
+}
+
+// Exempter is a check that leaves some paths of its object open.
+type Exempter interface {
+	Exempts(*Path) bool
 }
 
 // ProtectsAny reports whether the claim asks for any check.
@@ -22,11 +33,6 @@ func (c *Claim) ProtectsAny() bool {
 	return slices.ContainsFunc(c.Hosts, func(h Host) bool {
 		return h.Fallback != nil && c.Protects(h.Fallback) || slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
 	})
-}
-
-// Exempts reports whether the path needs no authentication although its object asks for it. a may be nil.
-func (a *Auth) Exempts(p *Path) bool {
-	return a != nil && slices.ContainsFunc(a.Except, func(prefix string) bool { return strings.HasPrefix(p.Value, prefix) })
 }
 
 // MatchKey is equal for matches that are written alike.

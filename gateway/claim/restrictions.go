@@ -4,10 +4,8 @@ import "headgate/gateway/model"
 
 // Restrictions are the access control that the administrator has configured for every route. A nil field means none.
 type Restrictions struct {
-	Clients  *model.Clients
-	Auth     *Auth
-	Firewall *model.Firewall
-	Rules    *Rules
+	Clients *model.Clients
+	Checks  []model.Filter
 	// Guards is as in Claim.
 	Guards string
 	// Withheld says why they cannot be enforced. Routes then answer 503.

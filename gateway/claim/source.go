@@ -33,7 +33,8 @@ type Object interface {
 	RulesField() string
 	PathFields(Position) PathFields
 	TLSFields(index int) TLSFields
-	Setting(SettingID) Setting
+	// Setting takes the name of the annotation that sets it on an Ingress, without the prefix.
+	Setting(name string) Setting
 }
 
 // PathFields name the fields behind a Path, such as "spec.rules[0].http.paths[1].path".
@@ -45,34 +46,6 @@ type PathFields struct {
 type TLSFields struct {
 	Whole, Secret string
 }
-
-// SettingID stands for a setting whose faults only show beside other objects.
-type SettingID uint8
-
-// The settings that gateway/compose reports on.
-const (
-	SettingPeerHost           SettingID = iota // Settings.PeerHost
-	SettingAlias                               // Host.Aliases
-	SettingRedirectAlias                       // those with Alias.Redirect
-	SettingRoot                                // Claim.Root
-	SettingResponseHeaders                     // Filters.ResponseHeaders
-	SettingFastCGIParams                       // Settings.FastCGIParams
-	SettingErrorStatuses                       // ErrorPages.Statuses
-	SettingErrorService                        // ErrorPages.Service
-	SettingAuthURL                             // ExternalAuth.URL
-	SettingAuthHeaders                         // ExternalAuth.HeadersFrom
-	SettingAuthSecret                          // PasswordAuth.Secret
-	SettingBandwidth                           // ClientLimits.BytesPerSecond
-	SettingPeerSecret                          // PeerTLS.Secret
-	SettingPeerVerify                          // PeerTLS.Verify
-	SettingClientCertificates                  // Listener.ClientCertificates
-	SettingPassthrough                         // Listener.Passthrough
-	SettingCiphers                             // Listener.Ciphers.List
-	SettingCipherOrder                         // Listener.Ciphers.ClientOrder
-	SettingCanaryPattern                       // Canary.Pattern
-	SettingFirewall                            // Filters.Firewall
-	SettingMirror                              // Mirror.URL
-)
 
 // Setting is how an object spells a setting.
 type Setting struct {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -98,11 +99,11 @@ func (b *Builder) chooseAlias(name model.HostName, rules []*entry) *aliasClaim {
 }
 
 func (a aliasClaim) conflict(why string) problem.Problem {
-	id := claim.SettingAlias
+	name := "server-alias"
 	if a.Redirect {
-		id = claim.SettingRedirectAlias
+		name = "from-to-www-redirect"
 	}
-	setting := a.entry.served.Object.Setting(id)
+	setting := a.entry.served.Object.Setting(name)
 	return a.entry.served.Warning(setting.Field, problem.HostConflict, fmt.Sprintf("%s: the name %q is not used: %s", setting.Title, a.Name, why))
 }
 
@@ -189,7 +190,7 @@ func (h *hostBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput {
 func (h *hostBuild) buildRedirectHost(by *version) hostOutput {
 	route := &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
-		Steps:    []model.Step{model.Redirect{Status: h.options.redirectStatus(), Host: h.name}},
+		Filters:  []model.Filter{redirect.Filter{Status: h.options.redirectStatus(), Host: h.name}},
 		Timeouts: h.options.Defaults.Timeouts, Retry: h.options.Defaults.Retry, MaxBodyBytes: h.options.DefaultMaxBodyBytes,
 		Profile: h.profile,
 		Source:  model.Source{Kind: by.Kind, Namespace: by.Meta.Namespace, Name: by.Meta.Name},

@@ -17,6 +17,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -60,7 +61,7 @@ type Options struct {
 	RuleMaxBodyBytes int64 `json:",omitzero"`
 	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
-	Firewall FirewallOptions
+	Firewall filter.FirewallOptions
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard
 	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
@@ -215,7 +216,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.sharePeers()
 	b.checkCertificates(now)
 	b.forget()
-	b.forgetUsers()
+	b.memo.Forget(b.inUse)
 	r := b.result(s)
 	b.addReport(r)
 	if len(r.UnknownRegexes) == 0 { // else an object is held back that may name a Secret

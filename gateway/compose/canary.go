@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
@@ -107,20 +108,20 @@ func (h *hostBuild) reportLoneCanaries(served []candidate) {
 }
 
 // addCanaries never closes the route: a canary that cannot be used is left out.
-func (h *hostBuild) addCanaries(main *candidate, r *model.Route) string {
+func (h *hostBuild) addCanaries(main *candidate, r *model.Route) {
 	if len(h.canaries) == 0 || r.Elsewhere() {
-		return ""
+		return
 	}
-	step := model.Canaries{Session: sessionName(main.path.Settings.Balancing)}
+	f := canary.Filter{Session: sessionName(main.path.Settings.Balancing)}
 	const all = 1 + 1e-9 // allows for rounding
 	shares := 0.0
 	for _, c := range h.canaries[main.canaryKey()] {
-		canary, usable := h.canaryOf(&c, main, r)
+		one, usable := h.canaryOf(&c, main, r)
 		if !usable {
 			continue
 		}
-		step.List = append(step.List, canary)
-		if shares += float64(canary.Weight) / float64(canary.Total); shares > all && canary.Weight > 0 {
+		f.List = append(f.List, one)
+		if shares += float64(one.Weight) / float64(one.Total); shares > all && one.Weight > 0 {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
@@ -129,21 +130,20 @@ func (h *hostBuild) addCanaries(main *candidate, r *model.Route) string {
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.version.Key())))
 		}
 	}
-	if len(step.List) > 0 {
-		r.Steps = append(r.Steps, step)
+	if len(f.List) > 0 {
+		r.Filters = append(r.Filters, f)
 	}
-	return ""
 }
 
-func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (model.Canary, bool) {
+func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
 	if c.version.Canary.Restricted && main.version.Guards == "" && main.entry.clients == nil {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there; until then the canary gets no requests", main.version.Key())))
-		return model.Canary{}, false
+		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)
 	if service == nil {
-		return model.Canary{}, false
+		return canary.Canary{}, false
 	}
 	balancing := canaryBalancing(c, main)
 	choice := h.choosePolicy(balancing, service)
@@ -152,12 +152,12 @@ func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (model.Canary, 
 	}
 	ref := upstreamRef{service: service.Key, port: port, policy: choice.policy}
 	h.usedUpstreams = append(h.usedUpstreams, ref)
-	canary := model.Canary{CanaryRule: c.version.Canary.CanaryRule, Upstream: ref.id(), Source: c.version.source()}
-	canary.Source.Service, canary.Source.Port = service.Name, strconv.Itoa(int(port))
+	one := canary.Canary{CanaryRule: c.version.Canary.CanaryRule, Upstream: ref.id()}
+	one.From = [5]string{c.version.Kind, c.version.Meta.Namespace, c.version.Meta.Name, service.Name, strconv.Itoa(int(port))}
 	if name := sessionName(balancing); name != "" && !c.version.Canary.IgnoreSessions {
-		canary.Session, canary.Mark = name, balancing.Cookie.Mark
+		one.Session, one.Mark = name, balancing.Cookie.Mark
 	}
-	return canary, true
+	return one, true
 }
 
 // canaryService finds the backend of a canary, or reports why there is none and returns nil.
@@ -211,6 +211,6 @@ func (b *Builder) canaryPatternProblems(v *version) []problem.Problem {
 	if verdict == "" {
 		return nil
 	}
-	return []problem.Problem{v.Problem(v.Object.Setting(claim.SettingCanaryPattern).Field, problem.InvalidRegex, fmt.Sprintf(
+	return []problem.Problem{v.Problem(v.Object.Setting("canary-by-header-pattern").Field, problem.InvalidRegex, fmt.Sprintf(
 		"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(redact.Pattern(v.Canary.Pattern)), redact.Verdict(v.Canary.Pattern, verdict)))}
 }

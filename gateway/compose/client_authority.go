@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"fmt"
 
-	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -85,7 +84,7 @@ func (h *hostBuild) authorityOf(v *version) *authority {
 }
 
 func (h *hostBuild) refuseCertificates(v *version, reason problem.Reason, message string) {
-	field := v.Object.Setting(claim.SettingClientCertificates).Field
+	field := v.Object.Setting("auth-tls-secret").Field
 	h.problems = append(h.problems, v.Problem(field, reason, message+"; until then the paths answer 503"))
 }
 

@@ -1,12 +1,11 @@
 package compose
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
-	"headgate/gateway/claim"
+	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
@@ -23,23 +22,23 @@ func (h *hostBuild) requireCertificate(c *candidate, r *model.Route) string {
 	if own != nil && !h.handshake.verified[c.entry] {
 		return "its authorities for client certificates cannot be used"
 	}
-	step := model.ClientCertificate{Authority: h.handshake.authority, Verify: model.VerifyAnyCA, Cleartext: h.servedInCleartext(c, r)}
+	check := clientcertificate.Filter{Authority: h.handshake.authority, Verify: model.VerifyAnyCA, Cleartext: h.servedInCleartext(c, r)}
 	asked := own != nil
 	if asked {
-		tighten(&step, own)
+		check.Tighten(own)
 	}
 	if first := h.askerFor(c.entry); first != nil && first != c.entry {
 		asked = true
-		tighten(&step, first.served.Listener.ClientCertificates)
+		check.Tighten(first.served.Listener.ClientCertificates)
 		if !h.handshake.verified[first] {
-			if why := h.closeForNeighbour(c, first.served); !step.Cleartext {
+			if why := h.closeForNeighbour(c, first.served); !check.Cleartext {
 				return why
 			}
-			step.Authority = noAuthority
+			check.Authority = noAuthority
 		}
 	}
 	if asked {
-		r.Steps = append(r.Steps, step)
+		r.Filters = append(r.Filters, check)
 	}
 	return ""
 }
@@ -56,14 +55,6 @@ func (h *hostBuild) askerFor(e *entry) *entry {
 	return nil
 }
 
-func tighten(step *model.ClientCertificate, asked *claim.ClientCertificates) {
-	step.Verify = step.Verify.Stricter(asked.Verify)
-	step.ErrorPage, step.Pass = cmp.Or(step.ErrorPage, asked.ErrorPage), step.Pass || asked.Pass
-	if asked.Subject != "" && !slices.Contains(step.Subjects, asked.Subject) {
-		step.Subjects = append(step.Subjects, asked.Subject)
-	}
-}
-
 // servedInCleartext reports whether the author of a path means it to be open over http: it is a path for ACME challenges, or its
 // object neither requires certificates nor redirects to https.
 func (h *hostBuild) servedInCleartext(c *candidate, r *model.Route) bool {
@@ -74,12 +65,12 @@ func (h *hostBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	if own := c.version.Listener.ClientCertificates; own != nil && own.Required() {
 		return false
 	}
-	return !slices.ContainsFunc(r.Filters, func(f model.Filter) bool { _, ok := f.(model.RedirectHTTPS); return ok })
+	return !slices.ContainsFunc(r.Inline, func(f model.Inline) bool { _, ok := f.(model.RedirectHTTPS); return ok })
 }
 
 func (h *hostBuild) closeForNeighbour(c *candidate, asker *version) string {
 	why := fmt.Sprintf("%s has host %q ask all clients for a certificate (%s), and these cannot be verified",
-		asker.Key(), h.name, asker.Object.Setting(claim.SettingClientCertificates).Name)
+		asker.Key(), h.name, asker.Object.Setting("auth-tls-secret").Name)
 	h.problems = append(h.problems, c.version.Problem(c.version.Object.RulesField(), problem.HostConflict,
 		why+"; requests over https get 503; fix the problems of that object, or use another host"))
 	return why

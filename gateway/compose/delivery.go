@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/delivery"
 	"headgate/gateway/model"
 )
 
@@ -12,11 +13,11 @@ import (
 const longestSilence = 24 * 24 * time.Hour
 
 // addDelivery gives a route its deadlines, retries, session and pushed TLS.
-func (h *hostBuild) addDelivery(c *candidate, r *model.Route) string {
+func (h *hostBuild) addDelivery(c *candidate, r *model.Route) {
 	settings := c.path.Settings
 	d := settings.Delivery
 	if d == nil && !settings.Patient || r.Elsewhere() {
-		return ""
+		return
 	}
 	if settings.Patient {
 		silence := longestSilence
@@ -26,13 +27,11 @@ func (h *hostBuild) addDelivery(c *candidate, r *model.Route) string {
 		r.Timeouts.Send, r.Timeouts.Read = max(r.Timeouts.Send, silence), max(r.Timeouts.Read, silence)
 	}
 	if d != nil {
-		h.useTLS(d.TLS)
-		r.Steps, r.Profile = append(r.Steps, *d), supervised(r.Profile)
+		r.Filters, r.Profile = append(r.Filters, delivery.New(h.env(c, r), d)), supervised(r.Profile)
 	}
-	return ""
 }
 
-// supervised returns the twin of a profile for routes with the step Delivery. nginx itself must not retry answers there.
+// supervised returns the twin of a profile for routes with a Delivery. nginx itself must not retry answers there.
 func supervised(p model.Profile) model.Profile {
 	const unanswered = model.RetryError | model.RetryTimeout
 	if p.RetryOn != 0 {
@@ -51,26 +50,15 @@ func supervisedTwins(p model.Profile) []model.Profile {
 	return []model.Profile{supervised(p), supervised(secured)}
 }
 
-// useTLS has settings pushed that a step of the host names. t may be nil.
-func (h *hostBuild) useTLS(t *model.BackendTLS) {
-	if t == nil {
-		return
-	}
-	if h.backendTLS == nil {
-		h.backendTLS = map[model.BackendTLSID]*model.BackendTLS{}
-	}
-	h.backendTLS[t.ID] = t
-}
-
-// deliveryBytes bounds what the steps Delivery of some paths take of the proxy's memory, and those of their TLS settings that are not
+// deliveryBytes bounds what the Delivery filters of some paths take of the proxy's memory, and those of their TLS settings that are not
 // in seen yet.
-func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (steps, tls int64) {
-	const perStep, perNames = 1024, 2048
+func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filters, tls int64) {
+	const perFilter, perNames = 1024, 2048
 	count := func(d *model.Delivery) {
 		if d == nil {
 			return
 		}
-		steps += perStep
+		filters += perFilter
 		if t := d.TLS; t != nil && !seen[t.ID] {
 			seen[t.ID] = true
 			tls += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
@@ -79,12 +67,9 @@ func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (steps,
 	for i := range paths {
 		p := &paths[i]
 		count(p.Settings.Delivery)
-		for _, to := range p.Filters.Copies {
-			count(to.Settings.Delivery)
-		}
-		for _, to := range p.Filters.Checks {
+		for _, to := range p.Filters.Callees {
 			count(to.Settings.Delivery)
 		}
 	}
-	return steps, tls
+	return filters, tls
 }

@@ -1,14 +1,14 @@
 package compose
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
-	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
 )
 
 // fastCGI gives a route its FastCGI parameters, or returns why it is closed.
@@ -17,21 +17,25 @@ func (h *hostBuild) fastCGI(c *candidate, r *model.Route) string {
 		return ""
 	}
 	asked := c.path.Settings
-	data, closed := h.optionalConfigMap(c, asked.FastCGIParams, claim.SettingFastCGIParams)
-	if closed != "" || asked.FastCGIIndex == "" && len(data) == 0 {
-		return closed
+	env, setting := h.env(c, r), c.version.Object.Setting("fastcgi-params-configmap")
+	configMap, err := env.OptionalConfigMap(asked.FastCGIParams, setting)
+	if err != nil {
+		return err.Error()
+	}
+	data := cmp.Or(configMap, &snapshot.ConfigMap{}).Data
+	if asked.FastCGIIndex == "" && len(data) == 0 {
+		return ""
 	}
 	f, content := &model.FastCGI{Index: asked.FastCGIIndex}, []byte(asked.FastCGIIndex)
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		param, err := model.ParseFastCGIParam(name, data[name])
 		if err != nil {
-			return h.refuseConfigMap(c, asked.FastCGIParams, claim.SettingFastCGIParams, err.Error())
+			return env.RefuseConfigMap(configMap.Key, setting, err.Error()).Error()
 		}
 		f.Params = append(f.Params, param)
 		content = fmt.Appendf(content, "\n%s=%s", name, data[name])
 	}
-	sum := sha256.Sum256(content)
-	f.ID = model.FastCGIID(hex.EncodeToString(sum[:16]))
+	f.ID = model.FastCGIID(filter.Hash(content))
 	r.Profile.FastCGI = f.ID
 	if h.fastcgis == nil {
 		h.fastcgis = map[model.FastCGIID]*model.FastCGI{}

@@ -1,50 +1,59 @@
 package compose
 
 import (
-	"headgate/gateway/claim"
+	"cmp"
+	"slices"
+
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
-// addCalls adds the authentication servers and mirrors that are named as backends. Only the former can close a route.
-func (h *hostBuild) addCalls(c *candidate, r *model.Route) (closed string) {
-	var checks []model.AuthzCheck
-	for _, asked := range c.path.Filters.Checks {
-		if asked.To, closed = h.callee(c, asked.Callee); closed != "" {
-			return closed
+// readyFilters are those that need not be resolved.
+func readyFilters(list []model.Filter) []model.Filter {
+	resolves := func(f model.Filter) bool { _, is := f.(filter.Resolver); return is }
+	if slices.ContainsFunc(list, resolves) {
+		return slices.DeleteFunc(slices.Clone(list), resolves)
+	}
+	return slices.Clip(list) // routes share it
+}
+
+// addFilters gives a route the filters that depend on other objects. It returns why the route must be closed, or "".
+func (h *hostBuild) addFilters(c *candidate, r *model.Route) string {
+	for _, asked := range c.path.Filters.List {
+		if resolver, is := asked.(filter.Resolver); is {
+			f, err := resolver.Resolve(h.env(c, r))
+			if err != nil {
+				return cmp.Or(err.Error(), "a filter cannot be applied")
+			}
+			if f != nil {
+				r.Filters = append(r.Filters, f)
+			}
 		}
-		checks = append(checks, asked.AuthzCheck)
 	}
-	if checks != nil {
-		r.Steps = append(r.Steps, model.ExtAuthz{Checks: checks})
+	// These depend on the other objects of the host, or on the backend.
+	h.completeSnippet(c, r)
+	if why := h.requireCertificate(c, r); why != "" {
+		return why
 	}
-	var copies []model.Copy
-	for _, asked := range c.path.Filters.Copies {
-		if to, why := h.callee(c, asked.Callee); why == "" {
-			asked.To = to
-			copies = append(copies, asked.Copy)
-		}
-	}
-	if copies != nil {
-		r.Steps = append(r.Steps, model.Mirror{Copies: copies, Body: true, Namespace: c.version.Meta.Namespace})
+	h.addCanaries(c, r)
+	h.addDelivery(c, r)
+	r.Profile.Steps = len(r.Filters) > 0
+	if r.Profile.Steps && h.name.Scoped() {
+		r.Profile = forFilters(r.Profile)
 	}
 	return ""
 }
 
-func (h *hostBuild) callee(c *candidate, asked claim.Callee) (to model.Callee, why string) {
-	other := *c
-	other.path = &claim.Path{Position: c.path.Position, Backend: asked.Backend, Settings: asked.Settings}
-	ref, _, why := h.resolve(&other)
-	if why != "" {
-		return to, why
+// openTo notes the only clients of a route, once for each host.
+func (h *hostBuild) openTo(c *model.Clients) model.ClientsID {
+	if c == nil {
+		return ""
 	}
-	h.remoteUpstreams = append(h.remoteUpstreams, ref)
-	to = model.Callee{Upstream: ref.id(), HTTP2: asked.HTTP2}
-	if p := asked.Settings.Proxying; p != nil && (p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS) {
-		to.HTTP2 = true
+	if h.clients == nil {
+		h.clients = map[model.ClientsID]*model.Clients{}
 	}
-	if d := asked.Settings.Delivery; d != nil && d.TLS != nil {
-		h.useTLS(d.TLS)
-		to.TLS = d.TLS.ID
+	if h.clients[c.ID] == nil {
+		h.clients[c.ID] = c
 	}
-	return to, ""
+	return c.ID
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/source/ingress"
@@ -13,11 +14,11 @@ import (
 
 func TestFirewallPackages(t *testing.T) {
 	inspected := anIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true", "enable-owasp-core-rules", "true")
-	builder := func(o FirewallOptions) *Builder {
+	builder := func(o filter.FirewallOptions) *Builder {
 		return New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}, Firewall: o})
 	}
-	complete := FirewallOptions{HasModule: true, HasCoreRules: true, Required: true}
-	for options, want := range map[FirewallOptions][2]string{
+	complete := filter.FirewallOptions{HasModule: true, HasCoreRules: true, Required: true}
+	for options, want := range map[filter.FirewallOptions][2]string{
 		{}:                                {"a/site", "libnginx-mod-http-modsecurity"},
 		{Required: true}:                  {"503", "libnginx-mod-http-modsecurity"},
 		{HasModule: true}:                 {"a/site", "modsecurity-crs"},

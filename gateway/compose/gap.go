@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 
+	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/model"
 )
 
@@ -130,12 +131,12 @@ func (c *comparison) judge(r, s *rule, h *hidden) (found, closed bool) {
 
 // uncheckedPorts narrows a port, where 0 means all, to those on which a route does not ask for the client certificate of its host.
 func (c *comparison) uncheckedPorts(r *rule, port uint16) (ports []uint16) {
-	step, asks := model.StepOf[model.ClientCertificate](r.Steps)
+	check, asks := model.FilterOf[clientcertificate.Filter](r.Filters)
 	if !asks || r.Withdrawn {
 		return []uint16{port}
 	}
 	for _, l := range c.listeners {
-		if step.Cleartext && l.Scheme == model.HTTP && cmp.Or(port, l.Address.Port()) == l.Address.Port() {
+		if check.Cleartext && l.Scheme == model.HTTP && cmp.Or(port, l.Address.Port()) == l.Address.Port() {
 			ports = append(ports, l.Address.Port())
 		}
 	}

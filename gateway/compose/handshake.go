@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 
-	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
@@ -15,7 +14,7 @@ import (
 type handshake struct {
 	askers    []*entry        // those that ask for client certificates, the oldest first
 	verified  map[*entry]bool // those of them whose authorities the server has
-	authority string          // see model.ClientCertificate
+	authority string          // see clientcertificate.Filter
 	wish      *serverWish     // nil for the default handshake
 }
 
@@ -141,9 +140,9 @@ func (h *hostBuild) chooseCiphers() (ciphers model.Ciphers, author *version) {
 }
 
 func (h *hostBuild) ignoreCiphers(v *version, reason problem.Reason, message string) {
-	setting := claim.SettingCiphers
+	setting := "ssl-ciphers"
 	if v.Listener.Ciphers.List == "" {
-		setting = claim.SettingCipherOrder
+		setting = "ssl-prefer-server-ciphers"
 	}
 	h.problems = append(h.problems, v.Warning(v.Object.Setting(setting).Field, reason, message+"; until then this setting is ignored"))
 }

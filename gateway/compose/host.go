@@ -24,8 +24,7 @@ type hostOutput struct {
 	fastcgis   map[model.FastCGIID]*model.FastCGI
 	overlays   map[string]*claim.Balancing // by name of the policy
 	clients    map[model.ClientsID]*model.Clients
-	users      map[model.UsersID]*model.Users
-	backendTLS map[model.BackendTLSID]*model.BackendTLS
+	shared     map[string]*model.Shared
 	// profiles are those of its routes but the default one, each once. Nil for nearly all hosts.
 	profiles []model.Profile
 	// server is nil for the default TLS handshake.
@@ -58,9 +57,6 @@ type hostBuild struct {
 	handshake handshake
 	canaries  map[canaryKey][]candidate // the oldest first
 	shares    map[upstreamRef]shared
-	// The last lists of headers that were made of ConfigMaps. The paths of an object share them.
-	lastResponseHeaders []model.Header
-	lastAuthHeaders     []model.TemplateHeader
 
 	// What was looked at so far, in any order.
 	usedUpstreams  []upstreamRef
@@ -76,8 +72,7 @@ type hostBuild struct {
 	fastcgis       map[model.FastCGIID]*model.FastCGI
 	overlays       map[string]*claim.Balancing
 	clients        map[model.ClientsID]*model.Clients
-	users          map[model.UsersID]*model.Users
-	backendTLS     map[model.BackendTLSID]*model.BackendTLS
+	shared         map[string]*model.Shared
 	wanted         []wanted
 	wantedAt       map[wish]int // places in wanted
 }
@@ -195,8 +190,7 @@ func (h *hostBuild) output(host *model.Host) hostOutput {
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),
 		peerSecrets: sortedUnique(h.peerSecretKeys, snapshot.Key.Compare),
 		upstreams:   sortedUnique(append(h.usedUpstreams, h.remoteUpstreams...), compareUpstreamRefs),
-		users:       h.users,
-		backendTLS:  h.backendTLS,
+		shared:      h.shared,
 
 		identities: h.identities, fastcgis: h.fastcgis, overlays: h.overlays, clients: h.clients, profiles: profiles, wanted: h.wanted,
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"headgate/gateway/fairshare"
+	"headgate/gateway/filter/canary"
+	"headgate/gateway/filter/errorpages"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -183,14 +185,14 @@ func atMost(h *model.Host) int64 {
 		numbersAndNames = 400
 		escaped         = 6 // bytes that a byte may become in JSON
 	)
-	sum := luastate.StepsSize(h.Routes)
+	sum := luastate.FiltersSize(h.Routes)
 	for _, r := range h.Routes {
 		s := &r.Source
 		text := len(r.Match.Path.Value) + len(r.Match.Path.Under) + len(r.CookiePath) + len(r.PeerHost) + len(s.Namespace) + len(s.Name) + len(s.Service) + len(s.Port)
 		for _, b := range r.Backends {
 			text += len(b.Upstream)
 		}
-		for _, f := range r.Filters {
+		for _, f := range r.Inline {
 			if rewrite, ok := f.(model.RewritePath); ok {
 				for _, part := range rewrite.Parts {
 					text += len(part.Literal) + 2
@@ -230,13 +232,13 @@ func (s *hostShare) reportDropped(dropped []bool) {
 func (h *hostBuild) keepUpstreams(host *model.Host) {
 	kept := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {
-		if pages, ok := model.StepOf[model.ErrorPages](r.Steps); ok {
+		if pages, ok := model.FilterOf[errorpages.Filter](r.Filters); ok {
 			kept[pages.Upstream] = struct{}{}
 		}
 		for _, b := range r.Backends {
 			kept[b.Upstream] = struct{}{}
 		}
-		canaries, _ := model.StepOf[model.Canaries](r.Steps)
+		canaries, _ := model.FilterOf[canary.Filter](r.Filters)
 		for i := range canaries.List {
 			kept[canaries.List[i].Upstream] = struct{}{}
 		}

@@ -178,14 +178,14 @@ func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) stri
 	if t.Verify && secret != secret.withCA() {
 		secret = secret.withCA()
 		if err == nil {
-			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there", c.version.Object.Setting(claim.SettingPeerVerify).Name)
+			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there", c.version.Object.Setting("proxy-ssl-verify").Name)
 		}
 	}
 	if err != nil {
 		h.notePeerSecret(c, key, secret, err)
 	}
 	if secret == nil {
-		return fmt.Sprintf("Secret %s of %s cannot be used", key, c.version.Object.Setting(claim.SettingPeerSecret).Name)
+		return fmt.Sprintf("Secret %s of %s cannot be used", key, c.version.Object.Setting("proxy-ssl-secret").Name)
 	}
 	identity := h.identity(t, secret, ref)
 	r.Profile.Identity = identity.ID
@@ -193,7 +193,7 @@ func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) stri
 }
 
 func (h *hostBuild) notePeerSecret(c *candidate, key snapshot.Key, last *peerSecret, err error) {
-	field := c.version.Object.Setting(claim.SettingPeerSecret).Field
+	field := c.version.Object.Setting("proxy-ssl-secret").Field
 	reason, message := problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err)
 	if errors.Is(err, errNoSecret) {
 		reason = problem.SecretNotFound

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
@@ -45,9 +46,8 @@ type outputs struct {
 	identities      catalogue[model.IdentityID, model.Identity]
 	fastcgis        catalogue[model.FastCGIID, model.FastCGI]
 	clients         catalogue[model.ClientsID, model.Clients]
-	userLists       catalogue[model.UsersID, model.Users]
-	pushedTLS       catalogue[model.BackendTLSID, model.BackendTLS]
-	userFiles       userFiles
+	sharedValues    catalogue[string, model.Shared]
+	memo            filter.Memo
 	profiles        profileCounts
 	wishes          profileWishes
 	servers         tlsServers
@@ -89,9 +89,8 @@ func newOutputs() outputs {
 		identities:          newCatalogue[model.IdentityID, model.Identity](),
 		fastcgis:            newCatalogue[model.FastCGIID, model.FastCGI](),
 		clients:             newCatalogue[model.ClientsID, model.Clients](),
-		userLists:           newCatalogue[model.UsersID, model.Users](),
-		pushedTLS:           newCatalogue[model.BackendTLSID, model.BackendTLS](),
-		userFiles:           userFiles{},
+		sharedValues:        newCatalogue[string, model.Shared](),
+		memo:                filter.Memo{},
 		profiles:            newProfileCounts(),
 		wishes:              newProfileWishes(),
 		passthroughs:        map[model.HostName]*passthrough{},
@@ -124,8 +123,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			Identities:   b.identities.sorted(),
 			FastCGI:      b.fastcgis.sorted(),
 			Clients:      b.clients.sorted(),
-			Users:        b.userLists.sorted(),
-			BackendTLS:   b.pushedTLS.sorted(),
+			Shared:       b.sharedValues.sorted(),
 			Profiles:     b.modelProfiles(),
 			HostTLS:      b.servers.list,
 
@@ -170,8 +168,7 @@ func (b *Builder) use(name model.HostName, out *hostOutput) {
 	b.identities.use(out.identities)
 	b.fastcgis.use(out.fastcgis)
 	b.clients.use(out.clients)
-	b.userLists.use(out.users)
-	b.pushedTLS.use(out.backendTLS)
+	b.sharedValues.use(out.shared)
 	b.profiles.use(out.profiles)
 	b.wishes.use(out.wanted)
 	if id := out.host.Certificate; id != "" {
@@ -206,8 +203,7 @@ func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
 	b.identities.unuse(out.identities)
 	b.fastcgis.unuse(out.fastcgis)
 	b.clients.unuse(out.clients)
-	b.userLists.unuse(out.users)
-	b.pushedTLS.unuse(out.backendTLS)
+	b.sharedValues.unuse(out.shared)
 	b.profiles.unuse(out.profiles)
 	b.wishes.unuse(out.wanted)
 	if id := out.host.Certificate; id != "" {

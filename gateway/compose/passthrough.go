@@ -9,6 +9,9 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/inspection"
+	"headgate/gateway/filter/mirror"
+	"headgate/gateway/filter/ratelimit"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -44,7 +47,7 @@ func (h *hostBuild) choosePassthrough(candidates []candidate, routes []*model.Ro
 			reason, why = problem.Unsupported, h.bypassed(e, candidates)
 		}
 		if why != "" {
-			h.problems = append(h.problems, v.Problem(v.Object.Setting(claim.SettingPassthrough).Field, reason, why+"; until then this setting is ignored"))
+			h.problems = append(h.problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why+"; until then this setting is ignored"))
 			continue
 		}
 		c := &candidates[root]
@@ -89,8 +92,11 @@ func (h *hostBuild) bypassed(e *entry, candidates []candidate) string {
 // warnOfUnseenRequests tells the authors of what needs to see requests that it applies to plain HTTP only.
 func (h *hostBuild) warnOfUnseenRequests(root *candidate, candidates []candidate) {
 	v := root.version
-	if f := root.path.Filters; f.ClientLimits != nil || f.Firewall != nil || f.Mirror != nil || len(h.canaries) > 0 {
-		h.problems = append(h.problems, v.Warning(v.Object.Setting(claim.SettingPassthrough).Field, problem.UnusedAnnotation,
+	unseen := func(f model.Filter) bool {
+		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())
+	}
+	if slices.ContainsFunc(root.path.Filters.List, unseen) || len(h.canaries) > 0 {
+		h.problems = append(h.problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; write backend-protocol: HTTPS instead"))
 	}
 	told := map[*entry]bool{}

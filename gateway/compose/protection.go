@@ -82,7 +82,7 @@ func (b *Builder) checks(e *entry, p *claim.Path) string {
 }
 
 // standsInFor reports whether v, for the clients of both, admits nobody on its paths whom the newer version refuses. Guards can replace
-// a list of clients (model.Auth.Any), so a list that comes in their place counts as a change.
+// a list of clients (satisfy: any), so a list that comes in their place counts as a change.
 func (v *version) standsInFor(newer *version) bool {
 	switch {
 	case newer.Withheld != "", newer.Redirects && !v.Redirects, v.Canary != nil && newer.Canary == nil:

@@ -19,19 +19,20 @@ type remoteBuild struct {
 	version *version
 	field   string
 	url     *claim.URL
+	found   []problem.Problem
 }
 
-// remote finds the upstream behind a URL that the proxy sends requests of its own to. If there is none, it notes a problem about the
+// find finds the upstream behind a URL that the proxy sends requests of its own to. If there is none, it notes a problem about the
 // field and returns why. A name that does not resolve has an upstream without peers.
-func (h *hostBuild) remote(c *candidate, url *claim.URL, field string) (to model.Remote, why string) {
-	b := remoteBuild{h, c.version, field, url}
+func (b *remoteBuild) find() (to model.Remote, why string) {
+	url := b.url
 	to = model.Remote{TLS: url.TLS, Target: url.Target}
 	if url.Host == model.HostOfRequest && b.atGatewayPort() {
 		return to, ""
 	}
 	host := url.Host
 	if strings.Contains(host, model.HostOfRequest) {
-		name := h.servedName()
+		name := b.servedName()
 		if name == model.AnyHost || name.Wildcard() {
 			return to, b.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
 		}
@@ -40,7 +41,7 @@ func (h *hostBuild) remote(c *candidate, url *claim.URL, field string) (to model
 	to.Host = host
 	if service, inCluster := serviceOfName(to.Host); inCluster {
 		to.Upstream, why = b.inCluster(service)
-	} else if !b.atGatewayPort() || !h.hasName(model.HostName(to.Host)) {
+	} else if !b.atGatewayPort() || !b.hasName(model.HostName(to.Host)) {
 		to.Upstream, why = b.outside(to.Host)
 	}
 	if strings.Contains(to.Host, ":") {
@@ -58,21 +59,21 @@ func serviceOfName(host string) (snapshot.Key, bool) {
 	return snapshot.Key{Namespace: labels[1], Name: labels[0]}, true
 }
 
-func (b remoteBuild) atGatewayPort() bool {
+func (b *remoteBuild) atGatewayPort() bool {
 	return b.url.Port == b.url.DefaultPort() || slices.Contains(b.options.GatewayPorts, b.url.Port)
 }
 
-func (b remoteBuild) fail(reason problem.Reason, why, advice string) string {
-	b.problems = append(b.problems, b.version.Problem(b.field, reason, why+"; "+advice))
+func (b *remoteBuild) fail(reason problem.Reason, why, advice string) string {
+	b.found = append(b.found, b.version.Problem(b.field, reason, why+"; "+advice))
 	return why
 }
 
-func (b remoteBuild) useUpstream(ref upstreamRef) model.UpstreamID {
+func (b *remoteBuild) useUpstream(ref upstreamRef) model.UpstreamID {
 	b.remoteUpstreams = append(b.remoteUpstreams, ref)
 	return ref.id()
 }
 
-func (b remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
+func (b *remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
 	b.seenServices = append(b.seenServices, key)
 	service := b.inputs.services[key]
 	if service == nil {
@@ -93,7 +94,7 @@ func (b remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
 
 // outside gives the upstream of a name or address, or "" if it is the gateway's own. Only DNS decides that: anybody could write an
 // object with the name as its host, and would then answer in the place of the real server.
-func (b remoteBuild) outside(name string) (model.UpstreamID, string) {
+func (b *remoteBuild) outside(name string) (model.UpstreamID, string) {
 	b.seenServices = append(b.seenServices, keyOfName(name))
 	id := b.useUpstream(upstreamRef{service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: name}, port: b.url.Port, policy: byURL})
 	addresses, refused := b.addressesOf(name), refusals{}
@@ -110,12 +111,12 @@ func (b remoteBuild) outside(name string) (model.UpstreamID, string) {
 	case len(addresses):
 		return "", b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.message())
 	default:
-		b.problems = append(b.problems, b.version.Warning(b.field, problem.AddressRefused, refused.message()))
+		b.found = append(b.found, b.version.Warning(b.field, problem.AddressRefused, refused.message()))
 	}
 	return id, ""
 }
 
-func (b remoteBuild) addressesOf(name string) []netip.Addr {
+func (b *remoteBuild) addressesOf(name string) []netip.Addr {
 	if a, err := netip.ParseAddr(name); err == nil {
 		return []netip.Addr{a}
 	}
@@ -124,7 +125,7 @@ func (b remoteBuild) addressesOf(name string) []netip.Addr {
 	case answer == nil:
 		return nil // not asked yet
 	case answer.Err != "" && len(answer.Addresses) > 0:
-		b.problems = append(b.problems, b.version.Warning(b.field, problem.UnresolvedExternalName,
+		b.found = append(b.found, b.version.Warning(b.field, problem.UnresolvedExternalName,
 			fmt.Sprintf("host %q of the URL does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)))
 	case answer.Err != "":
 		b.fail(problem.UnresolvedExternalName, fmt.Sprintf("host %q of the URL does not resolve: %s", name, answer.Err),

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -21,9 +22,9 @@ func TestURLFollowsItsName(t *testing.T) {
 		}
 		r := b.Build(&s, testNow)
 		got := answers(r, "/")
-		if auth, found := model.StepOf[model.Auth](r.Model.Hosts[0].Routes[0].Steps); found {
+		if auth, found := model.FilterOf[basicauth.Filter](r.Model.Hosts[0].Routes[0].Filters); found {
 			got = "this gateway"
-			if u := b.upstreams[auth.External.Server.Upstream]; u != nil {
+			if u := b.upstreams[auth.External.Upstream]; u != nil {
 				got = "peers"
 				for _, p := range u.upstream.Peers {
 					got += " " + p.Address.String()

@@ -5,7 +5,6 @@ import (
 	"reflect"
 	"slices"
 
-	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 )
 
@@ -23,7 +22,7 @@ func (h *hostBuild) withRoot(candidates []candidate) []candidate {
 		if rival == nil {
 			winner = e
 		} else if winner == nil || !reflect.DeepEqual(winner.served.Root.Filters, e.served.Root.Filters) {
-			setting := e.served.Object.Setting(claim.SettingRoot)
+			setting := e.served.Object.Setting("app-root")
 			h.problems = append(h.problems, e.served.Warning(setting.Field, problem.PathConflict, fmt.Sprintf(
 				"%s is ignored: \"/\" of host %q belongs to the older %s; set it there", setting.Title, h.name, rival.served.Key())))
 		}

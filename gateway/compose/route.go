@@ -3,7 +3,6 @@ package compose
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 
 	"headgate/gateway/claim"
@@ -23,8 +22,8 @@ func (o *Options) redirectStatus() int { return cmp.Or(o.RedirectStatus, redirec
 func (h *hostBuild) route(c *candidate) *model.Route {
 	r := &model.Route{
 		Match:        model.Match{Path: h.match(c)},
-		Filters:      h.filters(c),
-		Steps:        slices.Clip(c.path.Filters.Steps),
+		Inline:       h.inline(c),
+		Filters:      readyFilters(c.path.Filters.List),
 		Timeouts:     h.options.Defaults.Timeouts,
 		Retry:        h.options.Defaults.Retry,
 		MaxBodyBytes: h.options.DefaultMaxBodyBytes,
@@ -70,10 +69,10 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 	return r
 }
 
-// open gives a route its steps, profile and clients, and reports whether it is served.
+// open gives a route its filters, profile and clients, and reports whether it is served.
 func (h *hostBuild) open(c *candidate, r *model.Route) bool {
 	if r.Unavailable == "" {
-		r.Unavailable = h.addSteps(c, r)
+		r.Unavailable = h.addFilters(c, r)
 	}
 	if r.Unavailable == "" {
 		r.Unavailable = h.wish(c, r.Profile)
@@ -82,7 +81,7 @@ func (h *hostBuild) open(c *candidate, r *model.Route) bool {
 		r.Unavailable = h.profileRejected(c, r.Profile)
 	}
 	if r.Unavailable != "" {
-		r.Profile, r.PeerHost, r.Steps = h.profile, "", nil // nobody needs the other profile in nginx.conf
+		r.Profile, r.PeerHost, r.Filters = h.profile, "", nil // nobody needs the other profile in nginx.conf
 		return false
 	}
 	r.Clients = h.openTo(c.entry.clients)
@@ -105,13 +104,13 @@ func (h *hostBuild) backendShare(ref upstreamRef) shared {
 	return s
 }
 
-func (h *hostBuild) filters(c *candidate) []model.Filter {
-	var filters []model.Filter
+func (h *hostBuild) inline(c *candidate) []model.Inline {
+	var filters []model.Inline
 	asked := c.path.Filters
 	target := &asked.Rewrite
 	rewrites := c.matching == byPattern && c.entry.closed == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
-		return []model.Filter{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
+		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
 	}
 	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.entry)) {
 		filters = append(filters, model.RedirectHTTPS{Status: h.options.redirectStatus(), KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort})

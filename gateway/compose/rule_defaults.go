@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"headgate/gateway/claim"
@@ -51,7 +52,10 @@ func restrictionsOf(sources []claim.Source) claim.Restrictions {
 
 // restricted adds the administrator's access control to the filters of a rule.
 func (b *Builder) restricted(own *claim.Filters) *claim.Filters {
-	f, all := *own, &b.restrictions
-	f.Auth, f.Firewall, f.Rules = cmp.Or(f.Auth, all.Auth), all.Firewall, all.Rules
+	if len(b.restrictions.Checks) == 0 {
+		return own
+	}
+	f := *own
+	f.List = slices.Concat(b.restrictions.Checks, own.List)
 	return &f
 }

@@ -122,7 +122,7 @@ func (h *hostBuild) part(object model.HostName, e *entry, paths []claim.Path) *r
 		for n < len(paths) && paths[n].Variant.Follows() {
 			n++
 		}
-		routes, stepBytes := h.ruleRoutes(e, paths[:n])
+		routes, filterBytes := h.ruleRoutes(e, paths[:n])
 		for _, r := range routes {
 			r.Rule, r.Checks, r.Withdrawn = uint16(paths[0].Rule+1), h.checks(e, &paths[0]), paths[0].Withdrawn
 			if r.Checks != h.commonChecks {
@@ -133,7 +133,7 @@ func (h *hostBuild) part(object model.HostName, e *entry, paths []claim.Path) *r
 			}
 			part.routes = append(part.routes, rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
 		}
-		part.cost += ruleCost(routes, stepBytes)
+		part.cost += ruleCost(routes, filterBytes)
 		paths = paths[n:]
 	}
 	if host := h.ruleHosts[h.name]; host != nil && host.parts[object] != nil {

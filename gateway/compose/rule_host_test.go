@@ -13,6 +13,8 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/filter/basicauth"
+	"headgate/gateway/filter/snippet"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -173,9 +175,9 @@ func TestRestrictionsOfTheAdministratorHoldForRules(t *testing.T) {
 	b.put(b.route("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
 	m := b.build(compose.New(b.options)).Model
 	r := m.Hosts[0].Routes[0]
-	_, auth := model.StepOf[model.Auth](r.Steps)
-	_, rules := model.StepOf[model.Rules](r.Steps)
-	if !auth || !rules || !r.Profile.Firewall.Enabled || len(m.Clients) != 1 || r.Clients != m.Clients[0].ID || r.MaxBodyBytes != 5<<20 || len(r.Filters) > 0 {
+	_, auth := model.FilterOf[basicauth.Filter](r.Filters)
+	_, rules := model.FilterOf[snippet.Filter](r.Filters)
+	if !auth || !rules || !r.Profile.Firewall.Enabled || len(m.Clients) != 1 || r.Clients != m.Clients[0].ID || r.MaxBodyBytes != 5<<20 || len(r.Inline) > 0 {
 		t.Errorf("the route is %+v", r)
 	}
 }

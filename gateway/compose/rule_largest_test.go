@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
@@ -175,11 +176,11 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 		hosts := b.build(compose.New(b.options)).Model.Hosts
 		var got []string
 		for _, host := range hosts {
-			auth, found := model.StepOf[model.Auth](host.Routes[0].Steps)
+			auth, found := model.FilterOf[basicauth.Filter](host.Routes[0].Filters)
 			if !found {
 				t.Fatalf("%s: the route of %s is %+v", url, host.Name, host.Routes[0])
 			}
-			if server := auth.External.Server; server.Upstream == "" {
+			if server := auth.External; server.Upstream == "" {
 				got = append(got, "")
 			} else {
 				got = append(got, server.Host)

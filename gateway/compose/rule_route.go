@@ -16,8 +16,8 @@ import (
 // maxRuleBytes bounds the filters of all backends of a rule, which must fit into one record of the proxy beside the match.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
-// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size of their steps.
-func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model.Route, stepBytes int) {
+// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size of their filters.
+func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
 	p := &variants[0]
 	match, why := h.ruleMatch(e.served, p)
 	if why != "" {
@@ -28,7 +28,7 @@ func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model
 		routes[i] = h.ruleRoute(e, variants[i], match)
 		routes[i].Variant = variants[i].Variant
 	}
-	size := luastate.StepsSize(routes)
+	size := luastate.FiltersSize(routes)
 	if size > maxRuleBytes {
 		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size>>10, maxRuleBytes>>10)
 		h.problems = append(h.problems, e.served.Problem(e.served.Object.PathFields(p.Position).Whole, problem.TooManySettings, why))

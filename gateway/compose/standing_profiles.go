@@ -1,6 +1,9 @@
 package compose
 
-import "headgate/gateway/model"
+import (
+	"headgate/gateway/filter/call"
+	"headgate/gateway/model"
+)
 
 // wholeCallKiB holds what an HTTP/2 client may send before nginx reads it. A mirror can copy a gRPC call only from memory.
 const wholeCallKiB = 65
@@ -26,11 +29,7 @@ func (b *Builder) standingProfiles() []model.Profile {
 			all = append(all, p)
 		}
 	}
-	for _, to := range []model.Callee{{HTTP2: true}, {TLS: "any"}, {HTTP2: true, TLS: "any"}} {
-		p, _ := to.Profile()
-		all = append(all, p)
-	}
-	return all
+	return append(all, call.Profiles()...)
 }
 
 // modelProfiles gives the profiles of all routes, and the standing ones.

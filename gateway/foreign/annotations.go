@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/snippet"
@@ -107,8 +108,7 @@ func (r *Reader) servedToo(name string, in map[string]string) bool {
 	if strings.TrimSpace(in[r.prefix+bare]) != strings.TrimSpace(in[name]) {
 		return false
 	}
-	_, known := annotations.Known(bare)
-	return known
+	return slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == bare })
 }
 
 func isAllowlist(name string) bool {

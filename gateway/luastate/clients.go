@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -14,6 +15,11 @@ const clientsPointer = "setting/" + clientsName
 
 // clientsName begins what routes call them.
 const clientsName = "clients-"
+
+// ClientsName is what routes and filters call a list; "" for none.
+func ClientsName(id model.ClientsID) string {
+	return filter.Either(id == "", "", clientsName+string(id))
+}
 
 func nameOfClients(c *model.Clients) string { return string(c.ID) }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -40,7 +41,7 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 	})
 }
 
-func describeClosings(route fields) settingList {
+func describeClosings(route fields) filter.Settings {
 	var texts []string
 	for _, f := range read[[]fields](route, fieldClosings) {
 		c := model.Closing{Host: read[model.HostName](f, fieldClosingHost), Port: read[uint16](f, fieldClosingPort), Match: readMatch(f)}
@@ -50,5 +51,5 @@ func describeClosings(route fields) settingList {
 		by := read[[]string](f, fieldSource)
 		texts = append(texts, fmt.Sprintf("%s (protected by %s %s/%s)", &c, at(by, 0), at(by, 1), at(by, 2)))
 	}
-	return settingList{}.add("answers 503 for", strings.Join(texts, "; "), "")
+	return filter.Settings{}.Add("answers 503 for", strings.Join(texts, "; "), "")
 }

@@ -7,14 +7,16 @@ import (
 	"encoding/pem"
 	"strings"
 	"time"
+
+	"headgate/gateway/filter"
 )
 
 // shownDigits is how much of a fingerprint tells certificates apart.
 const shownDigits = 16
 
 // describeCertificate show the public part, and of the key only whether it is another one.
-func describeCertificate(f fields) []Setting {
-	var w settingList
+func describeCertificate(f fields) filter.Settings {
+	var w filter.Settings
 	var fingerprints []string
 	for rest := []byte(read[string](f, fieldChain)); ; {
 		var block *pem.Block
@@ -22,20 +24,20 @@ func describeCertificate(f fields) []Setting {
 			break
 		}
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil && fingerprints == nil {
-			w = w.add("names", strings.Join(leaf.DNSNames, ", "), "")
-			w = w.add("valid until", leaf.NotAfter.UTC().Format(time.RFC3339), "")
-			w = w.add("serial number", leaf.SerialNumber.Text(16), "")
+			w = w.Add("names", strings.Join(leaf.DNSNames, ", "), "")
+			w = w.Add("valid until", leaf.NotAfter.UTC().Format(time.RFC3339), "")
+			w = w.Add("serial number", leaf.SerialNumber.Text(16), "")
 		}
 		sum := sha256.Sum256(block.Bytes)
 		fingerprints = append(fingerprints, hex.EncodeToString(sum[:])[:shownDigits]+"…")
 	}
-	return w.add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").secret("private key", read[string](f, fieldKey))
+	return w.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](f, fieldKey))
 }
 
 // describeSettings name keys of the configuration.
-func describeSettings(f fields) []Setting {
-	w := settingList{}.add("publish.httpsPort", number(read[int64](f, fieldRedirectPort), "443"), "443")
+func describeSettings(f fields) filter.Settings {
+	w := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](f, fieldRedirectPort), "443"), "443")
 	w = describeGlobalRules(w, f)
-	w = w.add("noTLSRedirectLocations", strings.Join(read[[]string](f, fieldNoTLSRedirect), " "), "")
-	return w.add("defaultCertificate", read[string](f, fieldDefaultCertificate), "")
+	w = w.Add("noTLSRedirectLocations", strings.Join(read[[]string](f, fieldNoTLSRedirect), " "), "")
+	return w.Add("defaultCertificate", read[string](f, fieldDefaultCertificate), "")
 }

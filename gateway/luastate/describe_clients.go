@@ -8,24 +8,26 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"headgate/gateway/filter"
 )
 
 // mostRanges is how many ranges of a list are reported.
 const mostRanges = 10
 
 // describeClientsOfRoute says who is let in by a list that a route names.
-func describeClientsOfRoute(name string, o References) []Setting {
+func describeClientsOfRoute(name string, o References) filter.Settings {
 	if o.Clients != nil {
 		var f fields
 		if json.Unmarshal(o.Clients("setting/"+name), &f) == nil {
 			return describeClients(name, f)
 		}
 	}
-	return settingList{}.add("allowlist-source-range", name, "")
+	return filter.Settings{}.Add("allowlist-source-range", name, "")
 }
 
 // describeClients read what clientsObject writes. Where the first addresses of all are let in, there was a list of others.
-func describeClients(name string, f fields) []Setting {
+func describeClients(name string, f fields) filter.Settings {
 	v4, v6 := read[[]uint64](f, fieldIPv4), read[[]string](f, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
 	for _, n := range v4 {
@@ -52,7 +54,7 @@ func describeClients(name string, f fields) []Setting {
 	if value == "" {
 		value = "nobody"
 	}
-	return settingList{}.add(annotation, value, "")
+	return filter.Settings{}.Add(annotation, value, "")
 }
 
 // rangeTexts writes ranges that are known by their bounds, as networks where they are some.

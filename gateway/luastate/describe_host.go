@@ -7,12 +7,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"headgate/gateway/filter"
 )
 
 func describeHost(f fields, o References) []Part {
-	h := hostReader{routes: read[[]fields](f, fieldRoutes), known: map[int][]Setting{}, seen: map[string]bool{}, references: o}
-	h.parts = []Part{{Settings: settingList{}.add("Strict-Transport-Security", onOff(read[bool](f, fieldHSTS)), "off")}}
-	h.parts[0].Settings = settingList(h.parts[0].Settings).add("ssl-passthrough", strconv.FormatBool(read[bool](f, fieldPassed)), "false")
+	h := hostReader{routes: read[[]fields](f, fieldRoutes), known: map[int]filter.Settings{}, seen: map[string]bool{}, references: o}
+	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](f, fieldHSTS)), "off")}}
+	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough", strconv.FormatBool(read[bool](f, fieldPassed)), "false")
 	elder := read[fields](f, fieldElder)
 	for _, paths := range []fields{f, elder} {
 		h.plain("exact", read[map[string]int](paths, fieldExact))
@@ -23,7 +25,7 @@ func describeHost(f fields, o References) []Part {
 		var pattern string
 		var n int
 		if len(regex) >= 2 && json.Unmarshal(regex[0], &pattern) == nil && json.Unmarshal(regex[1], &n) == nil {
-			h.add(Part{Name: "path regex " + pattern, Settings: settingList{}.add("goes before prefixes shorter than", at(under, i), ""), Ordered: true}, n)
+			h.add(Part{Name: "path regex " + pattern, Settings: filter.Settings{}.Add("goes before prefixes shorter than", at(under, i), ""), Ordered: true}, n)
 		}
 	}
 	return h.parts
@@ -32,7 +34,7 @@ func describeHost(f fields, o References) []Part {
 // hostReader collects the paths of a host.
 type hostReader struct {
 	routes     []fields
-	known      map[int][]Setting // by the number of the route: many paths share one
+	known      map[int]filter.Settings // by the number of the route: many paths share one
 	seen       map[string]bool
 	references References
 	parts      []Part
@@ -63,7 +65,7 @@ func (h *hostReader) add(path Part, n int) {
 	h.parts = append(h.parts, path)
 }
 
-func describeRoute(f fields, o References) []Setting {
+func describeRoute(f fields, o References) filter.Settings {
 	source, closings := read[[]string](f, fieldSource), describeClosings(f)
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](f, wrapper); inner != nil {
@@ -76,30 +78,30 @@ func describeRoute(f fields, o References) []Setting {
 		w = append(w, describeClientsOfRoute(list, o)...)
 	}
 	redirect := read[fields](f, fieldRedirect)
-	w = w.add("redirect to https", number(read[int64](redirect, fieldStatus), "off"), "off")
-	w = w.add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
-	w = w.add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
-	w = w.add("rewrite-target", origin+rewriteTarget(read[[]any](f, fieldRewrite)), "")
-	w = w.add("upstream-vhost", read[string](f, fieldPeerHost), "")
-	w = w.add("session-cookie-path", or(f, fieldCookiePath, "/"), "/")
-	w = w.add("enable-access-log", strconv.FormatBool(!read[bool](f, fieldNoLog)), "true")
+	w = w.Add("redirect to https", filter.Number(read[int64](redirect, fieldStatus), "off"), "off")
+	w = w.Add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
+	w = w.Add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
+	w = w.Add("rewrite-target", origin+rewriteTarget(read[[]any](f, fieldRewrite)), "")
+	w = w.Add("upstream-vhost", read[string](f, fieldPeerHost), "")
+	w = w.Add("session-cookie-path", or(f, fieldCookiePath, "/"), "/")
+	w = w.Add("enable-access-log", strconv.FormatBool(!read[bool](f, fieldNoLog)), "true")
 	w = append(w, describeTrace(f)...)
 	w = append(w, describePolicy(read[string](f, fieldPolicy))...)
-	w = append(w, describeSteps(read[map[string]fields](f, fieldSteps), o)...)
+	w = append(w, describeFilters(read[fields](f, fieldSteps))...)
 	profile := read[string](f, fieldProfile)
 	unset := int64(0)
 	if profile == "" {
 		unset = o.MaxBody
 	}
-	w = w.add("proxy-body-size", sizeText(or(f, fieldMaxBody, unset)), sizeText(o.DefaultBody))
+	w = w.Add("proxy-body-size", sizeText(or(f, fieldMaxBody, unset)), sizeText(o.DefaultBody))
 	if o.Profile != nil {
 		w = append(w, o.Profile(profile)...)
 	}
-	return w.add("from", fmt.Sprintf("%s %s/%s", at(source, 0), at(source, 1), at(source, 2)), "")
+	return w.Add("from", fmt.Sprintf("%s %s/%s", at(source, 0), at(source, 1), at(source, 2)), "")
 }
 
 // describeBackend says where requests go. The name of an upstream holds that of the Service.
-func describeBackend(f fields, source []string) settingList {
+func describeBackend(f fields, source []string) filter.Settings {
 	to, weights := read[[]string](f, fieldBackends), read[[]int64](f, fieldWeights)
 	for i := range to {
 		if len(weights) > 0 {
@@ -107,7 +109,7 @@ func describeBackend(f fields, source []string) settingList {
 		}
 	}
 	if !read[bool](f, fieldUnavailable) && len(to) > 0 {
-		return settingList{}.add("backend", strings.Join(to, " and "), "")
+		return filter.Settings{}.Add("backend", strings.Join(to, " and "), "")
 	}
 	value := "none (503)"
 	if read[bool](f, fieldInvalid) {
@@ -120,11 +122,11 @@ func describeBackend(f fields, source []string) settingList {
 	if port := at(source, 4); port != "" {
 		service += " port " + port
 	}
-	return settingList{}.add("backend", value, "").add("service", service, "")
+	return filter.Settings{}.Add("backend", value, "").Add("service", service, "")
 }
 
 // describePolicy reads what policy writes.
-func describePolicy(text string) settingList {
+func describePolicy(text string) filter.Settings {
 	values := []int64{defaultConnect.Milliseconds(), defaultSend.Milliseconds(), defaultRead.Milliseconds(), defaultTries, 0}
 	defaults := slices.Clone(values)
 	for i, part := range strings.Split(text, ",") {
@@ -132,12 +134,12 @@ func describePolicy(text string) settingList {
 			values[i] = n
 		}
 	}
-	var w settingList
+	var w filter.Settings
 	for i, name := range []string{"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout", "proxy-next-upstream-tries", "proxy-next-upstream-timeout"} {
 		if name == "proxy-next-upstream-tries" {
-			w = w.add(name, strconv.FormatInt(values[i], 10), strconv.FormatInt(defaults[i], 10))
+			w = w.Add(name, strconv.FormatInt(values[i], 10), strconv.FormatInt(defaults[i], 10))
 		} else {
-			w = w.add(name, milliseconds(values[i]), milliseconds(defaults[i]))
+			w = w.Add(name, filter.Milliseconds(values[i]), filter.Milliseconds(defaults[i]))
 		}
 	}
 	return w

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -20,16 +21,16 @@ const (
 )
 
 func describeUpstream(f fields) []Part {
-	var w settingList
+	var w filter.Settings
 	algorithm := or(f, fieldAlgorithm, string(model.RoundRobin))
 	if algorithm == string(model.ConsistentHash) {
 		algorithm = "consistent hash"
 	}
-	w = w.add("load-balance", algorithm, string(model.RoundRobin))
-	w = w.add("upstream-hash-by", hashBy(read[[][]string](f, fieldHash)), "")
-	w = w.add("upstream-hash-by-subset-size", number(read[int64](f, fieldSubset), ""), "")
+	w = w.Add("load-balance", algorithm, string(model.RoundRobin))
+	w = w.Add("upstream-hash-by", hashBy(read[[][]string](f, fieldHash)), "")
+	w = w.Add("upstream-hash-by-subset-size", filter.Number(read[int64](f, fieldSubset), ""), "")
 	w = append(w, describeCookie(f)...)
-	w = w.add("sessionAffinityConfig.clientIP.timeoutSeconds", number(read[int64](f, fieldClientIP), ""), "")
+	w = w.Add("sessionAffinityConfig.clientIP.timeoutSeconds", filter.Number(read[int64](f, fieldClientIP), ""), "")
 	w = append(w, describeLimits(read[fields](f, fieldLimits))...)
 	w = append(w, describeEjection(read[fields](f, fieldEjection))...)
 	budget := read[fields](f, fieldBudget)
@@ -37,12 +38,12 @@ func describeUpstream(f fields) []Part {
 	if read[bool](budget, fieldUnlimited) {
 		share = "off"
 	}
-	w = w.add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
-	w = w.add("retries a second that are always allowed", strconv.FormatInt(or[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
-	w = w.add("headgate.io/slow-start", milliseconds(read[int64](f, fieldSlowStartMs)), "0s")
-	w = w.derived("reach.connectTimeout", milliseconds(read[int64](f, fieldReconnectMs)))
-	w = w.derived("endpoints in reserve", strconv.FormatBool(read[bool](f, fieldReserve)))
-	w = w.derived("peers that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
+	w = w.Add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
+	w = w.Add("retries a second that are always allowed", strconv.FormatInt(or[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
+	w = w.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](f, fieldSlowStartMs)), "0s")
+	w = w.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](f, fieldReconnectMs)))
+	w = w.Derived("endpoints in reserve", strconv.FormatBool(read[bool](f, fieldReserve)))
+	w = w.Derived("peers that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
 	return append([]Part{{Settings: w}}, describePeers(f)...)
 }
 
@@ -69,51 +70,51 @@ func hashBy(parts [][]string) string {
 	return b.String()
 }
 
-func describeCookie(f fields) settingList {
+func describeCookie(f fields) filter.Settings {
 	c := read[fields](f, fieldCookie)
 	if c == nil {
-		return settingList{}.add("affinity", "", "")
+		return filter.Settings{}.Add("affinity", "", "")
 	}
-	w := settingList{}.add("affinity", "cookie", "")
+	w := filter.Settings{}.Add("affinity", "cookie", "")
 	mode := "balanced"
 	if read[bool](c, fieldPersistent) {
 		mode = "persistent"
 	}
-	w = w.add("affinity-mode", mode, "balanced")
-	w = w.add("session-cookie-name", or(c, fieldName, "INGRESSCOOKIE"), "INGRESSCOOKIE")
-	w = w.secret("key of the session cookie", read[string](c, fieldKey))
-	w = w.add("session-cookie-path", read[string](c, fieldPath), "")
-	w = w.add("session-cookie-domain", read[string](c, fieldDomain), "")
-	w = w.add("session-cookie-expires", number(read[int64](c, fieldExpires), ""), "")
-	w = w.add("session-cookie-max-age", number(read[int64](c, fieldMaxAge), ""), "")
-	w = w.add("session-cookie-samesite", read[string](c, fieldSameSite), "")
-	w = w.add("session-cookie-conditional-samesite-none", strconv.FormatBool(read[bool](c, fieldConditionalNone)), "false")
+	w = w.Add("affinity-mode", mode, "balanced")
+	w = w.Add("session-cookie-name", or(c, fieldName, "INGRESSCOOKIE"), "INGRESSCOOKIE")
+	w = w.Secret("key of the session cookie", read[string](c, fieldKey))
+	w = w.Add("session-cookie-path", read[string](c, fieldPath), "")
+	w = w.Add("session-cookie-domain", read[string](c, fieldDomain), "")
+	w = w.Add("session-cookie-expires", filter.Number(read[int64](c, fieldExpires), ""), "")
+	w = w.Add("session-cookie-max-age", filter.Number(read[int64](c, fieldMaxAge), ""), "")
+	w = w.Add("session-cookie-samesite", read[string](c, fieldSameSite), "")
+	w = w.Add("session-cookie-conditional-samesite-none", strconv.FormatBool(read[bool](c, fieldConditionalNone)), "false")
 	secure := ""
 	if _, said := c[fieldSecure]; said {
 		secure = strconv.FormatBool(read[bool](c, fieldSecure))
 	}
-	w = w.add("session-cookie-secure", secure, "")
-	w = w.add("mark of the canary in the cookie", read[string](c, fieldMark), "")
-	return w.add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](c, fieldChangeOnFailure)), "false")
+	w = w.Add("session-cookie-secure", secure, "")
+	w = w.Add("mark of the canary in the cookie", read[string](c, fieldMark), "")
+	return w.Add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](c, fieldChangeOnFailure)), "false")
 }
 
-func describeLimits(l fields) settingList {
-	w := settingList{}.add("headgate.io/max-requests-per-peer", number(read[int64](l, fieldPeer), ""), "")
-	w = w.add("headgate.io/queue", number(read[int64](l, fieldQueue), "0"), "0")
-	w = w.add("headgate.io/queue-timeout", milliseconds(or(l, fieldQueueMs, defaultQueue.Milliseconds())), timeText(defaultQueue))
-	return w.add("headgate.io/max-requests", number(read[int64](l, fieldRequests), ""), "")
+func describeLimits(l fields) filter.Settings {
+	w := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](l, fieldPeer), ""), "")
+	w = w.Add("headgate.io/queue", filter.Number(read[int64](l, fieldQueue), "0"), "0")
+	w = w.Add("headgate.io/queue-timeout", filter.Milliseconds(or(l, fieldQueueMs, defaultQueue.Milliseconds())), timeText(defaultQueue))
+	return w.Add("headgate.io/max-requests", filter.Number(read[int64](l, fieldRequests), ""), "")
 }
 
-func describeEjection(e fields) settingList {
-	w := settingList{}.add("headgate.io/eject", onOff(!read[bool](e, fieldOff)), "on")
-	w = w.add("headgate.io/eject-failures", strconv.FormatInt(or[int64](e, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
-	w = w.add("headgate.io/eject-time", milliseconds(or(e, fieldBaseMs, defaultEjectBase.Milliseconds())), timeText(defaultEjectBase))
-	w = w.add("headgate.io/eject-max-time", milliseconds(or(e, fieldMaxMs, defaultEjectMax.Milliseconds())), timeText(defaultEjectMax))
+func describeEjection(e fields) filter.Settings {
+	w := filter.Settings{}.Add("headgate.io/eject", filter.OnOff(!read[bool](e, fieldOff)), "on")
+	w = w.Add("headgate.io/eject-failures", strconv.FormatInt(or[int64](e, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
+	w = w.Add("headgate.io/eject-time", filter.Milliseconds(or(e, fieldBaseMs, defaultEjectBase.Milliseconds())), timeText(defaultEjectBase))
+	w = w.Add("headgate.io/eject-max-time", filter.Milliseconds(or(e, fieldMaxMs, defaultEjectMax.Milliseconds())), timeText(defaultEjectMax))
 	var statuses []string
 	for _, status := range read[[]int](e, fieldStatuses) {
 		statuses = append(statuses, strconv.Itoa(status))
 	}
-	return w.add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
+	return w.Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
 }
 
 func describePeers(f fields) []Part {
@@ -125,9 +126,9 @@ func describePeers(f fields) []Part {
 		if i < len(ready) && i < len(weights) {
 			weight = weights[i]
 		}
-		settings := settingList{}.add("weight", strconv.FormatInt(weight, 10), "1")
-		settings = settings.add("draining", strconv.FormatBool(i >= len(ready)), "false")
-		settings = settings.add("health", healthText(slices.Contains(down, address)), healthText(false))
+		settings := filter.Settings{}.Add("weight", strconv.FormatInt(weight, 10), "1")
+		settings = settings.Add("draining", strconv.FormatBool(i >= len(ready)), "false")
+		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false))
 		parts = append(parts, Part{Name: "peer " + address, Settings: settings})
 	}
 	return parts

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -109,42 +110,42 @@ func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool)
 
 // describeGateways gives nil for a pointer of something else.
 func describeGateways(pointer string, f fields) []Part {
-	var w settingList
+	var w filter.Settings
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
-		w = w.add("certificates in caCertificateRefs", number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
+		w = w.Add("certificates in caCertificateRefs", filter.Number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
 	case strings.HasPrefix(pointer, ListenerPointer):
 		w = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):
-		w = w.add("TLS", onOff(read[bool](f, fieldTLS)), "off").add("shared with Ingresses", onOff(read[bool](f, fieldShared)), "off").
-			derived("listeners of protocol TLS", onOff(read[bool](f, fieldStream)))
+		w = w.Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
+			Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
 		listeners := read[map[model.HostName]string](f, fieldListeners)
 		for _, name := range slices.Sorted(maps.Keys(listeners)) {
-			w = w.add("listener for "+name.String(), listeners[name], "")
+			w = w.Add("listener for "+name.String(), listeners[name], "")
 		}
 		kept := read[map[model.HostName]string](f, fieldKept)
 		for _, name := range slices.Sorted(maps.Keys(kept)) {
-			w = w.add("listener that keeps "+name.String(), kept[name], "")
+			w = w.Add("listener that keeps "+name.String(), kept[name], "")
 		}
 	case pointer == PortsPointer:
-		w = w.add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
-			derived("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
+		w = w.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
+			Derived("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
 	default:
 		return nil
 	}
 	return []Part{{Settings: w}}
 }
 
-func describeListener(f fields) settingList {
+func describeListener(f fields) filter.Settings {
 	var secrets, choices []string
 	for _, c := range read[[]fields](f, fieldCertificates) {
 		secrets = append(secrets, read[string](c, fieldCertificate))
 		choices = append(choices, strings.Join(append(read[[]string](c, fieldNames), read[string](c, fieldAlgorithm)), " "))
 	}
-	return settingList{}.add("closed", onOff(read[bool](f, fieldClosed)), "off").
-		add("protocol TLS", onOff(read[bool](f, fieldStream)), "off").
-		add("certificateRefs", strings.Join(secrets, ", "), "").
-		derived("certificates are for", strings.Join(choices, ", ")).
-		add("caCertificateRefs", read[string](f, fieldAuthorities), "").
-		add("AllowInsecureFallback", onOff(read[bool](f, fieldOptional)), "off")
+	return filter.Settings{}.Add("closed", filter.OnOff(read[bool](f, fieldClosed)), "off").
+		Add("protocol TLS", filter.OnOff(read[bool](f, fieldStream)), "off").
+		Add("certificateRefs", strings.Join(secrets, ", "), "").
+		Derived("certificates are for", strings.Join(choices, ", ")).
+		Add("caCertificateRefs", read[string](f, fieldAuthorities), "").
+		Add("AllowInsecureFallback", filter.OnOff(read[bool](f, fieldOptional)), "off")
 }

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"strings"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -46,7 +47,7 @@ func textsUnlessEmpty[T ~string](j *jsonWriter, name string, list []T) {
 	}
 }
 
-func describeGlobalRules(w settingList, f fields) settingList {
+func describeGlobalRules(w filter.Settings, f fields) filter.Settings {
 	blocked := ""
 	if admitted := read[fields](f, fieldAdmitted); admitted != nil {
 		list := describeClients(Hash(f[fieldAdmitted]), admitted)[0]
@@ -54,12 +55,12 @@ func describeGlobalRules(w settingList, f fields) settingList {
 			blocked = "all but " + blocked
 		}
 	}
-	w = w.add("block.cidrs", blocked, "")
+	w = w.Add("block.cidrs", blocked, "")
 	for _, list := range [][2]string{
 		{"block.userAgents", fieldUserAgents}, {"block.referers", fieldReferers}, {"accessLog.skip", fieldUnlogged},
 		{"headers.response", fieldSetHeaders}, {"headers.hide", fieldHiddenHeaders},
 	} {
-		w = w.add(list[0], strings.Join(read[[]string](f, list[1]), ", "), "")
+		w = w.Add(list[0], strings.Join(read[[]string](f, list[1]), ", "), "")
 	}
-	return w.add("tls.rejectUnknownNames", strconv.FormatBool(read[bool](f, fieldRejectUnknown)), "false")
+	return w.Add("tls.rejectUnknownNames", strconv.FormatBool(read[bool](f, fieldRejectUnknown)), "false")
 }

@@ -192,16 +192,14 @@ func lengths(prefix map[string]int) []int64 {
 // Routes with "steps" have it in "stepped" instead, because workers that know "guarded" may not know steps.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
-		if !unavailable(r) && (len(r.Steps) > 0 || r.Clients != "" || r.Elsewhere() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
+		if !unavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.Elsewhere() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
 			j.yes(fieldUnavailable)
 			wrapper := fieldGuarded
-			if len(r.Steps) > 0 {
+			if len(r.Filters) > 0 {
 				wrapper = fieldStepped
 			}
 			j.field(wrapper).object(func() {
-				if r.Clients != "" {
-					j.field(fieldClients).text(clientsName + string(r.Clients))
-				}
+				j.nonEmpty(fieldClients, ClientsName(r.Clients))
 				encodeService(j, r, names)
 			})
 		} else {
@@ -220,11 +218,11 @@ func encodeSource(j *jsonWriter, s model.Source) {
 // encodeService writes how a route is served, as fields of an object.
 func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeBackends(j, r)
-	for _, f := range r.Filters {
-		encodeFilter(j, f)
+	for _, f := range r.Inline {
+		encodeInlineFilter(j, f)
 	}
-	if len(r.Steps) > 0 && !unavailable(r) {
-		encodeSteps(j, r.Steps)
+	if len(r.Filters) > 0 && !unavailable(r) {
+		encodeFilters(j, r.Filters)
 	}
 	if p := policy(r); p != "" {
 		j.field(fieldPolicy).text(p)
@@ -253,7 +251,7 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 
 // unavailable reports whether a route answers 503 to everybody.
 func unavailable(r *model.Route) bool {
-	return r.Unavailable != "" || len(r.Steps) > 0 && !r.Profile.Steps ||
+	return r.Unavailable != "" || len(r.Filters) > 0 && !r.Profile.Steps ||
 		!r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
 }
 
@@ -302,7 +300,7 @@ func encodeBackends(j *jsonWriter, r *model.Route) {
 	}
 }
 
-func encodeFilter(j *jsonWriter, f model.Filter) {
+func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 	switch f := f.(type) {
 	case model.RedirectHTTPS:
 		j.field(fieldRedirect).object(func() {

@@ -4,14 +4,14 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+
+	"headgate/gateway/filter"
 )
 
 // jsonWriter writes JSON without reflection. Unlike encoding/json it passes bytes that are not UTF-8
 // through: a path is data, and the proxy compares bytes.
 type jsonWriter struct {
 	buf []byte
-	// program is the last one that was written: neighbouring routes mostly share theirs.
-	program encodedProgram
 }
 
 func (j *jsonWriter) object(fields func()) {
@@ -78,19 +78,4 @@ func (j *jsonWriter) paths(name string, m map[string]int) {
 	})
 }
 
-const hexDigits = "0123456789abcdef"
-
-// text writes a string (RFC 8259 section 7).
-func (j *jsonWriter) text(s string) {
-	j.buf = append(j.buf, '"')
-	written := 0
-	for i := range len(s) {
-		switch c := s[i]; {
-		case c == '"' || c == '\\':
-			j.buf, written = append(append(j.buf, s[written:i]...), '\\', c), i+1
-		case c < 0x20 || c == 0x7f:
-			j.buf, written = append(append(j.buf, s[written:i]...), '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf]), i+1
-		}
-	}
-	j.buf = append(append(j.buf, s[written:]...), '"')
-}
+func (j *jsonWriter) text(s string) { j.buf = filter.AppendText(j.buf, s) }

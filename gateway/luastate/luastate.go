@@ -6,11 +6,10 @@ package luastate
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/hex"
 	"slices"
 	"strings"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -46,10 +45,7 @@ func Referring(pointer string) bool {
 }
 
 // Hash is the name of a body: the first 128 bits of its SHA-256 as 32 hex digits.
-func Hash(body []byte) string {
-	sum := sha256.Sum256(body)
-	return hex.EncodeToString(sum[:16])
-}
+func Hash(body []byte) string { return filter.Hash(body) }
 
 // maxProfileNames is how many names of profiles are remembered before all are forgotten: nginx.conf could not hold as
 // many profiles at once, but over time every Secret of peers makes new ones.
@@ -63,8 +59,7 @@ type Encoder struct {
 	hosts, snis  section[model.Host]
 	upstreams    section[model.Upstream]
 	clients      section[model.Clients]
-	users        section[model.Users]
-	backendTLS   section[model.BackendTLS]
+	shared       section[model.Shared]
 	gateways     gatewaySection
 	pages        pagedHosts
 	last         State
@@ -98,8 +93,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	changed = e.snis.encode(m.Hosts, nameOfHost, sniObject) || changed
 	changed = e.upstreams.encode(m.Upstreams, nameOfUpstream, upstreamObject) || changed
 	changed = e.clients.encode(m.Clients, nameOfClients, clientsObject) || changed
-	changed = e.users.encode(m.Users, nameOfUsers, usersObject) || changed
-	changed = e.backendTLS.encode(m.BackendTLS, nameOfBackendTLS, backendTLSObject) || changed
+	changed = e.shared.encode(m.Shared, nameOfShared, sharedObject) || changed
 	changed = e.gateways.encode(m.Gateways) || changed
 	settings := newObject(settingsPointer, encodeSettings(m.Settings))
 	if changed || e.settings() != settings.Hash {
@@ -126,11 +120,13 @@ func (e *Encoder) together(settings *Object) State {
 			snis = append(snis, o)
 		}
 	}
-	// The pointers of backendTLS and clients begin as that of the settings, and come before it.
-	all := slices.Concat(e.certificates.objects, e.hosts.objects, e.backendTLS.objects, e.clients.objects, []*Object{settings},
-		e.gateways.objects, e.pages.objects(), e.users.objects, snis, e.upstreams.objects)
+	// The pointers of all these begin as that of the settings. Those of shared values may stand anywhere among them.
+	byPointer := func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) }
+	named := slices.Concat(e.clients.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
+	slices.SortStableFunc(named, byPointer)
+	all := slices.Concat(e.certificates.objects, e.hosts.objects, named, snis, e.upstreams.objects)
 	if !rising(all, e.last.Objects) {
-		slices.SortStableFunc(all, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+		slices.SortStableFunc(all, byPointer)
 		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
 	}
 	return State{Objects: all}

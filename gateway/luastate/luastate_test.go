@@ -34,7 +34,7 @@ func TestBodies(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
 	tuned := route(model.PathExact, "/x")
 	tuned.Backends = []model.Backend{{Upstream: "d/a/80", Weight: 1}, {Upstream: "d/b/80", Weight: 3}, {Upstream: "d/none/80"}}
-	tuned.Filters = []model.Filter{
+	tuned.Inline = []model.Inline{
 		model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true},
 		model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}},
 	}

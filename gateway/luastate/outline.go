@@ -14,7 +14,7 @@ import (
 )
 
 // Outline reads back enough of a pushed state to list it: hosts with their paths, sources, filters and backends, upstreams with their
-// peers, and certificates without their keys. Filters and steps lack their settings, so the model must never be encoded or served.
+// peers, and certificates without their keys. Filters lack their settings, so the model must never be encoded or served.
 // What cannot be read is left out.
 func Outline(pointers map[string]string, body func(hash string) ([]byte, error)) *model.Model {
 	load := func(pointer string) (f fields) {
@@ -68,10 +68,10 @@ func outlineRoutes(host fields) []*model.Route {
 	return routes
 }
 
-// outlinedStep is a step of which only the kind is known.
-type outlinedStep string
+// outlinedFilter is one of which only the kind is known.
+type outlinedFilter string
 
-func (s outlinedStep) Kind() string { return string(s) }
+func (s outlinedFilter) Kind() string { return string(s) }
 
 func outlineRoute(path model.PathMatch, f fields) *model.Route {
 	s := read[[]string](f, fieldSource)
@@ -91,13 +91,13 @@ func outlineRoute(path model.PathMatch, f fields) *model.Route {
 		r.Backends = append(r.Backends, model.Backend{Upstream: id, Weight: 1})
 	}
 	if f[fieldRedirect] != nil {
-		r.Filters = append(r.Filters, model.RedirectHTTPS{})
+		r.Inline = append(r.Inline, model.RedirectHTTPS{})
 	}
 	if f[fieldRewrite] != nil {
-		r.Filters = append(r.Filters, model.RewritePath{})
+		r.Inline = append(r.Inline, model.RewritePath{})
 	}
 	for _, kind := range slices.Sorted(maps.Keys(read[fields](f, fieldSteps))) {
-		r.Steps = append(r.Steps, outlinedStep(kind))
+		r.Filters = append(r.Filters, outlinedFilter(kind))
 	}
 	return r
 }

@@ -10,12 +10,10 @@ import (
 	"strconv"
 	"strings"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
 )
-
-// redactedPrefix begins what stands in the place of a key.
-const redactedPrefix = "sha256:"
 
 // Redacted writes the state for comparisons: an object by pointer, indented. Keys are their SHA-256, and whatever else harmless.go does
 // not mark is a redact.Digest. Equal states give equal bytes. Short secrets can be guessed from it: people get Concealed.
@@ -49,8 +47,8 @@ func Concealed(s State, hide redact.Hider) []byte {
 
 // ConcealedPointer hides the name of an object that is named by the hash of secrets.
 func ConcealedPointer(pointer string, hide redact.Hider) string {
-	if id, is := strings.CutPrefix(pointer, usersPointer); is {
-		return usersPointer + hide(redact.Digest(usersName+id)) // as routes name it
+	if shared := sharedAt(pointer); shared != nil && !shared.ShowName {
+		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer))) // as routes name it
 	}
 	if hash, is := strings.CutPrefix(pointer, pagePointer); is {
 		return pagePointer + hide(redact.Digest(hash))
@@ -217,11 +215,11 @@ func values(r *redactor, value []byte) {
 // randomKey is for a secret that is too long to be guessed from its hash.
 func randomKey(r *redactor, value []byte) {
 	r.walk(value, func(key string) string {
-		if strings.HasPrefix(key, redactedPrefix) {
+		if strings.HasPrefix(key, filter.HashPrefix) {
 			return key
 		}
 		sum := sha256.Sum256([]byte(key))
-		return redactedPrefix + hex.EncodeToString(sum[:])
+		return filter.HashPrefix + hex.EncodeToString(sum[:])
 	}, noField)
 }
 

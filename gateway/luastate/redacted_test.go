@@ -20,7 +20,7 @@ func TestUnmarkedTextIsHidden(t *testing.T) {
 		{"host/a", `{"routes":[{"stepped":{"steps":{"rules":{"path":"shown","program":{"hunter2":1}}}}}]}`},
 		{"host/a", `{"routes":[{"rewrite":["/shown?a=",1,"hunter2&key=hunter2"]}]}`},
 		{pagePointer + "0123", `{"rules":[{"path":"sh\"own,]shown","headers":[["x-key","~","hunter2","(?:hunter2)"]]}]}`},
-		{usersPointer + "0123", `{"users":"ann\t{PLAIN}hunter2","shown":1}`},
+		{"setting/users-0123", `{"users":"ann\t{PLAIN}hunter2","shown":1}`},
 		{"host/a", `{"routes":[{"stepped":{"steps":{"rewrite":{"path":{"to":"/shown%3Fkey=hunter2"}}}}}]}`},
 		{"upstream/a", `{"hash":[["literal","hunter2"],["cookie","shown"]]}`},
 		{"setting/new", `{"name":"hunter2","shown":true}`},

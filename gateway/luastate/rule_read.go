@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -79,7 +80,7 @@ func describeRuleHost(host fields, o References) []Part {
 		if r.variant.Number > 0 {
 			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
 		}
-		settings := settingList(describeRoute(r.route, o)).add("weight", weight, "").add("stands in for a broken match", onOff(r.match.Vague), "off")
+		settings := filter.Settings(describeRoute(r.route, o)).Add("weight", weight, "").Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {
 				s.Name, s.Default = "httpRouteMaxBodySize", true // no route can set it

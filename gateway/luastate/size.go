@@ -34,19 +34,19 @@ func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
 	return paths, rests
 }
 
-// StepsSize is an upper bound of what the steps of some routes take of their host's body.
-func StepsSize(routes []*model.Route) int {
+// FiltersSize is an upper bound of what the filters of some routes take of their host's body.
+func FiltersSize(routes []*model.Route) int {
 	var j *jsonWriter
 	sum := 0
 	for _, r := range routes {
-		if len(r.Steps) == 0 {
+		if len(r.Filters) == 0 {
 			continue
 		}
 		if j == nil {
 			j = &jsonWriter{buf: make([]byte, 0, 512)}
 		}
 		j.buf = j.buf[:0]
-		j.object(func() { encodeSteps(j, r.Steps) })
+		j.object(func() { encodeFilters(j, r.Filters) })
 		sum += len(j.buf)
 	}
 	return sum

@@ -1,6 +1,9 @@
 package luastate
 
-import "headgate/gateway/model"
+import (
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
 
 // encodeTrace writes the fields of a route "traceOn", "traceOff", "traceTrust": true, and "traceName".
 func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
@@ -19,7 +22,7 @@ func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 	j.nonEmpty(fieldTraceName, t.Name)
 }
 
-func describeTrace(f fields) settingList {
+func describeTrace(f fields) filter.Settings {
 	var enabled, trust string
 	switch {
 	case read[bool](f, fieldTraceOff):
@@ -30,9 +33,9 @@ func describeTrace(f fields) settingList {
 	if read[bool](f, fieldTraceTrust) {
 		trust = "true"
 	}
-	w := settingList{}.add("enable-opentelemetry", enabled, "")
-	if trust != "" { // the step NewTrace says "false" under the same name
-		w = w.add("opentelemetry-trust-incoming-span", trust, "")
+	w := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
+	if trust != "" { // the filter of package newtrace says "false" under the same name
+		w = w.Add("opentelemetry-trust-incoming-span", trust, "")
 	}
-	return w.add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")
+	return w.Add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Delivery is the step that supervises the tries of a request: their TLS, deadlines and repetition, and the peer of a session. It
+// Delivery says how to supervise the tries of a request: their TLS, deadlines and repetition, and the peer of a session. It
 // needs Profile.Supervised. All of it is pushed, so no change of it costs a reload.
 type Delivery struct {
 	// TLS is set if the profile speaks TLS.
@@ -18,9 +18,6 @@ type Delivery struct {
 	Retries *Retries `json:",omitempty"`
 	Session *Session `json:",omitempty"`
 }
-
-// Kind implements Step.
-func (Delivery) Kind() string { return "delivery" }
 
 // MaxRetries bounds Retries.Attempts: each is an internal redirect, and nginx allows a request ten.
 const MaxRetries = 8

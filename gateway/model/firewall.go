@@ -15,13 +15,6 @@ type Firewall struct {
 	TransactionID Template
 }
 
-// Inspection is the step of a route that must not be served without its Profile.Firewall. It does nothing itself: a worker that
-// lacks the profile of a route with steps answers 503.
-type Inspection struct{}
-
-// Kind implements Step.
-func (Inspection) Kind() string { return "inspection" }
-
 var transactionID = regexp.MustCompile(`^([A-Za-z0-9_.:-]|\$\{(request_id|req_id|http_x_request_id|host|remote_addr)\}){1,64}$`)
 
 // ParseTransactionID reads a template that is safe to write into nginx.conf: ModSecurity needs the ID before any step runs.

@@ -27,30 +27,11 @@ type TLSHost struct {
 	Name HostName
 	// Server is "" for a host that keeps the default handshake although a wildcard above it has a server.
 	Server string `json:",omitempty"`
-	// Authority is ClientCertificate.Authority of the host's routes, or "".
+	// Authority is the Authority of the client certificate filter of the host's routes, or "".
 	Authority string `json:",omitempty"`
 	// Source is the object that asks for the server.
 	Source Source
 }
-
-// ClientCertificate is the step that checks the result of the handshake, and passes it on to the peer.
-type ClientCertificate struct {
-	// Authority is a hash of the name of the Secret: 32 hex digits. A worker whose configuration has another one for the host
-	// answers 503. It does not change with the content, so that a new revocation list fails no request.
-	Authority string
-	Verify    ClientVerification
-	// Subjects are PCREs. Each must match the subject of the certificate (RFC 2253).
-	Subjects []string `json:",omitzero"`
-	// ErrorPage is where clients without a valid certificate are redirected; "" answers 400.
-	ErrorPage string `json:",omitzero"`
-	// Pass sends the certificate itself to the peer.
-	Pass bool `json:",omitzero"`
-	// Cleartext serves requests over http, which have no certificate.
-	Cleartext bool `json:",omitzero"`
-}
-
-// Kind implements Step.
-func (ClientCertificate) Kind() string { return "client_certificate" }
 
 // ClientVerification says which clients are let in.
 type ClientVerification string

@@ -29,10 +29,8 @@ type Model struct {
 	Clients []*Clients
 	// HostTLS are the hosts with client certificates or ciphers of their own.
 	HostTLS HostTLS
-	// Users are the accounts that steps name, sorted by ID.
-	Users []*Users
-	// BackendTLS are those that steps name, sorted by ID.
-	BackendTLS []*BackendTLS `json:",omitempty"`
+	// Shared are the values that filters name, sorted by name.
+	Shared []*Shared `json:",omitempty"`
 	// Streams are sorted by address, transport and server name.
 	Streams []*Stream `json:",omitempty"`
 	// Gateways is nil without any. It keeps its pointer while it stays the same.
@@ -188,9 +186,9 @@ type Route struct {
 	Invalid bool `json:",omitzero"`
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
-	Filters     []Filter
-	// Steps need Profile.Steps.
-	Steps []Step
+	Inline      []Inline
+	// Filters need Profile.Steps.
+	Filters []Filter
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
 	Backends []Backend
 	// Unavailable answers 503 without a look at Backends: the object behind it is broken and has no
@@ -258,8 +256,8 @@ type Retry struct {
 	NonIdempotent bool
 }
 
-// Filter changes or answers a request before it reaches a backend. The set is closed.
-type Filter interface{ filter() }
+// Inline changes or answers a request in the router itself, so it needs no profile. The set is closed.
+type Inline interface{ inline() }
 
 // RedirectHTTPS answers a request of scheme http with a redirect to https on the same host and URI.
 type RedirectHTTPS struct {
@@ -287,16 +285,14 @@ type RewritePart struct {
 
 // Elsewhere reports whether the route needs no backend: it redirects or answers every client that it is open to.
 func (r *Route) Elsewhere() bool {
-	_, redirects := StepOf[Redirect](r.Steps)
-	rules, _ := StepOf[Rules](r.Steps)
-	return redirects || rules.NoBackend || slices.ContainsFunc(r.Filters, func(f Filter) bool {
+	return slices.ContainsFunc(r.Filters, answersAll) || slices.ContainsFunc(r.Inline, func(f Inline) bool {
 		rewrite, ok := f.(RewritePath)
 		return ok && rewrite.Origin != ""
 	})
 }
 
-func (RedirectHTTPS) filter() {}
-func (RewritePath) filter()   {}
+func (RedirectHTTPS) inline() {}
+func (RewritePath) inline()   {}
 
 // CertificateID names a certificate: "namespace/secret".
 type CertificateID string

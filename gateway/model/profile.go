@@ -38,7 +38,7 @@ type Profile struct {
 	// BodyMinutes is client_body_timeout where bodies are passed on as they come (Streams): a client may be silent for as long as a
 	// peer may. 0 means a minute.
 	BodyMinutes uint16
-	// Steps adds the phases that run Route.Steps.
+	// Steps adds the phases that run Route.Filters.
 	Steps bool
 	// ErrorPages are the statuses that go to the step of that name: those of the gateway, and with InterceptErrors those of peers.
 	ErrorPages      Statuses
@@ -51,7 +51,7 @@ type Profile struct {
 	Calls bool `json:",omitzero"`
 	// Supervised leaves retries and TLS to the step Delivery. Without that step, every handshake fails.
 	Supervised bool `json:",omitzero"`
-	// Filters marks a profile whose steps are those of Gateway API. None of them hashes passwords.
+	// Filters marks a profile whose filters are those of Gateway API. None of them hashes passwords.
 	Filters bool `json:",omitzero"`
 }
 

@@ -2,7 +2,7 @@ package model
 
 import "encoding/json"
 
-// Rules is the step that snippets and the headgate.io annotations of an Ingress become (docs/design/0012-snippets.md).
+// Rules are what snippets and the headgate.io annotations of an Ingress become (docs/design/0012-snippets.md).
 type Rules struct {
 	// Program is shared by the routes of an object. It may hold tokens.
 	Program *Program
@@ -12,15 +12,7 @@ type Rules struct {
 	Restricts, Everywhere bool
 	// Routes is set if some requests are answered or get another path.
 	Routes bool
-	// Path is that of the route, or the literal beginning of its regex. It competes with the locations of Program.Server.
-	Path     string
-	PathType PathType
-	// NoBackend gives 503 to the requests that Program does not answer.
-	NoBackend bool
 }
-
-// Kind implements Step.
-func (Rules) Kind() string { return "rules" }
 
 // Program is data for lua/headgate/filter/snippet, which reads it by these JSON names.
 type Program struct {

@@ -14,6 +14,9 @@ import (
 // ParseTemplate is the only way to make one.
 type Template string
 
+// Captures lists the variables of a Template that stand for the groups of the route's regular expression.
+func Captures() []string { return []string{"1", "2", "3", "4", "5", "6", "7", "8", "9"} }
+
 // MaxTemplateBytes bounds the text that ParseTemplate reads.
 const MaxTemplateBytes = 4096
 

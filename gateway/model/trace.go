@@ -20,7 +20,7 @@ type Tracing struct {
 	MaxPerSecond int
 }
 
-// RouteTrace is where a route differs from Tracing. Distrust is the step NewTrace, which also works while tracing is off.
+// RouteTrace is where a route differs from Tracing. Distrust is the filter of package newtrace, which also works while tracing is off.
 type RouteTrace struct {
 	// At most one of On and Off is set.
 	On, Off bool
@@ -28,11 +28,3 @@ type RouteTrace struct {
 	// Name is that of the request's span, and may hold variables; "" means the default.
 	Name string
 }
-
-// NewTrace is the step that removes the client's trace context (W3C Trace Context), so that the backend begins a trace of its own.
-type NewTrace struct{}
-
-// Kind implements Step.
-func (NewTrace) Kind() string { return "new_trace" }
-
-func (NewTrace) optional() {}

@@ -214,7 +214,7 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 		r.Match.Path.Value = evil("/")
 		r.Unavailable = evil("reason")
 		r.Backends = []model.Backend{{Upstream: model.UpstreamID(evil("d/a/80")), Weight: 1}}
-		r.Filters = []model.Filter{model.RewritePath{Parts: []model.RewritePart{{Literal: evil("/")}}}}
+		r.Inline = []model.Inline{model.RewritePath{Parts: []model.RewritePart{{Literal: evil("/")}}}}
 		r.Source = model.Source{Kind: evil("Ingress"), Namespace: evil("d"), Name: evil("a"), Service: evil("a"), Port: evil("80")}
 		s := testSettings()
 		s.NoTLSRedirectPrefixes = []string{evil("/x")}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"headgate/gateway/filter/inspection"
 	"headgate/gateway/model"
 )
 
@@ -93,11 +94,11 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		}
 		previous := previousRoute(before, h.Name, r)
 		changed := *r
-		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Steps))
-		if _, inspected := model.StepOf[model.Inspection](r.Steps); served && inspected {
+		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Filters))
+		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
 			served = previous.Profile.Firewall == r.Profile.Firewall
 		}
-		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // the step and its profile need one another
+		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // the filter and its profile need one another
 			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
 		}
 		if served && previous.Profile.Protocol != r.Profile.Protocol && previous.Source.Service != r.Source.Service {
@@ -114,7 +115,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			changed.Unavailable = waits
 		}
 		if !changed.Profile.Steps {
-			changed.Steps = nil
+			changed.Filters = nil
 		}
 		h.Routes[route] = &changed
 		waiting = append(waiting, Waiting{Source: r.Source, Host: h.Name, Served: served})

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/gateway/filter/delivery"
 	"headgate/gateway/model"
 )
 
@@ -97,7 +98,7 @@ func TestPostpone(t *testing.T) {
 func TestPushedTLSWaitsClosed(t *testing.T) {
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
 	of := func(p model.Profile) *model.Model {
-		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Steps: []model.Step{model.Delivery{}}}}}}}
+		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}
 	}
 	for _, previous := range []model.Profile{{}, {Steps: true}, {Steps: true, Supervised: true}, {Protocol: model.ProtocolHTTPS, Steps: true}} {
 		if next, _ := Postpone(of(secured), of(previous), func(p model.Profile) bool { return p == secured }); next.Hosts[0].Routes[0].Unavailable == "" {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/sync/config"
@@ -86,7 +86,7 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 // defaultProfile has the default buffers, so that an Ingress without annotations needs no profile of its own.
 func defaultProfile(c config.Config) model.Profile {
 	p := profile(c.Upstreams)
-	if values, _ := annotations.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
+	if values, _ := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
 		compose.TuneProfile(&p, values.Proxying)
 	}
 	p.RequestUnbuffered = false // the proxy knows streaming profiles by name, and this one has none

@@ -1,7 +1,7 @@
 package assemble
 
 import (
-	"headgate/gateway/compose"
+	"headgate/gateway/filter"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/config"
 	"headgate/sync/nginx/defaultcert"
@@ -46,8 +46,8 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 }
 
 // Firewall says what the proxy of a layout has of ModSecurity, and how the configuration uses it.
-func Firewall(c config.Config, l nginxconf.Layout) compose.FirewallOptions {
-	return compose.FirewallOptions{
+func Firewall(c config.Config, l nginxconf.Layout) filter.FirewallOptions {
+	return filter.FirewallOptions{
 		HasModule: l.ModSecurity != "", HasCoreRules: l.CoreRules != "", Required: c.ModSecurity.Required, Block: c.ModSecurity.Block,
 	}
 }

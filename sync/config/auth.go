@@ -3,7 +3,7 @@ package config
 import (
 	"strings"
 
-	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
 )
 
 // GlobalAuth is the external authentication of every Ingress that has none of its own. Values are written as in annotations.
@@ -60,7 +60,7 @@ func (g *GlobalAuth) Annotations() map[string]string {
 }
 
 func (v *checker) access(c *Config) {
-	_, errs := annotations.GlobalAuth(c.GlobalAuth.Annotations())
+	_, errs := all.NewReader("").Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {
 		if err := errs[s.annotation]; err != nil {
 			v.fail("globalAuth."+s.key, "%v", err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
 )
 
 // IngressDefaults apply to every Ingress that lacks the annotation in the tag.
@@ -109,12 +110,12 @@ func ingressDefaultKeys() []Key {
 }
 
 func (v *checker) ingressDefaults(d *IngressDefaults) {
-	changed := d.Annotations().Values
+	changed, known := d.Annotations().Values, all.NewReader("")
 	d.each(func(key, name string, value any) {
 		if list, is := value.([]netip.Prefix); is {
 			v.networks(key, list)
 		} else if text, set := changed[name]; set {
-			v.accept(key, annotations.Check(name, text))
+			v.accept(key, known.Set(name, text, &annotations.Values{}))
 		}
 	})
 }

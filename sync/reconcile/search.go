@@ -252,7 +252,7 @@ func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 		return m
 	}
 	refuses := func(r *model.Route) bool {
-		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Steps)
+		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
 	next, _ := plan.Postpone(m, l.pace.last, func(p model.Profile) bool { return l.lacks(m, p) })
 	for i, h := range m.Hosts {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
@@ -77,7 +78,7 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 // A host that gains access control does not stay open until the search ends.
 func TestGuardsDoNotWaitForASearch(t *testing.T) {
 	for want, guard := range map[string]func(*model.Host){
-		`"unavailable"`: func(h *model.Host) { h.Routes[0].Steps = []model.Step{model.Auth{}} },
+		`"unavailable"`: func(h *model.Host) { h.Routes[0].Filters = []model.Filter{basicauth.Filter{}} },
 		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" },
 		"/admin": func(h *model.Host) {
 			h.Routes = append(h.Routes, &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/admin"}}, Unavailable: "no Secret"})

@@ -18,7 +18,7 @@ var order = strings.Fields(`
 	vip vip/speaker vip/election
 
 	gateway/compose/composetest gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
-	gateway/ipam gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
+	gateway/ipam gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
 	gateway/redact gateway
 
 	internal web lua`)
@@ -46,7 +46,7 @@ var apart = map[string]string{
 var libraries = map[string]string{
 	"k8s.io/api":              "cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
 	"k8s.io/apimachinery":     "cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
-	"sigs.k8s.io/gateway-api": "cmd sync/answers sync/status sync/source gateway/source gateway/snapshot",
+	"sigs.k8s.io/gateway-api": "cmd sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
 	"k8s.io/client-go":        "cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/filter/delivery"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/source/rbac"
@@ -201,7 +202,7 @@ func TestBackendTLSPolicyOfGatewayAPI10(t *testing.T) {
 	h := g.startHost(t)
 	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+isAccepted+".status}", "web True")
 	r := compose.New(assemble.Build(g.settings)).Build(complete(t, h.Source), time.Now())
-	if tls := r.Model.BackendTLS; len(tls) != 1 || tls[0].ServerName != "shop.test" || !tls[0].SystemCA {
+	if tls := r.Model.Shared; len(tls) != 1 || tls[0].Value.(delivery.TLS).ServerName != "shop.test" || !tls[0].Value.(delivery.TLS).SystemCA {
 		t.Errorf("TLS to backends: %+v, problems %v", tls, r.Problems)
 	}
 }

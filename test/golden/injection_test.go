@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/nginxconf"
 )
 
@@ -29,7 +30,7 @@ kind: Ingress
 metadata: {namespace: shop, name: web, annotations: {kubernetes.io/ingress.class: headgate}}
 spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: a, port: {number: 80}}}}]}}]}
 `
-	for _, a := range annotations.All() {
+	for _, a := range all.Annotations() {
 		for _, hostile := range []string{
 			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", a.Example + ";evil", a.Example + "\nevil", a.Example + " evil;",
 		} {

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"headgate/gateway/annotations"
+	filters "headgate/gateway/filter/all"
 )
 
 // hostileValues are what people, or those who want to be taken for them, write where a number, a time, a size, a word
@@ -143,7 +144,7 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 			files[fmt.Sprintf("%s%d.yaml", kind, i)] = b.String()
 		}
 	}
-	add("i", annotations.All(), func(name, host string, pairs []string) string {
+	add("i", filters.Annotations(), func(name, host string, pairs []string) string {
 		backend := "good"
 		if strings.Contains(strings.Join(pairs, " "), "backend-protocol") {
 			backend = "mute" // the backend speaks HTTP alone

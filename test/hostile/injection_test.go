@@ -49,9 +49,9 @@ func hostileStrings() []string {
 // hostileModel gives every string of the model that comes from objects the same value.
 func hostileModel(s string) *model.Model {
 	id := model.UpstreamID("default/" + s + "/80")
-	route := func(kind model.PathType, value string, filters ...model.Filter) *model.Route {
+	route := func(kind model.PathType, value string, filters ...model.Inline) *model.Route {
 		return &model.Route{
-			Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Filters: filters,
+			Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Inline: filters,
 			Backends:     []model.Backend{{Upstream: id, Weight: 1}},
 			Retry:        model.Retry{Tries: 3},
 			MaxBodyBytes: 1 << 20,

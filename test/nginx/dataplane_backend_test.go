@@ -82,11 +82,11 @@ func dpUpstream(id model.UpstreamID, backends ...*dpBackend) *model.Upstream {
 	return u
 }
 
-func dpRoute(kind model.PathType, path string, upstream model.UpstreamID, filters ...model.Filter) *model.Route {
+func dpRoute(kind model.PathType, path string, upstream model.UpstreamID, filters ...model.Inline) *model.Route {
 	return &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
 		Backends: []model.Backend{{Upstream: upstream, Weight: 1}}, MaxBodyBytes: 1 << 20,
-		Filters: filters, Retry: model.Retry{Tries: 3},
+		Inline: filters, Retry: model.Retry{Tries: 3},
 	}
 }
 

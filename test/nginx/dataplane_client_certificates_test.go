@@ -8,6 +8,7 @@ import (
 
 	"github.com/quic-go/quic-go/http3"
 
+	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/model"
 )
 
@@ -19,7 +20,7 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 	for i, host := range []string{"a.test", "b.test"} {
 		ca, id, route := dpNewCA(t, "clients"), fmt.Sprintf("%032x", i), dpRoute(model.PathPrefix, "/", "d/a/80")
 		certificates[host] = []tls.Certificate{ca.keyPair("client")}
-		route.Steps, route.Profile.Steps = []model.Step{model.ClientCertificate{Authority: id, Verify: model.VerifyAlways}}, true
+		route.Filters, route.Profile.Steps = []model.Filter{clientcertificate.Filter{Authority: id, Verify: model.VerifyAlways}}, true
 		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(host), route))
 		p.model.HostTLS.Servers = append(p.model.HostTLS.Servers, &model.TLSServer{ID: id, CA: string(ca.pem)})
 		p.model.HostTLS.Hosts = append(p.model.HostTLS.Hosts, model.TLSHost{Name: model.HostName(host), Server: id, Authority: id})

@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 	"headgate/gateway/snippet"
 	"headgate/sync/config/compat"
@@ -38,16 +39,18 @@ nor $ssl_server_name. $proxy_upstream_name is namespace/service/port of the Serv
 
 func compatibleAnnotations(b *strings.Builder) {
 	b.WriteString("\n## Annotations\n\nValues and defaults are in [the reference of annotations](annotations.md).\n" + tableHead("annotation"))
-	for _, a := range annotations.All() {
-		p := proofOf(a.Name)
+	for _, a := range all.Annotations() {
+		p, found := proofOf(a.Name)
 		support := "yes"
 		switch {
+		case !found:
+			continue
 		case a.Name == "stream-snippet":
 			support = "reported"
-		case p.difference == noEffect:
+		case p.Difference == filter.NoEffect:
 			support = "accepted"
 		}
-		tableRow(b, a.Name, support, p.difference, p.test)
+		tableRow(b, a.Name, support, p.Difference, p.Test)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/filter/all"
 	"headgate/sync/config/compat"
 )
 
@@ -43,12 +44,25 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 	}
 	for _, row := range rows {
 		if tests[row[2]] == "" {
-			t.Errorf("%s: there is no test %q; annotations name theirs in proofs.go", row[1], row[2])
+			t.Errorf("%s: there is no test %q; annotations name theirs in proofs.go or in filter.Kind.Proofs", row[1], row[2])
 		}
 	}
 	for _, k := range compat.Keys() {
 		if len(k.Settings) > 0 && !strings.Contains(tests[k.Test], k.Name) {
 			t.Errorf("%s does not set %s", k.Test, k.Name)
 		}
+	}
+}
+
+// TestKnowsIngressNginx counts the names of ingress-nginx v1.15: 136 and two older spellings.
+func TestKnowsIngressNginx(t *testing.T) {
+	count := 0
+	for _, a := range all.Annotations() {
+		if _, found := proofOf(a.Name); found {
+			count++
+		}
+	}
+	if count != 138 {
+		t.Errorf("%d annotations have a proof, want 138", count)
 	}
 }

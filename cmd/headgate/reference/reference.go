@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/snippet"
 	"headgate/lua"
 	"headgate/sync/answers/services"
@@ -165,7 +166,7 @@ An *endpoint* is an address that a request is sent to: usually a pod.
 | annotation | values | default | scope | risk | meaning |
 |---|---|---|---|---|---|
 `, "`"+annotations.DefaultPrefix)
-	for _, a := range annotations.All() {
+	for _, a := range all.Annotations() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", a.Name, cell(a.Values), cell(a.Default), a.Scope, a.Risk,
 			cell(a.Doc+" Example: `"+a.Example+"`."))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
 )
@@ -30,14 +31,9 @@ func TestPagesHoldEveryEntryOfTheirList(t *testing.T) {
 			t.Errorf("configuration.md lacks %s", k.Name)
 		}
 	}
-	for _, a := range slices.Concat(annotations.All(), annotations.OfService()) {
+	for _, a := range slices.Concat(all.Annotations(), annotations.OfService()) {
 		if !strings.Contains(pages["annotations.md"], "| `"+a.Name+"` |") {
 			t.Errorf("annotations.md lacks %s", a.Name)
-		}
-	}
-	for _, name := range annotations.Names() {
-		if n := strings.Count(pages["annotations.md"], "`"+name+"`"); n == 0 {
-			t.Errorf("annotations.md says nothing of %s", name)
 		}
 	}
 	for _, m := range admin.MetricDocs() {
@@ -73,7 +69,7 @@ func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)
 	same := map[string]string{"on": "true", "0": "0s"}
 	checked := 0
-	for _, a := range slices.Concat(annotations.All(), annotations.OfService()) {
+	for _, a := range slices.Concat(all.Annotations(), annotations.OfService()) {
 		for _, found := range setting.FindAllStringSubmatch(a.Default, -1) {
 			want := found[2]
 			if got := defaultOf(found[1]); got != want && got != same[want] {

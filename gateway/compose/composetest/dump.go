@@ -121,8 +121,8 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	} else if r.Unavailable != "" {
 		fmt.Fprintf(w, " 503 (%s)", r.Unavailable)
 	}
-	for _, f := range r.Filters {
-		fmt.Fprintf(w, " %s", filter(f))
+	for _, f := range r.Inline {
+		fmt.Fprintf(w, " %s", inline(f))
 	}
 	if r.MaxBodyBytes != 1<<20 {
 		fmt.Fprintf(w, " body=%d", r.MaxBodyBytes)
@@ -135,7 +135,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	for _, c := range r.Closings {
 		fmt.Fprintf(w, "    503 for %s, which %s %s/%s protects\n", &c, c.For.Kind, c.For.Namespace, c.For.Name)
 	}
-	for _, s := range r.Steps {
+	for _, s := range r.Filters {
 		text, err := json.Marshal(s)
 		if err != nil {
 			text = []byte(err.Error())
@@ -222,7 +222,7 @@ func dumpIdentity(w io.Writer, i *model.Identity) {
 	fmt.Fprintln(w)
 }
 
-func filter(f model.Filter) string {
+func inline(f model.Inline) string {
 	switch f := f.(type) {
 	case model.RedirectHTTPS:
 		if f.KeepTrailingSlash {

@@ -8,6 +8,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/filter/delivery"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
@@ -67,7 +68,7 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	} {
 		s.policyOfApp(c.name, c.section, "wellKnownCACertificates: System, hostname: "+c.name)
 		s.expect(c.name+" = edge "+c.verdict, "p1 = edge ok")
-		if all := s.Build().Model.BackendTLS; len(all) != 1 || string(all[0].ServerName) != c.winner {
+		if all := s.Build().Model.Shared; len(all) != 1 || string(all[0].Value.(delivery.TLS).ServerName) != c.winner {
 			t.Errorf("with %s, %s has not won", c.name, c.winner)
 		}
 	}
@@ -108,12 +109,18 @@ func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
 		if !slices.Equal(plain.Profiles, standing) || !slices.Equal(secured.Profiles, standing) {
 			t.Errorf("%v needs a new profile", c)
 		}
-		d, _ := model.StepOf[model.Delivery](secured.Hosts[0].Routes[0].Steps)
+		d, tls := deliveryOf(secured, secured.Hosts[0])
 		shown := luastate.Redacted(luastate.NewEncoder().Encode(secured))
-		if len(d.TLS.Key) == 0 || bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, d.Session.Key) {
+		if len(tls.Key) == 0 || bytes.Contains(shown, []byte("PRIVATE KEY")) || bytes.Contains(shown, []byte(d.Session.Key)) {
 			t.Errorf("%v: %s", c, shown)
 		}
 	}
+}
+
+// deliveryOf returns the filter of the first route of a host, and the TLS that it names.
+func deliveryOf(m *model.Model, h *model.Host) (delivery.Filter, delivery.TLS) {
+	d, _ := model.FilterOf[delivery.Filter](h.Routes[0].Filters)
+	return d, m.Shared[slices.IndexFunc(m.Shared, func(s *model.Shared) bool { return s.Name == d.TLS })].Value.(delivery.TLS)
 }
 
 func (s scene) policyOfV1alpha2(name, spec string) {
@@ -157,7 +164,7 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	s.policyOfV1alpha2("c/policy", toB)
 	s.expect("policy = edge !Accepted:Invalid", "policy problems = spec.targetRef.namespace")
 	s.serves("b/ c/!")
-	if tls := s.Build().Model.BackendTLS; len(tls) > 0 {
+	if tls := s.Build().Model.Shared; len(tls) > 0 {
 		t.Errorf("another namespace has chosen the TLS of the Service: %+v", tls)
 	}
 	s.policyOfV1alpha2("a/gateway", toB)

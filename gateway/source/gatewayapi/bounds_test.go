@@ -5,8 +5,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-
-	"headgate/gateway/model"
 )
 
 // listOf repeats an entry of a list, with its index for each #.
@@ -25,13 +23,14 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 	}
 	s.policyOfApp("policy", "", bySystem)
 	s.Spec("HTTPRoute a/r", "parentRefs: "+listOf(4, "{name: g#}"), "rules: [{backendRefs: [{name: app, port: 80}]}]")
-	hosts := s.Build().Model.Hosts
+	m := s.Build().Model
+	hosts := m.Hosts
 	if len(hosts) != 4 || hosts[0].Routes[0] != hosts[1].Routes[0] {
 		t.Fatalf("the first two of %d hosts do not share their route", len(hosts))
 	}
 	for i, host := range hosts {
-		if d, _ := model.StepOf[model.Delivery](host.Routes[0].Steps); (len(d.TLS.Key) > 0) != (i == 2) {
-			t.Errorf("%s has a client key of %d bytes", host.Name, len(d.TLS.Key))
+		if _, tls := deliveryOf(m, host); (len(tls.Key) > 0) != (i == 2) {
+			t.Errorf("%s has a client key of %d bytes", host.Name, len(tls.Key))
 		}
 	}
 }

@@ -8,39 +8,15 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/all"
+	"headgate/gateway/filter/rewrite"
 	"headgate/gateway/model"
 )
 
-const (
-	maxFilters = 16
-	// stepBytes bounds what a filter takes in the proxy besides its texts.
-	stepBytes = 256
-)
+const maxFilters = 16
 
 var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and shared by most paths
-
-// filterParser reads one filter into out.
-type filterParser struct {
-	ctx   *routeContext
-	field string
-	match claim.Match
-	out   claim.Filters
-}
-
-// refuse reports a field of the filter. The requests get 500: a filter is never skipped, because it may keep clients out.
-func (f *filterParser) refuse(field, format string, args ...any) {
-	if f.out.Invalid == "" {
-		f.out.Invalid = fmt.Sprintf(format, args...)
-		f.ctx.unsupported(f.field+field, f.out.Invalid)
-	}
-}
-
-// atMost checks the length of a list or a text, as an API server would.
-func (f *filterParser) atMost(field string, length, most int) {
-	if length > most {
-		f.refuse(field, "its length is %d; write at most %d", length, most)
-	}
-}
 
 // httpFilters reads the filters of a rule or of a backend, for one match of the rule.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
@@ -52,26 +28,26 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 		ctx.filters[field] = &claim.Filters{Invalid: why}
 		return ctx.filters[field]
 	}
-	all, byMatch := noFilters, false
+	merged, byMatch := noFilters, false
 	for i := range filters {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		one := ctx.filters[at]
 		if one == nil {
-			f := filterParser{ctx: ctx, field: at, match: match}
-			f.read(&filters[i])
-			one = new(f.out) // the claim must not keep the reader alive
+			r := filter.Rule{Route: filterContext{ctx}, Field: at, Match: match}
+			ctx.readFilter(&r, filters[i])
+			one = new(r.Filters) // the claim must not keep the reader alive
 		}
 		if filters[i].URLRewrite != nil || filters[i].RequestRedirect != nil {
 			byMatch = true
 		} else {
 			ctx.filters[at] = one
 		}
-		all = mergeFilters(all, one)
+		merged = mergeFilters(merged, one)
 	}
 	if !byMatch {
-		ctx.filters[field] = all
+		ctx.filters[field] = merged
 	}
-	return all
+	return merged
 }
 
 // grpcFilters reads the filters of a GRPCRoute, which are a subset of those of an HTTPRoute.
@@ -107,48 +83,48 @@ func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 	return ""
 }
 
-func (f *filterParser) read(filter *gatewayv1.HTTPRouteFilter) {
-	rest := *filter
-	switch filter.Type {
-	case gatewayv1.HTTPRouteFilterRequestHeaderModifier:
-		readFilterField(f, "requestHeaderModifier", &rest.RequestHeaderModifier, f.requestHeaders)
-	case gatewayv1.HTTPRouteFilterResponseHeaderModifier:
-		readFilterField(f, "responseHeaderModifier", &rest.ResponseHeaderModifier, f.responseHeaders)
-	case gatewayv1.HTTPRouteFilterRequestRedirect:
-		readFilterField(f, "requestRedirect", &rest.RequestRedirect, f.redirect)
-	case gatewayv1.HTTPRouteFilterURLRewrite:
-		readFilterField(f, "urlRewrite", &rest.URLRewrite, f.rewrite)
-	case gatewayv1.HTTPRouteFilterCORS:
-		readFilterField(f, "cors", &rest.CORS, f.cors)
-	case gatewayv1.HTTPRouteFilterRequestMirror:
-		readFilterField(f, "requestMirror", &rest.RequestMirror, f.mirror)
-	case gatewayv1.HTTPRouteFilterExternalAuth:
-		readFilterField(f, "externalAuth", &rest.ExternalAuth, f.externalAuth)
-	case gatewayv1.HTTPRouteFilterExtensionRef:
-		readFilterField(f, "extensionRef", &rest.ExtensionRef, f.extension)
+// kindOf returns the kind that reads a type of filter, or nil.
+func kindOf(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
+	kinds := all.Kinds()
+	if at := slices.IndexFunc(kinds, func(k filter.Kind) bool { return k.GatewayAPI.Type == name && name != "" }); at >= 0 {
+		return &kinds[at]
+	}
+	return nil
+}
+
+func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
+	switch kind := kindOf(f.Type); {
+	case kind != nil:
+		kind.GatewayAPI.Read(r, &f)
+	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
+		filter.Reads(f.Type, c.readExtension).Read(r, &f)
 	default:
-		f.refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", filter.Type)
+		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", f.Type)
 	}
-	if rest != (gatewayv1.HTTPRouteFilter{Type: filter.Type}) {
-		f.refuse("", "the filter also has the settings of another type; write a filter for each")
+	if f != (gatewayv1.HTTPRouteFilter{Type: f.Type}) {
+		r.Refuse("", "the filter also has the settings of another type; write a filter for each")
 	}
 }
 
-// readFilterField reads the field that belongs to the type of a filter, and clears it.
-func readFilterField[T any](f *filterParser, name string, settings **T, read func(*T)) {
-	f.field += "." + name
-	if *settings == nil {
-		f.refuse("", "the type of the filter needs the field %s; add it, or change the type", name)
-		return
-	}
-	read(*settings)
-	*settings = nil
-}
-
-func (f *filterParser) extension(ref *gatewayv1.LocalObjectReference) {
-	f.out.Invalid = fmt.Sprintf("headgate has no filters of kind %.63q", ref.Kind)
-	f.ctx.unresolved(f.field, gatewayv1.RouteReasonInvalidKind, f.out.Invalid+", so the requests get 500; "+
+func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectReference) {
+	r.Filters.Invalid = fmt.Sprintf("headgate has no filters of kind %.63q", ref.Kind)
+	c.unresolved(r.Field, gatewayv1.RouteReasonInvalidKind, r.Filters.Invalid+", so the requests get 500; "+
 		"if the filter restricts access, write an ExternalAuth filter in its place; removing it alone lets everybody in")
+}
+
+// filterContext implements filter.RouteContext.
+type filterContext struct{ *routeContext }
+
+func (c filterContext) Unsupported(field, message string) { c.unsupported(field, message) }
+func (c filterContext) Warn(field, message string)        { c.warn(field, message) }
+
+func (c filterContext) Callee(field string, ref gatewayv1.BackendObjectReference) claim.Callee {
+	backend, port := c.backend(field, ref)
+	to := claim.Callee{Backend: backend, Settings: &claim.Settings{}, HTTP2: c.kind == KindGRPCRoute}
+	if backend.Invalid == "" {
+		to.Settings, to.Backend.Invalid = backendSettings(c.routeContext, field, to.Settings, backend, port)
+	}
+	return to
 }
 
 // mergeFilters gives the filters that do what first does, and then what second does. Neither is changed.
@@ -158,48 +134,21 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	} else if first == noFilters {
 		return second
 	}
-	all := *first
-	all.Invalid, all.Bytes = cmp.Or(first.Invalid, second.Invalid), first.Bytes+second.Bytes
-	all.Steps, all.Copies, all.Checks = slices.Clone(all.Steps), slices.Clip(all.Copies), slices.Clip(all.Checks)
-	if p := stageBehind(first, model.Stage{}).Path; p != nil {
-		all.Bytes += (len(second.Copies) + len(second.Checks)) * (len(p.To) + len(p.Prefix))
+	both := *first
+	both.Invalid, both.Bytes = cmp.Or(first.Invalid, second.Invalid), first.Bytes+second.Bytes
+	both.List, both.Callees = slices.Clone(first.List), slices.Concat(first.Callees, second.Callees)
+	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
+		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each of the calls gets the new path
 	}
-	for _, c := range second.Copies {
-		c.Stage = stageBehind(first, c.Stage)
-		all.Copies = append(all.Copies, c)
-	}
-	for _, c := range second.Checks {
-		c.Stage = stageBehind(first, c.Stage)
-		all.Checks = append(all.Checks, c)
-	}
-	for _, step := range second.Steps {
-		if at := slices.IndexFunc(all.Steps, func(s model.Step) bool { return s.Kind() == step.Kind() }); at >= 0 {
-			all.Steps[at] = mergeSteps(all.Steps[at], step)
+	for _, f := range second.List {
+		if merger, is := f.(filter.Merger); is {
+			f = merger.Behind(first.List)
+		}
+		if at := slices.IndexFunc(both.List, func(other model.Filter) bool { return other.Kind() == f.Kind() }); at >= 0 {
+			both.List[at] = f
 		} else {
-			all.Steps = append(all.Steps, step)
+			both.List = append(both.List, f)
 		}
 	}
-	return &all
-}
-
-func stageBehind(before *claim.Filters, stage model.Stage) model.Stage {
-	headers, _ := model.StepOf[model.RequestHeaders](before.Steps)
-	stage.Edits += len(headers.Edits)
-	if rewrite, found := model.StepOf[model.Rewrite](before.Steps); found && stage.Path == nil {
-		stage.Path = &rewrite.Path
-	}
-	return stage
-}
-
-// mergeSteps makes one step of two of the same kind.
-func mergeSteps(first, second model.Step) model.Step {
-	switch first := first.(type) {
-	case model.RequestHeaders:
-		return model.RequestHeaders{Edits: slices.Concat(first.Edits, second.(model.RequestHeaders).Edits)}
-	case model.ResponseHeaders:
-		return model.ResponseHeaders{Edits: slices.Concat(first.Edits, second.(model.ResponseHeaders).Edits)}
-	case model.Redirect:
-		return first
-	}
-	return second
+	return &both
 }

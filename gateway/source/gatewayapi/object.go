@@ -37,18 +37,8 @@ func (object) TLSFields(index int) claim.TLSFields {
 	return claim.TLSFields{Whole: whole, Secret: whole + ".certificateRefs"}
 }
 
-func (o object) Setting(id claim.SettingID) claim.Setting {
-	name := "the gateway's configuration"
-	switch id {
-	case claim.SettingPeerHost:
-		name = "filter URLRewrite"
-	case claim.SettingAuthURL:
-		name = "external authentication"
-	case claim.SettingMirror:
-		name = "filter RequestMirror"
-	case claim.SettingPeerSecret, claim.SettingPeerVerify:
-		name = "TLS to the backend"
-	default:
-	}
+// Setting is asked only about what the administrator has configured for all routes.
+func (o object) Setting(string) claim.Setting {
+	const name = "the gateway's configuration"
 	return claim.Setting{Name: name, Title: name, Field: o.RulesField()}
 }

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -36,12 +37,8 @@ func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
 // guardsOf identifies the filters that may keep clients out, which an unknown one does. place is 0 for those of a rule, and counts its
 // backends from 1.
 func guardsOf(place int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
-	harmless := []gatewayv1.HTTPRouteFilterType{
-		gatewayv1.HTTPRouteFilterRequestHeaderModifier, gatewayv1.HTTPRouteFilterResponseHeaderModifier, gatewayv1.HTTPRouteFilterRequestRedirect,
-		gatewayv1.HTTPRouteFilterURLRewrite, gatewayv1.HTTPRouteFilterRequestMirror, gatewayv1.HTTPRouteFilterCORS,
-	}
 	for _, f := range filters {
-		if f.ExternalAuth != nil || f.ExtensionRef != nil || !slices.Contains(harmless, f.Type) {
+		if kind := kindOf(f.Type); kind == nil || kind.Access != filter.Open || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // it was read from JSON
 			guards += fmt.Sprintf("%d:%.16x ", place, sha256.Sum256(text))
 		}

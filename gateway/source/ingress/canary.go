@@ -1,6 +1,9 @@
 package ingress
 
-import "headgate/gateway/annotations"
+import (
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter/canary"
+)
 
 // asCanary hides the annotations that a canary inherits from its main Ingress. It returns a function that completes the claim once
 // the others have been read. For any other Ingress, both do nothing.
@@ -13,9 +16,7 @@ func (in *parser) asCanary(reader *annotations.Reader) (complete func()) {
 	trimmed.Annotations, trimmed.Spec.TLS = counting, nil
 	in.src, in.isCanary = &trimmed, true
 	return func() {
-		const fixedBytes = 1024 // names of the upstream, the object and the cookies
-		in.Canary = in.values.Canary.Claim()
+		canary.Mark(in.forFilters())
 		in.Canary.Guarded, in.Canary.Restricted = guarded, in.restrictsBySnippet()
-		in.filters.Bytes += fixedBytes + 2*(len(in.Canary.Value)+len(in.Canary.Pattern))
 	}
 }

@@ -7,6 +7,8 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/snippet"
@@ -55,16 +57,19 @@ func (Source) Kind() string { return Kind }
 
 // NewReader implements claim.Source.
 func (s Source) NewReader() claim.Reader {
-	globalAuth, errs := annotations.GlobalAuth(s.GlobalAuth)
-	if len(errs) > 0 {
-		globalAuth = nil // closes the paths; the configuration has checked it before
+	known := all.NewReader(s.AnnotationPrefix)
+	options := filter.IngressOptions{NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus}
+	if values, errs := known.Parse(s.GlobalAuth); len(errs) > 0 {
+		options.GlobalAuth = &annotations.Values{} // closes the paths; the configuration has checked it before
+	} else if len(s.GlobalAuth) > 0 {
+		options.GlobalAuth = values
 	}
 	return &reader{
 		snippets:    snippet.NewTranslator(s.GlobalSnippets),
-		globalAuth:  globalAuth,
+		options:     options,
 		foreign:     foreign.NewReader(s.AnnotationPrefix),
 		Source:      s,
-		annotations: annotations.NewReader(s.AnnotationPrefix).WithDefaults(s.AnnotationDefaults),
+		annotations: known.WithDefaults(s.AnnotationDefaults),
 		last:        &snapshot.Snapshot{},
 		classless:   classless{keys: map[snapshot.Key]struct{}{}},
 	}
@@ -78,7 +83,7 @@ type reader struct {
 	foreign     *foreign.Reader
 	last        *snapshot.Snapshot
 	classes     classes
-	globalAuth  *claim.ExternalAuth
+	options     filter.IngressOptions
 	classless   classless
 }
 

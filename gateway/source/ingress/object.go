@@ -12,11 +12,7 @@ import (
 const (
 	useRegex       = "use-regex"
 	rewriteTarget  = "rewrite-target"
-	upstreamVhost  = "upstream-vhost"
-	proxySSLSecret = "proxy-ssl-secret" //nolint:gosec // a name
 	proxySSLVerify = "proxy-ssl-verify"
-	authTLSSecret  = "auth-tls-secret" //nolint:gosec // a name
-	authTLSMatchCN = "auth-tls-match-cn"
 )
 
 // object implements claim.Object: it names the fields of an Ingress.
@@ -46,52 +42,7 @@ func (object) TLSFields(index int) claim.TLSFields {
 	return claim.TLSFields{Whole: whole, Secret: whole + ".secretName"}
 }
 
-func (o object) Setting(id claim.SettingID) claim.Setting {
-	var name string
-	switch id {
-	case claim.SettingAlias:
-		name = "server-alias"
-	case claim.SettingRedirectAlias:
-		name = "from-to-www-redirect"
-	case claim.SettingRoot:
-		name = "app-root"
-	case claim.SettingResponseHeaders:
-		name = "custom-headers"
-	case claim.SettingFastCGIParams:
-		name = "fastcgi-params-configmap"
-	case claim.SettingErrorStatuses:
-		name = "custom-http-errors"
-	case claim.SettingErrorService:
-		name = "default-backend"
-	case claim.SettingPeerHost:
-		name = upstreamVhost
-	case claim.SettingAuthURL:
-		name = "auth-url"
-	case claim.SettingAuthHeaders:
-		name = "auth-proxy-set-headers"
-	case claim.SettingAuthSecret:
-		name = "auth-secret"
-	case claim.SettingBandwidth:
-		name = "limit-rate"
-	case claim.SettingPeerSecret:
-		name = proxySSLSecret
-	case claim.SettingPeerVerify:
-		name = proxySSLVerify
-	case claim.SettingClientCertificates:
-		name = authTLSSecret
-	case claim.SettingPassthrough:
-		name = "ssl-passthrough"
-	case claim.SettingCiphers:
-		name = "ssl-ciphers"
-	case claim.SettingCipherOrder:
-		name = "ssl-prefer-server-ciphers"
-	case claim.SettingCanaryPattern:
-		name = "canary-by-header-pattern"
-	case claim.SettingFirewall:
-		name = "enable-modsecurity"
-	case claim.SettingMirror:
-		name = "mirror-target"
-	}
+func (o object) Setting(name string) claim.Setting {
 	return claim.Setting{Name: name, Title: "annotation " + o.prefix + name, Field: annotations.Field(o.prefix + name)}
 }
 

@@ -36,16 +36,6 @@ func (r *reader) newParser(src *snapshot.Ingress) *parser {
 	return &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
 }
 
-// readFilters reads all that the paths share.
-func (in *parser) readFilters() {
-	r := in.reader
-	in.readAnnotations(r.annotations)
-	in.translateSnippets()
-	settings := in.values.Settings // a copy, so that the claim does not keep the parser alive
-	in.filters, in.settings = r.filters(&in.values), &settings
-	in.readSteps()
-}
-
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	in := r.newParser(src)
 	completeCanary := in.asCanary(r.annotations)
@@ -76,17 +66,6 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	}
 	c.Newest = r.parse(draft)
 	return c
-}
-
-func (r *reader) filters(v *annotations.Values) *claim.Filters {
-	f := &claim.Filters{KeepTrailingSlash: v.PreserveTrailingSlash, Rewrite: v.RewriteTarget}
-	switch {
-	case v.ForceSSLRedirect:
-		f.ToHTTPS = claim.RedirectAlways
-	case *cmp.Or(v.SSLRedirect, &r.SSLRedirect):
-		f.ToHTTPS = claim.RedirectWithTLS
-	}
-	return f
 }
 
 func (in *parser) note(p problem.Problem) { in.Problems = append(in.Problems, p) }
@@ -128,7 +107,7 @@ func (in *parser) checkPeerSecret() {
 	if t == nil || t.SecretNamespace == "" || t.SecretNamespace == in.src.Namespace {
 		return
 	}
-	setting := in.Object.Setting(claim.SettingPeerSecret)
+	setting := in.Object.Setting("proxy-ssl-secret")
 	in.refuse(setting.Field, fmt.Sprintf(
 		"%s: Secret %s/%s is of another namespace; copy it into namespace %s and write its name here",
 		setting.Title, t.SecretNamespace, t.Secret, in.src.Namespace))

@@ -98,7 +98,7 @@ func (in *parser) asksRegex(m *claim.Match) bool {
 		return true
 	}
 	target := in.values.RewriteTarget.Text
-	return in.values.UseRegex || in.values.Redirects.Rewritten != "" || (target != "" && target != m.Value)
+	return in.values.UseRegex || in.values.RewriteURL != "" || (target != "" && target != m.Value)
 }
 
 func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {

@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +9,11 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/basicauth"
+	"headgate/gateway/filter/errorpages"
+	"headgate/gateway/filter/forwardauth"
+	snippetfilter "headgate/gateway/filter/snippet"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snippet"
@@ -30,7 +34,7 @@ func (in *parser) restrictsBySnippet() bool {
 	return result != nil && (result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes }))
 }
 
-// translateSnippets lays the settings of the snippets over in.values, and keeps the rest for addRules.
+// translateSnippets lays the settings of the snippets over in.values, and keeps the rest for addSnippets.
 func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
@@ -38,10 +42,11 @@ func (in *parser) translateSnippets() {
 	v, src := &in.values, in.snippetsOf()
 	src.Ignore, src.AllowedHeaders, src.Paths = in.reader.IgnoreSnippets, in.reader.TypedResponseHeaders, in.literalPaths()
 	src.GRPC = v.Proxying != nil && (v.Proxying.Protocol == model.ProtocolGRPC || v.Proxying.Protocol == model.ProtocolGRPCS)
-	src.AuthURL = v.ExternalAuth.Claim() != nil
-	src.ErrorPages = v.ErrorPages.Statuses != "" || src.AuthURL && v.ExternalAuth.SignIn != ""
+	server := forwardauth.ServerOf(v)
+	src.AuthURL = server != nil
+	src.ErrorPages = annotations.Get[errorpages.Filter](v).Statuses != "" || src.AuthURL && server.SignIn != ""
 	src.Allowlist = in.annotated("allowlist-source-range") || in.annotated("whitelist-source-range")
-	src.PeerSecret, src.Firewall = v.PeerTLS != nil && v.PeerTLS.Secret != "", v.Firewall.Enabled
+	src.PeerSecret, src.Firewall = v.PeerTLS != nil && v.PeerTLS.Secret != "", annotations.Get[model.Firewall](v).Enabled
 	if in.snippets = in.reader.snippets.Translate(src); in.snippets == nil {
 		return
 	}
@@ -51,12 +56,14 @@ func (in *parser) translateSnippets() {
 	for _, s := range in.snippets.Settings {
 		in.applySetting(s)
 	}
-	v.Firewall.Enabled = v.Firewall.Enabled && in.snippets.Engine != "off"
-	v.Firewall.CoreRules = v.Firewall.CoreRules || in.snippets.CoreRules
+	firewall := annotations.Get[model.Firewall](v)
+	firewall.Enabled = firewall.Enabled && in.snippets.Engine != "off"
+	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.Engine == "on" {
-		v.Firewall.Block = true
+		firewall.Block = true
 		in.Guards += " blocking"
 	}
+	annotations.Put(v, firewall)
 }
 
 func (in *parser) annotated(name string) bool {
@@ -153,23 +160,24 @@ func (in *parser) peerName(value string) (name string, ofHost bool) {
 	return rules[0].Host, true
 }
 
-// addRules comes after readAuth.
-func (in *parser) addRules() {
+// addSnippets comes after all other filters.
+func (in *parser) addSnippets() {
 	s := in.snippets
 	if s == nil || len(s.Rules.Summary) == 0 && !s.Rules.Routes {
 		return
 	}
 	outer := &s.Rules.Program.HTTP
 	outer.RateStatus, outer.InFlightStatus = cmp.Or(outer.RateStatus, in.reader.LimitRateStatus), cmp.Or(outer.InFlightStatus, in.reader.LimitInFlightStatus)
-	rules, program := &claim.Rules{Rules: s.Rules, Tuning: s.Tuning, Statuses: s.Statuses, Intercept: s.Intercept}, s.Rules.Program.JSON()
+	f := snippetfilter.New(s)
 	if s.HostWide {
-		rules.HostWide = annotations.Field(in.fullName(snippet.Server))
+		f.HostWide = annotations.Field(in.fullName(snippet.Server))
 	}
-	in.filters.Rules = rules
-	in.filters.Bytes += stepBytes + len(program) + textBytes(s.Rules.Summary...) + textBytes(s.AuthHeaders...)
+	if filter.Add(in.filters, f); f.Restricts {
+		in.filters.Checks = append(in.filters.Checks, f)
+	}
 	// Rules can also let clients past the other guards: by an answer, or with satisfy.
-	if s.Rules.Restricts || in.Guards != "" && (s.Rules.Routes || in.values.SatisfyAny) {
-		in.Guards += fmt.Sprintf(" rules %x", sha256.Sum256(program))
+	if s.Rules.Restricts || in.Guards != "" && (s.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
+		in.Guards += " rules " + f.ID
 	}
 	for _, text := range slices.Sorted(maps.Keys(s.Patterns)) {
 		pattern := claim.Pattern{Text: text}
@@ -178,8 +186,8 @@ func (in *parser) addRules() {
 		}
 		in.Patterns = append(in.Patterns, pattern)
 	}
-	if auth := in.filters.Auth; auth != nil && auth.External != nil && s.AuthHeaders != nil {
-		external := *auth.External // the global one is shared
-		external.KeptHeaders, auth.External = s.AuthHeaders, &external
+	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
+		auth.External.Kept = s.AuthHeaders
+		in.filters.Bytes += len(filter.Encode(s.AuthHeaders))
 	}
 }

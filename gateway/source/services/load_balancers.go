@@ -64,7 +64,7 @@ func (o object) Plural() string                           { return o.plural }
 func (o object) RulesField() string                       { return o.ports }
 func (object) PathFields(claim.Position) claim.PathFields { return claim.PathFields{} }
 func (object) TLSFields(int) claim.TLSFields              { return claim.TLSFields{} }
-func (object) Setting(claim.SettingID) claim.Setting      { return claim.Setting{} }
+func (object) Setting(string) claim.Setting               { return claim.Setting{} }
 
 func claimOf(s *snapshot.Service) *claim.Claim {
 	lb := s.LoadBalancer

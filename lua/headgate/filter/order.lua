@@ -1,3 +1,4 @@
+-- Code generated from gateway/filter/all by go generate. DO NOT EDIT.
 --- The filters, in the order in which each of their hooks is called. docs/internals/pdk.md
 -- describes the fields.
 return {

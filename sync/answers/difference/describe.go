@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode"
 
+	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
@@ -152,7 +153,7 @@ func whole(sign string, part luastate.Part) string {
 // pair is a setting in two versions; empty in the one that lacks it.
 type pair struct {
 	name          string
-	before, after luastate.Setting
+	before, after filter.Setting
 }
 
 // hidden reports whether the versions differ only in what is not shown.
@@ -161,8 +162,8 @@ func (p pair) hidden() bool {
 }
 
 // pairs gives the settings that differ, in the order of the later version.
-func pairs(before, after []luastate.Setting) []pair {
-	was := map[string]luastate.Setting{}
+func pairs(before, after filter.Settings) []pair {
+	was := map[string]filter.Setting{}
 	for _, s := range before {
 		was[s.Name] = s
 	}
@@ -181,14 +182,14 @@ func pairs(before, after []luastate.Setting) []pair {
 	}
 	for _, s := range before {
 		if _, gone := was[s.Name]; gone && !s.Default {
-			add(pair{s.Name, s, luastate.Setting{}})
+			add(pair{s.Name, s, filter.Setting{}})
 		}
 	}
 	return all
 }
 
 // differ writes a line for each setting that differs.
-func differ(before, after []luastate.Setting) []string {
+func differ(before, after filter.Settings) []string {
 	var lines []string
 	for _, p := range pairs(before, after) {
 		switch {
@@ -206,7 +207,7 @@ func differ(before, after []luastate.Setting) []string {
 }
 
 // edits writes what changes within a part.
-func edits(before, after []luastate.Setting) []string {
+func edits(before, after filter.Settings) []string {
 	var changes []string
 	for _, p := range pairs(before, after) {
 		if p.hidden() {

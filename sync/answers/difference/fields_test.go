@@ -1,6 +1,7 @@
 package difference
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -21,70 +22,63 @@ import (
 	"time"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 )
 
-// stepsOfEverything has a step of each kind, with all fields set.
-func stepsOfEverything() []model.Step {
-	path := func() *model.PathChange { return &model.PathChange{To: "/new", KeepRest: true, Prefix: "/old"} }
-	edits := func() []model.HeaderEdit {
-		return []model.HeaderEdit{{Action: model.SetHeader, Name: "Token", Value: "very secret"}}
-	}
-	callee := model.Callee{Upstream: "shop/new/80", HTTP2: true, TLS: "abc"}
-	return []model.Step{
-		// Answers and headers.
-		model.Redirect{Status: 301, To: "/new", Relative: true, Host: "b.test", URL: &model.URLChange{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: path()}},
-		model.Rewrite{Path: *path()},
-		model.CORS{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5},
-		model.RequestHeaders{Set: []model.Header{{Name: "A", Value: "b"}}, Connection: "close", Edits: edits()},
-		model.ResponseHeaders{Set: []model.Header{{Name: "A", Value: "b"}}, Edits: edits()},
-		model.ResponseRewrite{
-			CookieDomain: model.Replacement{From: "a", To: "b"}, CookiePath: model.Replacement{From: "/a", To: "/b"}, Location: model.Replacement{From: "/c", To: "/d"},
-		},
-		model.ErrorPages{Statuses: "404", Upstream: "shop/web/80", Standby: true},
-		model.Rules{
-			Program: &model.Program{Paths: model.Scope{Send: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
-			Summary: []string{"server-snippet: deny all"}, Restricts: true, Everywhere: true, Routes: true, Path: "/stepped", PathType: model.PathExact,
-		},
+// filled returns a value of the type of zero in which every pushed field says something.
+func filled(zero any) any {
+	value := reflect.New(reflect.TypeOf(zero)).Elem()
+	fill(value, "")
+	return value.Interface()
+}
 
-		// Limits and authentication.
-		model.ClientLimits{
-			Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429, Exempt: "abc",
-			BytesPerSecond: 1024, AfterBytes: 2048,
-		},
-		model.ExtAuthz{Checks: []model.AuthzCheck{{
-			To: callee, Stage: model.Stage{Edits: 1, Path: path()}, Prefix: "/check", Headers: []string{"a"}, ResponseHeaders: []string{"b"}, MaxBodyBytes: 9,
-		}}},
-		model.Auth{
-			Any: true, ByAddress: true, Password: &model.PasswordAuth{Digest: true, Realm: "staff", Users: "abc", Namespace: "shop"},
-			External: &model.ExternalAuth{
-				Server: model.Remote{Upstream: "shop/web/80", TLS: true, Host: "auth.test", Target: "/check"}, Method: "POST", Timeout: time.Second,
-				Headers: []model.TemplateHeader{{Name: "Token", Value: "very secret"}}, ResponseHeaders: []string{"User"}, SignIn: "/login", AlwaysSetCookie: true,
-				Keepalive: model.Keepalive{Connections: 1, Requests: 2, Idle: time.Second},
-				Cache:     model.AuthCache{Key: "${http_cookie}", Scope: "abc", Times: []model.CacheTime{{Status: 200, For: time.Minute}}},
-			},
-		},
-
-		// Connections and backends.
-		model.Mirror{
-			Remote: model.Remote{Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/"}, Body: true, Namespace: "shop",
-			Copies: []model.Copy{{To: callee, Numerator: 1, Denominator: 3}},
-		},
-		model.Delivery{
-			TLS:     &model.BackendTLS{ID: "ab", CA: []byte("ca"), Certificate: []byte("crt"), Key: model.Secret("very secret")},
-			Request: time.Minute, Try: time.Second, Retries: &model.Retries{Attempts: 2, Codes: []uint16{503}, Backoff: time.Second},
-			Session: &model.Session{Name: "s", Header: true, Lifetime: time.Hour, Permanent: true, Key: model.Secret("0123")},
-		},
-		model.Inspection{}, model.NewTrace{},
-		model.ClientCertificate{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true},
-		model.Canaries{Session: "route", List: []model.Canary{{
-			CanaryRule: model.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
-			Upstream:   "shop/new/80", Session: "route", Mark: "ab", Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "new"},
-		}}},
+// fill puts a secret wherever the tag "show" promises to hide one.
+func fill(v reflect.Value, show string) {
+	switch kind := v.Kind(); {
+	case v.Type() == reflect.TypeFor[json.RawMessage]():
+		v.SetBytes([]byte(`"very secret"`))
+	case kind == reflect.String:
+		v.SetString(cmp.Or(map[string]string{"plain": "a", "url": "/a?key=very"}[show], "very secret"))
+	case kind == reflect.Bool:
+		v.SetBool(true)
+	case v.CanInt():
+		v.SetInt(1)
+	case v.CanUint():
+		v.SetUint(1)
+	case kind == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem(), show)
+	case kind == reflect.Struct:
+		for i := range v.NumField() {
+			if tag := v.Type().Field(i).Tag; tag.Get("json") != "-" {
+				fill(v.Field(i), tag.Get("show"))
+			}
+		}
+	case kind == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0), show)
+	case kind == reflect.Array:
+		for i := range v.Len() {
+			isName := (show == "headers" || show == "edits") && i < v.Len()-1
+			fill(v.Index(i), filter.Either(isName, "plain", show))
+		}
 	}
+}
+
+// filtersOfEverything has a filter of each kind, and a value of each type that they share.
+func filtersOfEverything() (filters []model.Filter, shared []*model.Shared) {
+	for _, kind := range all.Kinds() {
+		filters = append(filters, filled(kind.Zero).(model.Filter))
+		for _, s := range kind.Shared {
+			shared = append(shared, &model.Shared{Name: s.Prefix + "ab", Value: filled(s.Zero)})
+		}
+	}
+	return filters, shared
 }
 
 // everything is a model in which each field that is pushed says something.
@@ -99,7 +93,7 @@ func everything(certificate []byte) *model.Model {
 		return &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
 			Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}, {Upstream: "shop/new/80", Weight: 3}},
-			Filters:  []model.Filter{model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}},
+			Inline:   []model.Inline{model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}},
 			Timeouts: model.Timeouts{Connect: 2 * time.Second, Send: 3 * time.Second, Read: 4 * time.Second}, Retry: model.Retry{Tries: 2, Total: 9 * time.Second},
 			MaxBodyBytes: 5 << 20, CookiePath: "/shop", NoAccessLog: true,
 			Profile: model.Profile{
@@ -124,11 +118,12 @@ func everything(certificate []byte) *model.Model {
 	pattern := route(model.PathRegex, "/new(/|$)(.*)")
 	pattern.Trace = &model.RouteTrace{Off: true}
 	pattern.Match.Path.Under = "/new/"
-	pattern.Filters = append(pattern.Filters, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
+	pattern.Inline = append(pattern.Inline, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
 	elsewhere := route(model.PathRegex, "/away(.*)")
-	elsewhere.Backends, elsewhere.Filters = nil, []model.Filter{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
+	elsewhere.Backends, elsewhere.Inline = nil, []model.Inline{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
 	stepped := route(model.PathExact, "/stepped")
-	stepped.Steps, stepped.Profile.Steps = stepsOfEverything(), true
+	filters, shared := filtersOfEverything()
+	stepped.Filters, stepped.Profile.Steps = filters, true
 	broken := route(model.PathExact, "/broken")
 	broken.Unavailable, broken.Backends = "its Service is missing", nil
 
@@ -159,11 +154,8 @@ func everything(certificate []byte) *model.Model {
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", Chain: [][]byte{certificate, certificate}, Key: model.Secret("very secret")}},
 		Clients:      []*model.Clients{clients},
-		BackendTLS: []*model.BackendTLS{{
-			ID: "ab", ServerName: "a.test", CA: []byte("ca"), DNSNames: []string{"b.test"}, URIs: []string{"spiffe://c"}, Certificate: []byte("crt"), Key: model.Secret("very secret"),
-		}},
-		Users:      []*model.Users{model.NewUsers(map[string]string{"ann": "very secret"})},
-		Identities: []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
+		Shared:       shared,
+		Identities:   []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
 	}
 }
 
@@ -215,14 +207,20 @@ type editor struct {
 
 func (e *editor) visit(v reflect.Value, path string) {
 	switch v.Interface().(type) {
-	case netip.Addr, netip.AddrPort, time.Time, []byte, model.Secret:
+	case netip.Addr, netip.AddrPort, time.Time, []byte, model.Secret, json.RawMessage:
 		e.change(v, path)
 		return
 	}
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			e.visit(v.Field(i), strings.TrimPrefix(path+"."+v.Type().Field(i).Name, "."))
+			if f := v.Type().Field(i); f.Tag.Get("json") != "-" { // no other is ever pushed
+				e.visit(v.Field(i), strings.TrimPrefix(path+"."+f.Name, "."))
+			}
+		}
+	case reflect.Array:
+		for i := range v.Len() {
+			e.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
 		}
 	case reflect.Slice:
 		for i := range v.Len() {
@@ -231,7 +229,6 @@ func (e *editor) visit(v reflect.Value, path string) {
 		if v.Len() > 0 {
 			e.change(v, path)
 		}
-	case reflect.Map: // only in a model.Program, which is pushed whole
 	case reflect.Pointer:
 		if !v.IsNil() {
 			e.visit(v.Elem(), path)
@@ -264,6 +261,8 @@ func (e *editor) change(v reflect.Value, path string) {
 		v.Set(reflect.ValueOf(append(slices.Clone(old[:len(old)-1]), old[len(old)-1]^1)))
 	case model.Secret:
 		v.Set(reflect.ValueOf(append(slices.Clone(old[:len(old)-1]), old[len(old)-1]^1)))
+	case json.RawMessage:
+		v.SetBytes([]byte(`"other"`))
 	case model.PathType:
 		v.SetString(map[model.PathType]string{model.PathExact: "prefix", model.PathPrefix: "exact", model.PathRegex: "prefix"}[old])
 	default:
@@ -303,14 +302,11 @@ func notPushed() map[string]string {
 		`Identities.*|FastCGI.*`:   "stand in nginx.conf; a changed one has another ID",
 		`.*\.Retry\.NonIdempotent`: "part of the profile",
 		`.*\.Regex`:                "the type of each path tells",
-		`.*Steps.*\.Routes`:        "only decides whether the step is optional",
 		`.*\.(Vague|Invalid)`:      "only for hosts of Gateways' listeners",
 		`.*\.Variant\..*`:          "likewise",
-		`.*Steps.*\.TLS\.[^I].*`:   "a step only names its TLS",
 		`.*\.Under`:                "is for regexes beside other paths",
 		`.*\.Literal`:              "a group stands in its place",
 		`.*Routes[^.]*\.Rule`:      "the number is for people",
-		`.*\.(Checks|Withdrawn)`:   "only decide which requests are closed",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
 		`.*Routes\[6\]\.Clients`:   "the route is closed to everybody",
 		`.*Peers\[2\]\.Weight`:     "peers that are draining have none",
@@ -324,9 +320,13 @@ func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Calls`:       "the backend of a filter",
-		`.*\.Profile\.Supervised`:  "the step Delivery",
-		`.*\.Profile\.Steps`:       "the steps",
-		`.*\.Profile\.Filters`:     "the steps of a rule",
+		`.*\.Profile\.Supervised`:  "the filter of package delivery",
+		`.*\.To\.Profile`:          "the backend of a filter",
+		`.*\.Edits\.List.*`:        "the summary and the ID of the edits",
+		`.*\.Program`:              "the ID of the program",
+		`.*\.From\[[34]\]`:         "the name of the upstream",
+		`.*\.Profile\.Steps`:       "the filters",
+		`.*\.Profile\.Filters`:     "the filters of a rule",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
 		`.*\.Trace\.On`:            "enable-opentelemetry",
 		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
@@ -358,7 +358,7 @@ func TestEveryEditHasWords(t *testing.T) {
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
 			if change.Action == Edit && (text == "" || text == unknownFields && !listed(impliedBy(), path)) {
-				t.Errorf("%s: no word about the %s %s: tell of it in gateway/luastate (Describe)", path, change.Kind, change.Name)
+				t.Errorf("%s: no word about the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
 			}
 			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(hash[:4])) {
 				t.Errorf("%s: tells a secret: %s", path, text)
@@ -370,25 +370,29 @@ func TestEveryEditHasWords(t *testing.T) {
 // TestWordsAreThoseOfAnnotations: what looks like an annotation is one that can be written.
 func TestWordsAreThoseOfAnnotations(t *testing.T) {
 	known := map[string]bool{}
-	for _, a := range annotations.All() {
+	for _, a := range all.Annotations() {
 		known[a.Name] = true
 	}
 	for _, a := range annotations.OfService() {
 		known[annotations.ServicePrefix+"/"+a.Name] = true
 	}
-	m := everything(selfSigned(t))
-	desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: configOf(m)}
-	references := (&comparison{}).references(t.Context(), desired, model.Profile{})
 	looksSo := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
-	for _, o := range desired.State.Objects {
-		for _, part := range luastate.Describe(o.Pointer, o.Body, references) {
-			for _, s := range part.Settings {
-				if looksSo.MatchString(s.Name) && !known[s.Name] {
-					t.Errorf("%s: there is no annotation %s", o.Pointer, s.Name)
+	eachEdit(t, func(path string, _, m *model.Model) {
+		if !strings.Contains(path, ".Filters[") { // filters choose their words by their values
+			return
+		}
+		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: configOf(m)}
+		references := (&comparison{}).references(t.Context(), desired, model.Profile{})
+		for _, o := range desired.State.Objects {
+			for _, part := range luastate.Describe(o.Pointer, o.Body, references) {
+				for _, s := range part.Settings {
+					if looksSo.MatchString(s.Name) && !known[s.Name] {
+						t.Errorf("%s: there is no annotation %s", o.Pointer, s.Name)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 // notRead are fields that Lua has no use for, and why they are pushed.

@@ -1,6 +1,7 @@
 package difference
 
 import (
+	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 )
@@ -19,7 +20,7 @@ type Glossary struct {
 func (g *Glossary) References(clients func(pointer string) []byte) luastate.References {
 	p := profiles{
 		all: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{}, fastCGI: map[model.FastCGIID]*model.FastCGI{},
-		cache: map[string][]luastate.Setting{},
+		cache: map[string]filter.Settings{},
 	}
 	for _, i := range g.Identities {
 		p.identities[i.ID] = i

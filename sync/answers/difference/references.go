@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
@@ -71,16 +72,16 @@ type profiles struct {
 	all        map[string]model.Profile
 	identities map[model.IdentityID]Identity
 	fastCGI    map[model.FastCGIID]*model.FastCGI
-	cache      map[string][]luastate.Setting
+	cache      map[string]filter.Settings
 }
 
-func (p profiles) describe(name string) []luastate.Setting {
+func (p profiles) describe(name string) filter.Settings {
 	if settings, known := p.cache[name]; known {
 		return settings
 	}
 	profile, known := p.all[name]
 	if !known {
-		return []luastate.Setting{{Name: "profile", Value: name}}
+		return filter.Settings{{Name: "profile", Value: name}}
 	}
 	settings, defaults := p.words(profile), p.words(p.all[""])
 	for i := range settings {
@@ -92,7 +93,7 @@ func (p profiles) describe(name string) []luastate.Setting {
 
 // words list the same names for every profile. What is left out follows from other annotations: the cap of bodies, that there is
 // an upstream-vhost, and how long clients may pause.
-func (p profiles) words(of model.Profile) []luastate.Setting {
+func (p profiles) words(of model.Profile) filter.Settings {
 	onOff := map[bool]string{true: "on", false: "off"}
 	protocol := strings.ToUpper(string(cmp.Or(of.Protocol, model.ProtocolHTTP)))
 	if of.Protocol == model.ProtocolFastCGI {
@@ -103,7 +104,7 @@ func (p profiles) words(of model.Profile) []luastate.Setting {
 	}
 	version := map[bool]string{true: "1.0", false: "1.1"}[of.HTTP10]
 	size := cmp.Or(of.BufferSize, 4)
-	settings := []luastate.Setting{
+	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
 		{Name: "errors of peers are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
 		{Name: "enable-modsecurity", Value: strconv.FormatBool(of.Firewall.Enabled)},
@@ -123,7 +124,7 @@ func (p profiles) words(of model.Profile) []luastate.Setting {
 	return append(append(settings, p.identity(of.Identity)...), p.parameters(of.FastCGI)...)
 }
 
-func (p profiles) identity(id model.IdentityID) []luastate.Setting {
+func (p profiles) identity(id model.IdentityID) filter.Settings {
 	onOff := map[bool]string{true: "on", false: "off"}
 	i, known := p.identities[id]
 	if !known {
@@ -133,7 +134,7 @@ func (p profiles) identity(id model.IdentityID) []luastate.Setting {
 	if secret != "" {
 		secret = "with content " + secret
 	}
-	return []luastate.Setting{
+	return filter.Settings{
 		{Name: "proxy-ssl-secret", Value: secret},
 		{Name: "proxy-ssl-verify", Value: onOff[i.Verify]},
 		{Name: "proxy-ssl-verify-depth", Value: strconv.Itoa(int(max(1, i.Depth)))},
@@ -144,10 +145,10 @@ func (p profiles) identity(id model.IdentityID) []luastate.Setting {
 	}
 }
 
-func (p profiles) parameters(id model.FastCGIID) []luastate.Setting {
+func (p profiles) parameters(id model.FastCGIID) filter.Settings {
 	f := p.fastCGI[id]
 	if f == nil {
-		return []luastate.Setting{{Name: "fastcgi-index"}, {Name: "parameters of FastCGI", Value: string(id)}}
+		return filter.Settings{{Name: "fastcgi-index"}, {Name: "parameters of FastCGI", Value: string(id)}}
 	}
 	var params []string
 	for _, param := range f.Params {
@@ -157,5 +158,5 @@ func (p profiles) parameters(id model.FastCGIID) []luastate.Setting {
 		}
 		params = append(params, param.Name+"="+value)
 	}
-	return []luastate.Setting{{Name: "fastcgi-index", Value: f.Index}, {Name: "parameters of FastCGI", Value: strings.Join(params, " ")}}
+	return filter.Settings{{Name: "fastcgi-index", Value: f.Index}, {Name: "parameters of FastCGI", Value: strings.Join(params, " ")}}
 }

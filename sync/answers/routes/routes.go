@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
@@ -78,7 +79,7 @@ func (t Table) Describe(hit Hit) Route {
 	}
 	t.addVariants(&out, hit)
 	for _, c := range canaries(r) {
-		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.peers(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source))})
+		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.peers(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source()))})
 	}
 	return out
 }
@@ -95,9 +96,9 @@ func conditions(r *model.Route) string {
 
 func objectOf(r *model.Route) string { return strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/") }
 
-func canaries(r *model.Route) []model.Canary {
-	step, _ := model.StepOf[model.Canaries](r.Steps)
-	return step.List
+func canaries(r *model.Route) []canary.Canary {
+	f, _ := model.FilterOf[canary.Filter](r.Filters)
+	return f.List
 }
 
 func (t Table) peers(id model.UpstreamID) int {
@@ -165,7 +166,7 @@ func appendFilters(names []string, h *model.Host, r *model.Route) []string {
 	if r.Clients != "" {
 		names = append(names, "source_range")
 	}
-	for _, f := range r.Filters {
+	for _, f := range r.Inline {
 		switch f.(type) {
 		case model.RedirectHTTPS:
 			names = append(names, "to_https")
@@ -173,7 +174,7 @@ func appendFilters(names []string, h *model.Host, r *model.Route) []string {
 			names = append(names, "rewrite")
 		}
 	}
-	for _, s := range r.Steps {
+	for _, s := range r.Filters {
 		names = append(names, s.Kind())
 	}
 	return names

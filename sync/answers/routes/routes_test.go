@@ -9,15 +9,16 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/gateway/filter/cors"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/sync/telemetry/traffic"
 )
 
-func route(kind model.PathType, path, name string, steps ...model.Step) *model.Route {
+func route(kind model.PathType, path, name string, filters ...model.Filter) *model.Route {
 	return &model.Route{
-		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Steps: steps, Profile: model.Profile{Steps: len(steps) > 0},
+		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Filters: filters, Profile: model.Profile{Steps: len(filters) > 0},
 		Source:   model.Source{Kind: "Ingress", Namespace: "shop", Name: name, Service: name, Port: "80"},
 		Backends: []model.Backend{{Upstream: model.UpstreamID("shop/" + name + "/80"), Weight: 1}},
 	}
@@ -27,7 +28,7 @@ func shop() Table {
 	return Table{
 		Model: &model.Model{
 			Hosts: []*model.Host{
-				{Name: "a.test", Routes: []*model.Route{route(model.PathExact, "/Cart", "cart", model.CORS{}), route(model.PathPrefix, "/", "web")}},
+				{Name: "a.test", Routes: []*model.Route{route(model.PathExact, "/Cart", "cart", cors.Filter{}), route(model.PathPrefix, "/", "web")}},
 				{Name: "b.test", Regex: true, Routes: []*model.Route{route(model.PathRegex, "/x+", "empty")}},
 			},
 			Upstreams: []*model.Upstream{{ID: "shop/cart/80", Peers: make([]model.Peer, 1)}, {ID: "shop/empty/80"}, {ID: "shop/web/80", Peers: make([]model.Peer, 2)}},

@@ -105,7 +105,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		m.add(string(b.Upstream))
 	}
 	for _, c := range canaries(r) {
-		m.add(string(c.Upstream), " ", c.Source.Namespace, "/", c.Source.Name)
+		m.add(string(c.Upstream), " ", c.Source().Namespace, "/", c.Source().Name)
 	}
 	for _, name := range m.filters {
 		m.add(name)

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"headgate/gateway/fairshare"
-	"headgate/gateway/filter/basicauth/htpasswd"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/snapshot"
 )
 
@@ -28,9 +28,9 @@ const maxNamed = 600
 // namedTimeout is how long a session that is otherwise complete waits for them.
 const namedTimeout = 5 * time.Second
 
-// keeps selects what is kept of a Secret that is read by name: certificates and users.
+// keeps selects what is kept of a Secret that is read by name: certificates, and what filters read.
 func keeps(key string, value []byte) bool {
-	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key", htpasswd.FileKey}, key) || htpasswd.IsEntry(value)
+	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key"}, key) || all.ReadsKey(key, value)
 }
 
 // Want sets the Secrets to read besides those of type kubernetes.io/tls, such as generic ones for proxy-ssl-secret. Those of type Opaque are

@@ -7,6 +7,8 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/basicauth"
+	snippetfilter "headgate/gateway/filter/snippet"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -59,20 +61,27 @@ func advice(name string) string {
 	return "Gateway API has no field for it"
 }
 
+// snippetOf returns the zero value for a path without snippets.
+func snippetOf(p *claim.Path) snippetfilter.Filter {
+	f, _ := model.FilterOf[snippetfilter.Filter](p.Filters.List)
+	return f
+}
+
 // guard returns the reason why access to a path is restricted, or "".
 func guard(c *claim.Claim, p *claim.Path) string {
-	switch f := p.Filters; {
+	_, authenticates := model.FilterOf[basicauth.Filter](p.Filters.List)
+	switch {
 	case c.Invalid != "":
 		return "the Ingress is invalid"
 	case c.Withheld != "":
 		return "it has access control that headgate cannot serve"
 	case c.Clients != nil:
 		return "it has a list of client addresses"
-	case f.Auth != nil || c.Listener.ClientCertificates != nil:
+	case authenticates || c.Listener.ClientCertificates != nil:
 		return "it needs authentication"
-	case f.Rules != nil && !model.AllOptional([]model.Step{f.Rules.Rules}):
+	case !snippetOf(p).Optional():
 		return "a snippet may control access"
-	case c.Guards != "" || f.Firewall != nil:
+	case c.Guards != "" || len(p.Filters.Checks) > 0:
 		return "it has access control or ModSecurity"
 	}
 	return ""

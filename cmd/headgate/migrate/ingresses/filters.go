@@ -1,13 +1,15 @@
 package ingresses
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/gateway/filter/cors"
+	"headgate/gateway/filter/headers"
+	"headgate/gateway/filter/mirror"
 	"headgate/gateway/model"
 )
 
@@ -26,7 +28,7 @@ func set[T ~string](text string) []T {
 }
 
 func (t *translation) cors(p path) []gatewayv1.HTTPRouteFilter {
-	c, found := model.StepOf[model.CORS](p.Filters.Steps)
+	c, found := model.FilterOf[cors.Filter](p.Filters.List)
 	if !found {
 		return nil
 	}
@@ -50,13 +52,14 @@ func (t *translation) cors(p path) []gatewayv1.HTTPRouteFilter {
 }
 
 func (t *translation) headers(p path) []gatewayv1.HTTPRouteFilter {
-	step, _ := model.StepOf[model.RequestHeaders](p.Filters.Steps)
+	request, _ := model.FilterOf[headers.Request](p.Filters.List)
 	var f gatewayv1.HTTPHeaderFilter
-	for _, h := range step.Set {
-		if strings.Contains(h.Value, "$") {
-			report(&t.Lost, p.of, "header %s: a filter cannot fill in variables", h.Name)
+	for _, h := range request.Set {
+		name, value := h[0], h[1]
+		if strings.Contains(value, "$") {
+			report(&t.Lost, p.of, "header %s: a filter cannot fill in variables", name)
 		} else {
-			f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(h.Name), Value: h.Value})
+			f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 		}
 	}
 	if f.Set == nil {
@@ -66,12 +69,12 @@ func (t *translation) headers(p path) []gatewayv1.HTTPRouteFilter {
 }
 
 func (t *translation) mirror(p path) []gatewayv1.HTTPRouteFilter {
-	m := p.Filters.Mirror
-	if m == nil {
+	m, found := model.FilterOf[mirror.Filter](p.Filters.List)
+	if !found {
 		return nil
 	}
 	service, own := strings.CutSuffix(strings.TrimSuffix(m.URL.Host, ".cluster.local"), "."+p.of.Meta.Namespace+".svc")
-	if !own || m.NoBody || m.URL.TLS || cmp.Or(m.URL.Target, requestURI) != requestURI {
+	if !own || !m.Body || m.URL.TLS || m.Target != requestURI {
 		report(&t.Lost, p.of, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -106,7 +107,7 @@ func (t *translation) applyToHost(h *host) {
 	regex := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
 		switch {
-		case p.Filters.Rules != nil && p.Filters.Rules.HostWide != "":
+		case snippetOf(p.Path).HostWide != "":
 			h.closed = "a server-snippet restricts its host"
 		case regex && guard(p.of, p.Path) != "":
 			h.closed = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
@@ -135,8 +136,8 @@ func (h *host) alias(c *claim.Claim, a claim.Alias) *host {
 		other.secret = h.secret
 	}
 	if a.Redirect {
-		step := model.Redirect{Status: permanentRedirect, To: model.Template("${scheme}://" + h.name + requestURI)}
-		other.paths = []path{{&claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{Steps: []model.Step{step}}, Settings: &claim.Settings{}}, c}}
+		to := redirect.Filter{Status: permanentRedirect, To: model.Template("${scheme}://" + h.name + requestURI)}
+		other.paths = []path{{&claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{List: []model.Filter{to}}, Settings: &claim.Settings{}}, c}}
 	}
 	return &other
 }

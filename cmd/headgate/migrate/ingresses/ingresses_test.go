@@ -10,6 +10,7 @@ import (
 
 	"headgate/cmd/headgate/migrate/ingresses"
 	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
 	"headgate/gateway/snapshot"
 )
 
@@ -78,7 +79,7 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 	// These do nothing alone, or their examples say what holds anyway.
 	const idle = "canary- cors- proxy-ssl- session-cookie- -redirect-code preserve-trailing-slash ssl-redirect x-forwarded-prefix"
 	plain := text()
-	for _, a := range annotations.All() {
+	for _, a := range all.Annotations() {
 		seen := text(a.Name, a.Example) != plain
 		for part := range strings.FieldsSeq(idle) {
 			seen = seen || strings.Contains(a.Name, part)

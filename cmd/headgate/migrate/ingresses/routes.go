@@ -8,6 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
 )
 
@@ -78,7 +79,7 @@ func (t *translation) routesOf(h *host) []*route {
 		if len(rules) == 0 {
 			continue
 		}
-		_, answers := model.StepOf[model.Redirect](p.Filters.Steps)
+		_, answers := model.FilterOf[redirect.Filter](p.Filters.List)
 		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !answers
 		// The rules of a path stay together: their order counts.
 		at := slices.IndexFunc(routes, func(r *route) bool {

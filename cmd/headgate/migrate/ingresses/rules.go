@@ -11,6 +11,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
 )
 
@@ -37,8 +38,8 @@ func (t *translation) rules(h *host, p path) []gatewayv1.HTTPRouteRule {
 	}
 	rule := gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{{Path: match}}, Filters: t.cors(p)}
 	var closed string
-	if redirect, found := model.StepOf[model.Redirect](p.Filters.Steps); found {
-		closed = t.redirect(p, redirect, &rule) // it comes before access control
+	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
+		closed = t.redirect(p, to, &rule) // it comes before access control
 	} else {
 		closed = cmp.Or(guard(p.of, p.Path), h.closed, t.forward(h, p, &rule))
 	}
@@ -70,7 +71,7 @@ func (t *translation) match(p path) *gatewayv1.HTTPPathMatch {
 }
 
 // redirect adds the filter to a rule, or says why it cannot.
-func (t *translation) redirect(p path, r model.Redirect, rule *gatewayv1.HTTPRouteRule) (closed string) {
+func (t *translation) redirect(p path, r redirect.Filter, rule *gatewayv1.HTTPRouteRule) (closed string) {
 	parts := redirectURL.FindStringSubmatch(string(r.To))
 	if parts == nil || !slices.Contains([]int{301, 302, 303, 307, 308}, r.Status) {
 		return "a RequestRedirect cannot have the status, query or variables of its redirect"

@@ -1,0 +1,90 @@
+// Package all is the only list of the kinds of filters. lua/headgate/filter/order.lua is generated from it.
+package all
+
+//go:generate go test . -run TestLuaHasTheSameList -update
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/basicauth"
+	"headgate/gateway/filter/canary"
+	"headgate/gateway/filter/clientcertificate"
+	"headgate/gateway/filter/cors"
+	"headgate/gateway/filter/delivery"
+	"headgate/gateway/filter/errorpages"
+	"headgate/gateway/filter/forwardauth"
+	"headgate/gateway/filter/headers"
+	"headgate/gateway/filter/inspection"
+	"headgate/gateway/filter/mirror"
+	"headgate/gateway/filter/newtrace"
+	"headgate/gateway/filter/ratelimit"
+	"headgate/gateway/filter/redirect"
+	"headgate/gateway/filter/responserewrite"
+	"headgate/gateway/filter/rewrite"
+	"headgate/gateway/filter/snippet"
+)
+
+var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // never changed, and needed for every object
+	return []filter.Kind{
+		// First, so that it sees only the headers of the peer.
+		responserewrite.Kind(),
+
+		// Checks of the connection.
+		clientcertificate.Kind(),
+		newtrace.Kind(),
+
+		// Answers that need no backend.
+		cors.Kind(),
+		snippet.Kind(),
+		redirect.Kind(),
+
+		// Limits and authentication.
+		ratelimit.Kind(),
+		basicauth.Kind(),
+		forwardauth.Kind(),
+
+		// The choice of a backend, and copies of the request.
+		canary.Kind(),
+		inspection.Kind(),
+		mirror.Kind(),
+
+		// Changes to requests and responses.
+		errorpages.Kind(),
+		rewrite.Kind(),
+		headers.RequestKind(),
+		headers.ResponseKind(),
+
+		// Last: it adds to the pool and the cookies that others have set.
+		delivery.Kind(),
+	}
+})
+
+// Kinds lists the kinds in the order in which the proxy calls each of their hooks. The slice must not be changed.
+func Kinds() []filter.Kind { return kinds() }
+
+// Annotations lists every annotation of an Ingress that headgate serves, sorted by name.
+func Annotations() []annotations.Annotation {
+	list := annotations.OfRouting()
+	for _, kind := range Kinds() {
+		for _, a := range kind.Annotations {
+			a.Guards = kind.Access == filter.Restricts && !a.Lenient
+			list = append(list, a)
+		}
+	}
+	slices.SortFunc(list, func(a, b annotations.Annotation) int { return strings.Compare(a.Name, b.Name) })
+	return list
+}
+
+// NewReader makes a reader of Annotations; "" means annotations.DefaultPrefix.
+func NewReader(prefix string) *annotations.Reader {
+	return annotations.NewReader(prefix, Annotations())
+}
+
+// ReadsKey reports whether some filter may need an entry of a Secret.
+func ReadsKey(key string, value []byte) bool {
+	return slices.ContainsFunc(Kinds(), func(k filter.Kind) bool { return k.ReadsKey != nil && k.ReadsKey(key, value) })
+}

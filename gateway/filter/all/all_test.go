@@ -1,0 +1,78 @@
+package all
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter"
+)
+
+var update = flag.Bool("update", false, "rewrite order.lua")
+
+const luaFolder = "../../../lua/headgate/filter/"
+
+func TestLuaHasTheSameList(t *testing.T) {
+	want := `-- Code generated from gateway/filter/all by go generate. DO NOT EDIT.
+--- The filters, in the order in which each of their hooks is called. docs/internals/pdk.md
+-- describes the fields.
+return {
+`
+	for _, k := range Kinds() {
+		want += fmt.Sprintf("    { name = %q, module = %q", k.Name(), k.Module)
+		want += filter.Either(k.Access != filter.Open, ", check = true", "") + filter.Either(k.Skippable, ", skippable = true", "")
+		if k.Ignored != nil {
+			want += ",\n        ignored = { \"" + strings.Join(k.Ignored, `", "`) + `" }`
+		}
+		want += " },\n"
+		if _, err := os.Stat(luaFolder + strings.ReplaceAll(k.Module, ".", "/") + ".lua"); err != nil {
+			t.Error(err)
+		}
+	}
+	want += "}\n"
+	if *update {
+		if err := os.WriteFile(luaFolder+"order.lua", []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(luaFolder + "order.lua"); err != nil || string(got) != want {
+		t.Errorf("order.lua is not current; run go generate ./gateway/filter/all (%v)", err)
+	}
+}
+
+func TestEachKindIsOneFolder(t *testing.T) {
+	seen := map[string]bool{}
+	for _, k := range Kinds() {
+		folder := path.Base(reflect.TypeOf(k.Zero).PkgPath())
+		if seen[k.Name()] || !strings.HasPrefix(k.Module, folder+".") {
+			t.Errorf("%s: the name is taken, or module %s is not in a folder %s", k.Name(), k.Module, folder)
+		}
+		seen[k.Name()] = true
+		tests, _ := os.ReadFile(filepath.Join("..", folder, folder+"_test.go"))
+		if !bytes.Contains(tests, []byte("filtertest.Pushes(")) || k.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
+			t.Errorf("%s_test.go must call filtertest.Pushes, and filtertest.Hostile for its annotations", folder)
+		}
+	}
+}
+
+// Kind.Access alone decides which annotations of filters close their paths when they are invalid.
+func TestGuards(t *testing.T) {
+	guards := map[string]bool{}
+	for _, a := range Annotations() {
+		guards[a.Name] = a.Guards
+	}
+	for name, want := range map[string]bool{
+		"auth-type": true, "auth-realm": true, "auth-url": true, "auth-snippet": true, "auth-cache-duration": true, "auth-tls-secret": true, "auth-tls-match-cn": true,
+		"allowlist-source-range": true, "auth-signin": false, "satisfy": false, "limit-rps": false, "enable-modsecurity": false, "permanent-redirect": false,
+	} {
+		if guards[name] != want {
+			t.Errorf("%s guards: %t, want %t", name, guards[name], want)
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package basicauth
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/forwardauth"
+)
+
+const (
+	authTypeName  = "auth-type"
+	maxRealmBytes = 256
+)
+
+// anyOne is the annotation satisfy.
+type anyOne bool
+
+// SatisfiesAny reports whether the annotations let a request pass by one of their checks.
+func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[anyOne](v)) }
+
+// fromIngress makes whatever decides who is admitted a part of Claim.Guards.
+func fromIngress(in *filter.Ingress) {
+	f := Filter{Any: SatisfiesAny(in.Values), External: forwardauth.FromIngress(in), Except: in.NoAuthLocations}
+	if password, asked := annotations.Lookup[Password](in.Values); asked {
+		password.Setting, f.Password = in.Setting("auth-secret"), &password
+	}
+	if f.External == nil && f.Password == nil {
+		return
+	}
+	if f.Any {
+		in.Guards += " any"
+		// Not to be on a deny-list is not enough to skip authentication.
+		if s := in.Values.SourceRanges; s != nil && (s.Allow != nil || s.Whitelist != nil) {
+			f.ByAddress = true
+			in.Guards += " of " + string(in.Clients.ID)
+		}
+	}
+	in.Add(f)
+}
+
+func family() []annotations.Annotation {
+	types, formats, modes := []string{"basic", "digest"}, []string{"auth-file", "auth-map"}, []string{"all", "any"}
+	return slices.Concat(annotations.Family(Password{}, []annotations.Of[Password]{{
+		Name:   authTypeName,
+		Doc:    "Asks clients for the name and password of a user in auth-secret; others get 401. The backend does not get the header Authorization.",
+		Values: annotations.WordValues(types), Default: "none", Example: "basic", Risk: annotations.Low,
+		Parse: annotations.Word(types, func(v *Password, word string) { v.Digest = word == "digest" }),
+		Clash: func(v *Password) error {
+			if v.Secret.Name == "" {
+				return errors.New("there are no users; add the annotation auth-secret with the name of a Secret")
+			}
+			return nil
+		},
+	}, {
+		Name:   "auth-secret",
+		Doc:    "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without auth-type, and while the Secret is missing or has no valid user, the paths answer 503.",
+		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName, AsksAlone: true,
+		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
+	}, {
+		Name:   "auth-secret-type",
+		Doc:    "How auth-secret holds its users: as a file of htpasswd or htdigest in the key auth, or with a key for each user and the hash as its value.",
+		Values: annotations.WordValues(formats), Default: "auth-file", Example: "auth-map", Risk: annotations.Low, Needs: authTypeName,
+		Parse: annotations.Word(formats, func(v *Password, word string) { v.Map = word == "auth-map" }),
+	}, {
+		Name:   "auth-realm",
+		Doc:    "The realm in WWW-Authenticate. With digest authentication, only the users of this realm can sign in.",
+		Values: fmt.Sprintf("text of at most %d bytes", maxRealmBytes), Default: "empty", Example: "Staff only", Risk: annotations.Medium, Needs: authTypeName,
+		Parse: annotations.ParsedBy(parseRealm, func(v *Password, realm string) { v.Realm = realm }),
+	}}), annotations.Family(false, []annotations.Of[anyOne]{{
+		Name: "satisfy",
+		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, or any one of them. With any, clients in " +
+			"allowlist-source-range need not sign in, and all others may, including those in denylist-source-range.",
+		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Word(modes, func(v *anyOne, word string) { *v = word == "any" }),
+	}}))
+}
+
+func parseRealm(value string) (string, error) {
+	if len(value) > maxRealmBytes || !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) {
+		return "", fmt.Errorf("the value is not a valid realm; write one line of at most %d bytes", maxRealmBytes)
+	}
+	return value, nil
+}

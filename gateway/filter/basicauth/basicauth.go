@@ -1,0 +1,76 @@
+// Package basicauth authenticates the requests of an Ingress by password. Its filter also holds the server of auth-url (package
+// forwardauth), because the annotation satisfy combines the two.
+package basicauth
+
+import (
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/basicauth/htpasswd"
+	"headgate/gateway/filter/forwardauth"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "basicauth.handler", Ignored: []string{"realm", "namespace"},
+		Annotations: slices.Concat(family(), forwardauth.Annotations()), Ingress: fromIngress,
+		Shared:   []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
+		ReadsKey: func(key string, value []byte) bool { return key == htpasswd.FileKey || htpasswd.IsEntry(value) },
+		Proofs: append([]filter.Proof{
+			{Names: "auth-secret", Test: "TestBasicAuth", Difference: filter.OwnNamespace},
+			{Names: "auth-type", Test: "TestBasicAuth", Difference: filter.EmptyCloses},
+			{Names: "auth-secret-type satisfy", Test: "TestBasicAuth"},
+			{Names: "auth-realm", Test: "TestDigestAuth"},
+		}, forwardauth.Proofs()...),
+	}
+}
+
+// Filter has at least one of Password and External.
+type Filter struct {
+	// Any admits a request that passes one check. Otherwise it must pass all, and Route.Clients too.
+	Any bool `json:"any"`
+	// ByAddress, with Any, admits Route.Clients without another check.
+	ByAddress bool                `json:"byAddress"`
+	Password  *Password           `json:"password,omitzero"`
+	External  *forwardauth.Server `json:"external,omitzero"`
+	// Except are the beginnings of paths, as rules write them, that need no authentication.
+	Except []string `json:"-"`
+}
+
+func (Filter) Kind() string { return "auth" }
+
+// Exempts implements claim.Exempter.
+func (f Filter) Exempts(p *claim.Path) bool {
+	return slices.ContainsFunc(f.Except, func(prefix string) bool { return strings.HasPrefix(p.Value, prefix) })
+}
+
+func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
+	if f.Exempts(env.Path) {
+		return nil, nil
+	}
+	if f.Password != nil {
+		f.Password, err = f.Password.resolve(env)
+	}
+	if f.External != nil && err == nil {
+		f.External, err = f.External.Resolve(env)
+	}
+	return f, err
+}
+
+func (f Filter) Describe() filter.Settings {
+	s := filter.Settings{}.
+		Add("satisfy", filter.Either(f.Any, "any", "all"), "all").
+		Add("listed clients skip authentication", filter.OnOff(f.ByAddress), "off")
+	if p := f.Password; p != nil {
+		s = s.Add("auth-type", filter.Either(p.Digest, "digest", "basic"), "").
+			Add("auth-realm", p.Realm, "").
+			Secret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)
+	}
+	if f.External != nil {
+		s = append(s, f.External.Describe()...)
+	}
+	return s
+}

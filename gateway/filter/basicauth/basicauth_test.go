@@ -1,0 +1,36 @@
+package basicauth
+
+import (
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/forwardauth"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := Filter{
+		Any: true, ByAddress: true, Password: &Password{Digest: true, Realm: "staff", Users: "users-abc", Namespace: "shop"},
+		External: &forwardauth.Server{
+			Upstream: "shop/web/80", TLS: true, Host: "auth.test", Target: "/check", Method: "POST", TimeoutMs: 1000,
+			Headers: [][2]string{{"Token", "very secret"}}, Copied: []string{"User"}, SignIn: "/login", AlwaysSetCookie: true,
+			Keepalive: [3]int64{1, 2, 1000}, Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", Times: [][2]int64{{200, 60_000}}},
+		},
+	}
+	filtertest.Pushes(t, filter.Encode(f), `{"any":true,"byAddress":true,"password":{"digest":true,"realm":"staff","users":"users-abc","namespace":"shop"},"external":{"upstream":"shop/web/80",`+
+		`"tls":true,"host":"auth.test","target":"/check","method":"POST","timeoutMs":1000,"headers":[["Token","very secret"]],"copied":["User"],`+
+		`"signIn":"/login","alwaysCookie":true,"keepalive":[1,2,1000],"cache":{"key":"${http_cookie}","scope":"abc","times":[[200,60000]]}}}`)
+}
+
+func TestHostileValues(t *testing.T) {
+	grammars := map[string]string{
+		"auth-realm":       filtertest.Spaced(`\PC*|.*\p{Cf}.*`),
+		"auth-secret":      filtertest.Spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`),
+		"auth-secret-type": `auth-file|auth-map`,
+		"auth-type":        `basic|digest`,
+		"satisfy":          `all|any`,
+	}
+	for _, a := range family() {
+		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
+	}
+}

@@ -1,0 +1,79 @@
+package basicauth
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/basicauth/htpasswd"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Password is basic (RFC 7617) or digest (RFC 7616) authentication.
+type Password struct {
+	Digest bool   `json:"digest"`
+	Realm  string `json:"realm" show:"plain"` // without control characters
+	// Users is the name under which they are shared.
+	Users string `json:"users"`
+	// Namespace is whose turn a slow hash takes.
+	Namespace string `json:"namespace" show:"plain"`
+
+	// Secret holds the users. With Map, each of its keys is one.
+	Secret  claim.Ref     `json:"-"`
+	Setting claim.Setting `json:"-"`
+	Map     bool          `json:"-"`
+}
+
+const usersPrefix = "users-"
+
+// Users are the accounts of a Password.
+type Users struct {
+	// Lines has a line "name<TAB>hash" for each user. For digest authentication the name is "user:realm".
+	Lines filter.Secret `json:"users"`
+}
+
+func (u Users) Describe() filter.Settings {
+	return filter.Settings{}.Secret("users of auth-secret", filter.HashPrefix+string(u.Lines))
+}
+
+// userFile is what was read from a Secret.
+type userFile struct {
+	name  string
+	users Users
+	// skipped says what is wrong with the first entry that was left out, or is nil.
+	skipped error
+}
+
+func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error) {
+	hashes, err := htpasswd.Read(secret.Data, format)
+	if len(hashes) == 0 {
+		return userFile{}, err
+	}
+	var lines []byte
+	for _, name := range slices.Sorted(maps.Keys(hashes)) {
+		lines = append(lines, name+"\t"+hashes[name]+"\n"...)
+	}
+	return userFile{usersPrefix + filter.Hash(lines), Users{filter.Secret(lines)}, err}, nil
+}
+
+// resolve looks up the users. There is no last good version of them: it could admit somebody who was removed.
+func (p Password) resolve(env *filter.Env) (*Password, error) {
+	secret, err := env.Secret(p.Secret, p.Setting, "the users")
+	if err != nil {
+		return nil, err
+	}
+	format := htpasswd.Format{Map: p.Map, Digest: p.Digest, Realm: filter.Either(p.Digest, p.Realm, "")}
+	file, err := filter.Once(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
+	if err != nil {
+		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))
+	}
+	if file.skipped != nil {
+		env.Warn(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v; the valid entries are used", secret.Key, file.skipped))
+	}
+	env.Share(file.name, func() any { return file.users })
+	p.Users, p.Namespace = file.name, secret.Namespace
+	return &p, nil
+}

@@ -1,0 +1,120 @@
+package canary
+
+import (
+	"fmt"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+const (
+	defaultWeightTotal = 100
+	maxWeight          = 1_000_000_000
+)
+
+// settings hold the annotations of a canary Ingress.
+type settings struct {
+	Enabled bool
+	claim.Canary
+}
+
+// Mark makes an Ingress a canary. Only the annotations of Reader.OfCanary count then.
+func Mark(in *filter.Ingress) {
+	const nameBytes = 1024 // of the upstream, the object and the cookies
+	c := annotations.Get[settings](in.Values).Canary
+	c.Total = max(c.Total, defaultWeightTotal)
+	c.Weight = min(c.Weight, c.Total)
+	if c.Header == "" {
+		c.Value = ""
+	}
+	if c.Header == "" || c.Value != "" {
+		c.Pattern = ""
+	}
+	in.Canary = &c
+	in.Filters.Bytes += nameBytes + len(filter.Encode(c.CanaryRule))
+}
+
+func family() []annotations.Annotation {
+	words := []string{"sticky", "legacy"}
+	return annotations.Family(settings{}, []annotations.Of[settings]{{
+		Name: "canary",
+		Doc: "Makes this Ingress a canary. Its backends get some requests of the Ingress in the same namespace that has the same host, path " +
+			"and path type. A sticky session decides first, then header, cookie and weight. A path may have several canaries. Only the " +
+			"annotations for canaries, balancing and affinity are read; all others, including access control, come from the main Ingress.",
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
+		Parse: annotations.Boolean(func(v *settings, on bool) { v.Enabled = on }),
+	}, {
+		Name:   "canary-weight",
+		Doc:    "Share of the requests that go to the canary at random, out of canary-weight-total. A larger value means all requests.",
+		Values: annotations.NumberValues(0, maxWeight), Default: "0", Example: "10", Risk: annotations.Low,
+		Lenient: true, Idle: withoutCanary,
+		Parse: annotations.Number(0, maxWeight, func(v *settings, n int) { v.Weight = n }),
+	}, {
+		Name:   "canary-weight-total",
+		Doc:    "The canary-weight that stands for all requests.",
+		Values: annotations.NumberValues(defaultWeightTotal, maxWeight), Default: "100", Example: "1000", Risk: annotations.Low,
+		Lenient: true, Idle: withoutCanary,
+		Parse: annotations.Number(defaultWeightTotal, maxWeight, func(v *settings, n int) { v.Total = n }),
+	}, {
+		Name:   "canary-by-header",
+		Doc:    `Request header that selects the canary with "always" and excludes it with "never". With other values, cookie and weight decide.`,
+		Values: "a header name", Default: "none", Example: "X-Canary", Risk: annotations.Medium,
+		Lenient: true,
+		Idle:    withoutCanary,
+		Parse:   annotations.CheckedText(checkHeaderName, func(v *settings, name string) { v.Header = name }),
+	}, {
+		Name:   "canary-by-header-value",
+		Doc:    `Value of canary-by-header that selects the canary. "always" and "never" then have no special meaning.`,
+		Values: fmt.Sprintf("text of at most %d bytes", annotations.MaxMatchBytes), Default: "none", Example: "beta", Risk: annotations.Medium,
+		Idle:  withoutCanaryHeader,
+		Parse: annotations.CheckedText(annotations.CheckMatchText, func(v *settings, text string) { v.Value = text }),
+	}, {
+		Name:   "canary-by-header-pattern",
+		Doc:    "Like canary-by-header-value, but a regular expression. It is case-sensitive and not anchored.",
+		Values: fmt.Sprintf("a PCRE of at most %d bytes", annotations.MaxMatchBytes), Default: "none", Example: "^beta-", Risk: annotations.Medium,
+		Parse: annotations.CheckedText(annotations.CheckMatchText, func(v *settings, text string) { v.Pattern = text }),
+		Idle: func(v *settings) string {
+			if v.Value != "" {
+				return "canary-by-header-value takes precedence; remove one of the two"
+			}
+			return withoutCanaryHeader(v)
+		},
+	}, {
+		Name:   "canary-by-cookie",
+		Doc:    `Cookie that selects the canary with "always" and excludes it with "never". With other values, the weight decides.`,
+		Values: "a cookie name", Default: "none", Example: "canary", Risk: annotations.Medium,
+		Lenient: true,
+		Idle:    withoutCanary,
+		Parse:   annotations.CheckedText(annotations.CheckCookieName, func(v *settings, name string) { v.Cookie = name }),
+	}, {
+		Name: "affinity-canary-behavior",
+		Doc: `With "sticky", a canary inherits the affinity of its main Ingress, and a session that began on the canary stays there. ` +
+			`With "legacy", neither holds. Write it on the canary.`,
+		Values: annotations.WordValues(words), Default: "sticky", Example: "legacy", Risk: annotations.Low,
+		Lenient: true,
+		Parse:   annotations.Word(words, func(v *settings, word string) { v.IgnoreSessions = word == "legacy" }),
+	}})
+}
+
+func withoutCanary(v *settings) string {
+	if !v.Enabled {
+		return `there is no canary: "true"; write it, or remove this one`
+	}
+	return ""
+}
+
+func withoutCanaryHeader(v *settings) string {
+	if v.Enabled && v.Header == "" {
+		return "there is no canary-by-header; write the name of the header there"
+	}
+	return withoutCanary(v)
+}
+
+func checkHeaderName(value string) error {
+	if !model.IsHeaderName(value) {
+		return fmt.Errorf(`%s is not a header name; write letters, digits and "-"`, model.QuoteWord(value))
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package clientcertificate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/redact"
+)
+
+const secretName, matchCNName = "auth-tls-secret", "auth-tls-match-cn"
+
+// fromIngress asks the handshake of the hosts for certificates.
+func fromIngress(in *filter.Ingress) {
+	if _, set := in.Written(secretName); !set {
+		return
+	}
+	asked := annotations.Get[claim.ClientCertificates](in.Values)
+	asked.Verify, asked.Depth = cmp.Or(asked.Verify, model.VerifyAlways), max(asked.Depth, 1)
+	off := asked.Verify == model.VerifyNothing
+	if _, matches := in.Written(matchCNName); matches && (asked.Subject == "" || off) {
+		// Nobody knows whom it admits. It still closes the other paths of the host.
+		asked = claim.ClientCertificates{Verify: model.VerifyAlways}
+	} else if off {
+		return
+	}
+	in.Listener.ClientCertificates = &asked
+	in.Guards += fmt.Sprint(asked.Verify, asked.Depth) // a last good version may be more permissive
+	in.Filters.Bytes += filter.Size(Filter{Authority: filter.Hash(nil), Verify: asked.Verify, Subjects: []string{asked.Subject}, ErrorPage: asked.ErrorPage, Pass: true, Cleartext: true})
+}
+
+type settings = claim.ClientCertificates
+
+func family() []annotations.Annotation {
+	words := []string{"on", "optional", "optional_no_ca", "off"}
+	return annotations.Family(settings{}, []annotations.Of[settings]{{
+		Name: secretName,
+		Doc: "Asks the clients of the host for a certificate, and verifies it with ca.crt and the optional ca.crl of this Secret. The backend " +
+			"gets the headers ssl-client-verify, ssl-client-subject-dn and ssl-client-issuer-dn. It also applies to other Ingresses of the " +
+			"host, except older ones of other namespaces. If the Secret is missing or broken, the paths answer 503. A change reloads nginx.",
+		Values:  "namespace/name or name of a Secret in the namespace of the Ingress",
+		Default: "no client certificates", Example: "shop/clients", Risk: annotations.Medium, Scope: annotations.Host,
+		Parse: annotations.Reference(func(v *settings) *claim.Ref { return &v.Secret }),
+	}, {
+		Name: "auth-tls-verify-client",
+		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
+			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
+		Values: annotations.WordValues(words), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
+		Lenient: true, Idle: withoutClientCA, // the default is the strictest value
+		Incomplete: func(v *settings) bool {
+			return v.Verify == model.VerifyAlways && withoutClientCA(v) != ""
+		},
+		Parse: annotations.Word(words, func(v *settings, word string) { v.Verify = model.ClientVerification(word) }),
+	}, {
+		Name:   "auth-tls-verify-depth",
+		Doc:    "Maximum number of intermediate authorities between a client certificate and the root in ca.crt.",
+		Values: annotations.NumberValues(1, annotations.MaxVerifyDepth), Default: "1", Example: "2", Risk: annotations.Low, Scope: annotations.Host,
+		Lenient: true, Idle: withoutClientCA,
+		Parse: annotations.Number(1, annotations.MaxVerifyDepth, func(v *settings, n int) { v.Depth = n }),
+	}, {
+		Name: matchCNName,
+		Doc: `Answers 403 unless the subject of the client certificate, such as "CN=pay,O=Shop", matches this regular expression. ` +
+			`As in ingress-nginx it is not anchored: "CN=pay" also admits "CN=payroll".`,
+		Values:  fmt.Sprintf(`a regular expression that contains "CN=", at most %d bytes`, annotations.MaxMatchBytes),
+		Default: "any subject", Example: "^CN=pay$", Risk: annotations.High, Scope: annotations.Host,
+		Idle: withoutClientCA, Incomplete: func(v *settings) bool { return withoutClientCA(v) != "" },
+		Parse: annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
+		Clash: func(v *settings) error {
+			if v.Secret.Name != "" && v.Verify == model.VerifyNothing {
+				return errors.New(`no client can match while auth-tls-verify-client is "off"; write "on" there; removing this annotation instead lets everybody in`)
+			}
+			return nil
+		},
+	}, {
+		Name:   "auth-tls-error-page",
+		Doc:    "Redirects clients without a valid certificate to this URL (302). The page must be reachable without a certificate.",
+		Values: "an http or https URL, or a path", Default: "400", Example: "https://help.example.com/certificates", Risk: annotations.High, Scope: annotations.Host,
+		Lenient: true, Idle: withoutClientCA,
+		Parse: annotations.CheckedText(checkErrorPage, func(v *settings, url string) { v.ErrorPage = url }),
+	}, {
+		Name:   "auth-tls-pass-certificate-to-upstream",
+		Doc:    "Sends the client certificate to the backend in the header ssl-client-cert, as URL-encoded PEM.",
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Scope: annotations.Host,
+		Lenient: true, Idle: withoutClientCA,
+		Parse: annotations.Boolean(func(v *settings, on bool) { v.Pass = on }),
+	}})
+}
+
+func withoutClientCA(v *settings) string {
+	if v.Secret.Name == "" {
+		return "there is no auth-tls-secret, so clients are not asked for a certificate; name a Secret with ca.crt"
+	}
+	return ""
+}
+
+// checkSubjectPattern accepts the syntax of RE2, as ingress-nginx does.
+func checkSubjectPattern(value string) error {
+	if err := annotations.CheckMatchText(value); err != nil {
+		return err
+	}
+	if _, err := regexp.Compile(value); err != nil || !strings.Contains(value, "CN=") {
+		return fmt.Errorf(`%s is invalid; write "CN=" and a regular expression without lookarounds or backreferences`, problem.Quote(value))
+	}
+	return nil
+}
+
+var errorPageURL = regexp.MustCompile(`^(https?://[A-Za-z0-9]|/)[A-Za-z0-9._~:/?#@!&'()*+,;=%-]*$`)
+
+func checkErrorPage(value string) error {
+	if len(value) > annotations.MaxMatchBytes || !errorPageURL.MatchString(value) {
+		return fmt.Errorf("%s is not a URL; write one that begins with https://, without variables", problem.Quote(redact.URL(value)))
+	}
+	return nil
+}

@@ -1,0 +1,63 @@
+// Package clientcertificate checks the result of the TLS handshake, and passes it on to the peer. The handshake belongs to the whole
+// host, so gateway/compose makes the filter of what all its Ingresses ask for.
+package clientcertificate
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "clientcertificate.handler", Ignored: []string{"errorPage", "pass"},
+		Annotations: family(), Ingress: fromIngress,
+		Proofs: []filter.Proof{
+			{Names: secretName, Test: "TestClientCertificates", Difference: filter.OwnNamespace + " " + filter.EmptyCloses},
+			{Names: "*", Test: "TestClientCertificates"},
+		},
+	}
+}
+
+// Filter says which certificates a route admits.
+type Filter struct {
+	// Authority is a hash of the name of the Secret: 32 hex digits. A worker whose configuration has another one for the host
+	// answers 503. It does not change with the content, so that a new revocation list fails no request.
+	Authority string                   `json:"authority" show:"plain"`
+	Verify    model.ClientVerification `json:"verify" show:"plain"`
+	// Subjects are PCREs. Each must match the subject of the certificate (RFC 2253).
+	Subjects []string `json:"subjects" show:"plain"`
+	// ErrorPage is where clients without a valid certificate are redirected; "" answers 400.
+	ErrorPage string `json:"errorPage,omitzero" show:"url"`
+	// Pass sends the certificate itself to the peer.
+	Pass bool `json:"pass,omitzero"`
+	// Cleartext serves requests over http, which have no certificate.
+	Cleartext bool `json:"cleartext,omitzero"`
+}
+
+func (Filter) Kind() string { return "client_certificate" }
+
+// Tighten adds what one object asks for.
+func (f *Filter) Tighten(asked *claim.ClientCertificates) {
+	f.Verify = f.Verify.Stricter(asked.Verify)
+	f.ErrorPage, f.Pass = cmp.Or(f.ErrorPage, asked.ErrorPage), f.Pass || asked.Pass
+	if asked.Subject != "" && !slices.Contains(f.Subjects, asked.Subject) {
+		f.Subjects = append(f.Subjects, asked.Subject)
+	}
+}
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("auth-tls-secret", "with name hash "+f.Authority, "").
+		Add("auth-tls-verify-client", string(f.Verify), "").
+		Add("auth-tls-match-cn", strings.Join(f.Subjects, " and "), "").
+		Add("auth-tls-error-page", f.ErrorPage, "").
+		Add("auth-tls-pass-certificate-to-upstream", strconv.FormatBool(f.Pass), "false").
+		Add("http without a client certificate", filter.OnOff(f.Cleartext), "off")
+}

@@ -1,0 +1,114 @@
+package cors
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// settings hold enable-cors and its companions.
+type settings struct {
+	Enabled bool
+	Origins annotations.List
+	Filter
+}
+
+const (
+	usualMethods = "GET, PUT, POST, DELETE, PATCH, OPTIONS"
+	usualHeaders = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization"
+	usualMaxAge  = 1728000
+	maxListBytes = 4096
+)
+
+// fromIngress, unlike ingress-nginx, never turns a list of wrong origins into "*".
+func fromIngress(in *filter.Ingress) {
+	s := annotations.Get[settings](in.Values)
+	if !s.Enabled {
+		return
+	}
+	f := s.Filter
+	f.Origins = s.Origins.Entries
+	if unset := len(f.Origins) == 0 && s.Origins.Skipped == ""; unset || slices.Contains(f.Origins, "*") {
+		f.Origins = []string{"*"}
+	}
+	in.Add(f)
+}
+
+var (
+	originForm = regexp.MustCompile(`^(\*|null|[a-z][a-z0-9+.-]{0,31}://(\*\.)?[a-z0-9.-]{1,253}(:[0-9]{1,5})?)$`)
+	methodList = regexp.MustCompile(`^[A-Za-z][A-Za-z, ]*$`)
+	headerList = regexp.MustCompile(`^\w[\w, -]*$`)
+	exposeList = regexp.MustCompile(`^[\w*][\w*, -]*$`)
+)
+
+func parseOrigin(word string) (string, error) {
+	origin := model.Lower(word)
+	if !originForm.MatchString(origin) {
+		return "", fmt.Errorf("%s is not an origin; write scheme, host and perhaps port without a path, such as https://shop.example.com", problem.Quote(word))
+	}
+	return origin, nil
+}
+
+// nameList makes a parse function for a list that becomes the value of a header.
+func nameList(form *regexp.Regexp, field func(*settings) *string) func(string, *settings) error {
+	return func(value string, into *settings) error {
+		value = strings.Join(strings.Fields(value), " ")
+		if len(value) > maxListBytes || !form.MatchString(value) {
+			return fmt.Errorf("%s is not a list of names; write each name, separated by commas, in at most %d bytes", problem.Quote(value), maxListBytes)
+		}
+		*field(into) = value
+		return nil
+	}
+}
+
+func family() []annotations.Annotation {
+	list := []annotations.Of[settings]{{
+		Name: "cors-allow-origin",
+		Doc: "Origins that get the CORS headers. Other requests are served without them. A wrong entry is ignored; if all are wrong, no " +
+			"origin is allowed. With a list, responses carry Vary: Origin.",
+		Values:  fmt.Sprintf(`"*", or up to %d of scheme://host[:port] and "null", separated by commas; "*." in front of a host stands for one label`, annotations.MaxEntries),
+		Default: "*", Example: "https://shop.example.com, https://*.example.org:8443", Risk: annotations.Medium,
+		Parse:   annotations.Entries(parseOrigin, func(v *settings) *annotations.List { return &v.Origins }),
+		Skipped: func(v *settings) string { return v.Origins.Skipped },
+	}, {
+		Name: "cors-allow-methods", Doc: "Value of Access-Control-Allow-Methods.",
+		Values: "methods, separated by commas", Default: usualMethods, Example: "GET, POST", Risk: annotations.Medium,
+		Parse: nameList(methodList, func(c *settings) *string { return &c.Methods }),
+	}, {
+		Name: "cors-allow-headers", Doc: "Value of Access-Control-Allow-Headers.",
+		Values: "header names, separated by commas", Default: usualHeaders, Example: "Content-Type, X-Api-Key", Risk: annotations.Medium,
+		Parse: nameList(headerList, func(c *settings) *string { return &c.Headers }),
+	}, {
+		Name: "cors-expose-headers", Doc: "Value of Access-Control-Expose-Headers.",
+		Values: `header names or "*", separated by commas`, Default: "none", Example: "X-Total-Count", Risk: annotations.Medium,
+		Parse: nameList(exposeList, func(c *settings) *string { return &c.Expose }),
+	}, {
+		Name: "cors-allow-credentials", Doc: "Sends Access-Control-Allow-Credentials.",
+		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low,
+		Parse: annotations.Boolean(func(v *settings, on bool) { v.Credentials = on }),
+	}, {
+		Name: "cors-max-age", Doc: "Seconds for which a browser may cache the answer to a preflight request.",
+		Values: annotations.NumberValues(0, math.MaxInt32), Default: strconv.Itoa(usualMaxAge), Example: "600", Risk: annotations.Low,
+		Parse: annotations.Number(0, math.MaxInt32, func(v *settings, n int) { v.MaxAge = n }),
+	}}
+	for i := range list {
+		list[i].Lenient = true
+		list[i].Idle = annotations.IdleIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })
+	}
+	usual := settings{Filter: Filter{Methods: usualMethods, Headers: usualHeaders, Credentials: true, MaxAge: usualMaxAge}}
+	return annotations.Family(usual, append(list, annotations.Of[settings]{
+		Name: "enable-cors",
+		Doc: "Adds the CORS headers to all responses for an allowed origin, including errors, and answers its OPTIONS requests with 204, " +
+			"before redirects, limits and authentication.",
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Boolean(func(v *settings, on bool) { v.Enabled = on }),
+	}))
+}

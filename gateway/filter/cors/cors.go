@@ -1,0 +1,63 @@
+// Package cors answers preflight requests and adds Access-Control-* headers to responses.
+package cors
+
+import (
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/filter"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "cors.handler", Skippable: true,
+		Annotations: family(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterCORS, fromRule),
+		Proofs: []filter.Proof{
+			{Names: "cors-allow-origin", Test: "TestCORS", Difference: "Without a valid entry, no origin is allowed. A list adds Vary: Origin."},
+			{Names: "*", Test: "TestCORS"},
+		},
+	}
+}
+
+// Filter is the CORS policy of a route.
+type Filter struct {
+	// Origins are in lower case: "*" alone, or any of "null", "https://shop.example:8443" and "https://*.example", where the
+	// wildcard stands for one label. An empty list allows none.
+	Origins []string `json:"origins" show:"plain"`
+	// Methods, Headers and Expose are header values; "" sends none.
+	Methods     string `json:"methods,omitzero" show:"plain"`
+	Headers     string `json:"headers,omitzero" show:"plain"`
+	Expose      string `json:"expose,omitzero" show:"plain"`
+	Credentials bool   `json:"credentials"`
+	MaxAge      int    `json:"maxAge,string" show:"plain"` // seconds
+	// Strict follows Gateway API instead of ingress-nginx: a wildcard stands for any number of labels, or for a whole host; with
+	// Credentials, each "*" is spelled out; only real preflight requests are answered; and the peer's own CORS headers are removed.
+	Strict bool `json:"strict,omitzero"`
+}
+
+func (Filter) Kind() string   { return "cors" }
+func (Filter) Optional() bool { return true }
+
+func (f Filter) Describe() filter.Settings {
+	origins, credentials, maxAge := strings.Join(f.Origins, ", "), strconv.FormatBool(f.Credentials), strconv.Itoa(f.MaxAge)
+	if f.Strict {
+		return filter.Settings{}.
+			Add("cors.allowOrigins", origins, "").
+			Add("cors.allowMethods", f.Methods, "").
+			Add("cors.allowHeaders", f.Headers, "").
+			Add("cors.exposeHeaders", f.Expose, "").
+			Add("cors.allowCredentials", credentials, "false").
+			Add("cors.maxAge", maxAge, "")
+	}
+	return filter.Settings{}.
+		Add("enable-cors", "true", "false").
+		Add("cors-allow-origin", origins, "*").
+		Add("cors-allow-methods", f.Methods, "").
+		Add("cors-allow-headers", f.Headers, "").
+		Add("cors-expose-headers", f.Expose, "").
+		Add("cors-allow-credentials", credentials, "true").
+		Add("cors-max-age", maxAge, "")
+}

@@ -1,0 +1,52 @@
+package cors
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := Filter{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5}
+	filtertest.Pushes(t, filter.Encode(f), `{"origins":["https://a.test"],"methods":"GET","headers":"A","expose":"B","credentials":true,"maxAge":"5"}`)
+}
+
+func TestHostileValues(t *testing.T) {
+	const names = `[\w\s\pZ,-]+`
+	grammars := map[string]string{
+		"enable-cors":            filtertest.Boolean,
+		"cors-allow-origin":      filtertest.Anything,
+		"cors-allow-methods":     names,
+		"cors-allow-headers":     names,
+		"cors-expose-headers":    `(\*|` + names + `)+`,
+		"cors-allow-credentials": filtertest.Boolean,
+		"cors-max-age":           filtertest.Number,
+	}
+	for _, a := range Kind().Annotations {
+		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
+	}
+}
+
+// A list takes any value: only harmless entries may remain, and no mistake allows all origins.
+func FuzzOrigins(f *testing.F) {
+	for _, pattern := range filtertest.HostileValues() {
+		f.Add(strings.ReplaceAll(pattern, "%s", "https://a.test,b.test"))
+	}
+	harmless, blank := regexp.MustCompile(`^[a-z0-9*+./:-]{1,300}$`), regexp.MustCompile(`^[\s\v\x85\pZ,]*$`)
+	reader := annotations.NewReader("x", family())
+	f.Fuzz(func(t *testing.T, value string) {
+		values, _ := reader.Read(map[string]string{"x/enable-cors": "true", "x/cors-allow-origin": value})
+		in := &filter.Ingress{Values: &values, Filters: &claim.Filters{}}
+		fromIngress(in)
+		for _, entry := range in.Filters.List[0].(Filter).Origins {
+			if !harmless.MatchString(entry) || entry == "*" && !strings.Contains(value, "*") && !blank.MatchString(value) {
+				t.Errorf("%.60q gives the origin %q", value, entry)
+			}
+		}
+	})
+}

@@ -1,0 +1,116 @@
+// Package delivery supervises the tries of a request: their TLS, deadlines and repetition, and the peer of a session. It pushes a
+// model.Delivery, which rules and policies of Gateway API put into the settings of a path.
+package delivery
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "delivery.handler", Shared: []filter.Shared{{Prefix: tlsPrefix, Zero: TLS{}, ShowName: true}}}
+}
+
+// Filter needs Profile.Supervised.
+type Filter struct {
+	// TLS is the name of a shared TLS.
+	TLS       string `json:"tls,omitzero" show:"plain"`
+	RequestMs int64  `json:"requestMs,omitzero"`
+	TryMs     int64  `json:"tryMs,omitzero"`
+	// Attempts is nil without model.Retries.
+	Attempts  *int     `json:"attempts,omitzero"`
+	BackoffMs int64    `json:"backoffMs,omitzero"`
+	Codes     []uint16 `json:"codes,omitzero"`
+	Session   Session  `json:"session,omitzero"`
+}
+
+// Session is a model.Session.
+type Session struct {
+	Name       string        `json:"name" show:"plain"`
+	Key        filter.Secret `json:"sessionKey" show:"hash"`
+	LifetimeMs int64         `json:"lifetimeMs,omitzero"`
+	Header     bool          `json:"header,omitzero"`
+	Permanent  bool          `json:"permanent,omitzero"`
+}
+
+// New makes the filter of a route.
+func New(env *filter.Env, d *model.Delivery) Filter {
+	f := Filter{TLS: ShareTLS(env, d.TLS), RequestMs: d.Request.Milliseconds(), TryMs: d.Try.Milliseconds()}
+	if r := d.Retries; r != nil {
+		f.Attempts, f.BackoffMs, f.Codes = &r.Attempts, r.Backoff.Milliseconds(), r.Codes
+	}
+	if s := d.Session; s != nil {
+		f.Session = Session{s.Name, filter.Secret(s.Key), s.Lifetime.Milliseconds(), s.Header, s.Permanent}
+	}
+	return f
+}
+
+func (Filter) Kind() string { return "delivery" }
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("TLS to the backend", f.TLS, "").
+		Add("timeouts.request", filter.Milliseconds(f.RequestMs), "0s").
+		Add("timeouts.backendRequest", filter.Milliseconds(f.TryMs), "0s").
+		Add("retry.attempts", filter.Either(f.Attempts == nil, "", strconv.Itoa(filter.Or(f.Attempts, 0))), "").
+		Add("retry.backoff", filter.Milliseconds(f.BackoffMs), "0s").
+		Add("retry.codes", strings.Trim(fmt.Sprint(f.Codes), "[]"), "").
+		Add("sessionPersistence.sessionName", f.Session.Name, "").
+		Add("sessionPersistence.type", filter.Either(f.Session.Header, "Header", "Cookie"), "Cookie").
+		Add("sessionPersistence.absoluteTimeout", filter.Milliseconds(f.Session.LifetimeMs), "0s").
+		Add("sessionPersistence.cookieConfig.lifetimeType", filter.Either(f.Session.Permanent, "Permanent", "Session"), "Session").
+		Secret("key of the sessions", string(f.Session.Key))
+}
+
+const tlsPrefix = "backend-tls-"
+
+// TLS is a model.BackendTLS.
+type TLS struct {
+	ServerName model.HostName `json:"serverName,omitzero" show:"plain"`
+	Unverified bool           `json:"unverified,omitzero"`
+	SystemCA   bool           `json:"systemCA,omitzero"`
+	CA         string         `json:"ca,omitzero" show:"plain"`
+	// Names are like "DNS:a URI:b".
+	Names string        `json:"names,omitzero" show:"plain"`
+	Chain string        `json:"chain,omitzero" show:"plain"`
+	Key   filter.Secret `json:"key,omitzero" show:"hash"`
+}
+
+// ShareTLS has t pushed and returns its name, or "" for nil.
+func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
+	if t == nil {
+		return ""
+	}
+	name := tlsPrefix + string(t.ID)
+	env.Share(name, func() any {
+		var names []string
+		for _, host := range t.DNSNames {
+			names = append(names, "DNS:"+host)
+		}
+		for _, uri := range t.URIs {
+			names = append(names, "URI:"+uri)
+		}
+		return TLS{t.ServerName, t.Unverified, t.SystemCA, string(t.CA), strings.Join(names, " "), string(t.Certificate), filter.Secret(t.Key)}
+	})
+	return name
+}
+
+func (t TLS) Describe() filter.Settings {
+	const shownDigits = 16
+	digest := func(pem string) string {
+		return filter.Either(pem == "", "", "with SHA-256 "+filter.Hash([]byte(pem))[:shownDigits]+"…")
+	}
+	return filter.Settings{}.
+		Add("validation", filter.OnOff(!t.Unverified), "on").
+		Add("validation.hostname", string(t.ServerName), "").
+		Add("validation.subjectAltNames", t.Names, "").
+		Add("validation.wellKnownCACertificates", filter.OnOff(t.SystemCA), "off").
+		Add("validation.caCertificateRefs", digest(t.CA), "").
+		Add("clientCertificateRef", digest(t.Chain), "").
+		Secret("private key", string(t.Key))
+}

@@ -1,0 +1,131 @@
+// Package errorpages has another upstream answer in place of errors, and of a backend without peers.
+package errorpages
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
+		Proofs: []filter.Proof{
+			{Names: statusesName, Test: "TestErrorPages", Difference: "Without a Service for the pages, a plain page keeps the original status."},
+			{Names: "*", Test: "TestErrorPages"},
+		},
+	}
+}
+
+const statusesName = "custom-http-errors"
+
+// Filter says which errors get a page, and from where.
+type Filter struct {
+	// Statuses equals Profile.ErrorPages of the route.
+	Statuses model.Statuses `json:"statuses" show:"plain"`
+	// Upstream serves the pages; with "" the gateway sends its own.
+	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
+	// Standby also gives Upstream the requests of a backend that has no peers.
+	Standby bool `json:"standby"`
+	// BackendMissing is set if Upstream is the route's backend only because the real one does not exist.
+	BackendMissing bool `json:"missing"`
+	// Guarded keeps requests that the gateway refused away from Upstream, because it is the application itself, or a protected one.
+	Guarded bool `json:"guarded"`
+
+	// Service is the standby. With "", the configuration decides who serves the pages.
+	Service string        `json:"-"`
+	Setting claim.Setting `json:"-"`
+	// OwnOnly lets the errors of peers pass.
+	OwnOnly bool `json:"-"`
+}
+
+func (Filter) Kind() string   { return "error_pages" }
+func (Filter) Optional() bool { return true }
+
+// Resolve never closes the route: without the Service of its pages, a path is still served.
+func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
+	r, service := env.Route, snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
+	if r.Elsewhere() {
+		return nil, nil
+	}
+	if f.Service != "" {
+		f.Upstream, f.Guarded = env.FirstPort(service, f.Setting)
+	}
+	f.Standby, f.BackendMissing = f.Upstream != "", env.OnStandby
+	if !f.Standby && f.Statuses == "" {
+		return nil, nil
+	}
+	if !f.Standby && env.ErrorBackend.Name != "" {
+		service = env.ErrorBackend
+		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesName))
+	}
+	f.Guarded = f.Guarded || f.Upstream != "" && service == snapshot.Key{Namespace: r.Source.Namespace, Name: r.Source.Service}
+	r.Profile.ErrorPages, r.Profile.InterceptErrors = f.Statuses, f.Statuses != "" && !f.OwnOnly
+	return f, nil
+}
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add(statusesName, string(f.Statuses), "").
+		Add(filter.Either(f.Standby, "default-backend", "errorBackend"), string(f.Upstream), "").
+		Derived("service is missing", strconv.FormatBool(f.BackendMissing)).
+		Derived("error pages for refused clients", filter.OnOff(!f.Guarded))
+}
+
+func fromIngress(in *filter.Ingress) {
+	if f := annotations.Get[Filter](in.Values); f.Statuses != "" || f.Service != "" {
+		f.Setting = in.Setting("default-backend")
+		in.Add(f)
+	}
+}
+
+func family() []annotations.Annotation {
+	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
+		Name: statusesName,
+		Doc: "Replaces responses with these statuses, of peers or of the gateway, by the response of default-backend, or else of errorBackend " +
+			"in headgate.yaml. That Service is asked for \"/\" over HTTP without a body, with X-Code, X-Format, X-Original-URI, X-Namespace, " +
+			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, the gateway sends a plain page with the original status.",
+		Values: "statuses from 400 to 599 except 499, separated by commas", Default: "none", Example: "404,503", Risk: annotations.Low, Lenient: true,
+		Parse: parseStatuses,
+	}, {
+		Name: "default-backend",
+		Doc: "Service whose first port answers while the Service of a path is missing or has no endpoints. It gets the request as it is, with " +
+			"X-Code: 503 and the other headers of custom-http-errors, whose pages it also serves.",
+		Values: "the name of a Service in the namespace of the Ingress", Default: "none", Example: "sorry", Risk: annotations.Low, Lenient: true,
+		Parse: func(value string, into *Filter) error {
+			if !annotations.IsObjectName(value) {
+				return fmt.Errorf("%s is not the name of a Service; write it without a namespace or port", model.QuoteWord(value))
+			}
+			into.Service = value
+			return nil
+		},
+	}, {
+		Name: "disable-proxy-intercept-errors", Doc: "Limits custom-http-errors to errors of the gateway: responses of peers pass unchanged.",
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Boolean(func(v *Filter, on bool) { v.OwnOnly = on }),
+	}})
+}
+
+func parseStatuses(value string, into *Filter) error {
+	var list []int
+	for _, word := range annotations.SplitEntries(value) {
+		status, err := strconv.Atoi(word)
+		if err != nil || len(word) != 3 || !model.IsErrorStatus(status) {
+			return fmt.Errorf("%s is not an error status; write numbers from 400 to 599 except 499", problem.Quote(word))
+		}
+		list = append(list, status)
+	}
+	if len(list) == 0 {
+		return errors.New("the list is empty; write statuses or remove the annotation")
+	}
+	into.Statuses = model.NewStatuses(list)
+	return nil
+}

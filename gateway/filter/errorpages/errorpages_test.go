@@ -1,0 +1,24 @@
+package errorpages
+
+import (
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := Filter{Statuses: "404", Upstream: "shop/web/80", Standby: true}
+	filtertest.Pushes(t, filter.Encode(f), `{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
+}
+
+func TestHostileValues(t *testing.T) {
+	grammars := map[string]string{
+		"custom-http-errors":             `([45]\d\d|[\s\pZ,])+`,
+		"default-backend":                `[a-z0-9.-]+`,
+		"disable-proxy-intercept-errors": filtertest.Boolean,
+	}
+	for _, a := range Kind().Annotations {
+		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
+	}
+}

@@ -1,0 +1,55 @@
+package filter
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestEncode(t *testing.T) {
+	type inner struct {
+		Port int `json:"port,string"`
+	}
+	value := struct {
+		inner
+		Path     string   `json:"path"`
+		List     []string `json:"list"`
+		Unset    []string `json:"unset,omitzero"`
+		Zero     *int     `json:"zero,omitzero"`
+		Key      Secret   `json:"key"`
+		Asked    string   `json:"-"`
+		Untagged string
+	}{inner{8}, "/\xff\"<\t", nil, []string{}, new(0), "k", "a", "b"}
+	if got, want := string(Encode(value)), `{"port":"8","path":"/`+"\xff"+`\"<\u0009","list":[],"zero":0,"key":"k"}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestSecretIsNotPrinted(t *testing.T) {
+	value := struct{ Key Secret }{"hunter2"}
+	text, err := json.Marshal(value)
+	if printed := fmt.Sprintf("%v %#v %q %s %v", value, value, value.Key, text, err); strings.Contains(printed, "hunter2") {
+		t.Error(printed)
+	}
+}
+
+func TestOnce(t *testing.T) {
+	env, secret, calls := &Env{Memo: Memo{}}, &snapshot.Secret{}, 0
+	read := func(object snapshot.Object, how string, want int) {
+		t.Helper()
+		if got, _ := Once(env, object, how, func() (int, error) { calls++; return calls, nil }); got != want {
+			t.Errorf("got the result of call %d, want that of call %d", got, want)
+		}
+	}
+	read(secret, "a", 1)
+	read(secret, "b", 2)
+	read(&snapshot.Secret{}, "a", 3)
+	read(&snapshot.ConfigMap{}, "a", 4)
+	env.Memo.Forget(func(s *snapshot.Secret) bool { return s == secret })
+	if read(secret, "a", 1); len(env.Memo) != 2 {
+		t.Errorf("%d results are kept, want those of the Secret in use", len(env.Memo))
+	}
+}

@@ -1,0 +1,130 @@
+package forwardauth
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// maxTimeout is how long ingress-nginx waits for an authentication server.
+const maxTimeout = time.Minute
+
+// Server is that of auth-url: 2xx admits a request, 401 and 403 refuse it, and anything else ends in 500.
+type Server struct {
+	// The first four are as in model.Remote.
+	Upstream  model.UpstreamID `json:"upstream,omitzero" show:"plain"`
+	TLS       bool             `json:"tls"`
+	Host      string           `json:"host,omitzero" show:"plain"`
+	Target    model.Template   `json:"target" show:"url"`
+	Method    string           `json:"method" show:"plain"`
+	TimeoutMs int64            `json:"timeoutMs"`
+	// Headers are names and Templates for the request to the server. A later one replaces an earlier one, and "" removes the header.
+	Headers [][2]string `json:"headers" show:"headers"`
+	// Copied are copied from the server's answer to the request. What the client sent under these names is removed.
+	Copied []string `json:"copied" show:"plain"`
+	// Kept are headers of the answer for model.Program.FromAuth. They are in lower case, with "_" for "-".
+	Kept []string `json:"kept,omitzero" show:"plain"`
+	// SignIn is where clients are redirected instead of getting 401.
+	SignIn model.Template `json:"signIn,omitzero" show:"url"`
+	// AlwaysSetCookie passes the server's cookies to the client with errors, too.
+	AlwaysSetCookie bool `json:"alwaysCookie"`
+	// Keepalive is indexed by the constants below. The zero value keeps no connection.
+	Keepalive [3]int64 `json:"keepalive,omitzero"`
+	Cache     Cache    `json:"cache,omitzero"`
+
+	URL *claim.URL `json:"-"`
+	// HeadersFrom names a ConfigMap with more headers.
+	HeadersFrom                claim.Ref     `json:"-"`
+	URLSetting, HeadersSetting claim.Setting `json:"-"`
+}
+
+const (
+	idleConnections = iota // for each worker and peer
+	requestsEach           // on one connection
+	idleMs
+)
+
+// Cache says which requests share an answer of the server. The zero value caches nothing.
+type Cache struct {
+	Key model.Template `json:"key" show:"value"`
+	// Scope is a hash of the object, the path and the settings. Answers are never shared between scopes.
+	Scope string `json:"scope"`
+	// Times are a status, or 0 for any, and for how many milliseconds its answers are kept. They are searched in order.
+	Times [][2]int64 `json:"times"`
+}
+
+// Resolve finds the server for one route.
+func (s Server) Resolve(env *filter.Env) (*Server, error) {
+	to, problems, err := env.Remote(s.URL, s.URLSetting)
+	for _, p := range problems {
+		p.Message = s.URLSetting.Title + ": " + p.Message + filter.Either(err != nil, "; until then the paths answer 503", "")
+		env.Report(p)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", s.URLSetting.Title, err)
+	}
+	s.Upstream, s.Host = to.Upstream, to.Host
+	s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
+	if s.HeadersFrom.Name != "" {
+		if s.Headers, err = s.allHeaders(env); err != nil {
+			return nil, err
+		}
+	}
+	if s.Cache.Key != "" {
+		m := &env.Path.Match
+		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s", env.Claim.Key(), m.Value, m.Exact, m.Regex, m.When, filter.Encode(s)))
+	}
+	return &s, nil
+}
+
+// allHeaders puts those of the ConfigMap in front.
+func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
+	configMap, err := env.ConfigMap(s.HeadersFrom, s.HeadersSetting)
+	if err != nil {
+		return nil, err
+	}
+	headers, err := filter.Once(env, configMap, s.URL, func() (headers [][2]string, _ error) { // each list of own headers has its own URL
+		for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
+			header, err := model.ParseTemplateHeader(name, configMap.Data[name])
+			if err != nil {
+				return nil, err
+			}
+			headers = append(headers, [2]string{header.Name, string(header.Value)})
+		}
+		return append(headers, s.Headers...), nil
+	})
+	if err != nil {
+		return nil, env.RefuseConfigMap(configMap.Key, s.HeadersSetting, err.Error())
+	}
+	return headers, nil
+}
+
+func (s Server) Describe() filter.Settings {
+	var times []string
+	for _, t := range s.Cache.Times {
+		times = append(times, filter.Number(t[0], "any")+" "+filter.Milliseconds(t[1]))
+	}
+	return filter.Settings{}.
+		Add("auth-url", filter.Either(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").
+		Derived("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")).
+		Derived("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
+		Add("auth-method", s.Method, "GET").
+		Secret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
+		Add("auth-response-headers", strings.Join(s.Copied, ", "), "").
+		Derived("headers for auth_request_set", strings.Join(s.Kept, ", ")).
+		Add("auth-signin", string(s.SignIn), "").
+		Add("auth-always-set-cookie", filter.Either(s.AlwaysSetCookie, "true", "false"), "false").
+		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "32").
+		Add("auth-keepalive-requests", filter.Number(s.Keepalive[requestsEach], "1000"), "1000").
+		Add("auth-keepalive-timeout", filter.Milliseconds(cmp.Or(s.Keepalive[idleMs], 60_000)), "60s").
+		Add("auth-cache-key", string(s.Cache.Key), "").
+		Add("auth-cache-duration", strings.Join(times, ", "), "").
+		Derived("cache of auth-url", s.Cache.Scope)
+}

@@ -1,0 +1,100 @@
+// Package forwardauth asks other servers about each request: the server of the annotation auth-url, which the filter of package
+// basicauth holds, and those of Gateway API's ExternalAuth, in the protocols of Envoy's ext_authz.
+package forwardauth
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/call"
+	"headgate/gateway/filter/rewrite"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "forwardauth.ext_authz", Ignored: []string{"path", "profile"},
+		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
+	}
+}
+
+// Filter admits a request if all its servers do.
+type Filter struct {
+	Checks []Check `json:"checks"`
+}
+
+// Check asks one server.
+type Check struct {
+	call.Call
+	GRPC bool `json:"grpc"`
+	// Prefix goes before the path over HTTP. It is percent-encoded and does not end in a slash.
+	Prefix string `json:"prefix,omitzero" show:"plain"`
+	// Headers are sent to the server, and Copied are taken from its answer over HTTP. They are in lower case; none means all.
+	Headers []string `json:"headers" show:"plain"`
+	Copied  []string `json:"copied" show:"plain"`
+	// MaxBodyBytes is 0 if the body is not sent. Otherwise a larger one is refused.
+	MaxBodyBytes int `json:"maxBody,omitzero"`
+}
+
+func (Filter) Kind() string { return "ext_authz" }
+
+func fromRule(r *filter.Rule, a *gatewayv1.HTTPExternalAuthFilter) {
+	names := func(field string, list []string) []string {
+		return strings.Fields(strings.ToLower(strings.Join(filter.Tokens(r, field, list), " ")))
+	}
+	check := Check{Call: call.FromRule(r, a.BackendRef), MaxBodyBytes: int(filter.Or(a.ForwardBody, gatewayv1.ForwardBodyConfig{}).MaxSize)}
+	switch {
+	case a.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && a.HTTPAuthConfig == nil:
+		check.GRPC, check.Callee.HTTP2 = true, true
+		check.Headers = names(".grpc.allowedHeaders", filter.Or(a.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}).AllowedRequestHeaders)
+	case a.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && a.GRPCAuthConfig == nil:
+		http := filter.Or(a.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
+		check.Prefix = strings.TrimRight(rewrite.ReadPath(r, ".http.path", http.Path), "/")
+		check.Headers = append(names(".http.allowedHeaders", http.AllowedRequestHeaders), "authorization")
+		check.Copied = names(".http.allowedResponseHeaders", http.AllowedResponseHeaders)
+	default:
+		r.Refuse(".protocol", "write protocol HTTP with the settings in http, or GRPC with those in grpc")
+	}
+	if why := check.Callee.Backend.Invalid; why != "" {
+		r.Filters.Invalid = "the server of ExternalAuth cannot be asked: " + why
+	}
+	r.Add(Filter{[]Check{check}})
+}
+
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	all, _ := model.FilterOf[Filter](before)
+	all.Checks = slices.Clip(all.Checks)
+	for _, check := range f.Checks {
+		check.Follow(before)
+		all.Checks = append(all.Checks, check)
+	}
+	return all
+}
+
+func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
+	f.Checks = slices.Clone(f.Checks)
+	for i := range f.Checks {
+		if err := f.Checks[i].Resolve(env); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+func (f Filter) Describe() (s filter.Settings) {
+	for i, c := range f.Checks {
+		name := fmt.Sprintf("externalAuth[%d]", i)
+		s = append(s, c.Describe(name)...).
+			Add(name+".protocol", filter.Either(c.GRPC, "GRPC", "HTTP"), "").
+			Add(name+".path", c.Prefix, "").
+			Add(name+".allowedHeaders", strings.Join(c.Headers, ", "), "").
+			Add(name+".allowedResponseHeaders", strings.Join(c.Copied, ", "), "").
+			Add(name+".forwardBody.maxSize", filter.Number(c.MaxBodyBytes, "0"), "0")
+	}
+	return s
+}

@@ -1,0 +1,114 @@
+package forwardauth
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snippet"
+)
+
+// withReturnAddress adds the URL of the request as a parameter, unless there is one of that name. Like ingress-nginx it appends it
+// behind a fragment too, where single-page applications read it.
+func withReturnAddress(signIn model.Template, param string) model.Template {
+	if signIn == "" {
+		return ""
+	}
+	_, query, hasQuery := strings.Cut(string(signIn), "?")
+	for pair := range strings.SplitSeq(query, "&") {
+		if name, value, _ := strings.Cut(pair, "="); name == param && value != "" {
+			return signIn
+		}
+	}
+	separator := "?"
+	if hasQuery {
+		separator = "&"
+	}
+	return signIn + model.Template(separator+param+"=${scheme}://${http_host}${escaped_request_uri}")
+}
+
+var signInURL = regexp.MustCompile(`^(/|(https?|\$\{(scheme|pass_access_scheme)\})://[^/ ])[^ ]*$`)
+
+func parseSignIn(value string) (model.Template, error) {
+	t, err := model.ParseTemplate(value, "auth_resp_err", "auth_resp_failcount", "auth_resp_jwt") // Vouch Proxy documents these
+	if err == nil && !signInURL.MatchString(string(t)) {
+		err = errors.New("the value is not a valid URL; write one that begins with http://, https://, $scheme:// or /, without spaces")
+	}
+	return t, err
+}
+
+var parameterName = regexp.MustCompile(`^[A-Za-z0-9._~-]{1,64}$`)
+
+func parseText(value string) (model.Template, error) { return model.ParseTemplate(value) }
+
+func parseResponseHeaders(value string) ([]string, error) {
+	var names []string
+	for name := range strings.SplitSeq(value, ",") {
+		if name = strings.TrimSpace(name); name == "" {
+			continue
+		}
+		if _, err := model.ParseTemplateHeader(name, ""); err != nil {
+			return nil, err
+		}
+		if strings.EqualFold(name, "Host") {
+			return nil, errors.New("header Host cannot be copied; remove it, and write upstream-vhost instead")
+		}
+		names = append(names, name)
+	}
+	if len(names) > maxAuthHeaders {
+		return nil, fmt.Errorf("the list has %d names; write at most %d", len(names), maxAuthHeaders)
+	}
+	return names, nil
+}
+
+func parseSnippet(value string) (pairs [][2]string, _ error) {
+	headers, err := snippet.AuthHeaders(value)
+	for _, h := range headers {
+		pairs = append(pairs, [2]string{h.Name, string(h.Value)})
+	}
+	return pairs, err
+}
+
+var (
+	cacheRule = regexp.MustCompile(`^((?:(?:[1-5][0-9]{2}|any) +)*)((?:[0-9]{1,6}(?:ms|[smhdwMy]) *)+)$`)
+	timePart  = regexp.MustCompile(`([0-9]+)([A-Za-z]+)`)
+)
+
+// parseCacheTimes reads arguments of nginx's proxy_cache_valid.
+func parseCacheTimes(value string) ([][2]int64, error) {
+	const maxBytes = 256
+	var times [][2]int64
+	for rule := range strings.SplitSeq(strings.TrimSuffix(value, ","), ",") {
+		parts := cacheRule.FindStringSubmatch(strings.TrimSpace(rule))
+		if parts == nil || len(value) > maxBytes {
+			return nil, fmt.Errorf("%s is not a list of cache times; write statuses and then a time with its unit, in at most %d bytes", problem.Quote(value), maxBytes)
+		}
+		statuses := strings.Fields(parts[1])
+		if len(statuses) == 0 {
+			statuses = []string{"200"}
+		}
+		for _, word := range statuses {
+			status, _ := strconv.Atoi(word) // "any" gives 0
+			times = append(times, [2]int64{int64(status), nginxTime(parts[2]).Milliseconds()})
+		}
+	}
+	return times, nil
+}
+
+// nginxTime adds up a time such as "1h 30m", to at most a year.
+func nginxTime(text string) time.Duration {
+	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
+	units := map[string]time.Duration{"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": year}
+	var sum time.Duration
+	for _, part := range timePart.FindAllStringSubmatch(text, -1) {
+		n, _ := strconv.ParseInt(part[1], 10, 64)
+		unit := int64(units[part[2]])
+		sum = min(year, sum+time.Duration(min(n, int64(year)/unit)*unit))
+	}
+	return sum
+}

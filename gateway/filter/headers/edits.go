@@ -1,0 +1,97 @@
+// Package headers sets, adds and removes headers of requests and of responses.
+package headers
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// Edit is an action, the name of a header, which is a token, and a literal value without control characters.
+type Edit = [3]string
+
+// The actions.
+const (
+	Set    = "set"
+	Add    = "add"
+	Remove = "remove"
+)
+
+// Edits are what the filters of Gateway API ask for. NewEdits makes them.
+type Edits struct {
+	// List is applied in order.
+	List []Edit `json:"edits,omitzero" show:"edits"`
+	// Summary is the list without its values, and ID its hash.
+	Summary string `json:"summary,omitzero" show:"plain"`
+	ID      string `json:"id,omitzero"`
+}
+
+// NewEdits completes a list that is not empty.
+func NewEdits(list []Edit) Edits {
+	summary := make([]string, len(list))
+	for i, edit := range list {
+		summary[i] = edit[0] + " " + edit[1]
+	}
+	return Edits{list, strings.Join(summary, ", "), filter.Hash(filter.Append([]byte(`"edits":`), list))}
+}
+
+// describe names the settings of a message: "request" or "response".
+func describe(message string, edits Edits, set [][2]string) (s filter.Settings) {
+	if name := message + "HeaderModifier"; edits.List != nil {
+		s = s.Add(name, edits.Summary, "").Secret("values of "+name, filter.HashPrefix+edits.ID)
+	}
+	for _, header := range set {
+		s = s.Add(message+" header "+header[0], strconv.Quote(header[1]), "")
+	}
+	return s
+}
+
+// The limits of the CRDs.
+const (
+	maxEdits     = 16
+	maxEditBytes = 4096
+)
+
+// readEdits leaves out the headers that describe a connection or the end of a message, and those that are reserved.
+func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string) []Edit {
+	reserved = append(reserved, "connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade")
+	removed := make([]gatewayv1.HTTPHeader, len(h.Remove))
+	for i, name := range h.Remove {
+		removed[i].Name = gatewayv1.HTTPHeaderName(name)
+	}
+	var edits []Edit
+	read := func(action string, headers []gatewayv1.HTTPHeader) {
+		r.AtMost("."+action, len(headers), maxEdits)
+		seen := map[string]bool{}
+		for i, header := range headers {
+			field, key := fmt.Sprintf(".%s[%d]", action, i), strings.ToLower(string(header.Name))
+			edit := readEdit(r, field, action, header)
+			if slices.Contains(reserved, key) {
+				r.Warn(field, fmt.Sprintf("only the gateway sets header %s, so the entry has no effect; remove it", header.Name))
+			} else if !seen[key] { // the first entry of a name counts
+				edits, seen[key] = append(edits, edit), true
+			}
+		}
+	}
+	read(Remove, removed)
+	read(Set, h.Set)
+	read(Add, h.Add)
+	return edits
+}
+
+// readEdit never quotes the value, which may be a token.
+func readEdit(r *filter.Rule, field, action string, h gatewayv1.HTTPHeader) Edit {
+	r.Token(field, string(h.Name))
+	r.AtMost(field+".value", len(h.Value), maxEditBytes)
+	parsed, err := model.ParseHeader("Any", h.Value)
+	if err != nil || parsed.Value == "" && action != Remove {
+		r.Refuse(field+".value", "the value is empty or contains a control character; write plain text on one line")
+	}
+	return Edit{action, string(h.Name), parsed.Value}
+}

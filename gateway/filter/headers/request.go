@@ -1,0 +1,88 @@
+package headers
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// RequestKind describes Request.
+func RequestKind() filter.Kind {
+	return filter.Kind{
+		Zero: Request{}, Access: filter.Open, Module: "headers.request", Skippable: true,
+		Annotations: requestFamily(), Ingress: requestFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
+		Proofs: []filter.Proof{
+			{Names: "connection-proxy-header", Test: "TestHeaderAnnotations", Difference: "WebSockets keep working."},
+			{Names: "*", Test: "TestHeaderAnnotations"},
+		},
+	}
+}
+
+// Request changes the headers of the request to the peer. Edits of those with a model.HeaderVariable need Tuning.Headers.
+type Request struct {
+	Edits
+	// Set holds names and Templates, which may contain model.Captures.
+	Set [][2]string `json:"set" show:"headers"`
+	// Connection is sent unless the request asks for an upgrade; "" sends none.
+	Connection string `json:"connection,omitzero" show:"plain"`
+}
+
+func (Request) Kind() string { return "request_headers" }
+
+// Optional is false with edits, because the backend may trust a header that they set.
+func (f Request) Optional() bool { return len(f.List) == 0 }
+
+func (f Request) Behind(before []model.Filter) filter.Filter {
+	first, _ := model.FilterOf[Request](before)
+	return Request{Edits: NewEdits(slices.Concat(first.List, f.List))}
+}
+
+func (f Request) Describe() filter.Settings {
+	return describe("request", f.Edits, f.Set).Add("connection-proxy-header", f.Connection, "")
+}
+
+func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
+	edits := readEdits(r, h, "cdn-loop", "expect", "proxy")
+	for _, edit := range edits {
+		action, name, value := edit[0], edit[1], edit[2]
+		if _, err := model.ParsePeerHost(value); strings.EqualFold(name, "host") && (err != nil || action != Set) {
+			r.Refuse("."+action, "a request needs exactly one valid Host; set it to a host name")
+		}
+	}
+	if len(edits) > 0 {
+		r.Add(Request{Edits: NewEdits(edits)})
+	}
+}
+
+func requestFromIngress(in *filter.Ingress) {
+	f := annotations.Get[Request](in.Values)
+	if in.Values.RewriteTarget.Text == "" {
+		f.Set = nil
+	}
+	if f.Set != nil || f.Connection != "" {
+		in.Add(f)
+	}
+}
+
+var plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`)
+
+func requestFamily() []annotations.Annotation {
+	connections := []string{"keep-alive", "close", "upgrade"}
+	list := annotations.Family(Request{}, []annotations.Of[Request]{{
+		Name: "x-forwarded-prefix", Doc: "Value of X-Forwarded-Prefix for requests that rewrite-target rewrites.",
+		Values: "a path; $1 to $9 stand for the groups of the rule's path", Default: "none", Example: "/shop", Risk: annotations.Medium, Lenient: true,
+		Parse: annotations.Template(plainWord, "a path without spaces", func(v *Request, t model.Template) { v.Set = [][2]string{{"X-Forwarded-Prefix", string(t)}} }),
+	}, {
+		Name: "connection-proxy-header", Doc: "Connection header for peers that speak HTTP/1. WebSocket requests keep theirs.",
+		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
+	}})
+	list[0].Idle = annotations.IdleIf("rewrite-target is not set", func(v *annotations.Values) bool { return v.RewriteTarget.Text == "" })
+	return list
+}

@@ -1,0 +1,97 @@
+package headers
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// ResponseKind describes Response.
+func ResponseKind() filter.Kind {
+	return filter.Kind{
+		Zero: Response{}, Access: filter.Open, Module: "headers.response", Skippable: true,
+		Annotations: responseFamily(), Ingress: responseFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
+		Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."}},
+	}
+}
+
+// Response changes the headers of every response.
+type Response struct {
+	Edits
+	// Set holds names and literal values. An empty value removes the header.
+	Set [][2]string `json:"set" show:"headers"`
+	// ConfigMap holds the entries of Set.
+	ConfigMap claim.Ref     `json:"-"`
+	Setting   claim.Setting `json:"-"`
+}
+
+func (Response) Kind() string   { return "response_headers" }
+func (Response) Optional() bool { return true }
+
+func (f Response) Describe() filter.Settings { return describe("response", f.Edits, f.Set) }
+
+func (f Response) Behind(before []model.Filter) filter.Filter {
+	first, _ := model.FilterOf[Response](before)
+	return Response{Edits: NewEdits(slices.Concat(first.List, f.List))}
+}
+
+func (f Response) Resolve(env *filter.Env) (filter.Filter, error) {
+	if f.ConfigMap.Name == "" {
+		return f, nil
+	}
+	configMap, err := env.OptionalConfigMap(f.ConfigMap, f.Setting)
+	if configMap == nil || len(configMap.Data) == 0 {
+		return nil, err
+	}
+	f.Set, err = filter.Once(env, configMap, f.Kind(), func() ([][2]string, error) { return parseHeaders(configMap.Data, env.AllowedResponseHeaders) })
+	if err != nil {
+		return nil, env.RefuseConfigMap(configMap.Key, f.Setting, err.Error())
+	}
+	return f, nil
+}
+
+func parseHeaders(data map[string]string, allowed []string) (set [][2]string, _ error) {
+	for _, name := range slices.Sorted(maps.Keys(data)) {
+		header, err := model.ParseHeader(name, data[name])
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(allowed, func(other string) bool { return strings.EqualFold(other, name) }) {
+			return nil, fmt.Errorf("header %s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", name)
+		}
+		set = append(set, [2]string{header.Name, header.Value})
+	}
+	return set, nil
+}
+
+func responseFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
+	if edits := readEdits(r, h); len(edits) > 0 {
+		r.Add(Response{Edits: NewEdits(edits)})
+	}
+}
+
+func responseFromIngress(in *filter.Ingress) {
+	if f, asked := annotations.Lookup[Response](in.Values); asked {
+		f.Setting = in.Setting("custom-headers")
+		in.Add(f)
+		in.Filters.Bytes += claim.MaxConfigMapBytes
+	}
+}
+
+func responseFamily() []annotations.Annotation {
+	return annotations.Family(Response{}, []annotations.Of[Response]{{
+		Name: "custom-headers",
+		Doc: "Sets each entry of a ConfigMap as a header of all responses. Values are literal; an empty one removes the header. The paths " +
+			"answer 503 if the ConfigMap is missing, is larger than 8 KiB, or has a header that is not in allowedResponseHeaders.",
+		Values: annotations.ConfigMapValues, Default: "none", Example: "shop/headers", Risk: annotations.Medium,
+		Parse: annotations.Reference(func(v *Response) *claim.Ref { return &v.ConfigMap }),
+	}})
+}

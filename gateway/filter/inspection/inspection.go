@@ -1,0 +1,108 @@
+// Package inspection has ModSecurity inspect requests. nginx does that itself, as the Profile.Firewall of a route says.
+package inspection
+
+import (
+	"errors"
+	"fmt"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
+		Proofs: []filter.Proof{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
+	}
+}
+
+// Filter stays on a route that must not be served without its profile. It does nothing itself: a worker that lacks the profile of
+// a route with filters answers 503.
+type Filter struct {
+	Firewall model.Firewall `json:"-"`
+}
+
+func (Filter) Kind() string { return "inspection" }
+
+func (Filter) Describe() filter.Settings {
+	return filter.Settings{}.Add("served without ModSecurity", "never", "")
+}
+
+// Resolve gives a route as much of the inspection that it asks for as the host has.
+func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
+	asked, o := f.Firewall, env.Firewall
+	if env.Route.Elsewhere() {
+		return nil, nil
+	}
+	if lacks := missing(asked, o); lacks != "" {
+		setting := env.Claim.Object.Setting("enable-modsecurity") // the administrator may ask for it on any kind of route
+		why := "the gateway's nginx lacks " + lacks
+		message := why + "; have the administrator install that and restart headgate; until then the paths "
+		if asked.Block || o.Required {
+			cause := filter.Either(o.Required, "modsecurity.required", "SecRuleEngine On")
+			env.Report(env.Claim.Problem(setting.Field, problem.PackageMissing, message+"answer 503 ("+cause+")"))
+			return nil, errors.New(why)
+		}
+		env.Warn(setting, problem.PackageMissing, message+"are served without it")
+	}
+	if !o.HasModule {
+		return nil, nil
+	}
+	asked.CoreRules, asked.Block = asked.CoreRules && o.HasCoreRules, asked.Block || o.Block
+	if env.Route.Profile.Firewall = asked; !asked.Block && !o.Required {
+		return nil, nil
+	}
+	return f, nil
+}
+
+func missing(asked model.Firewall, o filter.FirewallOptions) string {
+	switch rules := asked.CoreRules && !o.HasCoreRules; {
+	case !o.HasModule && rules:
+		return "ModSecurity and its rules (packages libnginx-mod-http-modsecurity and modsecurity-crs)"
+	case !o.HasModule:
+		return "ModSecurity (package libnginx-mod-http-modsecurity)"
+	case rules:
+		return "the OWASP Core Rule Set (package modsecurity-crs)"
+	}
+	return ""
+}
+
+func fromIngress(in *filter.Ingress) {
+	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
+		in.Add(Filter{firewall})
+		in.Guards += fmt.Sprint("firewall", firewall.CoreRules) // a last good version without it is no substitute
+	}
+}
+
+func family() []annotations.Annotation {
+	withoutModSecurity := annotations.IdleIf(`there is no enable-modsecurity: "true"; write it, or remove this one`, func(v *model.Firewall) bool {
+		return !v.Enabled && *v != model.Firewall{}
+	})
+	return annotations.Family(model.Firewall{}, []annotations.Of[model.Firewall]{{
+		Name: "enable-modsecurity",
+		Doc: "Has ModSecurity inspect requests. As in ingress-nginx it only logs what it finds, unless modsecurity.block is set in " +
+			"headgate.yaml. It needs the package libnginx-mod-http-modsecurity; without it the paths are served uninspected, unless " +
+			"modsecurity.required is set.",
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
+		Parse: annotations.Boolean(func(v *model.Firewall, on bool) { v.Enabled = on }),
+	}, {
+		Name:   "enable-owasp-core-rules",
+		Doc:    "Adds the OWASP Core Rule Set to enable-modsecurity. It needs the package modsecurity-crs.",
+		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
+		Idle:  withoutModSecurity,
+		Parse: annotations.Boolean(func(v *model.Firewall, on bool) { v.CoreRules = on }),
+	}, {
+		Name:    "modsecurity-transaction-id",
+		Doc:     "The unique_id in ModSecurity's messages. $req_id is the X-Request-ID that the backend gets; $request_id ignores one that the client sent.",
+		Values:  "$request_id, $req_id or $http_x_request_id, optionally with $host, $remote_addr, letters, digits and _.:-",
+		Default: "an ID made by ModSecurity", Example: "$request_id", Risk: annotations.High,
+		Lenient: true, Idle: withoutModSecurity,
+		Parse: func(value string, into *model.Firewall) (err error) {
+			into.TransactionID, err = model.ParseTransactionID(value)
+			return err
+		},
+	}})
+}

@@ -1,0 +1,126 @@
+package filter
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"reflect"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Encode writes a Filter or a shared value, or a part of one, as JSON. It follows the tag "json" with the options omitzero and string.
+// Unlike encoding/json it leaves out fields without that tag, writes [] for a nil slice, because null is true in Lua, and passes
+// bytes that are not UTF-8 through, because a path is data and the proxy compares bytes.
+func Encode(value any) []byte { return Append(nil, value) }
+
+// Append is Encode at the end of a buffer.
+func Append(buf []byte, value any) []byte { return appendValue(buf, reflect.ValueOf(value)) }
+
+func appendValue(buf []byte, v reflect.Value) []byte {
+	switch kind := v.Kind(); {
+	case v.Type() == reflect.TypeFor[json.RawMessage]():
+		return append(buf, v.Bytes()...)
+	case kind == reflect.String:
+		return AppendText(buf, v.String())
+	case kind == reflect.Bool:
+		return strconv.AppendBool(buf, v.Bool())
+	case v.CanInt():
+		return strconv.AppendInt(buf, v.Int(), 10)
+	case v.CanUint():
+		return strconv.AppendUint(buf, v.Uint(), 10)
+	case kind == reflect.Pointer:
+		return appendValue(buf, v.Elem())
+	case kind == reflect.Struct:
+		return appendStruct(buf, v)
+	}
+	buf = append(buf, '[')
+	for i := range v.Len() {
+		if i > 0 {
+			buf = append(buf, ',')
+		}
+		buf = appendValue(buf, v.Index(i))
+	}
+	return append(buf, ']')
+}
+
+func appendStruct(buf []byte, v reflect.Value) []byte {
+	buf = append(buf, '{')
+	for _, f := range Fields(v.Type()) {
+		value := v.FieldByIndex(f.index)
+		if f.omitZero && (value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0) {
+			continue
+		}
+		if buf[len(buf)-1] != '{' {
+			buf = append(buf, ',')
+		}
+		if buf = append(AppendText(buf, f.Name), ':'); f.quoted {
+			buf = append(appendValue(append(buf, '"'), value), '"')
+		} else {
+			buf = appendValue(buf, value)
+		}
+	}
+	return append(buf, '}')
+}
+
+// Field is a field of a struct that is pushed.
+type Field struct {
+	// Name and Show are from the tags "json" and "show".
+	Name, Show string
+	Type       reflect.Type
+
+	index            []int
+	omitZero, quoted bool
+}
+
+var fieldsOfTypes sync.Map //nolint:gochecknoglobals // a cache of what never changes, needed for every filter of every route
+
+// Fields lists the pushed fields of a struct, with those of embedded ones.
+func Fields(t reflect.Type) []Field {
+	if known, found := fieldsOfTypes.Load(t); found {
+		return known.([]Field)
+	}
+	var fields []Field
+	for _, f := range reflect.VisibleFields(t) {
+		if name, options, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
+			fields = append(fields, Field{name, f.Tag.Get("show"), f.Type, f.Index, strings.Contains(options, "omitzero"), strings.Contains(options, "string")})
+		}
+	}
+	fieldsOfTypes.Store(t, fields)
+	return fields
+}
+
+// AppendText writes a string (RFC 8259 section 7).
+func AppendText(buf []byte, s string) []byte {
+	const hexDigits = "0123456789abcdef"
+	buf = append(buf, '"')
+	written := 0
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c == '"' || c == '\\':
+			buf, written = append(append(buf, s[written:i]...), '\\', c), i+1
+		case c < 0x20 || c == 0x7f:
+			buf, written = append(append(buf, s[written:i]...), '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf]), i+1
+		}
+	}
+	return append(append(buf, s[written:]...), '"')
+}
+
+// Hash names a content: the first 128 bits of its SHA-256 as 32 hex digits.
+func Hash(content []byte) string {
+	sum := sha256.Sum256(content)
+	return hex.EncodeToString(sum[:16])
+}
+
+// Secret is a text that only Encode writes. Printing it in any other way gives "[redacted]".
+type Secret string
+
+// String implements fmt.Stringer.
+func (Secret) String() string { return "[redacted]" }
+
+// GoString implements fmt.GoStringer.
+func (s Secret) GoString() string { return s.String() }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

@@ -1,0 +1,176 @@
+// Package mirror sends copies of requests to other servers, and ignores their answers.
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/call"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "mirror.handler", Skippable: true,
+		Annotations: family(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
+		Proofs: []filter.Proof{{Names: "*", Test: "TestMirror"}},
+	}
+}
+
+// Filter has either a URL or Copies.
+type Filter struct {
+	// Upstream, Host, Target and TLS are as in model.Remote.
+	Upstream model.UpstreamID `json:"upstream" show:"plain"`
+	Host     string           `json:"host" show:"plain"`
+	Target   model.Template   `json:"target" show:"url"`
+	// Namespace is charged for the copies that are under way.
+	Namespace string `json:"namespace" show:"plain"`
+	TLS       bool   `json:"tls"`
+	Body      bool   `json:"body"`
+	// Copies get the request with its own host and path.
+	Copies []Copy `json:"copies,omitzero"`
+
+	URL     *claim.URL    `json:"-"`
+	Setting claim.Setting `json:"-"`
+}
+
+// Copy sends some requests to a backend.
+type Copy struct {
+	call.Call
+	// Share is a numerator and a denominator.
+	Share [2]int32 `json:"share"`
+}
+
+func (Filter) Kind() string   { return "mirror" }
+func (Filter) Optional() bool { return true }
+
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	first, _ := model.FilterOf[Filter](before)
+	copies := slices.Clip(first.Copies)
+	for _, c := range f.Copies {
+		c.Follow(before)
+		copies = append(copies, c)
+	}
+	f.Copies = copies
+	return f
+}
+
+// Resolve never closes the route: a mirror that cannot be used is left out.
+func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
+	f.Namespace = env.Claim.Meta.Namespace
+	if f.URL != nil && f.resolveURL(env) || f.resolveCopies(env) {
+		return f, nil
+	}
+	return nil, nil
+}
+
+func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
+	var copies []Copy
+	for _, c := range f.Copies {
+		if c.Resolve(env) == nil {
+			copies = append(copies, c)
+		}
+	}
+	f.Copies = copies
+	return copies != nil
+}
+
+func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
+	if env.Route.Elsewhere() {
+		return false
+	}
+	to, problems, err := env.Remote(f.URL, f.Setting)
+	if err == nil && to.Upstream == "" {
+		problems = append(problems, env.Claim.Problem(f.Setting.Field, problem.AddressRefused,
+			"the URL leads back to this gateway; write NAME.NAMESPACE.svc of the Service that is to get the copies"))
+	}
+	for _, p := range problems {
+		env.Warn(f.Setting, p.Reason, p.Message+filter.Either(p.Warning, "", "; until then requests are not mirrored"))
+	}
+	if err != nil || to.Upstream == "" {
+		return false
+	}
+	if f.Body && env.Route.Profile.Streams() {
+		env.Warn(f.Setting, problem.UnusedAnnotation,
+			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, or turn the body off for the mirror")
+		f.Body = false
+	}
+	f.Upstream, f.TLS, f.Host = to.Upstream, to.TLS, cmp.Or(f.Host, to.Host)
+	return true
+}
+
+func (f Filter) Describe() (s filter.Settings) {
+	for i, c := range f.Copies {
+		name := fmt.Sprintf("requestMirror[%d]", i)
+		s = append(s, c.Describe(name)...).Add(name+".fraction", fmt.Sprintf("%d/%d", c.Share[0], c.Share[1]), "100/100")
+	}
+	return s.Add("mirror-target", string(f.Upstream)+" "+string(f.Target), " ").
+		Add("TLS to the mirror", filter.OnOff(f.TLS), "off").
+		Add("mirror-host", f.Host, "").
+		Add("mirror-request-body", filter.OnOff(f.Body), "on").
+		Add("copies count for namespace", f.Namespace, "")
+}
+
+// fromRule leaves out a mirror whose backend does not resolve: the rule is served without it.
+func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
+	const wholePercent = 100
+	part, whole := filter.Or(m.Percent, wholePercent), int32(wholePercent)
+	if m.Fraction != nil {
+		part, whole = m.Fraction.Numerator, filter.Or(m.Fraction.Denominator, wholePercent)
+	}
+	if m.Fraction != nil && m.Percent != nil || part < 0 || whole < max(1, part) {
+		r.Refuse("", "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
+	}
+	if to := call.FromRule(r, m.BackendRef); to.Callee.Backend.Invalid == "" && part > 0 {
+		r.Add(Filter{Body: true, Copies: []Copy{{to, [2]int32{part, whole}}}})
+	}
+}
+
+func fromIngress(in *filter.Ingress) {
+	if f := annotations.Get[Filter](in.Values); f.URL != nil {
+		f.Target, f.Setting = cmp.Or(f.URL.Target, "${request_uri}"), in.Setting("mirror-target")
+		in.Add(f)
+		in.Filters.Bytes += filter.URLBytes
+	}
+}
+
+func family() []annotations.Annotation {
+	withoutMirror := annotations.IdleIf("there is no valid mirror-target; write one, or remove this annotation", func(f *Filter) bool { return f.URL == nil })
+	return annotations.Family(Filter{Body: true}, []annotations.Of[Filter]{{
+		Name: "mirror-target",
+		Doc: "Sends a copy of each admitted request, with its credentials, to this URL and ignores the answer. Without a path, the copy " +
+			"has the path and query of the client. NAME.NAMESPACE.svc means the endpoints of that Service. A slow mirror never delays " +
+			"the request: a copy has 10 s, and copies are dropped while too many are under way. The mirror's certificate is not verified.",
+		Values:  "an http or https URL; its path may contain variables such as $request_uri",
+		Default: "no mirror", Example: "http://shadow.shop.svc$request_uri", Risk: annotations.High,
+		Lenient: true,
+		Parse: func(value string, into *Filter) (err error) {
+			into.URL, err = annotations.ParseRemoteURL(value)
+			return err
+		},
+	}, {
+		Name:   "mirror-host",
+		Doc:    "Host header and TLS server name of the copies.",
+		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com", Risk: annotations.High,
+		Lenient: true, Idle: withoutMirror,
+		Parse: func(value string, into *Filter) (err error) {
+			into.Host, err = model.ParsePeerHost(value)
+			return err
+		},
+	}, {
+		Name: "mirror-request-body",
+		Doc: "Includes the body in the copy. Requests with more than 32 MiB are then not copied. Bodies that are streamed (gRPC, " +
+			`proxy-request-buffering: "off") are always left out.`,
+		Values: annotations.OnOffValues, Default: "on", Example: "off", Risk: annotations.Low,
+		Lenient: true, Idle: withoutMirror,
+		Parse: annotations.OnOff(func(v *Filter, on bool) { v.Body = on }),
+	}})
+}

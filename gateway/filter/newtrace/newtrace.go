@@ -1,0 +1,67 @@
+// Package newtrace reads the annotations of OpenTelemetry. Its filter removes the client's trace context (W3C Trace Context), so that
+// the backend begins a trace of its own.
+package newtrace
+
+import (
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "newtrace.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
+		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing", Difference: "Spans are sent over OTLP/HTTP."}},
+	}
+}
+
+// Filter also works while tracing is off.
+type Filter struct{}
+
+func (Filter) Kind() string   { return "new_trace" }
+func (Filter) Optional() bool { return true }
+
+func (Filter) Describe() filter.Settings {
+	return filter.Settings{}.Add("opentelemetry-trust-incoming-span", "false", "")
+}
+
+type settings struct {
+	model.RouteTrace
+	Distrust bool
+}
+
+func fromIngress(in *filter.Ingress) {
+	s, set := annotations.Lookup[settings](in.Values)
+	if set {
+		in.Settings.Trace = &s.RouteTrace
+		in.Filters.Bytes += len(filter.Encode(s.Name))
+	}
+	if s.Distrust && !s.Off {
+		in.Add(Filter{})
+	}
+}
+
+func family() []annotations.Annotation {
+	return annotations.Family(settings{}, []annotations.Of[settings]{{
+		Name: "enable-opentelemetry",
+		Doc: `Trace the requests, if tracing.endpoint is set. With "false", no span is exported, and the client's traceparent, tracestate and ` +
+			"baggage reach the backend unchanged.",
+		Values: annotations.BooleanValues, Default: "tracing.allRoutes", Example: "true", Risk: annotations.Low,
+		Lenient: true,
+		Parse:   annotations.Boolean(func(v *settings, on bool) { v.On, v.Off = on, !on }),
+	}, {
+		Name:   "opentelemetry-trust-incoming-span",
+		Doc:    `With "false", the client's traceparent and tracestate are removed, and a new trace begins.`,
+		Values: annotations.BooleanValues, Default: "tracing.trustIncoming", Example: "false", Risk: annotations.Low,
+		Lenient: true,
+		Parse:   annotations.Boolean(func(v *settings, on bool) { v.Distrust, v.Trust = !on, on }),
+	}, {
+		Name: "opentelemetry-operation-name",
+		Doc: "Name of the span of a request. $request_method, $scheme, $host, $uri, $location_path, $namespace, $ingress_name, $service_name " +
+			"and $service_port are replaced; other variables stay as they are.",
+		Values: "one line of text", Default: "tracing.operationName", Example: "checkout", Risk: annotations.Medium,
+		Lenient: true,
+		Parse:   annotations.CheckedText(annotations.CheckMatchText, func(v *settings, name string) { v.Name = name }),
+	}})
+}

@@ -1,0 +1,24 @@
+package newtrace
+
+import (
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := Filter{}
+	filtertest.Pushes(t, filter.Encode(f), `{}`)
+}
+
+func TestHostileValues(t *testing.T) {
+	grammars := map[string]string{
+		"enable-opentelemetry":              filtertest.Boolean,
+		"opentelemetry-trust-incoming-span": filtertest.Boolean,
+		"opentelemetry-operation-name":      filtertest.Match,
+	}
+	for _, a := range Kind().Annotations {
+		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
+	}
+}

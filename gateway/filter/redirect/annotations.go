@@ -1,0 +1,80 @@
+package redirect
+
+import (
+	"cmp"
+	"regexp"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// settings hold the annotations that send clients elsewhere.
+type settings struct {
+	AppRoot, Permanent, Temporal model.Template
+	PermanentCode, TemporalCode  int
+}
+
+func fromIngress(in *filter.Ingress) {
+	s, v := annotations.Get[settings](in.Values), in.Values
+	switch {
+	case s.Temporal != "":
+		in.Add(Filter{Status: cmp.Or(s.TemporalCode, movedTemporarily), To: s.Temporal, Relative: v.RelativeRedirects})
+	case s.Permanent != "":
+		in.Add(Filter{Status: cmp.Or(s.PermanentCode, movedPermanently), To: s.Permanent, Relative: v.RelativeRedirects})
+	case v.RewriteURL != "":
+		in.Add(Filter{Status: movedTemporarily, To: v.RewriteURL})
+	}
+	permanent, _ := in.Written("permanent-redirect")
+	temporal, _ := in.Written("temporal-redirect")
+	in.Redirects = permanent != "" || temporal != "" || v.RewriteURL != "" || v.RewriteTarget.Origin != ""
+	if s.AppRoot != "" {
+		in.Root = &claim.Path{
+			Match: claim.Match{Value: "/", Exact: true}, Filters: &claim.Filters{}, Settings: in.Settings,
+			Backend: claim.Backend{Invalid: "a redirect has no backend"},
+		}
+		filter.Add(in.Root.Filters, Filter{Status: movedTemporarily, To: s.AppRoot, Relative: v.RelativeRedirects})
+	}
+}
+
+var (
+	redirectTarget = regexp.MustCompile(`^((https?|\$scheme)://[^/ ]|/)[^ ]*$`)
+	pathBelowRoot  = regexp.MustCompile(`^/[^ ]+$`)
+)
+
+func family() []annotations.Annotation {
+	const (
+		target    = "a URL that begins with http:// or https://, or a path, without spaces"
+		variables = "; variables such as $request_uri and $host, and the groups $1 to $9 of a path with use-regex, are filled in"
+		root      = `a path other than "/", without spaces`
+	)
+	return annotations.Family(settings{}, []annotations.Of[settings]{{
+		Name: "app-root",
+		Doc: "Redirects requests for \"/\" to this path (302), whichever paths the Ingress has. The oldest Ingress of a host that sets it " +
+			"wins. It does not take \"/\" from an older Ingress of another namespace.",
+		Values: root, Default: "no redirect", Example: "/app", Risk: annotations.Medium, Scope: annotations.Host, Lenient: true,
+		Parse: annotations.Template(pathBelowRoot, root, func(v *settings, t model.Template) { v.AppRoot = t }),
+	}, {
+		Name: "permanent-redirect",
+		Doc: "Answers every request with a redirect to this address, before the redirect to https, lists of client addresses and " +
+			"authentication. The Service of the path need not exist. With an invalid address the backend stays hidden, and the paths answer 503.",
+		Values: target + variables, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
+		Parse: annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Permanent = t }),
+		Idle:  annotations.IdleIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),
+	}, {
+		Name: "permanent-redirect-code", Doc: "Status of permanent-redirect.",
+		Values: annotations.NumberValues(300, 308), Default: "301", Example: "308", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Number(300, 308, func(v *settings, n int) { v.PermanentCode = n }),
+		Idle:  annotations.IdleIf("permanent-redirect is not set", func(v *settings) bool { return v.Permanent == "" }),
+	}, {
+		Name: "temporal-redirect", Doc: "Like permanent-redirect, but with status 302. It takes precedence.",
+		Values: target + variables, Default: "no redirect", Example: "https://status.example.com", Risk: annotations.Medium,
+		Parse: annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Temporal = t }),
+	}, {
+		Name: "temporal-redirect-code", Doc: "Status of temporal-redirect.",
+		Values: annotations.NumberValues(300, 307), Default: "302", Example: "307", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Number(300, 307, func(v *settings, n int) { v.TemporalCode = n }),
+		Idle:  annotations.IdleIf("temporal-redirect is not set", func(v *settings) bool { return v.Temporal == "" }),
+	}})
+}

@@ -1,0 +1,88 @@
+// Package redirect answers every request of a route with a redirect.
+package redirect
+
+import (
+	"math"
+	"slices"
+	"strconv"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/rewrite"
+	"headgate/gateway/model"
+)
+
+const movedPermanently, movedTemporarily = 301, 302
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "redirect.handler",
+		Annotations: family(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
+		Proofs: []filter.Proof{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
+	}
+}
+
+// Filter has one of To, Host and URL. Its route needs no backend.
+type Filter struct {
+	Status int `json:"status"`
+	// To is a URL or a path, and may contain model.Captures.
+	To model.Template `json:"to,omitzero" show:"url"`
+	// Host is set where only the host of the URL changes.
+	Host model.HostName `json:"host,omitzero" show:"plain"`
+	// Relative sends a path as it is, without the scheme and host of the request.
+	Relative bool `json:"relative"`
+	URL      *URL `json:"url,omitzero"`
+}
+
+// URL changes that of the request. A zero field keeps that part, and the query is always kept.
+type URL struct {
+	Scheme model.Scheme   `json:"scheme,omitzero" show:"plain"`
+	Host   model.HostName `json:"host,omitzero" show:"plain"`
+	// Port 0 is the usual port of Scheme, or without one the port of the listener.
+	Port uint16        `json:"port,omitzero,string" show:"plain"`
+	Path *rewrite.Path `json:"path,omitzero"`
+}
+
+func (Filter) Kind() string     { return "redirect" }
+func (Filter) AnswersAll() bool { return true }
+
+// Behind lets the first redirect answer.
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	if first, found := model.FilterOf[Filter](before); found {
+		return first
+	}
+	return f
+}
+
+func (f Filter) Describe() filter.Settings {
+	u := filter.Or(f.URL, URL{})
+	return filter.Settings{}.
+		Add("requestRedirect.scheme", string(u.Scheme), "").
+		Add("requestRedirect.hostname", string(u.Host), "").
+		Add("requestRedirect.port", filter.Number(u.Port, ""), "").
+		Add("requestRedirect.path", u.Path.String(), "").
+		Add("redirect to", string(f.To), "").
+		Add("redirect to host", string(f.Host), "").
+		Add("redirect status", filter.Number(f.Status, ""), "").
+		Add("relative-redirects", strconv.FormatBool(f.Relative), "false")
+}
+
+func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
+	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname), Path: rewrite.ReadModifier(r, in.Path)}
+	if to.Scheme != "" && to.Scheme != model.HTTP && to.Scheme != model.HTTPS {
+		r.Refuse(".scheme", "%.20q is not supported; write http or https", to.Scheme)
+	}
+	if in.Port != nil {
+		if *in.Port < 1 || *in.Port > math.MaxUint16 {
+			r.Refuse(".port", "%d is not a port; write 1 to 65535", *in.Port)
+		}
+		to.Port = uint16(*in.Port)
+	}
+	status := filter.Or(in.StatusCode, movedTemporarily)
+	if !slices.Contains([]int{301, 302, 303, 307, 308}, status) {
+		r.Refuse(".statusCode", "%d is not supported; write 301, 302, 303, 307 or 308", status)
+	}
+	r.Add(Filter{Status: status, URL: to})
+}

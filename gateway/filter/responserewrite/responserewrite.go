@@ -1,0 +1,124 @@
+// Package responserewrite adapts the cookies and redirects of a peer to the address that clients use.
+package responserewrite
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/redact"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "responserewrite.handler", Skippable: true,
+		Annotations: family(), Ingress: fromIngress, Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations"}},
+	}
+}
+
+// Filter replaces a whole CookieDomain, and a prefix of the others.
+type Filter struct {
+	CookieDomain Replacement `json:"domain,omitzero" show:"plain"`
+	CookiePath   Replacement `json:"path,omitzero" show:"plain"`
+	Location     Replacement `json:"location,omitzero" show:"url"`
+	// Relative leaves a Location that became a path without the scheme and host of the request.
+	Relative bool `json:"relative"`
+}
+
+// Replacement is the old text and the new one. The zero value replaces nothing.
+type Replacement [2]model.Template
+
+func (r Replacement) String() string { return filter.Either(r[0] == "", "", string(r[0]+" "+r[1])) }
+
+func (Filter) Kind() string   { return "response_rewrite" }
+func (Filter) Optional() bool { return true }
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("proxy-cookie-domain", f.CookieDomain.String(), "").
+		Add("proxy-cookie-path", f.CookiePath.String(), "").
+		Add("proxy-redirect-from", string(f.Location[0]), "").
+		Add("proxy-redirect-to", string(f.Location[1])+filter.Either(f.Relative, " (relative)", ""), "")
+}
+
+func fromIngress(in *filter.Ingress) {
+	f := annotations.Get[Filter](in.Values)
+	if f.Location[0] != "" && f.Location[1] != "" {
+		f.Relative = in.Values.RelativeRedirects
+	} else {
+		f.Location = Replacement{}
+	}
+	if f != (Filter{}) {
+		in.Add(f)
+	}
+}
+
+func family() []annotations.Annotation {
+	const pair = `"off", or the old and the new text, in double quotes if they contain spaces; variables such as $host are filled in`
+	halfSet := annotations.IdleIf("proxy-redirect-from and proxy-redirect-to work only together", func(v *Filter) bool {
+		return (v.Location[0] == "") != (v.Location[1] == "")
+	})
+	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
+		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that peers set. Case and a leading dot are ignored.",
+		Values: pair, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
+		Parse: replacement(func(h *Filter) *Replacement { return &h.CookieDomain }),
+	}, {
+		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that peers set.",
+		Values: pair, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
+		Parse: replacement(func(h *Filter) *Replacement { return &h.CookiePath }),
+	}, {
+		Name: "proxy-redirect-from", Doc: "Beginning of the URL in a peer's Location or Refresh header that proxy-redirect-to replaces.",
+		Values:  `the beginning of a URL, in which variables such as $host are filled in; "off" and "default" replace nothing`,
+		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, Lenient: true, Idle: halfSet,
+		Parse: location(func(h *Filter) *model.Template { return &h.Location[0] }),
+	}, {
+		Name: "proxy-redirect-to", Doc: "Replacement for proxy-redirect-from.",
+		Values:  `"off", or the beginning of a URL or path, in which variables such as $host are filled in`,
+		Default: switchedOff, Example: "https://$host/shop/", Risk: annotations.Medium, Lenient: true, Idle: halfSet,
+		Parse: location(func(h *Filter) *model.Template { return &h.Location[1] }),
+	}})
+}
+
+const switchedOff = "off"
+
+var (
+	plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`) // "~" begins a regular expression in nginx
+	wordPair  = regexp.MustCompile(`^([^ ~"][^ "]*|"[^~"][^"]*") +([^ "]+|"[^"]+")$`)
+)
+
+// replacement makes a parse function for "FROM TO" or "off".
+func replacement(field func(*Filter) *Replacement) func(string, *Filter) error {
+	return func(value string, into *Filter) error {
+		if value = strings.TrimSpace(value); value == switchedOff {
+			return nil
+		}
+		words := wordPair.FindStringSubmatch(value)
+		if words == nil {
+			return fmt.Errorf("%s is not valid; write the old and the new text with a space between them, without regular expressions", problem.Quote(redact.URL(value)))
+		}
+		from, err := model.ParseTemplate(strings.Trim(words[1], `"`))
+		if err != nil {
+			return err
+		}
+		to, err := model.ParseTemplate(strings.Trim(words[2], `"`))
+		if err != nil {
+			return err
+		}
+		*field(into) = Replacement{from, to}
+		return nil
+	}
+}
+
+// location makes a parse function for one side of proxy_redirect. In ingress-nginx, "default" matches no real Location.
+func location(field func(*Filter) *model.Template) func(string, *Filter) error {
+	return annotations.Template(plainWord, "the beginning of a URL, without spaces or regular expressions", func(v *Filter, t model.Template) {
+		if t != switchedOff && t != "default" {
+			*field(v) = t
+		}
+	})
+}

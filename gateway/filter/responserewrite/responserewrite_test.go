@@ -1,0 +1,25 @@
+package responserewrite
+
+import (
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := Filter{CookieDomain: Replacement{"a", "b"}, CookiePath: Replacement{"/a", "/b"}, Location: Replacement{"/c", "/d"}}
+	filtertest.Pushes(t, filter.Encode(f), `{"domain":["a","b"],"path":["/a","/b"],"location":["/c","/d"],"relative":false}`)
+}
+
+func TestHostileValues(t *testing.T) {
+	grammars := map[string]string{
+		"proxy-cookie-domain": filtertest.Spaced(`off|[ -~]+ [ -~]+`),
+		"proxy-cookie-path":   filtertest.Spaced(`off|[ -~]+ [ -~]+`),
+		"proxy-redirect-from": filtertest.Word,
+		"proxy-redirect-to":   filtertest.Word,
+	}
+	for _, a := range Kind().Annotations {
+		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
+	}
+}

@@ -1,0 +1,100 @@
+// Package rewrite changes the host and the path that the peer is asked for, as Gateway API's URLRewrite says.
+package rewrite
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/headers"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "rewrite.handler", GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule)}
+}
+
+// Filter changes the path. A new host is an edit of the request's headers.
+type Filter struct {
+	Path Path `json:"path"`
+}
+
+func (Filter) Kind() string { return "rewrite" }
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.Add("urlRewrite.path", f.Path.String(), "")
+}
+
+// Path replaces the path of a request, or its beginning.
+type Path struct {
+	// To is percent-encoded.
+	To string `json:"to" show:"url"`
+	// Prefix is nil if the whole path is replaced. It is decoded; neither it nor To ends in a slash then.
+	Prefix *string `json:"prefix,omitzero" show:"plain"`
+}
+
+// String gives "" for nil.
+func (p *Path) String() string {
+	if p != nil && p.Prefix != nil {
+		return p.To + "/ in place of " + *p.Prefix + "/"
+	}
+	return filter.Or(p, Path{}).To
+}
+
+func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
+	if host := ReadHost(r, u.Hostname); host != "" {
+		r.Add(headers.Request{Edits: headers.NewEdits([]headers.Edit{{headers.Set, "Host", string(host)}})})
+	}
+	if path := ReadModifier(r, u.Path); path != nil {
+		r.Add(Filter{*path})
+	}
+}
+
+// ReadHost reads the field hostname of a filter.
+func ReadHost(r *filter.Rule, written *gatewayv1.PreciseHostname) model.HostName {
+	text := string(filter.Or(written, ""))
+	if _, err := model.ParsePeerHost(text); text != "" && (err != nil || strings.ContainsAny(text, ":*$")) {
+		r.Refuse(".hostname", "%.80q is not a host name; write one like shop.example, without wildcard or port", text)
+	}
+	return model.HostName(strings.ToLower(text))
+}
+
+// ReadModifier reads the field path of a filter.
+func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
+	switch {
+	case p == nil:
+	case p.Type == gatewayv1.FullPathHTTPPathModifier && p.ReplaceFullPath != nil && p.ReplacePrefixMatch == nil:
+		return &Path{To: ReadPath(r, ".path.replaceFullPath", *p.ReplaceFullPath)}
+	case p.Type != gatewayv1.PrefixMatchHTTPPathModifier || p.ReplacePrefixMatch == nil || p.ReplaceFullPath != nil:
+		r.Refuse(".path", "write type ReplaceFullPath with replaceFullPath, or type ReplacePrefixMatch with replacePrefixMatch")
+	case r.Match.Exact || r.Match.Regex:
+		r.Refuse(".path.type", "ReplacePrefixMatch needs a match of type PathPrefix; change the match, or write ReplaceFullPath")
+	default:
+		to := ReadPath(r, ".path.replacePrefixMatch", *p.ReplacePrefixMatch)
+		return &Path{To: strings.TrimRight(to, "/"), Prefix: new(strings.TrimRight(r.Match.Value, "/"))}
+	}
+	return nil
+}
+
+const maxPathBytes = 1024
+
+// notPlain finds escapes, and the characters that need one.
+var notPlain = regexp.MustCompile(`%[0-9a-fA-F]{2}|[^-A-Za-z0-9/._~!$&'()*+,;=:@]`)
+
+// ReadPath gives a path that begins with a slash. It keeps escapes, and encodes whatever else may not stand in a path.
+func ReadPath(r *filter.Rule, field, text string) string {
+	r.AtMost(field, len(text), maxPathBytes)
+	if strings.ContainsAny(text, "?#") {
+		r.Warn(field, `"?" and "#" are sent percent-encoded, because a filter changes only the path; remove the query or fragment`)
+	}
+	return notPlain.ReplaceAllStringFunc("/"+strings.TrimPrefix(text, "/"), func(found string) string {
+		if len(found) > 1 && found[0] == '%' {
+			return found
+		}
+		return "%" + strings.ReplaceAll(fmt.Sprintf("% X", found), " ", "%")
+	})
+}

@@ -1,0 +1,13 @@
+package rewrite
+
+import (
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := Filter{Path{To: "/new", Prefix: new("/old")}}
+	filtertest.Pushes(t, filter.Encode(f), `{"path":{"to":"/new","prefix":"/old"}}`)
+}

@@ -1,0 +1,104 @@
+// Package snippet runs the program that snippets and the headgate.io annotations of an Ingress become (docs/design/0012-snippets.md).
+// They depend on all other annotations, so gateway/source/ingress has gateway/snippet translate them and calls New.
+package snippet
+
+import (
+	"encoding/json"
+	"errors"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/snippet"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	const test = "TestSnippetCases"
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.MayRestrict, Module: "snippet.handler", Annotations: family(),
+		Proofs: []filter.Proof{
+			{Names: snippet.Configuration, Test: test, Difference: "Translated, never pasted."},
+			{Names: snippet.Server, Test: test, Difference: "Translated, and only for the paths of its own Ingress."},
+			{Names: snippet.ModSecurity, Test: test, Difference: "Rules of your own are not run."},
+			{Names: "stream-snippet", Test: test, Difference: "Opens no port, and is reported."},
+		},
+	}
+}
+
+// Filter is model.Rules for one route.
+type Filter struct {
+	// Program is shared by the routes of an object. It may hold tokens. ID is its hash.
+	Program json.RawMessage `json:"program" show:"nothing"`
+	ID      string          `json:"id"`
+	Summary []string        `json:"summary" show:"plain"`
+	// Path is that of the route, or the literal beginning of its regex. It competes with the locations of the program's server.
+	Path       string         `json:"path" show:"plain"`
+	PathType   model.PathType `json:"pathType" show:"plain"`
+	Restricts  bool           `json:"restricts"`
+	Everywhere bool           `json:"everywhere"`
+	// NoBackend gives 503 to the requests that the program does not answer.
+	NoBackend bool `json:"noBackend"`
+
+	Routes bool `json:"-"`
+	// SetsHeaders is set if the program changes the headers of requests.
+	SetsHeaders bool         `json:"-"`
+	Tuning      model.Tuning `json:"-"`
+	// Statuses have error pages, and Intercept says whether the errors of peers get them.
+	Statuses  []int        `json:"-"`
+	Intercept model.Toggle `json:"-"`
+	// HostWide names the field of a restriction that its author may expect to hold for the whole host, or is "".
+	HostWide string `json:"-"`
+}
+
+// New makes the filter of a translation. gateway/compose adds the path of each route.
+func New(t *snippet.Result) Filter {
+	r, program := &t.Rules, t.Rules.Program.JSON()
+	return Filter{
+		Program: program, ID: filter.Hash(program), Summary: r.Summary, Restricts: r.Restricts, Everywhere: r.Everywhere, Routes: r.Routes,
+		SetsHeaders: len(r.Program.Paths.Send)+len(r.Program.Paths.Input) > 0, Tuning: t.Tuning, Statuses: t.Statuses, Intercept: t.Intercept,
+	}
+}
+
+func (Filter) Kind() string       { return "rules" }
+func (f Filter) AnswersAll() bool { return f.NoBackend }
+
+// Optional is false with request headers, because the backend may trust them.
+func (f Filter) Optional() bool { return !f.Restricts && !f.Routes && !f.SetsHeaders }
+
+func (f Filter) Describe() (s filter.Settings) {
+	for _, line := range f.Summary {
+		source, what, _ := strings.Cut(line, ": ")
+		s = s.Add("["+what+"]", source, "")
+	}
+	return s.Secret("rules", filter.HashPrefix+f.ID).
+		Derived("path of the rules", string(f.PathType)+" "+f.Path).
+		Derived("rules restrict access", filter.Either(f.Restricts, filter.Either(f.Everywhere, "on all paths", "in locations"), "no")).
+		Derived("only rules answer", strconv.FormatBool(f.NoBackend))
+}
+
+// family only makes the names known.
+func family() []annotations.Annotation {
+	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. A restriction that cannot be translated closes the paths (503)."
+	of := func(name, values, example, doc string) annotations.Annotation {
+		return annotations.Annotation{
+			Name: name, Doc: doc, Values: values, Default: "none", Example: example, Risk: annotations.Critical, Scope: annotations.Paths,
+			Parse: func(value string, _ *annotations.Values) error {
+				if value == "" {
+					return errors.New("the value is empty; write directives, or remove the annotation")
+				}
+				return nil
+			},
+		}
+	}
+	stream := of("stream-snippet", "nginx directives", "server { listen 9000; }", "Has no effect: "+snippet.StreamAdvice+".")
+	stream.Idle = func(*annotations.Values) string { return snippet.StreamAdvice }
+	return []annotations.Annotation{
+		of(snippet.Configuration, "nginx directives", "add_header X-Team core;", "What nginx would do in the location of each path."+translated),
+		of(snippet.Server, "nginx directives", "location /metrics { deny all; }", "What nginx would do in the server, but only for the paths of this Ingress."+translated),
+		of(snippet.ModSecurity, "SecRuleEngine, SecRuleRemoveById", "SecRuleEngine On", "Tunes enable-modsecurity."+translated),
+		stream,
+	}
+}

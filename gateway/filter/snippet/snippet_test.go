@@ -1,0 +1,32 @@
+package snippet
+
+import (
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/snippet"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	f := New(&snippet.Result{Rules: model.Rules{
+		Program: &model.Program{Paths: model.Scope{Send: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
+		Summary: []string{"server-snippet: deny all"}, Restricts: true, Everywhere: true, Routes: true,
+	}})
+	f.Path, f.PathType = "/stepped", model.PathExact
+	filtertest.Pushes(t, filter.Encode(f), `{"program":{"http":{},"server":{},"paths":{"send":[{"name":"Token","value":"very secret"}]}},"id":"0f12fa16b338c1ebae4f915250cabdbb",`+
+		`"summary":["server-snippet: deny all"],"path":"/stepped","pathType":"exact","restricts":true,"everywhere":true,"noBackend":false}`)
+}
+
+func TestHostileValues(t *testing.T) {
+	grammars := map[string]string{
+		"configuration-snippet": filtertest.Anything,
+		"server-snippet":        filtertest.Anything,
+		"modsecurity-snippet":   filtertest.Anything,
+		"stream-snippet":        filtertest.Anything,
+	}
+	for _, a := range Kind().Annotations {
+		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
+	}
+}

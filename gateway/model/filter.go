@@ -1,0 +1,45 @@
+package model
+
+import "slices"
+
+// Filter is optional work on the requests of a route, such as CORS or authentication; its types are in gateway/filter. A route has at
+// most one filter of each kind, and the proxy runs the kinds in a fixed order. Filters are never changed, so routes may share them.
+//
+// A filter may have two more methods, which count as false where they are missing:
+//
+//	Optional() bool    the route may be served without it while it waits for its profile
+//	AnswersAll() bool  the route needs no backend
+type Filter interface {
+	// Kind is the name by which the proxy knows the filter.
+	Kind() string
+}
+
+// FilterOf returns the filter of type F in a list.
+func FilterOf[F Filter](filters []Filter) (f F, found bool) {
+	for _, other := range filters {
+		if f, found = other.(F); found {
+			break
+		}
+	}
+	return f, found
+}
+
+// AllOptional reports whether each of the filters is optional.
+func AllOptional(filters []Filter) bool {
+	return !slices.ContainsFunc(filters, func(f Filter) bool {
+		o, says := f.(interface{ Optional() bool })
+		return !says || !o.Optional()
+	})
+}
+
+func answersAll(f Filter) bool {
+	a, says := f.(interface{ AnswersAll() bool })
+	return says && a.AnswersAll()
+}
+
+// Shared is a value that filters name, such as a list of users. It is pushed once for all of them, and may hold secrets.
+type Shared struct {
+	// Name ends in a hash of the content.
+	Name  string
+	Value any
+}

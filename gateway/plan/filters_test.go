@@ -1,0 +1,26 @@
+package plan_test
+
+import (
+	"testing"
+
+	"headgate/gateway/filter/cors"
+	"headgate/gateway/model"
+	"headgate/gateway/plan"
+)
+
+type guard struct{}
+
+func (guard) Kind() string { return "guard" }
+
+// A route that waits for the profile that runs filters does without CORS, but not without access control.
+func TestPostponedFilters(t *testing.T) {
+	with := func(filters ...model.Filter) *model.Model {
+		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}}}}}
+	}
+	for served, m := range map[bool]*model.Model{true: with(cors.Filter{}), false: with(cors.Filter{}, guard{})} {
+		next, _ := plan.Postpone(m, with(), func(p model.Profile) bool { return p.Steps })
+		if r := next.Hosts[0].Routes[0]; (r.Unavailable == "") != served || len(r.Filters) > 0 {
+			t.Errorf("want served: %t, got %+v", served, r)
+		}
+	}
+}

@@ -1,0 +1,86 @@
+// Package filtertest holds the checks that the tests of all filters and annotations share.
+package filtertest
+
+import (
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+	"unicode"
+	"unicode/utf8"
+)
+
+// These are parts of grammars. A grammar says what may be taken at most, in words of its own: a parser that takes more has a hole.
+const (
+	Boolean       = `1|t|T|TRUE|true|True|0|f|F|FALSE|false|False`
+	Flag          = `on|off`
+	Match         = `\n*[^\x00-\x1f\x7f]+\n*`
+	Number        = `[0-9]+`
+	Size          = `[0-9]+[kKmMgG]?`
+	Time          = `[0-9]+|([0-9]*\.?[0-9]*(ns|us|µs|μs|ms|s|m|h))+`
+	Name          = `\.?([A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?\.)*[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?`
+	Token         = "[A-Za-z0-9!#%&'*+\\-.^_`~]{1,128}"
+	Target        = `/[!-"$-~]*`
+	network       = `[\s\pZ]*[0-9A-Fa-f.:]+(/[0-9]+)?[\s\pZ]*`
+	Networks      = network + `(,` + network + `)*`
+	WithVariables = `([ -#%-~]|\$(host|remote_user|request_uri|http_\w+))*`
+	Space         = `[\s\pZ]*`
+	Word          = Space + `[!-~]+` + Space
+	Ref           = Space + `([a-z0-9.-]+/)?[a-z0-9.-]+` + Space
+	Anything      = `(?s).+` // for values that a fuzz test looks at
+)
+
+// Spaced allows space around a value, which YAML's block styles leave there.
+func Spaced(grammar string) string { return `[\s\pZ]*(` + grammar + `)[\s\pZ]*` }
+
+// HostileValues are values that nobody means, or that somebody means badly. %s stands for the example of the annotation.
+func HostileValues() []string {
+	const large = 64 << 10
+	return []string{
+		"", " ", "\x00", "%s\x00", "\x00%s", "%s\n", "\n%s", "%s\r\nX: y", "%s ", " %s", "%s\t", "%s;", "%s}", "%s; } server {", "}", ";", "{", `"`, `'`, `\`, "#", "%s#",
+		"$var", "${var}", "$host", "%s$host", "$(id)", "`id`", "%s%00", "%s,%s", "%s %s", "%s\u00a0", "%s\u2028", "\ufeff%s", "%s\u202e", "\xff", "%s\xff\xfe",
+		"-0", "+0", "-1", "+1", "1e9", "1E9", "1e-9", "0x10", "0b1", "0o7", "1_000", "NaN", "nan", "Inf", "-Inf", "infinity", ".5", "5.", "1.5", "1,5", "½", "²",
+		"٣", "１２", "१", "𝟙", "9223372036854775807", "9223372036854775808", "18446744073709551616", strings.Repeat("9", 400), strings.Repeat("0", large),
+		"-0s", "+5s", "-1ms", "1d", "1w", "1h1h", "1e3s", "NaNs", "9223372036854775807h", "1 s", "s", ".s", "k", "-1k", "1kk", "1kb", "1T", "9223372036854775807g",
+		"%", "0%", "-5%", "+5%", "101%", "20%%", "NaN%", "5 %", strings.Repeat("%s ", 2000), strings.Repeat("x", large), strings.Repeat("$host", large/5), strings.Repeat("/", large),
+		strings.Repeat("500 ", large/4), strings.Repeat("200-", 1000), strings.Repeat("A:", large/2), strings.Repeat("a.", large/2), "true\n", "TRUE ", "yes", "On", "OFF", "null", "~", "[]",
+		"../../etc/passwd", "/../..", "a/b/c", "a/../b", "*", "*.*", "a..b", "[::1]", "127.0.0.1", "localhost:80", "a_b", "-a", "a-", "ſ", "K", "cooKie", "\u212a",
+	}
+}
+
+// Hostile checks that the parser of an annotation takes only what its grammar has, and that what it refuses changes nothing and gets
+// a message that can be printed anywhere.
+func Hostile[V any](t *testing.T, name, example, grammar string, parse func(string, *V) error) {
+	t.Helper()
+	exact := regexp.MustCompile(`^(?:` + grammar + `)$`)
+	if !exact.MatchString(example) {
+		t.Errorf("%s: its example %q is not in the grammar %q", name, example, grammar)
+		return
+	}
+	for _, pattern := range HostileValues() {
+		value := strings.ReplaceAll(pattern, "%s", example)
+		var v, unchanged V
+		switch err := parse(value, &v); {
+		case err == nil && !exact.MatchString(value):
+			t.Errorf("%s takes %.60q, which is not in its grammar", name, value)
+		case err == nil:
+		case len(err.Error()) > 1000 || !printable(err.Error()):
+			t.Errorf("%s: %.60q: the message cannot be shown: %.200q", name, value, err)
+		case !reflect.DeepEqual(v, unchanged):
+			t.Errorf("%s: %.60q is refused and changes the values: %+v", name, value, v)
+		}
+	}
+}
+
+// Pushes checks the JSON that the proxy gets. Workers of older releases read it too, and their state logs hold it.
+func Pushes(t *testing.T, got []byte, want string) {
+	t.Helper()
+	if string(got) != want {
+		t.Errorf("the proxy gets\n%s, want\n%s", got, want)
+	}
+}
+
+// printable reports whether a message is text of one line.
+func printable(s string) bool {
+	return utf8.ValidString(s) && strings.IndexFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) < 0
+}
