@@ -1,7 +1,7 @@
 package annotations
 
-func affinity() Annotation {
-	return Annotation{
+func affinityFamily() []Annotation {
+	return []Annotation{{
 		Name: "affinity",
 		Doc: "Binds clients to peers by a cookie that headgate sets. The cookie is HttpOnly, and Secure if the request came over " +
 			"https. A peer that is terminating keeps its sessions until it is gone.",
@@ -12,11 +12,7 @@ func affinity() Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse:   Word([]string{"cookie"}, func(v *Values, _ string) { v.balancing().Affinity = true }),
-	}
-}
-
-func affinityMode() Annotation {
-	return Annotation{
+	}, {
 		Name: "affinity-mode",
 		Doc: "What happens to bound clients when peers are added: balanced moves some of them to the new peers, persistent moves none " +
 			"while their peer exists.",
@@ -30,7 +26,7 @@ func affinityMode() Annotation {
 			v.balancing().Cookie.Persistent = word == "persistent"
 		}),
 		Idle: withoutAffinity,
-	}
+	}}
 }
 
 func withoutAffinity(v *Values) string {

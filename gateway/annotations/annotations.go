@@ -93,13 +93,9 @@ type Of[S any] struct {
 
 // OfRouting lists the annotations of an Ingress that belong to no filter. gateway/filter/all adds the others.
 func OfRouting() []Annotation {
-	return slices.Concat(aliasFamily(), obsoleteFamily(), redirectFamily(), []Annotation{
-		affinity(),
-		affinityMode(),
+	list := []Annotation{
 		allowlist(),
 		backendProtocol(),
-		sslCiphers(),
-		sslPreferServerCiphers(),
 		clientBodyBufferSize(),
 		denylist(),
 		enableAccessLog(),
@@ -108,75 +104,29 @@ func OfRouting() []Annotation {
 		forceSSLRedirect(),
 		loadBalance(),
 		preserveTrailingSlash(),
-		proxyBodySize(),
-		proxyBufferSize(),
-		proxyBuffering(),
-		proxyBuffersNumber(),
-		proxyBusyBuffersSize(),
-		proxyConnectTimeout(),
-		proxyHTTPVersion(),
-		proxyMaxTempFileSize(),
 		proxyNextUpstream(),
-		proxyNextUpstreamTimeout(),
-		proxyNextUpstreamTries(),
-		proxyReadTimeout(),
-		proxyRequestBuffering(),
-		proxySendTimeout(),
-		proxySSLCiphers(),
-		proxySSLName(),
-		proxySSLProtocols(),
-		proxySSLSecret(),
-		proxySSLServerName(),
-		proxySSLVerify(),
-		proxySSLVerifyDepth(),
 		rewriteTarget(),
 		serviceUpstream(),
-		sessionCookieChangeOnFailure(),
-		sessionCookieConditionalSameSiteNone(),
-		sessionCookieDomain(),
-		sessionCookieExpires(),
-		sessionCookieMaxAge(),
-		sessionCookieName(),
-		sessionCookiePath(),
 		sessionCookieSameSite(),
-		sessionCookieSecure(),
 		sslPassthrough(),
 		sslRedirect(),
-		upstreamHashBy(),
-		upstreamHashBySubset(),
-		upstreamHashBySubsetSize(),
 		upstreamVhost(),
 		useRegex(),
 		whitelist(),
-	})
+	}
+	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), nextUpstreamFamily(), hashFamily(), sessionCookieFamily(), timeoutFamily(),
+		proxySSLFamily(), bufferFamily(), affinityFamily())
 }
 
 // OfService lists every annotation of a Service, sorted by name.
 func OfService() []Annotation {
 	all := []Annotation{
-		eject(),
-		ejectFailures(),
-		ejectMaxTime(),
-		ejectStatuses(),
-		ejectTime(),
 		healthCheck(),
-		healthCheckFall(),
-		healthCheckHost(),
-		healthCheckInterval(),
-		healthCheckPath(),
-		healthCheckRise(),
-		healthCheckStatus(),
-		healthCheckTimeout(),
 		serviceLoadBalance(),
-		maxRequests(),
-		maxRequestsPerPeer(),
-		queue(),
-		queueTimeout(),
 		reach(),
 		retryBudget(),
-		slowStart(),
 	}
-	all = slices.Concat(all, streamFamily(), OfAddresses())
+	all = slices.Concat(all, ejectFamily(), healthCheckFamily(), limitFamily(), streamFamily(), OfAddresses())
 	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }

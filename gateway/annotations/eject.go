@@ -20,8 +20,8 @@ const (
 	maxEjectStatuses = 32
 )
 
-func eject() Annotation {
-	return Annotation{
+func ejectFamily() []Annotation {
+	return []Annotation{{
 		Name: "eject",
 		Doc: "Passive health checks: a peer that fails several times in a row gets no requests for a while, and longer each time. If " +
 			"more than half of the peers are ejected, all are used.",
@@ -31,18 +31,7 @@ func eject() Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse:   OnOff(func(v *Values, on bool) { v.balancing().Eject = &on }),
-	}
-}
-
-func ejectedNever(v *Values) string {
-	if e := v.Balancing.Eject; e != nil && !*e {
-		return `there is headgate.io/eject: "off"; remove one of the two`
-	}
-	return ""
-}
-
-func ejectFailures() Annotation {
-	return Annotation{
+	}, {
 		Name: "eject-failures",
 		Doc: "Number of failures in a row after which a peer is ejected. Failed connections, time-outs and answers with one of " +
 			"eject-statuses are failures.",
@@ -55,11 +44,7 @@ func ejectFailures() Annotation {
 			v.balancing().EjectFailures = uint16(n) //nolint:gosec // at most 1000
 		}),
 		Idle: ejectedNever,
-	}
-}
-
-func ejectStatuses() Annotation {
-	return Annotation{
+	}, {
 		Name:    "eject-statuses",
 		Doc:     "Statuses of answers that count as failures.",
 		Values:  fmt.Sprintf("a list with spaces or commas of statuses from 400 to 599, at most %d", maxEjectStatuses),
@@ -75,7 +60,40 @@ func ejectStatuses() Annotation {
 			return err
 		},
 		Idle: ejectedNever,
+	}, {
+		Name:    "eject-time",
+		Doc:     "Length of the first ejection of a peer. Each further one is twice as long, up to eject-max-time.",
+		Values:  TimeValues(minEjectTime, maxEjectTime),
+		Default: "the setting upstreams.ejectTime (5s)",
+		Example: "10s",
+		Risk:    Low,
+		Scope:   Service,
+		Parse:   Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
+		Idle:    ejectedNever,
+	}, {
+		Name:    "eject-max-time",
+		Doc:     "Longest ejection of a peer. Each ejection is extended by up to a fifth, so that peers that failed together do not return together.",
+		Values:  TimeValues(minEjectTime, maxEjectMaxTime),
+		Default: "the setting upstreams.ejectMaxTime (300s), or eject-time where that is longer",
+		Example: "120s",
+		Risk:    Low,
+		Scope:   Service,
+		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
+		Clash: func(v *Values) error {
+			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
+				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", duration(v.Balancing.EjectMaxTime), duration(first))
+			}
+			return nil
+		},
+		Idle: ejectedNever,
+	}}
+}
+
+func ejectedNever(v *Values) string {
+	if e := v.Balancing.Eject; e != nil && !*e {
+		return `there is headgate.io/eject: "off"; remove one of the two`
 	}
+	return ""
 }
 
 // parseStatuses gives the statuses sorted, each once.
@@ -102,37 +120,3 @@ func parseStatuses(value string) ([]uint16, error) {
 
 // separates reports whether a byte stands between the items of a list.
 func separates(r rune) bool { return r == ' ' || r == ',' || r == '\t' || r == '\n' }
-
-func ejectTime() Annotation {
-	return Annotation{
-		Name:    "eject-time",
-		Doc:     "Length of the first ejection of a peer. Each further one is twice as long, up to eject-max-time.",
-		Values:  TimeValues(minEjectTime, maxEjectTime),
-		Default: "the setting upstreams.ejectTime (5s)",
-		Example: "10s",
-		Risk:    Low,
-		Scope:   Service,
-		Parse:   Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
-		Idle:    ejectedNever,
-	}
-}
-
-func ejectMaxTime() Annotation {
-	return Annotation{
-		Name:    "eject-max-time",
-		Doc:     "Longest ejection of a peer. Each ejection is extended by up to a fifth, so that peers that failed together do not return together.",
-		Values:  TimeValues(minEjectTime, maxEjectMaxTime),
-		Default: "the setting upstreams.ejectMaxTime (300s), or eject-time where that is longer",
-		Example: "120s",
-		Risk:    Low,
-		Scope:   Service,
-		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
-		Clash: func(v *Values) error {
-			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
-				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", duration(v.Balancing.EjectMaxTime), duration(first))
-			}
-			return nil
-		},
-		Idle: ejectedNever,
-	}
-}

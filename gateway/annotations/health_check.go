@@ -63,8 +63,8 @@ func healthCheck() Annotation {
 	}
 }
 
-func healthCheckPath() Annotation {
-	return Annotation{
+func healthCheckFamily() []Annotation {
+	return []Annotation{{
 		Name:    "health-check-path",
 		Doc:     "Path that health-check requests.",
 		Values:  fmt.Sprintf("a path with or without query that begins with \"/\", without spaces and control bytes; at most %d bytes", maxCheckPathBytes),
@@ -80,27 +80,7 @@ func healthCheckPath() Annotation {
 			return nil
 		},
 		Idle: withoutHTTP,
-	}
-}
-
-// checkRequestTarget accepts what may stand in a request line (RFC 9112 section 3.2.1).
-func checkRequestTarget(value string) error {
-	if !strings.HasPrefix(value, "/") {
-		return fmt.Errorf("%s is not a path; begin it with \"/\"", problem.Quote(value))
-	}
-	if len(value) > maxCheckPathBytes {
-		return fmt.Errorf("the path has %d bytes; write at most %d", len(value), maxCheckPathBytes)
-	}
-	for i := range len(value) {
-		if c := value[i]; c <= ' ' || c > '~' || c == '#' {
-			return fmt.Errorf("%s holds %q, which a request cannot; write it percent-encoded", problem.Quote(value), value[i:i+1])
-		}
-	}
-	return nil
-}
-
-func healthCheckHost() Annotation {
-	return Annotation{
+	}, {
 		Name:    "health-check-host",
 		Doc:     "Host header of health-check, and server name for TLS.",
 		Values:  "a DNS name",
@@ -116,11 +96,7 @@ func healthCheckHost() Annotation {
 			return err
 		},
 		Idle: withoutHTTP,
-	}
-}
-
-func healthCheckInterval() Annotation {
-	return Annotation{
+	}, {
 		Name:    "health-check-interval",
 		Doc:     "Time between two health checks of a peer.",
 		Values:  TimeValues(minCheckInterval, maxCheckInterval),
@@ -130,11 +106,7 @@ func healthCheckInterval() Annotation {
 		Scope:   Service,
 		Parse:   Seconds(minCheckInterval, maxCheckInterval, func(v *Values, d time.Duration) { v.check().Interval = d }),
 		Idle:    withoutCheck,
-	}
-}
-
-func healthCheckTimeout() Annotation {
-	return Annotation{
+	}, {
 		Name:    "health-check-timeout",
 		Doc:     "Time-out of a health check, at most health-check-interval.",
 		Values:  TimeValues(minCheckTimeout, maxCheckTimeout),
@@ -155,11 +127,7 @@ func healthCheckTimeout() Annotation {
 			return nil
 		},
 		Idle: withoutCheck,
-	}
-}
-
-func healthCheckRise() Annotation {
-	return Annotation{
+	}, {
 		Name:    "health-check-rise",
 		Doc:     "Number of successful health checks in a row after which a failed peer gets requests again.",
 		Values:  NumberValues(1, maxCheckCount),
@@ -171,11 +139,7 @@ func healthCheckRise() Annotation {
 			v.check().Rise = uint8(n) //nolint:gosec // at most 100
 		}),
 		Idle: withoutCheck,
-	}
-}
-
-func healthCheckFall() Annotation {
-	return Annotation{
+	}, {
 		Name:    "health-check-fall",
 		Doc:     "Number of failed health checks in a row after which a peer gets no more requests.",
 		Values:  NumberValues(1, maxCheckCount),
@@ -187,11 +151,7 @@ func healthCheckFall() Annotation {
 			v.check().Fall = uint8(n) //nolint:gosec // at most 100
 		}),
 		Idle: withoutCheck,
-	}
-}
-
-func healthCheckStatus() Annotation {
-	return Annotation{
+	}, {
 		Name:    "health-check-status",
 		Doc:     "Statuses that count as a successful health check.",
 		Values:  fmt.Sprintf("a list with spaces or commas of statuses or ranges from 100 to 599, at most %d", maxStatusRanges),
@@ -207,7 +167,23 @@ func healthCheckStatus() Annotation {
 			return err
 		},
 		Idle: withoutHTTP,
+	}}
+}
+
+// checkRequestTarget accepts what may stand in a request line (RFC 9112 section 3.2.1).
+func checkRequestTarget(value string) error {
+	if !strings.HasPrefix(value, "/") {
+		return fmt.Errorf("%s is not a path; begin it with \"/\"", problem.Quote(value))
 	}
+	if len(value) > maxCheckPathBytes {
+		return fmt.Errorf("the path has %d bytes; write at most %d", len(value), maxCheckPathBytes)
+	}
+	for i := range len(value) {
+		if c := value[i]; c <= ' ' || c > '~' || c == '#' {
+			return fmt.Errorf("%s holds %q, which a request cannot; write it percent-encoded", problem.Quote(value), value[i:i+1])
+		}
+	}
+	return nil
 }
 
 func parseStatusRanges(value string) ([]model.StatusRange, error) {

@@ -12,8 +12,8 @@ const (
 	maxSlowStart        = time.Hour
 )
 
-func maxRequestsPerPeer() Annotation {
-	return Annotation{
+func limitFamily() []Annotation {
+	return []Annotation{{
 		Name: "max-requests-per-peer",
 		Doc: "Maximum number of requests in flight to one peer, from this host. A peer that has reached it is skipped. If all have " +
 			"reached it, requests wait (see queue) or get 503.",
@@ -25,11 +25,7 @@ func maxRequestsPerPeer() Annotation {
 		Parse: Number(1, mostRequestsPerPeer, func(v *Values, n int) {
 			v.balancing().Limits.PeerRequests = uint32(n) //nolint:gosec // in range
 		}),
-	}
-}
-
-func queue() Annotation {
-	return Annotation{
+	}, {
 		Name:    "queue",
 		Doc:     "Maximum number of requests, in each worker of nginx, that wait until a peer has fewer than max-requests-per-peer in flight.",
 		Values:  NumberValues(0, mostQueued),
@@ -46,11 +42,7 @@ func queue() Annotation {
 			}
 			return ""
 		},
-	}
-}
-
-func queueTimeout() Annotation {
-	return Annotation{
+	}, {
 		Name:    "queue-timeout",
 		Doc:     "Longest time that a request waits in the queue before it gets 503.",
 		Values:  TimeValues(minQueueTimeout, maxQueueTimeout),
@@ -65,11 +57,7 @@ func queueTimeout() Annotation {
 			}
 			return ""
 		},
-	}
-}
-
-func maxRequests() Annotation {
-	return Annotation{
+	}, {
 		Name:    "max-requests",
 		Doc:     "Maximum number of requests in flight to all peers of the Service together, from this host (circuit breaker). Further ones get 503.",
 		Values:  NumberValues(1, mostRequests),
@@ -80,11 +68,7 @@ func maxRequests() Annotation {
 		Parse: Number(1, mostRequests, func(v *Values, n int) {
 			v.balancing().Limits.Requests = uint32(n) //nolint:gosec // in range
 		}),
-	}
-}
-
-func slowStart() Annotation {
-	return Annotation{
+	}, {
 		Name:    "slow-start",
 		Doc:     "Time in which the share of requests to a new or returning peer grows to its full size.",
 		Values:  TimeValues(0, maxSlowStart),
@@ -93,5 +77,5 @@ func slowStart() Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse:   Seconds(0, maxSlowStart, func(v *Values, d time.Duration) { v.balancing().SlowStart = d }),
-	}
+	}}
 }

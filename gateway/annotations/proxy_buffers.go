@@ -20,8 +20,8 @@ const (
 	noTemporaryFile = -1
 )
 
-func proxyBuffering() Annotation {
-	return Annotation{
+func bufferFamily() []Annotation {
+	return []Annotation{{
 		Name: "proxy-buffering",
 		Doc: "Reads the answer of a peer as fast as it arrives, and buffers what the client has not yet received, in memory and then " +
 			"in a temporary file. If off, the answer is passed on as it arrives.",
@@ -32,11 +32,7 @@ func proxyBuffering() Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse:   OnOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
-	}
-}
-
-func proxyRequestBuffering() Annotation {
-	return Annotation{
+	}, {
 		Name: "proxy-request-buffering",
 		Doc: "Reads the whole body of a request before a peer is contacted. If off, the body is passed on as it arrives, and the " +
 			"request cannot be sent to another peer once a part of it has been sent.",
@@ -47,11 +43,7 @@ func proxyRequestBuffering() Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse:   OnOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
-	}
-}
-
-func proxyBufferSize() Annotation {
-	return Annotation{
+	}, {
 		Name: "proxy-buffer-size",
 		Doc: "Memory for the header of an answer, and size of each buffer of proxy-buffers-number. An answer with a larger header " +
 			"gives 502. Rounded up to whole KiB.",
@@ -73,25 +65,7 @@ func proxyBufferSize() Annotation {
 			}
 			return nil
 		},
-	}
-}
-
-// buffersOf gives size (in KiB) and number, the defaults where they are not set.
-func buffersOf(p *claim.Proxying) (size, number uint16) {
-	if p != nil {
-		size, number = p.BufferSize, p.Buffers
-	}
-	if size == 0 {
-		size = defaultBuffer
-	}
-	if number == 0 {
-		number = defaultBuffers
-	}
-	return size, number
-}
-
-func proxyBuffersNumber() Annotation {
-	return Annotation{
+	}, {
 		Name:    "proxy-buffers-number",
 		Doc:     "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
 		Values:  NumberValues(minBuffers, maxBuffers),
@@ -104,11 +78,7 @@ func proxyBuffersNumber() Annotation {
 		Parse: Number(minBuffers, maxBuffers, func(v *Values, n int) {
 			v.proxying().Buffers = uint16(n) //nolint:gosec // at most 256
 		}),
-	}
-}
-
-func proxyBusyBuffersSize() Annotation {
-	return Annotation{
+	}, {
 		Name: "proxy-busy-buffers-size",
 		Doc: "Maximum size of buffers that are being sent to the client while the rest of the answer is read, if proxy-buffering is " +
 			"on. At least proxy-buffer-size, and at most one buffer less than there are. Rounded up to whole KiB.",
@@ -132,11 +102,7 @@ func proxyBusyBuffersSize() Annotation {
 			}
 			return nil
 		},
-	}
-}
-
-func proxyMaxTempFileSize() Annotation {
-	return Annotation{
+	}, {
 		Name:    "proxy-max-temp-file-size",
 		Doc:     "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
 		Values:  sizeValues(0, maxTempBytes),
@@ -152,11 +118,7 @@ func proxyMaxTempFileSize() Annotation {
 				v.proxying().MaxTempFile = int32(roundUp(n, mib)) //nolint:gosec // at most 2^20
 			}
 		}),
-	}
-}
-
-func proxyHTTPVersion() Annotation {
-	return Annotation{
+	}, {
 		Name:    "proxy-http-version",
 		Doc:     "HTTP version for requests to peers. With 1.0, neither WebSockets nor kept connections work.",
 		Values:  `"1.0" or "1.1"`,
@@ -177,11 +139,7 @@ func proxyHTTPVersion() Annotation {
 			}
 			return ""
 		},
-	}
-}
-
-func proxyBodySize() Annotation {
-	return Annotation{
+	}, {
 		Name: "proxy-body-size",
 		Doc: "Maximum size of a request body; a larger one gets 413. 0 means no limit. A chunked body, whose size is not known in " +
 			"advance, is cut off at the next of 1m, 16m and 256m, or not at all above that.",
@@ -193,5 +151,19 @@ func proxyBodySize() Annotation {
 		Lenient: true,
 		Capped:  true,
 		Parse:   inSizes(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
+	}}
+}
+
+// buffersOf gives size (in KiB) and number, the defaults where they are not set.
+func buffersOf(p *claim.Proxying) (size, number uint16) {
+	if p != nil {
+		size, number = p.BufferSize, p.Buffers
 	}
+	if size == 0 {
+		size = defaultBuffer
+	}
+	if number == 0 {
+		number = defaultBuffers
+	}
+	return size, number
 }

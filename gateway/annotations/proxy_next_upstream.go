@@ -120,8 +120,8 @@ func conditionOf(word string) model.RetryOn {
 	return 0
 }
 
-func proxyNextUpstreamTries() Annotation {
-	return Annotation{
+func nextUpstreamFamily() []Annotation {
+	return []Annotation{{
 		Name:    "proxy-next-upstream-tries",
 		Doc:     "Maximum number of peers that a request is sent to, including the first; 0 means all.",
 		Values:  NumberValues(0, maxTries),
@@ -137,11 +137,7 @@ func proxyNextUpstreamTries() Annotation {
 			}
 			v.proxying().Tries = n
 		}),
-	}
-}
-
-func proxyNextUpstreamTimeout() Annotation {
-	return Annotation{
+	}, {
 		Name:    "proxy-next-upstream-timeout",
 		Doc:     "How long after its start a request may still be sent to another peer; 0 means no limit.",
 		Values:  TimeValues(0, maxRetryTotal),
@@ -152,5 +148,5 @@ func proxyNextUpstreamTimeout() Annotation {
 		Lenient: true,
 		Capped:  true,
 		Parse:   Seconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
-	}
+	}}
 }

@@ -30,8 +30,8 @@ func withoutTLS(v *Values) string {
 	return ""
 }
 
-func proxySSLSecret() Annotation {
-	return Annotation{
+func proxySSLFamily() []Annotation {
+	return []Annotation{{
 		Name: "proxy-ssl-secret",
 		Doc: "Secret for TLS to peers, in the namespace of the Ingress. It contains a client certificate (tls.crt, tls.key), the " +
 			"authorities that verify the certificates of peers (ca.crt), or both. Without it the other proxy-ssl-… annotations have " +
@@ -54,7 +54,91 @@ func proxySSLSecret() Annotation {
 			return nil
 		},
 		Idle: withoutTLS,
-	}
+	}, {
+		Name: "proxy-ssl-verify",
+		Doc: "Verifies the certificate of peers against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
+			"fails, the client gets 502.",
+		Values:  OnOffValues,
+		Default: "off",
+		Example: "on",
+		Risk:    Low,
+		Scope:   Paths,
+		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
+		Idle:    withoutSecret,
+	}, {
+		Name:    "proxy-ssl-verify-depth",
+		Doc:     "Maximum number of intermediate authorities between the certificate of a peer and one in ca.crt, with proxy-ssl-verify.",
+		Values:  NumberValues(1, MaxVerifyDepth),
+		Default: "1",
+		Example: "2",
+		Risk:    Low,
+		Scope:   Paths,
+		Lenient: true,
+		Parse: Number(1, MaxVerifyDepth, func(v *Values, n int) {
+			v.peerTLS().Depth = uint8(n) //nolint:gosec // at most 100
+		}),
+		Idle: withoutSecret,
+	}, {
+		Name:    "proxy-ssl-name",
+		Doc:     "Name that the certificate of peers must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
+		Values:  "a DNS name",
+		Default: "service.namespace.svc of the Service of the path",
+		Example: "pay.shop.svc",
+		Risk:    High,
+		Scope:   Paths,
+		Parse: func(value string, into *Values) error {
+			name, err := parseSingleName(value)
+			if err == nil {
+				into.peerTLS().Name = name
+			}
+			return err
+		},
+		Idle: withoutSecret,
+	}, {
+		Name:    "proxy-ssl-server-name",
+		Doc:     "Sends proxy-ssl-name to peers as the TLS server name (SNI).",
+		Values:  OnOffValues,
+		Default: "off",
+		Example: "on",
+		Risk:    Low,
+		Scope:   Paths,
+		Lenient: true,
+		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
+		Idle:    withoutSecret,
+	}, {
+		Name: "proxy-ssl-protocols",
+		Doc: "TLS versions for connections to peers. TLSv1 and TLSv1.1 also need ciphers that the system's OpenSSL refuses by default: " +
+			"use proxy-ssl-ciphers with @SECLEVEL=0.",
+		Values:  "a list with spaces of " + strings.Join(tlsVersions(), ", "),
+		Default: "TLSv1.2 TLSv1.3",
+		Example: "TLSv1.3",
+		Risk:    Low,
+		Scope:   Paths,
+		Parse: func(value string, into *Values) error {
+			versions, err := parseTLSVersions(value)
+			if err == nil {
+				into.peerTLS().Protocols = versions
+			}
+			return err
+		},
+		Idle: withoutSecret,
+	}, {
+		Name:    "proxy-ssl-ciphers",
+		Doc:     "Ciphers for connections to peers up to TLS 1.2, in OpenSSL's notation.",
+		Values:  "a cipher list of OpenSSL: names with \":\" between them",
+		Default: "DEFAULT",
+		Example: "ECDHE+AESGCM:ECDHE+CHACHA20",
+		Risk:    Medium,
+		Scope:   Paths,
+		Parse: func(value string, into *Values) error {
+			list, err := model.ParseCiphers(value)
+			if err == nil {
+				into.peerTLS().Ciphers = list
+			}
+			return err
+		},
+		Idle: withoutSecret,
+	}}
 }
 
 // IsObjectName reports whether s may name an object (RFC 1123 subdomain).
@@ -72,95 +156,7 @@ func IsObjectName(s string) bool {
 	return true
 }
 
-func proxySSLVerify() Annotation {
-	return Annotation{
-		Name: "proxy-ssl-verify",
-		Doc: "Verifies the certificate of peers against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
-			"fails, the client gets 502.",
-		Values:  OnOffValues,
-		Default: "off",
-		Example: "on",
-		Risk:    Low,
-		Scope:   Paths,
-		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
-		Idle:    withoutSecret,
-	}
-}
-
-func proxySSLVerifyDepth() Annotation {
-	return Annotation{
-		Name:    "proxy-ssl-verify-depth",
-		Doc:     "Maximum number of intermediate authorities between the certificate of a peer and one in ca.crt, with proxy-ssl-verify.",
-		Values:  NumberValues(1, MaxVerifyDepth),
-		Default: "1",
-		Example: "2",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse: Number(1, MaxVerifyDepth, func(v *Values, n int) {
-			v.peerTLS().Depth = uint8(n) //nolint:gosec // at most 100
-		}),
-		Idle: withoutSecret,
-	}
-}
-
-func proxySSLName() Annotation {
-	return Annotation{
-		Name:    "proxy-ssl-name",
-		Doc:     "Name that the certificate of peers must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
-		Values:  "a DNS name",
-		Default: "service.namespace.svc of the Service of the path",
-		Example: "pay.shop.svc",
-		Risk:    High,
-		Scope:   Paths,
-		Parse: func(value string, into *Values) error {
-			name, err := parseSingleName(value)
-			if err == nil {
-				into.peerTLS().Name = name
-			}
-			return err
-		},
-		Idle: withoutSecret,
-	}
-}
-
-func proxySSLServerName() Annotation {
-	return Annotation{
-		Name:    "proxy-ssl-server-name",
-		Doc:     "Sends proxy-ssl-name to peers as the TLS server name (SNI).",
-		Values:  OnOffValues,
-		Default: "off",
-		Example: "on",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
-		Idle:    withoutSecret,
-	}
-}
-
 func tlsVersions() []string { return []string{"TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"} }
-
-func proxySSLProtocols() Annotation {
-	return Annotation{
-		Name: "proxy-ssl-protocols",
-		Doc: "TLS versions for connections to peers. TLSv1 and TLSv1.1 also need ciphers that the system's OpenSSL refuses by default: " +
-			"use proxy-ssl-ciphers with @SECLEVEL=0.",
-		Values:  "a list with spaces of " + strings.Join(tlsVersions(), ", "),
-		Default: "TLSv1.2 TLSv1.3",
-		Example: "TLSv1.3",
-		Risk:    Low,
-		Scope:   Paths,
-		Parse: func(value string, into *Values) error {
-			versions, err := parseTLSVersions(value)
-			if err == nil {
-				into.peerTLS().Protocols = versions
-			}
-			return err
-		},
-		Idle: withoutSecret,
-	}
-}
 
 // parseTLSVersions gives the versions in rising order, each once.
 func parseTLSVersions(value string) ([]string, error) {
@@ -174,24 +170,4 @@ func parseTLSVersions(value string) ([]string, error) {
 		return nil, errors.New("the value is empty; write versions such as \"TLSv1.2 TLSv1.3\"")
 	}
 	return slices.DeleteFunc(tlsVersions(), func(v string) bool { return !slices.Contains(words, v) }), nil
-}
-
-func proxySSLCiphers() Annotation {
-	return Annotation{
-		Name:    "proxy-ssl-ciphers",
-		Doc:     "Ciphers for connections to peers up to TLS 1.2, in OpenSSL's notation.",
-		Values:  "a cipher list of OpenSSL: names with \":\" between them",
-		Default: "DEFAULT",
-		Example: "ECDHE+AESGCM:ECDHE+CHACHA20",
-		Risk:    Medium,
-		Scope:   Paths,
-		Parse: func(value string, into *Values) error {
-			list, err := model.ParseCiphers(value)
-			if err == nil {
-				into.peerTLS().Ciphers = list
-			}
-			return err
-		},
-		Idle: withoutSecret,
-	}
 }

@@ -9,8 +9,8 @@ const (
 	maxProxyTimeout   = 24 * 24 * time.Hour
 )
 
-func proxyConnectTimeout() Annotation {
-	return Annotation{
+func timeoutFamily() []Annotation {
+	return []Annotation{{
 		Name:    "proxy-connect-timeout",
 		Doc:     "Longest time to connect to a peer.",
 		Values:  TimeValues(minProxyTimeout, maxConnectTimeout),
@@ -21,11 +21,7 @@ func proxyConnectTimeout() Annotation {
 		Lenient: true,
 		Capped:  true,
 		Parse:   Seconds(minProxyTimeout, maxConnectTimeout, func(v *Values, d time.Duration) { v.proxying().Connect = d }),
-	}
-}
-
-func proxySendTimeout() Annotation {
-	return Annotation{
+	}, {
 		Name:    "proxy-send-timeout",
 		Doc:     "Longest pause between two writes of a request to a peer.",
 		Values:  TimeValues(minProxyTimeout, maxProxyTimeout),
@@ -36,11 +32,7 @@ func proxySendTimeout() Annotation {
 		Lenient: true,
 		Capped:  true,
 		Parse:   Seconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Send = d }),
-	}
-}
-
-func proxyReadTimeout() Annotation {
-	return Annotation{
+	}, {
 		Name:    "proxy-read-timeout",
 		Doc:     "Longest pause between two reads of an answer from a peer. A WebSocket that is idle for longer is closed.",
 		Values:  TimeValues(minProxyTimeout, maxProxyTimeout),
@@ -51,5 +43,5 @@ func proxyReadTimeout() Annotation {
 		Lenient: true,
 		Capped:  true,
 		Parse:   Seconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Read = d }),
-	}
+	}}
 }

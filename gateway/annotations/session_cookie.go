@@ -18,8 +18,8 @@ const (
 	maxCookieAge       = 10 * 365 * 24 * time.Hour
 )
 
-func sessionCookieName() Annotation {
-	return Annotation{
+func sessionCookieFamily() []Annotation {
+	return []Annotation{{
 		Name:    "session-cookie-name",
 		Doc:     "Name of the cookie of affinity. Other paths of the same host with the same name share the cookie if its path permits it.",
 		Values:  fmt.Sprintf("a token (RFC 6265): letters, digits and !#%%&'*+-.^_`~ without spaces; at most %d bytes", maxCookieNameBytes),
@@ -36,7 +36,106 @@ func sessionCookieName() Annotation {
 			return nil
 		},
 		Idle: withoutAffinity,
-	}
+	}, {
+		Name:    "session-cookie-path",
+		Doc:     "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: for such paths the default is \"/\".",
+		Values:  fmt.Sprintf("a path that begins with \"/\", without spaces, \";\" and control bytes; at most %d bytes", maxCookiePathBytes),
+		Default: "the path of the rule",
+		Example: "/shop",
+		Risk:    Medium,
+		Scope:   Paths,
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
+			if err := checkCookiePath(value); err != nil {
+				return err
+			}
+			into.balancing().Cookie.Path = value
+			return nil
+		},
+		Idle: withoutAffinity,
+	}, {
+		Name:    "session-cookie-domain",
+		Doc:     "Domain attribute of the cookie of affinity: the client sends the cookie to this name and all names below it.",
+		Values:  "a DNS name; a dot in front is ignored",
+		Default: "none: the cookie belongs to the host of the request alone",
+		Example: "example.com",
+		Risk:    Medium,
+		Scope:   Paths,
+		Lenient: true,
+		Parse: func(value string, into *Values) error {
+			name, err := parseSingleName(strings.TrimPrefix(value, "."))
+			if err == nil {
+				into.balancing().Cookie.Domain = string(name)
+			}
+			return err
+		},
+		Idle: withoutAffinity,
+	}, {
+		Name:    "session-cookie-expires",
+		Doc:     "Expires attribute of the cookie of affinity, in seconds after the answer. Clients prefer session-cookie-max-age.",
+		Values:  ageValues(),
+		Default: "none: the cookie ends with the browser's session",
+		Example: "172800",
+		Risk:    Medium,
+		Scope:   Paths,
+		Lenient: true,
+		Capped:  true,
+		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
+		Idle:    withoutAffinity,
+	}, {
+		Name:    "session-cookie-max-age",
+		Doc:     "Max-Age attribute of the cookie of affinity.",
+		Values:  ageValues(),
+		Default: "none: the cookie ends with the browser's session",
+		Example: "172800",
+		Risk:    Medium,
+		Scope:   Paths,
+		Lenient: true,
+		Capped:  true,
+		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
+		Idle:    withoutAffinity,
+	}, {
+		Name:    "session-cookie-conditional-samesite-none",
+		Doc:     "Omits SameSite=None for clients that are known to misinterpret it.",
+		Values:  BooleanValues,
+		Default: "false",
+		Example: "true",
+		Risk:    Low,
+		Scope:   Paths,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
+		Idle: func(v *Values) string {
+			if why := withoutAffinity(v); why != "" {
+				return why
+			}
+			if v.Balancing.Cookie.ConditionalSameSiteNone && v.Balancing.Cookie.SameSite != model.SameSiteNone {
+				return "session-cookie-samesite is not " + strconv.Quote(string(model.SameSiteNone))
+			}
+			return ""
+		},
+	}, {
+		Name:    "session-cookie-secure",
+		Doc:     "Secure attribute of the cookie of affinity, whatever the scheme of the request.",
+		Values:  BooleanValues,
+		Default: "Secure when the request came over https",
+		Example: "true",
+		Risk:    Low,
+		Scope:   Paths,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
+		Idle:    withoutAffinity,
+	}, {
+		Name:    "session-cookie-change-on-failure",
+		Doc:     "If the peer of a client fails, binds the client to the peer that answered instead.",
+		Values:  BooleanValues,
+		Default: "false: the client goes back to its own peer",
+		Example: "true",
+		Risk:    Low,
+		Scope:   Paths,
+		Lenient: true,
+		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
+		Idle:    withoutAffinity,
+	}}
 }
 
 // CheckCookieName accepts a token (RFC 9110 section 5.6.2) without "$" and "|", which other readers of cookies misread.
@@ -57,27 +156,6 @@ func CheckCookieName(value string) error {
 	return nil
 }
 
-func sessionCookiePath() Annotation {
-	return Annotation{
-		Name:    "session-cookie-path",
-		Doc:     "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: for such paths the default is \"/\".",
-		Values:  fmt.Sprintf("a path that begins with \"/\", without spaces, \";\" and control bytes; at most %d bytes", maxCookiePathBytes),
-		Default: "the path of the rule",
-		Example: "/shop",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Parse: func(value string, into *Values) error {
-			if err := checkCookiePath(value); err != nil {
-				return err
-			}
-			into.balancing().Cookie.Path = value
-			return nil
-		},
-		Idle: withoutAffinity,
-	}
-}
-
 // checkCookiePath accepts a path-value (RFC 6265 section 4.1.1) that begins with "/".
 func checkCookiePath(value string) error {
 	if !strings.HasPrefix(value, "/") {
@@ -94,27 +172,6 @@ func checkCookiePath(value string) error {
 	return nil
 }
 
-func sessionCookieDomain() Annotation {
-	return Annotation{
-		Name:    "session-cookie-domain",
-		Doc:     "Domain attribute of the cookie of affinity: the client sends the cookie to this name and all names below it.",
-		Values:  "a DNS name; a dot in front is ignored",
-		Default: "none: the cookie belongs to the host of the request alone",
-		Example: "example.com",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Parse: func(value string, into *Values) error {
-			name, err := parseSingleName(strings.TrimPrefix(value, "."))
-			if err == nil {
-				into.balancing().Cookie.Domain = string(name)
-			}
-			return err
-		},
-		Idle: withoutAffinity,
-	}
-}
-
 // parseSingleName reads the name of one host.
 func parseSingleName(value string) (model.HostName, error) {
 	if value == "" {
@@ -125,38 +182,6 @@ func parseSingleName(value string) (model.HostName, error) {
 		return "", fmt.Errorf("%w: %s is a wildcard; write the name of one host", model.ErrHostName, problem.Quote(value))
 	}
 	return name, err
-}
-
-func sessionCookieExpires() Annotation {
-	return Annotation{
-		Name:    "session-cookie-expires",
-		Doc:     "Expires attribute of the cookie of affinity, in seconds after the answer. Clients prefer session-cookie-max-age.",
-		Values:  ageValues(),
-		Default: "none: the cookie ends with the browser's session",
-		Example: "172800",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
-		Idle:    withoutAffinity,
-	}
-}
-
-func sessionCookieMaxAge() Annotation {
-	return Annotation{
-		Name:    "session-cookie-max-age",
-		Doc:     "Max-Age attribute of the cookie of affinity.",
-		Values:  ageValues(),
-		Default: "none: the cookie ends with the browser's session",
-		Example: "172800",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
-		Idle:    withoutAffinity,
-	}
 }
 
 // inAges makes a parse function for whole seconds: a cookie knows nothing finer.
@@ -178,59 +203,6 @@ func sessionCookieSameSite() Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse:   WordOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
-		Idle:    withoutAffinity,
-	}
-}
-
-func sessionCookieConditionalSameSiteNone() Annotation {
-	return Annotation{
-		Name:    "session-cookie-conditional-samesite-none",
-		Doc:     "Omits SameSite=None for clients that are known to misinterpret it.",
-		Values:  BooleanValues,
-		Default: "false",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
-		Idle: func(v *Values) string {
-			if why := withoutAffinity(v); why != "" {
-				return why
-			}
-			if v.Balancing.Cookie.ConditionalSameSiteNone && v.Balancing.Cookie.SameSite != model.SameSiteNone {
-				return "session-cookie-samesite is not " + strconv.Quote(string(model.SameSiteNone))
-			}
-			return ""
-		},
-	}
-}
-
-func sessionCookieSecure() Annotation {
-	return Annotation{
-		Name:    "session-cookie-secure",
-		Doc:     "Secure attribute of the cookie of affinity, whatever the scheme of the request.",
-		Values:  BooleanValues,
-		Default: "Secure when the request came over https",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
-		Idle:    withoutAffinity,
-	}
-}
-
-func sessionCookieChangeOnFailure() Annotation {
-	return Annotation{
-		Name:    "session-cookie-change-on-failure",
-		Doc:     "If the peer of a client fails, binds the client to the peer that answered instead.",
-		Values:  BooleanValues,
-		Default: "false: the client goes back to its own peer",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
 		Idle:    withoutAffinity,
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-func sslCiphers() Annotation {
-	return Annotation{
+func cipherFamily() []Annotation {
+	return []Annotation{{
 		Name: "ssl-ciphers",
 		Doc: "Ciphers that clients of the host may use up to TLS 1.2. Only the namespace of the host's oldest Ingress can set them. " +
 			"A change reloads nginx.",
@@ -22,15 +22,11 @@ func sslCiphers() Annotation {
 			}
 			return err
 		},
-	}
-}
-
-func sslPreferServerCiphers() Annotation {
-	return Annotation{
+	}, {
 		Name:   "ssl-prefer-server-ciphers",
 		Doc:    "Chooses the cipher by the order of ssl-ciphers instead of the client's order. The same rules apply as to ssl-ciphers.",
 		Values: BooleanValues, Default: "true", Example: "false", Risk: Low, Scope: Host,
 		Lenient: true,
 		Parse:   Boolean(func(v *Values, on bool) { v.Ciphers.ClientOrder = !on }),
-	}
+	}}
 }

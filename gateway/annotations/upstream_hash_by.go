@@ -29,8 +29,8 @@ func hashVariables() []string {
 	}
 }
 
-func upstreamHashBy() Annotation {
-	return Annotation{
+func hashFamily() []Annotation {
+	return []Annotation{{
 		Name: "upstream-hash-by",
 		Doc: "Picks the peer by a consistent hash of the request. Requests with the same value reach the same peer; when peers come or " +
 			"go, only their share moves. nginx variables, written $name or ${name}, can be combined with each other and with text. If " +
@@ -49,11 +49,7 @@ func upstreamHashBy() Annotation {
 			}
 			return err
 		},
-	}
-}
-
-func upstreamHashBySubset() Annotation {
-	return Annotation{
+	}, {
 		Name: "upstream-hash-by-subset",
 		Doc: "Makes upstream-hash-by select a group of upstream-hash-by-subset-size peers instead of one; each request gets a random " +
 			"peer of the group. This spreads uneven loads.",
@@ -65,11 +61,7 @@ func upstreamHashBySubset() Annotation {
 		Lenient: true,
 		Parse:   Boolean(func(v *Values, on bool) { v.balancing().HashSubset = on }),
 		Idle:    withoutHash,
-	}
-}
-
-func upstreamHashBySubsetSize() Annotation {
-	return Annotation{
+	}, {
 		Name:    "upstream-hash-by-subset-size",
 		Doc:     "Number of peers in a group of upstream-hash-by-subset.",
 		Values:  NumberValues(minSubset, maxSubset),
@@ -89,7 +81,7 @@ func upstreamHashBySubsetSize() Annotation {
 			}
 			return ""
 		},
-	}
+	}}
 }
 
 func withoutHash(v *Values) string {
