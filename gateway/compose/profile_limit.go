@@ -70,7 +70,7 @@ func (p *profileWishes) unuse(all []wanted) {
 }
 
 // wish notes that a route asks for a profile, and says why it does not get it, or "". Profiles that differ from the default
-// only in the body cap or in having steps are few, and free.
+// only in the body cap or in having filters are few, and free.
 func (h *hostBuild) wish(c *candidate, p model.Profile) string {
 	usual := p
 	usual.BodyClass, usual.Steps = h.profile.BodyClass, false

@@ -49,8 +49,8 @@ func sizeOf(v *version) stateSize {
 	seen := map[model.BackendTLSID]bool{}
 	for i := range v.Hosts {
 		host := hostSize(v, &v.Hosts[i])
-		steps, tls := deliveryBytes(v.Hosts[i].Paths, seen)
-		size.served += steps + tls
+		filters, tls := deliveryBytes(v.Hosts[i].Paths, seen)
+		size.served += filters + tls
 		size.served += host.served
 		size.closed += host.closed
 		for _, alias := range v.Hosts[i].Aliases {
@@ -69,8 +69,8 @@ func sizeOfRules(v *version) (size stateSize) {
 	seen := map[model.BackendTLSID]bool{}
 	for _, list := range ruleLists(v.Hosts) {
 		host, hosts := hostSize(v, &claim.Host{Paths: list.paths}), int64(len(list.hosts))
-		steps, tls := deliveryBytes(list.paths, seen)
-		size.served += hosts*(host.served+steps) + tls
+		filters, tls := deliveryBytes(list.paths, seen)
+		size.served += hosts*(host.served+filters) + tls
 		size.closed += hosts * host.closed
 	}
 	return size

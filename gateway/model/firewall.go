@@ -17,7 +17,7 @@ type Firewall struct {
 
 var transactionID = regexp.MustCompile(`^([A-Za-z0-9_.:-]|\$\{(request_id|req_id|http_x_request_id|host|remote_addr)\}){1,64}$`)
 
-// ParseTransactionID reads a template that is safe to write into nginx.conf: ModSecurity needs the ID before any step runs.
+// ParseTransactionID reads a template that is safe to write into nginx.conf: ModSecurity needs the ID before any filter runs.
 func ParseTransactionID(text string) (Template, error) {
 	t, err := ParseTemplate(text)
 	if err != nil || !transactionID.MatchString(string(t)) || !strings.Contains(string(t), "_id}") {

@@ -40,7 +40,7 @@ type Profile struct {
 	BodyMinutes uint16
 	// Steps adds the phases that run Route.Filters.
 	Steps bool
-	// ErrorPages are the statuses that go to the step of that name: those of the gateway, and with InterceptErrors those of peers.
+	// ErrorPages are the statuses that go to the filter of that name: those of the gateway, and with InterceptErrors those of peers.
 	ErrorPages      Statuses
 	InterceptErrors bool
 	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
@@ -49,7 +49,7 @@ type Profile struct {
 	Tuning   Tuning
 	// Calls marks the profile of a Callee. It serves no clients.
 	Calls bool `json:",omitzero"`
-	// Supervised leaves retries and TLS to the step Delivery. Without that step, every handshake fails.
+	// Supervised leaves retries and TLS to the filter of package delivery. Without that filter, every handshake fails.
 	Supervised bool `json:",omitzero"`
 	// Filters marks a profile whose filters are those of Gateway API. None of them hashes passwords.
 	Filters bool `json:",omitzero"`
@@ -160,7 +160,7 @@ func (p Profile) Pool() string {
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // whose connections are not kept
 	case p.Supervised && p.Protocol != ProtocolGRPC:
-		return "headgate_" + string(p.Protocol) + "_unkept" // until the step has chosen one
+		return "headgate_" + string(p.Protocol) + "_unkept" // until the filter has chosen one
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)
 	}

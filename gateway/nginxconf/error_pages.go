@@ -19,7 +19,7 @@ func (p profile) errorStatuses() []int {
 
 func errorLocation(status int) value { return join{literal("@headgate_error_"), number(status)} }
 
-// errorPages writes where the errors of a profile with steps go.
+// errorPages writes where the errors of a profile with filters go.
 func errorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {

@@ -95,7 +95,7 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 					requestHeaders(w, c.peerHeadersOf(p))
 				}
 				if p.Steps {
-					w.lines(runSteps, "log_by_lua_block { headgate.end_steps() }")
+					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")
 				}
 				w.lines(bodyCap(p.BodyClass), peer)
 			}, "location", literal("@"+p.Name()))

@@ -30,7 +30,7 @@ func (c conf) fullDiskLocation(w *writer) {
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.failed() }")
-		if c.hasSteps() {
+		if c.hasFilters() {
 			c.responsePhases(w)
 		}
 	}, "location @headgate_failed")

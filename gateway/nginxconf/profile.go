@@ -132,7 +132,7 @@ func (c conf) profile(w *writer, p profile) {
 		return // see callsServer
 	}
 	w.block(func() {
-		c.stepPhases(w, p)
+		c.filterPhases(w, p)
 		c.fullDisk(w, p)
 		c.inspect(w, p)
 		c.tuning(w, p)

@@ -47,7 +47,7 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 		c.profile(w, p)
 	}
 	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
-	c.stepLocations(w)
+	c.filterLocations(w)
 	c.fullDiskLocation(w)
 }
 

@@ -2,15 +2,15 @@ package nginxconf
 
 import "slices"
 
-// runSteps is the phase in which the steps of a route see its requests (route/filters.lua).
-const runSteps = literal("rewrite_by_lua_block { headgate.run_steps() }")
+// runFilters is the phase in which the filters of a route see its requests (route/filters.lua).
+const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
-// stepPhases writes what a location needs for routes with steps.
-func (c conf) stepPhases(w *writer, p profile) {
+// filterPhases writes what a location needs for routes with filters.
+func (c conf) filterPhases(w *writer, p profile) {
 	if !p.Steps {
 		return
 	}
-	w.lines(runSteps)
+	w.lines(runFilters)
 	c.responsePhases(w)
 	if p.Supervised {
 		failedTries(w, p)
@@ -19,15 +19,15 @@ func (c conf) stepPhases(w *writer, p profile) {
 	errorPages(w, p)
 }
 
-// responsePhases belong in every location in which a request with steps can end. They replace those of the server.
+// responsePhases belong in every location in which a request with filters can end. They replace those of the server.
 func (c conf) responsePhases(w *writer) {
 	c.headerFilter(w, "headgate.filter_steps() ")
 	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
 }
 
-// stepLocations writes the locations that requests with steps go to after an error.
-func (c conf) stepLocations(w *writer) {
-	if !c.hasSteps() {
+// filterLocations writes the locations that requests with filters go to after an error.
+func (c conf) filterLocations(w *writer) {
+	if !c.hasFilters() {
 		return
 	}
 	w.block(func() {
@@ -37,7 +37,7 @@ func (c conf) stepLocations(w *writer) {
 	c.errorLocations(w)
 }
 
-func (c conf) hasSteps() bool {
+func (c conf) hasFilters() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }
 
