@@ -67,7 +67,7 @@ function _M.add(name, value)
     write(add_header, name, value)
 end
 
---- Apply a list of model.HeaderEdit.
+--- Apply a list of headers.Edit.
 function _M.edit(edits)
     for i = 1, #edits do
         local action, name, value = edits[i][1], edits[i][2], edits[i][3]

@@ -1,5 +1,5 @@
 --- Reads and changes the headers that the peer will get, whether they come from the client or from
--- nginx.conf (model.HeaderEdit).
+-- nginx.conf (headers.Edit).
 local forwarding = require "headgate.http.forwarding"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower

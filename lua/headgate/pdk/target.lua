@@ -1,4 +1,4 @@
---- Changes the path and query that the peer will get (model.PathChange). What stays of the path
+--- Changes the path and query that the peer will get (rewrite.Path). What stays of the path
 -- keeps the client's spelling, and holds no dot segment that could lead out of a new prefix.
 local escape = require("headgate.http.spelling").escape
 

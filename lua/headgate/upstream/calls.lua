@@ -1,4 +1,4 @@
---- Sends requests of the proxy's own to a backend (model.Callee). Cosockets speak neither HTTP/2
+--- Sends requests of the proxy's own to a backend (call.Target). Cosockets speak neither HTTP/2
 -- nor TLS with a chosen authority, so such requests go through a server of nginx on a unix socket.
 local http_client = require "headgate.upstream.client"
 local pool = require("headgate.upstream.balancer").pool

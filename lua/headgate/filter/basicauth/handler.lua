@@ -1,5 +1,5 @@
---- Basic and digest authentication (the part "password" of model.Auth). On a route that also has
--- an authentication server, the filter forwardauth runs next and combines both results.
+--- Basic and digest authentication (the part "password" of basicauth.Filter). On a route that also
+-- has an authentication server, the filter forwardauth runs next and combines both results.
 local basic = require "headgate.filter.basicauth.basic"
 local digest = require "headgate.filter.basicauth.digest"
 local hasher = require "headgate.filter.basicauth.hasher"

@@ -1,4 +1,4 @@
---- Sends some requests of a route to canaries (model.Canaries): by sticky session, then by header
+--- Sends some requests of a route to canaries (canary.Filter): by sticky session, then by header
 -- and cookie, then by weight. Only the upstream changes, so all other filters of the route apply.
 local header_variable = require("headgate.pdk.text").header_variable
 

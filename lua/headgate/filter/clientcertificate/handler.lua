@@ -1,4 +1,4 @@
---- Checks the client certificate of a request (model.ClientCertificate). nginx has verified it in
+--- Checks the client certificate of a request (clientcertificate.Filter). nginx has verified it in
 -- the handshake, with the authorities of the server that the SNI selected. That result counts only
 -- if that SNI is the host of the request, and this worker's server has the route's authority.
 local normal = require("headgate.pdk.text").server_name

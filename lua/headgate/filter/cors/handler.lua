@@ -1,4 +1,4 @@
---- Answers preflight requests and adds the CORS headers to responses (model.CORS).
+--- Answers preflight requests and adds the CORS headers to responses (cors.Filter).
 local concat, find, gsub, lower = table.concat, string.find, string.gsub, string.lower
 local match, sub = string.match, string.sub
 

@@ -1,5 +1,5 @@
---- Lets another upstream answer for errors, and for a backend without endpoints (model.ErrorPages).
--- It gets the same headers as in ingress-nginx.
+--- Lets another upstream answer for errors, and for a backend without endpoints
+-- (errorpages.Filter). It gets the same headers as in ingress-nginx.
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, GATEWAY_TIMEOUT = 502, 503, 504

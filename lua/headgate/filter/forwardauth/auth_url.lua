@@ -1,5 +1,5 @@
 --- Asks an authentication server about a request, as nginx's auth_request does in ingress-nginx
--- (model.ExternalAuth).
+-- (forwardauth.Server).
 local cache = require "headgate.filter.forwardauth.cache"
 local encode = require("headgate.pdk.text").encode
 local http = require "headgate.pdk.http"

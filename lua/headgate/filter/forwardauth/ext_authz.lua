@@ -1,4 +1,4 @@
---- Asks the servers of Gateway API's ExternalAuth whether a request may pass (model.ExtAuthz).
+--- Asks the servers of Gateway API's ExternalAuth whether a request may pass (forwardauth.Filter).
 -- Every failure ends in 500.
 --
 -- A protocol is a module with two functions:

@@ -1,6 +1,6 @@
---- Asks the server of auth-url about a request (the part "external" of model.Auth), and combines
--- its result with that of the filter basicauth as nginx's "satisfy" does. Only an explicit 200
--- admits a request.
+--- Asks the server of auth-url about a request (the part "external" of basicauth.Filter), and
+-- combines its result with that of the filter basicauth as nginx's "satisfy" does. Only an explicit
+-- 200 admits a request.
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local headers = require "headgate.pdk.headers"
 

@@ -1,4 +1,4 @@
---- Sets headers of the request to the peer (model.RequestHeaders).
+--- Sets headers of the request to the peer (headers.Request).
 local headers = require "headgate.pdk.headers"
 local url = require "headgate.pdk.url"
 

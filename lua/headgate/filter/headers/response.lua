@@ -1,4 +1,4 @@
---- Sets headers of every response (model.ResponseHeaders).
+--- Sets headers of every response (headers.Response).
 local _M = {}
 
 function _M.new()

@@ -1,4 +1,4 @@
---- Marks a route that must not be served without ModSecurity (model.Inspection). The location of
+--- Marks a route that must not be served without ModSecurity (inspection.Filter). The location of
 -- its profile does the work.
 local _M = {}
 

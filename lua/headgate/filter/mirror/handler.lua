@@ -1,4 +1,4 @@
---- Sends a copy of each request to another server (model.Mirror). A timer sends it, not a
+--- Sends a copy of each request to another server (mirror.Filter). A timer sends it, not a
 -- subrequest, so neither the request nor the next one on its connection waits for the mirror.
 local headers = require "headgate.pdk.headers"
 local http = require "headgate.pdk.http"

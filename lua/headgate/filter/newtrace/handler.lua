@@ -1,4 +1,4 @@
---- Removes the client's trace context (model.NewTrace), before an auth server or a peer sees it.
+--- Removes the client's trace context (newtrace.Filter), before an auth server or a peer sees it.
 local _M = {}
 
 function _M.new(pdk)

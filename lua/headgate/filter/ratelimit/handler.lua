@@ -1,5 +1,5 @@
 --- Limits each client address: requests per period, requests in flight, and the speed of each
--- response (model.ClientLimits).
+-- response (ratelimit.Filter).
 local rate = require "headgate.pdk.rate"
 
 local _M = {}

@@ -1,4 +1,4 @@
---- Answers every request with a redirect (model.Redirect).
+--- Answers every request with a redirect (redirect.Filter).
 local target = require "headgate.pdk.target"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -31,7 +31,7 @@ function _M.new(pdk)
         return match(port or "", "^%d+")
     end
 
-    --- A model.URLChange waits for access control. The URL is absolute, so no path can name a host.
+    --- A redirect.URL waits for access control. The URL is absolute, so no path can name a host.
     function hooks.choose(conf, r)
         local change = conf.url
         local scheme, host = change.scheme or r:scheme(), change.host or host_name(r:authority())

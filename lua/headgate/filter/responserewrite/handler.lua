@@ -1,4 +1,4 @@
---- Rewrites the cookies and redirects of peers (model.ResponseRewrite), as nginx's directives
+--- Rewrites the cookies and redirects of peers (responserewrite.Filter), as nginx's directives
 -- proxy_cookie_domain, proxy_cookie_path and proxy_redirect do.
 local url = require "headgate.pdk.url"
 

@@ -1,4 +1,4 @@
---- Changes the path that the peer is asked for (model.Rewrite).
+--- Changes the path that the peer is asked for (rewrite.Filter).
 local target = require "headgate.pdk.target"
 
 local _M = {}
