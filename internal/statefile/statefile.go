@@ -49,12 +49,15 @@ func JSON[T any](text []byte) (value T, err error) {
 // ErrStillThere reports that a damaged file could not be renamed.
 var ErrStillThere = errors.New("not set aside")
 
-// SetAside renames a damaged file to <path>.refused, and returns cause with the result added.
+// Aside is where a damaged file goes.
+func Aside(path string) string { return path + ".refused" }
+
+// SetAside renames a damaged file, and returns cause with the result added.
 func SetAside(path string, cause error) error {
-	if err := os.Rename(path, path+".refused"); err != nil {
+	if err := os.Rename(path, Aside(path)); err != nil {
 		return fmt.Errorf("%w; %w: %w", cause, ErrStillThere, err)
 	}
-	return fmt.Errorf("%w; set aside as %s.refused", cause, path)
+	return fmt.Errorf("%w; set aside as %s", cause, Aside(path))
 }
 
 // Write replaces a file atomically, so that a crash leaves the old or the new content. An existing file keeps its mode, and a new

@@ -165,7 +165,7 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 	k, err := parseKeyring(string(b))
 	switch {
 	case err != nil:
-		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "err", statefile.SetAside(path, err))
+		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "aside", statefile.Aside(path), "err", statefile.SetAside(path, err))
 		return fresh, writeKeyring(path, fresh)
 	case k.Seed == fresh.Seed:
 		return k, nil

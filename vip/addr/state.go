@@ -139,7 +139,7 @@ func parse(text []byte) (ledger, error) {
 func loadOrRefuse(path string, log *slog.Logger) (ledger, error) {
 	owned, err := load(path)
 	if errors.Is(err, errState) {
-		log.Warn("the state file cannot be used", "file", path, "err", statefile.SetAside(path, err))
+		log.Warn("the state file cannot be used", "file", path, "to", statefile.Aside(path), "err", statefile.SetAside(path, err))
 		return owned, nil
 	}
 	return owned, err

@@ -144,7 +144,7 @@ func (l *Log) refuse(foreign *ForeignError) (Recovery, error) {
 	if errors.Is(err, statefile.ErrStillThere) {
 		return Recovery{Refused: foreign}, err
 	}
-	l.cfg.Log.Warn("state log refused and moved aside", "err", err)
+	l.cfg.Log.Warn("state log refused and moved aside", "err", err, "path", statefile.Aside(l.cfg.Path))
 	return Recovery{Refused: foreign}, l.begin()
 }
 

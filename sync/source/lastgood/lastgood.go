@@ -35,7 +35,7 @@ func New(path string, log *slog.Logger) *Keeper {
 func (k *Keeper) Load() compose.Kept {
 	kept, err := statefile.Load(k.path, parse)
 	if err != nil {
-		k.log.Warn("last good versions not read: what is broken now is not served", "err", err)
+		k.log.Warn("last good versions not read: what is broken now is not served", "err", err, "setAside", statefile.Aside(k.path))
 	}
 	k.last = kept
 	return kept

@@ -51,7 +51,8 @@ type storedEntry struct {
 func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	f, err := loadFirstSeen(stateDir)
 	if err != nil {
-		log.Warn("first-seen times are lost: every object counts as new, and of two that conflict another one may win", "err", statefile.SetAside(f.path, err))
+		log.Warn("first-seen times are lost: every object counts as new, and of two that conflict another one may win",
+			"err", statefile.SetAside(f.path, err), "setAside", statefile.Aside(f.path))
 	}
 	return f
 }
