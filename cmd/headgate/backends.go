@@ -54,7 +54,8 @@ Exit codes:
 			if args[0] == "" {
 				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
 			}
-			return printCall(cmd, output, admin.Request{Path: "/peers/" + url.PathEscape(args[0])}, text.Endpoints)
+			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), Alias: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
+			return printCall(cmd, output, request, text.Endpoints)
 		},
 	}
 	configFlags(cmd, "runtime-dir")

@@ -240,6 +240,9 @@ func TestCall(t *testing.T) {
 	if got, err := ask(dir, "good"); err != nil || got != "good" {
 		t.Errorf("%q, %v", got, err)
 	}
+	if err := Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"}, new(string)); err != nil {
+		t.Errorf("by its alias: %v", err)
+	}
 	if _, err := ask(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
 		t.Error(err)
 	}

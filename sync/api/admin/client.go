@@ -31,6 +31,7 @@ const maxAnswerBytes = 64 << 20
 type Request struct {
 	Method string // "" is GET
 	Path   string // with its query
+	Alias  string // the path at which a daemon of 0.1 answers, unless that is Path below /v1
 	Header http.Header
 	Body   any // sent as JSON, unless it is nil or api.YAML
 	// Timeout is 10 s for GET and a minute for other methods, if it is 0.
@@ -44,7 +45,7 @@ func Call(ctx context.Context, runtimeDir string, r Request, answer any) error {
 	r.Path = api.Prefix + path
 	body, err := Send(ctx, runtimeDir, r)
 	if errors.Is(err, errTooOld) {
-		r.Path = "/v1" + path // a daemon of 0.1 has only the aliases
+		r.Path = cmp.Or(r.Alias, "/v1"+path)
 		body, err = Send(ctx, runtimeDir, r)
 	}
 	if err != nil {
