@@ -146,7 +146,7 @@ Next:
   2. start it: systemctl enable --now headgate && systemctl restart headgate-vip
 `, c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "), shell.Word(f.config))
 	if !slices.Contains(j.Peers, f.address) {
-		fmt.Fprintf(&b, "  3. add %s to gossip.members on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)
+		fmt.Fprintf(&b, "  3. add %s to gossip.peers (or gossip.members) on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
 		return failed(fmt.Errorf("print: %w", err))

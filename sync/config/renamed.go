@@ -11,6 +11,16 @@ func renamed() []struct{ former, key string } {
 	return []struct{ former, key string }{{"gossip.cluster", "gossip.group"}, {"gossip.peers", "gossip.members"}}
 }
 
+// FormerName is the name of a key in files that headgate writes, and in answers that scripts read.
+func FormerName(key string) string {
+	for _, r := range renamed() {
+		if r.key == key {
+			return r.former
+		}
+	}
+	return key
+}
+
 // moveRenamed moves the values of former keys to their new names.
 func (l *loading) moveRenamed(c *Config) (errs []*FieldError) {
 	for _, r := range renamed() {

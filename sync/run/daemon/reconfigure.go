@@ -33,7 +33,7 @@ func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
 		case config.ByRestart:
 			r.Restart = append(r.Restart, k.Name)
 		case config.ByVIPRestart:
-			r.RestartVIP = append(r.RestartVIP, k.Name)
+			r.RestartVIP = append(r.RestartVIP, config.FormerName(k.Name))
 		}
 	}
 	d.restartsForPools(next, &r)
