@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -62,10 +61,7 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, check.Subject) ch
 	if err != nil {
 		return check.Report{}, usageError(err)
 	}
-	file, err := cmd.Flags().GetString("config")
-	if err != nil {
-		return check.Report{}, fmt.Errorf("read --config: %w", err)
-	}
+	file := cmd.Flag("config").Value.String()
 	c, err := assemble.Host().Load(file, overrides, config.Source)
 	if err != nil {
 		return check.Refused(err), nil

@@ -73,17 +73,14 @@ func acceptFormerFlags(cmd *cobra.Command) {
 
 // configFile is the file that loadConfig reads; "" when the default one does not exist.
 func configFile(cmd *cobra.Command) (string, error) {
-	file, err := cmd.Flags().GetString("config")
-	if err != nil {
-		return "", fmt.Errorf("read --config: %w", err)
-	}
+	file := cmd.Flag("config").Value.String()
 	if file == "" {
 		file = config.DefaultFile
 		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 			return "", nil
 		}
 	}
-	file, err = filepath.Abs(file)
+	file, err := filepath.Abs(file)
 	if err != nil {
 		return "", fmt.Errorf("find %s: %w", file, err)
 	}
@@ -96,10 +93,7 @@ func loadConfig(cmd *cobra.Command, need config.Need) (config.Config, error) {
 	if err != nil {
 		return config.Config{}, usageError(err)
 	}
-	file, err := cmd.Flags().GetString("config")
-	if err != nil {
-		return config.Config{}, fmt.Errorf("read --config: %w", err)
-	}
+	file := cmd.Flag("config").Value.String()
 	c, err := assemble.Host().Load(file, overrides, need)
 	if err != nil {
 		return config.Config{}, usageError(fmt.Errorf("configuration:\n%w", err))

@@ -296,10 +296,7 @@ func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) erro
 		if err != nil {
 			return err
 		}
-		if backup != "" {
-			_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup) // a failed message must not fail the command
-		}
-		_, _ = fmt.Fprintf(w, "wrote %s\n", c.Kubeconfig)
+		printWritten(w, c.Kubeconfig, backup)
 	}
 	if len(c.VIP.All()) > 0 {
 		_, made, err := setup.KeepSecret(c.Gossip.KeyFile)
@@ -310,19 +307,19 @@ func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) erro
 			_, _ = fmt.Fprintf(w, "wrote %s, the new secret of the group\n", c.Gossip.KeyFile)
 		}
 	}
-	return f.writeConfig(w, c)
+	backup, err := setup.WriteConfig(f.config, setup.Text(c))
+	if err == nil {
+		printWritten(w, f.config, backup)
+	}
+	return err
 }
 
-func (f *setupFlags) writeConfig(w io.Writer, c config.Config) error {
-	backup, err := setup.WriteConfig(f.config, setup.Text(c))
-	if err != nil {
-		return err
-	}
+// printWritten ignores errors: a failed message must not fail the command.
+func printWritten(w io.Writer, path, backup string) {
 	if backup != "" {
 		_, _ = fmt.Fprintf(w, "kept the old file as %s\n", backup)
 	}
-	_, _ = fmt.Fprintf(w, "wrote %s\n", f.config)
-	return nil
+	_, _ = fmt.Fprintf(w, "wrote %s\n", path)
 }
 
 // nextSteps prints the RBAC manifest to standard output, and the instructions to standard error.

@@ -13,30 +13,32 @@ type output string
 
 const (
 	textOutput output = "text"
+	yamlOutput output = "yaml"
 	jsonOutput output = "json"
 	// jsonLine is one JSON value per line, for --watch. It is not a value of -o.
 	jsonLine output = "json, a line each"
 )
 
-// String implements pflag.Value.
-func (o *output) String() string { return string(*o) }
-
-// Type implements pflag.Value.
-func (*output) Type() string { return "text|json" }
-
-// Set implements pflag.Value.
-func (o *output) Set(text string) error {
-	switch output(text) {
-	case textOutput, jsonOutput:
-		*o = output(text)
-		return nil
-	case jsonLine: // not for users
-	}
-	return fmt.Errorf("write text or json")
+// formatFlag is -o, which takes the command's default format or json.
+type formatFlag struct {
+	value *output
+	usual output
 }
 
+func (f formatFlag) String() string { return string(*f.value) }
+func (f formatFlag) Type() string   { return string(f.usual) + "|json" }
+
+func (f formatFlag) Set(text string) error {
+	if o := output(text); o != f.usual && o != jsonOutput {
+		return fmt.Errorf("write %s or json", f.usual)
+	}
+	*f.value = output(text)
+	return nil
+}
+
+// outputFlag adds -o. o must hold the default format.
 func outputFlag(cmd *cobra.Command, o *output) {
-	cmd.Flags().VarP(o, "output", "o", "`format` of the output: text or json")
+	cmd.Flags().VarP(formatFlag{o, *o}, "output", "o", "`format` of the output: "+string(*o)+" or json")
 }
 
 // printAs prints an answer as text or as JSON. Its error has an exit code.

@@ -16,13 +16,13 @@ import (
 type rbacFlags struct {
 	account string
 	out     string
-	output  manifestFormat
+	output  output
 
 	gatewayAPI, gatewayServices bool
 }
 
 func newRBAC() *cobra.Command {
-	f := &rbacFlags{output: yamlFormat}
+	f := &rbacFlags{output: yamlOutput}
 	cmd := &cobra.Command{
 		Use:   "rbac",
 		Short: "Print the roles that headgate needs in the cluster",
@@ -54,7 +54,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
 	cmd.Flags().BoolVar(&f.gatewayServices, "gateway-services", false, "as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
 	cmd.Flags().StringVar(&f.out, "out", "", "`file` to write to instead of standard output")
-	cmd.Flags().VarP(&f.output, "output", "o", "`format` of the output: yaml or json")
+	outputFlag(cmd, &f.output)
 	return cmd
 }
 
@@ -74,7 +74,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	}
 	options.Account = rbac.Account{Namespace: namespace, Name: name}
 	text := rbac.YAML(options, f.command(c))
-	if f.output == jsonFormat {
+	if f.output == jsonOutput {
 		if text, err = rbac.JSON(options); err != nil {
 			return failed(err)
 		}
@@ -105,28 +105,4 @@ func (f *rbacFlags) command(c config.Config) string {
 		text += " --gateway-api"
 	}
 	return text
-}
-
-// manifestFormat is the value of -o of commands that print Kubernetes objects.
-type manifestFormat string
-
-const (
-	yamlFormat manifestFormat = "yaml"
-	jsonFormat manifestFormat = "json"
-)
-
-// String implements pflag.Value.
-func (o *manifestFormat) String() string { return string(*o) }
-
-// Type implements pflag.Value.
-func (*manifestFormat) Type() string { return "yaml|json" }
-
-// Set implements pflag.Value.
-func (o *manifestFormat) Set(text string) error {
-	switch manifestFormat(text) {
-	case yamlFormat, jsonFormat:
-		*o = manifestFormat(text)
-		return nil
-	}
-	return fmt.Errorf("write yaml or json")
 }

@@ -57,13 +57,20 @@ func Permit(path string, how Writing) error {
 
 // WriteConfig writes the configuration atomically, and returns the path of the backup, or "". Call Permit first.
 func WriteConfig(path string, text []byte) (backup string, err error) {
-	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // nothing in it is open but the configuration
-		return "", fmt.Errorf("make the folder of the configuration: %w", err)
+	return writeFile(path, text, openMode, Replace)
+}
+
+// writeFile writes a file atomically, unless it has that content already. A different file is backed up, or is ErrExists.
+func writeFile(path string, text []byte, mode fs.FileMode, how Writing) (backup string, err error) {
+	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // secret files have their own mode
+		return "", fmt.Errorf("make the folder: %w", err)
 	}
 	old, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	switch {
 	case err == nil && bytes.Equal(old, text):
 		return "", nil
+	case err == nil && how != Replace:
+		return "", fmt.Errorf("%s %w", path, ErrExists)
 	case err == nil:
 		if backup, err = keep(path, old); err != nil {
 			return "", err
@@ -71,8 +78,8 @@ func WriteConfig(path string, text []byte) (backup string, err error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("read the old file: %w", err)
 	}
-	if err := statefile.WriteExact(path, text, openMode); err != nil {
-		return backup, fmt.Errorf("write the configuration: %w", err)
+	if err := statefile.WriteExact(path, text, mode); err != nil {
+		return backup, fmt.Errorf("write %s: %w", path, err)
 	}
 	return backup, nil
 }
@@ -104,24 +111,12 @@ func keep(path string, text []byte) (string, error) {
 // WriteSecret writes a file with credentials that only root and the daemon's group can read. If a different file exists, Replace
 // backs it up and returns the path of the backup; New returns ErrExists.
 func WriteSecret(path string, text []byte, how Writing) (backup string, err error) {
-	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // the file is closed
-		return "", fmt.Errorf("make the folder: %w", err)
+	backup, err = writeFile(path, text, secretMode, how)
+	if errors.Is(err, ErrExists) {
+		return "", fmt.Errorf("%w, with other credentials: give --force to replace it (a copy is kept beside it), or name it by --kubeconfig to use it", err)
 	}
-	old, err := os.ReadFile(path) //nolint:gosec // the administrator's file
-	switch {
-	case err == nil && bytes.Equal(old, text):
-		return "", openToGroup(path)
-	case err == nil && how != Replace:
-		return "", fmt.Errorf("%s %w, with other credentials: give --force to replace it (a copy is kept beside it), or name it by --kubeconfig to use it", path, ErrExists)
-	case err == nil:
-		if backup, err = keep(path, old); err != nil {
-			return "", err
-		}
-	case !errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("read the old file: %w", err)
-	}
-	if err := statefile.WriteExact(path, text, secretMode); err != nil {
-		return backup, fmt.Errorf("write %s: %w", path, err)
+	if err != nil {
+		return backup, err
 	}
 	return backup, openToGroup(path)
 }
