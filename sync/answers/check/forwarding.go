@@ -88,7 +88,7 @@ func (r *run) forwardHook(ctx context.Context) {
 		r.warn(closed.Admit(), "forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", some(closed))
 	}
 	if len(dead) > 0 {
-		r.fail("headgate explain tcp://"+dead[0].Address.String()+" names the pods, and headgate reach the way to them",
+		r.fail("headgate explain tcp://"+dead[0].Address.String()+" names the pods, and headgate reach shows how they are reached",
 			"%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back", dead.failure())
 	}
 }

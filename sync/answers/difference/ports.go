@@ -36,7 +36,7 @@ func describePorts(streams []*model.Stream) map[string][]string {
 	facts := make(map[string][]string, len(streams))
 	for _, s := range streams {
 		owner, name := fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name), services.URL(s)
-		lines := slices.Concat([]string{owner}, services.Targets(s), []string{"way: " + string(services.WayOf(s))}, services.Features(s))
+		lines := slices.Concat([]string{owner}, services.Targets(s), []string{"method: " + string(services.WayOf(s))}, services.Features(s))
 		if len(s.ServerNames) > 0 { // the first name may change, too
 			name = fmt.Sprintf("%s://%s %s", s.Transport, s.Address, owner)
 		}

@@ -102,7 +102,7 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	}
 	service := services.Describe(e.Result, s, observe)
 	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(service.Upstream))
-	e.Stream, e.Listener, e.Filters = &service, fmt.Sprintf("%s, way: %s", services.URL(s), service.Way), services.Features(s)
+	e.Stream, e.Listener, e.Filters = &service, fmt.Sprintf("%s, method: %s", services.URL(s), service.Way), services.Features(s)
 	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
 	if s.Listener != "" {
 		e.nameSource(*e.Source)
