@@ -158,6 +158,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		if len(w.probes) == 0 {
 			beat.Stop() // an idle daemon sleeps
 			w.stalls.pause()
+			w.publishStats(time.Now()) // no beat counts the checks that end now
 		} else {
 			w.start(ctx)
 		}

@@ -294,6 +294,19 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 	})
 }
 
+func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
+	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
+		s.Slow(time.Hour)
+		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80")})
+		script.After(time.Minute)
+		c.Want(nil)
+		script.After(time.Hour)
+		if n := c.Stats().Running; n != 0 {
+			t.Errorf("%d checks count as running", n)
+		}
+	})
+}
+
 func TestShutdownWaitsForNoTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newPeersInPlay()
