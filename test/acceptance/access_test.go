@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // from is the header by which a trusted proxy names a client.
@@ -20,6 +20,7 @@ const trusting = "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n"
 
 // Row A16: lists of client addresses open and close paths as in ingress-nginx.
 func TestSourceRanges(t *testing.T) {
+	t.Parallel()
 	g := start(t, trusting)
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	n := 0
@@ -52,7 +53,6 @@ func TestSourceRanges(t *testing.T) {
 			defer func() { g.t = outer }()
 			n++ // an Ingress of its own: no good version of another case stands in
 			g.apply(join(g.service("echo"), ingress(fmt.Sprintf("guarded-%d", n), "guarded.test", "/", "Prefix", "echo", annotations(c.pairs...))))
-			g.settled()
 			for address, want := range c.want {
 				g.wants("http://guarded.test/x", want, from(address))
 			}
@@ -63,6 +63,7 @@ func TestSourceRanges(t *testing.T) {
 // TestSourceRangesKeepClosed: what a newer version of an Ingress closes is not opened by the last good one, which stands in for
 // it while it is broken; and a list that was there is not lost. A list that cannot be read lets nobody in.
 func TestSourceRangesKeepClosed(t *testing.T) {
+	t.Parallel()
 	g := start(t, trusting)
 	apply := func(path string, pairs ...string) {
 		t.Helper()
@@ -107,6 +108,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 // TestSourceRangesOfConnections: without trusted proxies the address is that of the connection, whatever the client says, for
 // each protocol and for paths of every kind.
 func TestSourceRangesOfConnections(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
 	manifests := []string{g.service("echo"), g.service("rpc")}
@@ -118,7 +120,6 @@ func TestSourceRangesOfConnections(t *testing.T) {
 			ingress("rewrite-"+host, "rewrite-"+host+".test", "/old/(.*)", "ImplementationSpecific", "echo", annotations(append(pairs, "rewrite-target", "/new/$1")...)))
 	}
 	g.apply(join(manifests...))
-	g.settled()
 	for host, want := range map[string]string{"in": "200 echo", "out": "403"} {
 		for _, url := range []string{"http://" + host + ".test/api", "https://" + host + ".test/api/x", "http://" + host + ".test/", "http://rewrite-" + host + ".test/old/x"} {
 			g.wants(url, want, from("10.0.0.1"), "X-Real-IP: 10.0.0.1", "Forwarded: for=10.0.0.1")
@@ -139,6 +140,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 
 // TestSourceRangesOfPaths: regular expressions and prefixes, more and less special ones, and HTTP/2.
 func TestSourceRangesOfPaths(t *testing.T) {
+	t.Parallel()
 	g := start(t, trusting)
 	closed := annotations("whitelist-source-range", "10.0.0.0/8", "use-regex", "true")
 	g.apply(join(g.service("site"), g.service("admin"),
@@ -166,27 +168,24 @@ func (g *gateway) overHTTP2(url, client string) int {
 	protocols.SetHTTP2(true)
 	transport := &http.Transport{
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, g.https)
+			return new(net.Dialer).DialContext(ctx, network, g.HTTPS)
 		},
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the certificate is not what is looked at
 		Protocols:       protocols,
 	}
 	defer transport.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(g.t.Context(), http.MethodGet, url, http.NoBody)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	req.Header.Set("X-Forwarded-For", client)
 	res, err := transport.RoundTrip(req)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	_ = res.Body.Close()
 	return res.StatusCode
 }
 
 // TestExplainSourceRanges: explain judges the client that it is asked about, with and without trusted proxies, and says why.
 func TestExplainSourceRanges(t *testing.T) {
+	t.Parallel()
 	for name, extra := range map[string]string{"nobody is trusted": "", "trusted proxies": trusting} {
 		t.Run(name, func(t *testing.T) {
 			g := start(t, extra)
@@ -197,14 +196,14 @@ func TestExplainSourceRanges(t *testing.T) {
 				{"127.0.0.9", from("10.0.0.1"), map[string]string{"": "!127.0.0.9", trusting: ""}[extra]},
 				{"127.0.0.9", from("10.0.0.1, 11.0.0.1"), map[string]string{"": "!127.0.0.9", trusting: "!11.0.0.1"}[extra]},
 			} {
-				args := []string{"explain", "http://guarded.test/", "--config", filepath.Join(g.dir, "headgate.yaml")}
+				args := []string{"explain", "http://guarded.test/"}
 				if c.client != "" {
 					args = append(args, "--client", c.client)
 				}
 				if c.header != "" {
 					args = append(args, "--header", c.header)
 				}
-				out, _ := exec.CommandContext(t.Context(), binary, args...).CombinedOutput()
+				out, _ := g.Command(args...).CombinedOutput()
 				address, refused := strings.CutPrefix(c.want, "!")
 				verdict, why := "BACKEND ", ""
 				if refused {

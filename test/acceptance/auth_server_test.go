@@ -6,8 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -59,12 +57,6 @@ func protected(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
 
-// output is what a command prints, whatever its exit code.
-func (g *gateway) output(args ...string) string {
-	out, _ := exec.CommandContext(g.t.Context(), binary, append(args, "--config", filepath.Join(g.dir, "headgate.yaml"))...).CombinedOutput()
-	return string(out)
-}
-
 // runAuthCases runs each case against the same gateway and server.
 func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, *authServer)) {
 	t.Helper()
@@ -79,5 +71,4 @@ func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, *a
 func (g *gateway) applyAuth(manifests ...string) {
 	g.t.Helper()
 	g.apply(join(append(manifests, g.service("echo"), g.service("auth"))...))
-	g.settled()
 }

@@ -22,6 +22,7 @@ import (
 // TestBalancing runs the cases about the way to a backend against one gateway, each replacing the configuration of
 // the one before.
 func TestBalancing(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	for name, run := range map[string]func(*testing.T, *gateway){
 		"S01 a sticky cookie leads back to its pod":         stickyCookie,
@@ -223,8 +224,8 @@ spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 
 // TestServiceUpstreamSetting is the other half of row S11: the setting asks Services, an annotation "false" goes before it.
 func TestServiceUpstreamSetting(t *testing.T) {
-	t.Setenv("HEADGATE_UPSTREAMS_SERVICEUPSTREAM", "true")
-	g := start(t, "")
+	t.Parallel()
+	g := start(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}\n"
 	backend := func(name string, more ...string) string {
 		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
@@ -247,7 +248,6 @@ func bodySize(t *testing.T, g *gateway) {
 		ingress("large", "large.test", "/", "Prefix", "echo", annotations("proxy-body-size", "8m")),
 		ingress("free", "free.test", "/", "Prefix", "echo", annotations("proxy-body-size", "0")),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
-	g.settled()
 	post("small.test", 1024, http.StatusOK)
 	post("small.test", 2048, http.StatusRequestEntityTooLarge)
 	post("usual.test", 1<<20, http.StatusOK)
@@ -269,7 +269,6 @@ func bodyBuffer(t *testing.T, g *gateway) {
 		ingress("usual", "usual.test", "/", "Prefix", "echo"),
 		ingress("large", "large.test", "/", "Prefix", "echo", annotations("client-body-buffer-size", "64k")),
 		ingress("small", "small.test", "/", "Prefix", "echo", annotations("client-body-buffer-size", "1k")), g.service("echo")))
-	g.settled()
 	for _, c := range []struct {
 		host  string
 		bytes int
@@ -289,10 +288,8 @@ func bodyBuffer(t *testing.T, g *gateway) {
 // reports on it.
 func (g *gateway) bodiesOnDisk() func() bool {
 	g.t.Helper()
-	folder, long := filepath.Join(g.dir, "state", "bodies", "client_body"), time.Unix(0, 0)
-	if err := os.Chtimes(folder, long, long); err != nil {
-		g.t.Fatal(err)
-	}
+	folder, long := filepath.Join(g.Dir, "state", "bodies", "client_body"), time.Unix(0, 0)
+	product.Must(g.t, os.Chtimes(folder, long, long))
 	return func() bool {
 		info, err := os.Stat(folder)
 		return err == nil && info.ModTime().After(long)
@@ -307,13 +304,12 @@ func peerHost(t *testing.T, g *gateway) {
 	before := g.reloads()
 	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"), rule("bad", "$remote_addr"),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
-	g.settled()
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
 		a := g.wants("http://"+name+".test/x?y=z", "200 echo")
 		if a.echoed.Host != want || a.echoed.URI != "/x?y=z" {
 			t.Errorf("the peer of %s was asked for %q, %q, want %q", name, a.echoed.Host, a.echoed.URI, want)
 		}
-		_, port, _ := net.SplitHostPort(g.http)
+		_, port, _ := net.SplitHostPort(g.HTTP)
 		expectHeaders(t, a, map[string]string{
 			"X-Forwarded-Host": name + ".test", "X-Forwarded-For": "127.0.0.1", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http", "Proxy": "",
 		})
@@ -349,10 +345,8 @@ func (g *gateway) upload(host string, bytes int) int {
 // send posts a body as header describes it; see upload.
 func (g *gateway) send(host, header, body string) int {
 	g.t.Helper()
-	conn, err := net.Dial("tcp", g.http)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	conn, err := net.Dial("tcp", g.HTTP)
+	product.Must(g.t, err)
 	sent := make(chan error, 1)
 	defer func() {
 		_ = conn.Close() // ends the writing, too
@@ -363,9 +357,7 @@ func (g *gateway) send(host, header, body string) int {
 		_, err := io.Copy(conn, strings.NewReader(head+body))
 		sent <- err
 	}()
-	if err := conn.SetReadDeadline(time.Now().Add(uploadPatience)); err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, conn.SetReadDeadline(time.Now().Add(uploadPatience)))
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		g.t.Fatalf("POST of %d bytes to %s: %v", len(body), host, err)
@@ -381,9 +373,7 @@ func (g *gateway) send(host, header, body string) int {
 func startMute(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {
@@ -400,12 +390,6 @@ func startMute(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// refusing is an address that nothing listens on.
-func refusing(t *testing.T) string {
-	t.Helper()
-	return product.FreeAddress(t)
-}
-
 func nextUpstream(t *testing.T, g *gateway) {
 	// Without ejection and with retries for all, so that each request may meet the bad pod.
 	const always = `, annotations: {headgate.io/eject: "off", headgate.io/retry-budget: "off"}`
@@ -413,7 +397,6 @@ func nextUpstream(t *testing.T, g *gateway) {
 		host, port, _ := net.SplitHostPort(bad)
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", more...), g.pods("svc", always, "pod1"),
 			slice("svc-bad", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
-		g.settled()
 	}
 	statuses := func(method string) map[int]int {
 		counted := map[int]int{}
@@ -434,7 +417,7 @@ func nextUpstream(t *testing.T, g *gateway) {
 			t.Errorf("%s: besides %v there are %v", what, want, got)
 		}
 	}
-	with(refusing(t))
+	with(product.FreeAddress(t))
 	only("GET, a pod that refuses", statuses(http.MethodGet), http.StatusOK)
 	only("POST, a pod that refuses", statuses(http.MethodPost), http.StatusOK)
 	mute := startMute(t)
@@ -479,15 +462,11 @@ func (g *gateway) startTLS(name, host string) (address, ca string) {
 	decode := func(key string) []byte {
 		_, rest, _ := strings.Cut(secret, key+": ")
 		text, err := base64.StdEncoding.DecodeString(rest[:strings.IndexAny(rest, ",}")])
-		if err != nil {
-			g.t.Fatal(err)
-		}
+		product.Must(g.t, err)
 		return text
 	}
 	pair, err := tls.X509KeyPair(decode("tls.crt"), decode("tls.key"))
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // handshakes that the gateway ends
 	server.StartTLS()
@@ -507,7 +486,6 @@ func verifiedBackend(t *testing.T, g *gateway) {
 	serves := func(want, secret string, more ...string) {
 		t.Helper()
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(append([]string{"backend-protocol", "HTTPS"}, more...)...)), service, secret))
-		g.settled()
 		g.wants("http://h.test/", want)
 	}
 	verify := []string{"proxy-ssl-secret", "default/peers", "proxy-ssl-verify", "on"}

@@ -1,13 +1,9 @@
 package acceptance
 
 import (
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-
-	"headgate/test/product"
 )
 
 // scene runs a subtest whose failures the gateway's helpers report.
@@ -30,7 +26,7 @@ func (g *gateway) awaitProblem(ingress, reason, text string) {
 // explainSays checks the output of `headgate explain`.
 func (g *gateway) explainSays(url, want string) {
 	g.t.Helper()
-	out, err := exec.CommandContext(g.t.Context(), binary, "explain", "-o", "json", "--config", filepath.Join(g.dir, "headgate.yaml"), url).CombinedOutput()
+	out, err := g.Command("explain", "-o", "json", url).CombinedOutput()
 	if !strings.Contains(string(out), want) {
 		g.t.Errorf("explain %s lacks %q (%v):\n%s", url, want, err, out)
 	}
@@ -59,9 +55,9 @@ func (g *gateway) wantsShares(host string, want map[string]int, header ...string
 }
 
 func TestCanaries(t *testing.T) {
-	metrics := product.FreeAddress(t)
-	t.Setenv("HEADGATE_METRICS_LISTEN", metrics)
+	t.Parallel()
 	g := start(t, "")
+	metrics := g.Metrics
 	services := join(g.service("main"), g.service("new"), g.service("next"), "apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
 	main := func(host string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(pairs...))

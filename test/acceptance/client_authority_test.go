@@ -2,13 +2,11 @@ package acceptance
 
 import (
 	"context"
-	"crypto/ed25519"
+	"crypto"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"io"
 	"math/big"
@@ -17,36 +15,20 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
-// issue makes a certificate that can sign others. Without an issuer it is a root.
+// issue makes a certificate that can sign others, with the chain of its issuer. Without an issuer it is a root.
 func issue(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
-	t.Helper()
-	public, key, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		t.Fatal(err)
+	c := product.Issue(t, issuer, name)
+	if issuer != nil {
+		c.Certificate = append(c.Certificate, issuer.Certificate...)
 	}
-	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature,
-	}
-	if issuer == nil {
-		issuer = &tls.Certificate{Leaf: template, PrivateKey: key}
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, issuer.Leaf, public, issuer.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &tls.Certificate{Certificate: append([][]byte{der}, issuer.Certificate...), PrivateKey: key, Leaf: leaf}
+	return c
 }
 
-func pemText(kind string, der []byte) string {
-	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-}
+func pemText(kind string, der []byte) string { return string(product.PEM(kind, der)) }
 
 // authoritySecret is a Secret with ca.crt, and with ca.crl if a certificate is revoked.
 func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
@@ -56,10 +38,8 @@ func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) st
 		der, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
 			Number: big.NewInt(1), ThisUpdate: ca.Leaf.NotBefore, NextUpdate: ca.Leaf.NotAfter,
 			RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: revoked.Leaf.SerialNumber, RevocationTime: ca.Leaf.NotBefore}},
-		}, ca.Leaf, ca.PrivateKey.(ed25519.PrivateKey))
-		if err != nil {
-			t.Fatal(err)
-		}
+		}, ca.Leaf, ca.PrivateKey.(crypto.Signer))
+		product.Must(t, err)
 		crl = pemText("X509 CRL", der)
 	}
 	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {ca.crt: %q, ca.crl: %q}", name, pemText("CERTIFICATE", ca.Leaf.Raw), crl)
@@ -94,7 +74,7 @@ func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer)
 	transport := &http.Transport{
 		ForceAttemptHTTP2: c.http2, DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, network, g.https)
+			return (&net.Dialer{}).DialContext(ctx, network, g.HTTPS)
 		},
 		TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: true, ServerName: c.sni, MaxVersion: c.version, CipherSuites: c.ciphers, ClientSessionCache: c.sessions, //nolint:gosec // the server is the test's own
@@ -109,9 +89,7 @@ func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer)
 	ctx, cancel := context.WithTimeout(g.t.Context(), time.Minute)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+target, c.body)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	if c.body != nil {
 		req.Method = http.MethodPost
 	}
@@ -125,7 +103,7 @@ func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer)
 		_ = json.NewDecoder(res.Body).Decode(&a.echoed) // errors are not JSON
 	}
 	if len(want) > 0 && !slices.Contains(want, a.status) {
-		g.t.Errorf("GET https://%s (SNI %q, HTTP/2 %t): got %d (%v), want %v; problems %v", target, c.sni, c.http2, a.status, err, want, g.status()["problems"])
+		g.t.Errorf("GET https://%s (SNI %q, HTTP/2 %t): got %d (%v), want %v; problems %v", target, c.sni, c.http2, a.status, err, want, g.Status(g.t).Problems)
 	}
 	return a
 }

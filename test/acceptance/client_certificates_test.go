@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 func tlsIngress(host string, pairs ...string) string {
@@ -20,6 +22,7 @@ func verifyingIngress(host string, pairs ...string) string {
 }
 
 func TestClientCertificates(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	ca, otherCA := issue(t, nil, "ca"), issue(t, nil, "ca") // nginx tells sessions apart by the names of authorities only
 	good, revoked, stranger := tlsClient{certificate: issue(t, ca, "b")}, tlsClient{certificate: issue(t, ca, "c")}, tlsClient{certificate: issue(t, otherCA, "b")}
@@ -38,7 +41,6 @@ func TestClientCertificates(t *testing.T) {
 		verifyingIngress("any.test", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0", "auth-url", "http://echo.default.svc/"),
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
 	g.apply(join(hosts, authoritySecret(t, "ca", ca, nil)))
-	g.settled()
 
 	g.scene("A12 modes", func(*testing.T) {
 		for target, want := range map[string][3]int{ // without a certificate, with a good one, with one of another authority
@@ -136,7 +138,6 @@ func TestClientCertificates(t *testing.T) {
 	g.scene("revocation also ends sessions", func(t *testing.T) {
 		resume := g.sessionTLS12(revoked.certificate, "on.test")
 		g.apply(join(hosts, authoritySecret(t, "ca", ca, revoked.certificate)))
-		g.settled()
 		if out := resume("on.test", "-servername=on.test"); !strings.Contains(out, "HTTP/1.1 400") {
 			t.Error(out)
 		}
@@ -166,11 +167,9 @@ func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(h
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "client.pem"), []byte(pemText("CERTIFICATE", certificate.Leaf.Raw)+pemText("PRIVATE KEY", key)), 0o600)
 	}
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	ask := func(host string, flags ...string) string {
-		cmd := exec.CommandContext(g.t.Context(), "openssl", append([]string{"s_client", "-connect", g.https, "-tls1_2", "-ign_eof"}, flags...)...)
+		cmd := exec.CommandContext(g.t.Context(), "openssl", append([]string{"s_client", "-connect", g.HTTPS, "-tls1_2", "-ign_eof"}, flags...)...)
 		cmd.Dir, cmd.Stdin = dir, strings.NewReader("GET / HTTP/1.0\r\nHost: "+host+"\r\n\r\n")
 		out, _ := cmd.CombinedOutput() // callers look for the status
 		return string(out)
@@ -184,6 +183,7 @@ func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(h
 }
 
 func TestCiphersOfOneHost(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	const gcm, cbc = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA
 	const both = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
@@ -194,7 +194,6 @@ func TestCiphersOfOneHost(t *testing.T) {
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
 	g.overTLS(tlsClient{}, "guarded.test", 400, 404, 503) // while the lists that nginx refuses are looked for
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
-	g.settled()
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
 	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {
 		if got := g.overTLS(offering(gcm, cbc), host, 200).state.CipherSuite; got != want {

@@ -11,14 +11,16 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 func TestClientLimits(t *testing.T) {
+	t.Parallel()
 	g := start(t, trusting+"limitReqStatusCode: 429\n")
 	g.apply(join(g.service("echo"),
 		protected("a", "limit-rpm", "1", "limit-burst-multiplier", "30", "limit-allowlist", "10.9.0.0/16"), protected("b", "limit-rpm", "1"),
 		protected("login", "limit-rps", "1", "auth-type", "basic", "auth-secret", "users"), usersSecret("users", "auth", passwordFile)))
-	g.settled()
 	admitted := func(host, client string, want int64) {
 		t.Helper()
 		var n atomic.Int64
@@ -49,11 +51,11 @@ func TestClientLimits(t *testing.T) {
 
 // Row E06.
 func TestLimitConnections(t *testing.T) {
+	t.Parallel()
 	const limit = 8
 	g := start(t, "")
 	backend := g.startAuthServer("echo", httptest.NewServer)
 	g.apply(join(g.service("echo"), protected("h", "limit-connections", strconv.Itoa(limit))))
-	g.settled()
 	for range 2 * limit { // a failed request gives its place back, too
 		g.wants("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
 	}
@@ -83,10 +85,8 @@ func TestLimitConnections(t *testing.T) {
 // keepOpen writes a request on a new connection, which stays open until the test ends.
 func (g *gateway) keepOpen(text string) net.Conn {
 	g.t.Helper()
-	conn, err := (&net.Dialer{}).DialContext(g.t.Context(), "tcp", g.http)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	conn, err := (&net.Dialer{}).DialContext(g.t.Context(), "tcp", g.HTTP)
+	product.Must(g.t, err)
 	g.t.Cleanup(func() { _ = conn.Close() })
 	if _, err := io.WriteString(conn, text); err != nil {
 		g.t.Fatal(err)
@@ -96,13 +96,13 @@ func (g *gateway) keepOpen(text string) net.Conn {
 
 // At 1 KiB per second each half of the response would take 17 minutes, however busy the machine is.
 func TestLimitRate(t *testing.T) {
+	t.Parallel()
 	const half = 1 << 20
 	g := start(t, "")
 	g.startAuthServer("echo", func(http.Handler) *httptest.Server {
 		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*half)) }))
 	})
 	g.apply(join(g.service("echo"), protected("h", "limit-rate", "1", "limit-rate-after", "1024", "proxy-buffering", "on")))
-	g.settled()
 	conn := g.keepOpen("GET / HTTP/1.0\r\nHost: h.test\r\n\r\n")
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	if n, err := io.CopyN(io.Discard, conn, half); err != nil {

@@ -28,9 +28,6 @@ type collectedSpan struct {
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	product.LookAt(t, "test/testcollector")
-	if out, err := exec.Command("../testcollector/build.sh").CombinedOutput(); err != nil {
-		t.Fatalf("build the collector: %v\n%s", err, out)
-	}
 	c := &collector{address: product.FreeAddress(t)}
 	cmd := exec.Command("../../bin/testcollector", c.address)
 	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr
@@ -38,9 +35,7 @@ func startCollector(t *testing.T) *collector {
 	if err == nil {
 		err = cmd.Start()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() {
 		_ = input.Close()
 		if err := cmd.Wait(); err != nil {

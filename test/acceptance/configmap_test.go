@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -30,27 +29,11 @@ func (e entries) named(name string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: %s\n", name, data)
 }
 
-func (g *gateway) writeWhole(path, text string) {
-	g.t.Helper()
-	temp := filepath.Join(g.dir, "next")
-	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
-		g.t.Fatal(err)
-	}
-	if err := os.Rename(temp, path); err != nil {
-		g.t.Fatal(err)
-	}
-}
-
-// setConfigMap returns once the entries are in force. They may keep every request out, so the marker is a key that gets reported.
+// setConfigMap returns once the entries are in force.
 func (g *gateway) setConfigMap(data entries, more ...string) {
 	g.t.Helper()
-	marker := fmt.Sprintf("marker-%d", g.applied.Add(1))
-	data = maps.Clone(data)
-	data[marker] = "x"
-	g.writeWhole(filepath.Join(g.manifests, "nginx.yaml"), join(append(more, data.named("nginx"))...))
-	g.await(marker, func() bool { return g.keyProblem(marker) != "" && g.status()["ready"] == true })
-	g.awaitPassEnd()
-	g.settled()
+	g.Write("nginx.yaml", join(append(more, data.named("nginx"))...))
+	g.Settle(g.t)
 }
 
 func (g *gateway) keyProblem(key string) (messages string) {
@@ -82,6 +65,7 @@ func (g *gateway) hasExactly(h http.Header, want entries) {
 }
 
 func TestConfigMapRestrictions(t *testing.T) {
+	t.Parallel()
 	g := start(t, readsConfigMap+"useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	auth := g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(protected("plain"), protected("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
@@ -97,14 +81,14 @@ func TestConfigMapRestrictions(t *testing.T) {
 		}
 		g.wants(own, "403", from+"192.0.2.7")
 		g.wants(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
-		g.mentions(g.output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
+		g.mentions(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
 
-		reloads := fmt.Sprint(g.status()["reloads"])
+		reloads := fmt.Sprint(g.Status(g.t).Reloads)
 		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"}) // only PCRE refuses this
 		g.wants(plain, "200 echo", from+"192.0.2.7")
 		g.wants(plain, "403", from+"192.0.2.8")
 		g.wants(plain, "403", "User-Agent: badbot")
-		if now := fmt.Sprint(g.status()["reloads"]); now != reloads {
+		if now := fmt.Sprint(g.Status(g.t).Reloads); now != reloads {
 			t.Errorf("reloads went from %s to %s", reloads, now)
 		}
 	})
@@ -120,7 +104,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		holds()
 		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/33", "denylist-source-range": "x"})
 		holds()
-		g.writeWhole(filepath.Join(g.manifests, "nginx.yaml"), entries{}.named("other"))
+		g.Write("nginx.yaml", entries{}.named("other"))
 		g.await("the deletion", func() bool { return strings.Contains(g.keyProblem(""), "no longer exists") })
 		holds()
 	})
@@ -151,20 +135,16 @@ func TestConfigMapRestrictions(t *testing.T) {
 func (g *gateway) viaBalancer(address, preface string, header ...string) http.Header {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", address)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	_, _ = io.WriteString(conn, preface)
-	if address == g.https {
+	if address == g.HTTPS {
 		conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
 	}
 	_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n"+strings.Join(append(header, "Host: plain.test"), "\r\n")+"\r\n\r\n")
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	var e echoed
 	if err := json.NewDecoder(res.Body).Decode(&e); err != nil {
 		g.t.Fatalf("status %d: %v", res.StatusCode, err)
@@ -173,6 +153,7 @@ func (g *gateway) viaBalancer(address, preface string, header ...string) http.He
 }
 
 func TestConfigMapClientAddress(t *testing.T) {
+	t.Parallel()
 	g := start(t, readsConfigMap)
 	g.applyAuth(protected("plain"))
 	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
@@ -181,25 +162,26 @@ func TestConfigMapClientAddress(t *testing.T) {
 	sees := func(client, port, scheme string) entries {
 		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": port, "X-Forwarded-Proto": scheme}
 	}
-	_, port, _ := net.SplitHostPort(g.http)
+	_, port, _ := net.SplitHostPort(g.HTTP)
 
 	g.scene("H04 proxy-protocol", func(*testing.T) {
 		g.setConfigMap(entries{"use-proxy-protocol": "true"})
-		g.hasExactly(g.viaBalancer(g.http, v1+"1234\r\n", claims...), sees("192.168.0.1", "1234", "http"))
-		g.hasExactly(g.viaBalancer(g.http, v1+"443\r\n"), sees("192.168.0.1", "443", "https"))
-		g.hasExactly(g.viaBalancer(g.https, v2), sees("192.168.0.2", "8443", "https"))
-		g.hasExactly(g.viaBalancer(g.http, "PROXY UNKNOWN\r\n"), sees("127.0.0.1", port, "http")) // a balancer's health check
-		g.mentions(g.output("explain", "http://plain.test/"), "default/echo")
+		g.hasExactly(g.viaBalancer(g.HTTP, v1+"1234\r\n", claims...), sees("192.168.0.1", "1234", "http"))
+		g.hasExactly(g.viaBalancer(g.HTTP, v1+"443\r\n"), sees("192.168.0.1", "443", "https"))
+		g.hasExactly(g.viaBalancer(g.HTTPS, v2), sees("192.168.0.2", "8443", "https"))
+		g.hasExactly(g.viaBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), sees("127.0.0.1", port, "http")) // a balancer's health check
+		g.mentions(g.Output("explain", "http://plain.test/"), "default/echo")
 	})
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
-	g.hasExactly(g.viaBalancer(g.http, v1+"443\r\n", claims...), sees("127.0.0.1", port, "http"))
+	g.hasExactly(g.viaBalancer(g.HTTP, v1+"443\r\n", claims...), sees("127.0.0.1", port, "http"))
 	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
-	g.hasExactly(g.viaBalancer(g.http, "", claims...), sees("203.0.113.1, 127.0.0.1", "443", "https"))
+	g.hasExactly(g.viaBalancer(g.HTTP, "", claims...), sees("203.0.113.1, 127.0.0.1", "443", "https"))
 	g.setConfigMap(entries{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"})
-	g.hasExactly(g.viaBalancer(g.http, "", claims...), sees("203.0.113.2", port, "http"))
+	g.hasExactly(g.viaBalancer(g.HTTP, "", claims...), sees("203.0.113.2", port, "http"))
 }
 
 func TestConfigMapHeaders(t *testing.T) {
+	t.Parallel()
 	g := start(t, readsConfigMap)
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(protected("plain"), protected("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.named("own"),
@@ -228,6 +210,7 @@ func TestConfigMapHeaders(t *testing.T) {
 }
 
 func TestConfigMapCompression(t *testing.T) {
+	t.Parallel()
 	needDebianModule(t, "Brotli")
 	g := start(t, readsConfigMap)
 	g.applyAuth(protected("plain"))
@@ -239,14 +222,15 @@ func TestConfigMapCompression(t *testing.T) {
 	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").header, entries{"Content-Encoding": ""})
 	// The client asks for gzip by itself, and unpacks it.
 	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").header, entries{"Vary": "Accept-Encoding", "Content-Length": ""})
-	g.mentions(g.nginxConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
+	g.mentions(g.NginxConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
 }
 
 func TestConfigMapTLS(t *testing.T) {
+	t.Parallel()
 	g := start(t, readsConfigMap)
 	g.applyAuth(ingress("a", "*.a.test", "/", "Prefix", "echo", tlsSection("a", "*.a.test")), tlsSecret(t, "a", "a", "*.a.test"))
 	suite := func(name string) string {
-		conn, err := tls.Dial("tcp", g.https, &tls.Config{InsecureSkipVerify: true, ServerName: name})
+		conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{InsecureSkipVerify: true, ServerName: name})
 		if err != nil {
 			return err.Error()
 		}
@@ -259,7 +243,7 @@ func TestConfigMapTLS(t *testing.T) {
 		"hsts-max-age": "60", "hsts-include-subdomains": "false", "hsts-preload": "true", "http-redirect-code": "301",
 	})
 	g.mentions(g.keyProblem("ssl-ciphers"), "does not accept", "last good value")
-	g.mentions(g.output("check"), "ssl-ciphers: the proxy does not accept it")
+	g.mentions(g.Output("check"), "ssl-ciphers: the proxy does not accept it")
 	g.mentions(suite("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
 	g.mentions(suite("unknown.test"), "remote error")
 	g.mentions(suite(""), "remote error")
@@ -268,6 +252,7 @@ func TestConfigMapTLS(t *testing.T) {
 }
 
 func TestConfigMapDefaults(t *testing.T) {
+	t.Parallel()
 	g := start(t, readsConfigMap+"errorBackend: default/echo\n")
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(ingress("a", "a.test", "/", "Prefix", "auth"),
@@ -286,22 +271,17 @@ func TestConfigMapDefaults(t *testing.T) {
 	g.mentions(post("a.test")+" "+post("own.test"), "413 401")
 
 	g.scene("commands see the same settings", func(t *testing.T) {
-		g.mentions(g.output("status"), "default/nginx changes maxBodySize")
-		g.mentions(g.output("render"), "proxy_buffer_size 16k;")
-		g.mentions(g.output("explain", "http://a.test/", "--manifests", g.manifests), "/app")
-		g.mentions(g.output("diff", "-o", "json", "--manifests", g.manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
+		g.mentions(g.Output("status"), "default/nginx changes maxBodySize")
+		g.mentions(g.Output("render"), "proxy_buffer_size 16k;")
+		g.mentions(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
+		g.mentions(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
 		other := t.TempDir()
-		g.writeWhole(filepath.Join(other, "nginx.yaml"), entries{"block-cidrs": "192.0.2.0/24", "keep-alive": "soon"}.named("nginx"))
-		g.mentions(g.output("diff", "--manifests", other), "block.cidrs", "192.0.2.0/24", "global-setting", `"soon"`)
+		product.Replace(t, filepath.Join(other, "nginx.yaml"), entries{"block-cidrs": "192.0.2.0/24", "keep-alive": "soon"}.named("nginx"))
+		g.mentions(g.Output("diff", "--manifests", other), "block.cidrs", "192.0.2.0/24", "global-setting", `"soon"`)
 	})
 	g.scene("the file wins, even with a default", func(t *testing.T) {
-		file := filepath.Join(g.dir, "headgate.yaml")
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		g.writeWhole(file, string(text)+"maxBodySize: 1MiB\n")
-		g.mentions(g.output("reload"), "maxBodySize")
+		product.Replace(t, g.Config, product.Read(t, g.Config)+"maxBodySize: 1MiB\n")
+		g.mentions(g.Output("reload"), "maxBodySize")
 		g.setConfigMap(data)
 		g.mentions(g.keyProblem("proxy-body-size"), `"1k"`, `maxBodySize in headgate.yaml is "1MiB"`)
 		g.mentions(post("a.test"), "401")
@@ -310,6 +290,7 @@ func TestConfigMapDefaults(t *testing.T) {
 }
 
 func TestConfigMapAccessLog(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(product.PublicDir(t), "access.log")
 	g := start(t, readsConfigMap+"accessLog: {path: "+file+"}")
 	g.applyAuth(ingress("a", "a.test", "/shop", "Prefix", "echo"))
@@ -334,6 +315,7 @@ func TestConfigMapAccessLog(t *testing.T) {
 
 // These keys only tune nginx: it must serve with them, and have them in its file.
 func TestConfigMapDirectives(t *testing.T) {
+	t.Parallel()
 	g := start(t, readsConfigMap)
 	g.applyAuth(protected("plain"))
 	data, directives := entries{}, []string{}
@@ -370,6 +352,6 @@ func TestConfigMapDirectives(t *testing.T) {
 		data[row[0]], directives = row[1], append(directives, row[2]+";")
 	}
 	g.setConfigMap(data)
-	g.mentions(g.nginxConf(), directives...)
+	g.mentions(g.NginxConf(), directives...)
 	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").echoed.Header, entries{"A.B": "1", "X.Real.IP": ""})
 }

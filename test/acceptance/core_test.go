@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // core are the cases that every gateway of this suite must pass with its usual configuration, take-over from
@@ -49,6 +51,7 @@ func core() map[string]func(*testing.T, *gateway) {
 }
 
 func TestCore(t *testing.T) {
+	t.Parallel()
 	g := start(t, "takeOverIngressNginx: true\nhsts: {enabled: true}\n")
 	for name, run := range core() {
 		t.Run(name, func(t *testing.T) {
@@ -280,13 +283,9 @@ spec: {ports: [{name: web, port: 80}]}
 // reloads sums the daemon's counter of reloads over its reasons.
 func (g *gateway) reloads() float64 {
 	g.t.Helper()
-	byReason, ok := g.status()["reloads"].(map[string]any)
-	if !ok {
-		g.t.Fatalf("status holds no counter of reloads by reason: %v", g.status())
-	}
 	sum := 0.0
-	for _, n := range byReason {
-		sum += n.(float64) //nolint:forcetypeassert // a JSON number
+	for _, n := range g.Status(g.t).Reloads {
+		sum += float64(n)
 	}
 	return sum
 }
@@ -307,7 +306,7 @@ spec: {clusterIP: None, ports: [{name: web, port: 80, targetPort: anything}]}
 func forwardedUntrusted(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
 	a := g.wants("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: myproto", "X-Forwarded-Port: 1234", "Proxy: evil")
-	_, port, _ := net.SplitHostPort(g.http)
+	_, port, _ := net.SplitHostPort(g.HTTP)
 	expectHeaders(t, a, map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Host": "h.test", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http",
 		"X-Forwarded-Scheme": "http", "X-Scheme": "http", "X-Real-Ip": "127.0.0.1", "X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "myhost",
@@ -328,6 +327,7 @@ func expectHeaders(t *testing.T, a answer, want map[string]string) {
 }
 
 func TestForwardedTrusted(t *testing.T) {
+	t.Parallel()
 	g := start(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), ingress("a", "a.com", "/", "Prefix", "echo"),
 		ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("", "tls.test")), g.service("echo")))
@@ -357,22 +357,16 @@ func requestID(t *testing.T, g *gateway) {
 func webSocket(t *testing.T, g *gateway) {
 	rules := join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(rules)
-	conn, err := net.Dial("tcp", g.http)
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn, err := net.Dial("tcp", g.HTTP)
+	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(30 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, conn.SetDeadline(time.Now().Add(30*time.Second)))
 	if _, err := io.WriteString(conn, "GET /ws HTTP/1.1\r\nHost: h.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
 	reader := bufio.NewReader(conn)
 	response, err := http.ReadResponse(reader, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	_ = response.Body.Close()
 	if response.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("the upgrade was answered %d", response.StatusCode)
@@ -474,6 +468,7 @@ func classes(_ *testing.T, g *gateway) {
 }
 
 func TestClassless(t *testing.T) {
+	t.Parallel()
 	g := start(t, "watchIngressWithoutClass: true\n")
 	none := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
 	nginx := ingress("nginx", "nginx.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: nginx}")

@@ -24,6 +24,7 @@ func byPath(w http.ResponseWriter, r *http.Request) {
 
 // Rows E01 and E02.
 func TestErrorPages(t *testing.T) {
+	t.Parallel()
 	g := start(t, "errorBackend: default/global\n")
 	const statuses, standby, allow = "custom-http-errors", "default-backend", "allowlist-source-range"
 	site := func(name, service string, pairs ...string) string {
@@ -45,7 +46,6 @@ func TestErrorPages(t *testing.T) {
 		site("nobody", "empty", statuses, "503"), site("neither", "empty", standby, "missing"),
 	)
 	g.apply(join(objects, g.service("global")))
-	g.settled()
 	for range 12 {
 		a := g.wants("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1", "X-Request-ID: seven", "Remote-User: root")
 		g.carries(a.echoed.Header, "X-Code", "404", "X-Format", "text/html", "X-Original-URI", "/404?a=b", "X-Namespace", "default",
@@ -86,6 +86,7 @@ func TestErrorPages(t *testing.T) {
 
 // An error page is fetched while the body of the request is unread, half read or used up.
 func TestErrorPagesAfterBodies(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	objects := join(g.service("pages"), g.serving("app", http.Serve, byPath))
 	for _, mode := range []string{"on", "off"} {
@@ -93,7 +94,6 @@ func TestErrorPagesAfterBodies(t *testing.T) {
 			annotations("custom-http-errors", "413,500", "default-backend", "pages", "proxy-request-buffering", mode)))
 	}
 	g.apply(objects)
-	g.settled()
 	for _, version := range []string{"--http1.1", "--http2"} {
 		for _, c := range []struct {
 			host, header, code string
@@ -103,14 +103,14 @@ func TestErrorPagesAfterBodies(t *testing.T) {
 			{"on", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Expect:", "500", 20_000},
 		} {
 			curl := exec.CommandContext(t.Context(), "curl", "-sSk", "--noproxy", "*", "--max-time", "60", version, "--data-binary", "@-",
-				"-H", c.header, "-H", "Host: "+c.host+".test", "https://"+g.https+"/500")
+				"-H", c.header, "-H", "Host: "+c.host+".test", "https://"+g.HTTPS+"/500")
 			curl.Stdin = strings.NewReader(strings.Repeat("x", c.size))
 			if out, err := curl.CombinedOutput(); !strings.Contains(string(out), `"X-Code":["`+c.code+`"]`) {
 				t.Errorf("%s %+v: %v\n%s", version, c, err, out)
 			}
 		}
 	}
-	if log := g.log.String(); strings.Contains(log, "[alert]") || strings.Contains(log, "runtime error") {
+	if log := g.Log.String(); strings.Contains(log, "[alert]") || strings.Contains(log, "runtime error") {
 		t.Error(log)
 	}
 }

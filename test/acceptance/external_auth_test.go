@@ -14,6 +14,7 @@ const (
 )
 
 func TestExternalAuth(t *testing.T) {
+	t.Parallel()
 	// Names resolve to the public address, but nothing connects to it.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, *authServer){
 		"A05 sign-in and cookies": authSignIn, "A06 headers": authHeaders, "A07 request": authRequest, "A11 failures": authFailures,
@@ -247,6 +248,7 @@ func authExplained(g *gateway, s *authServer) {
 }
 
 func TestGlobalAuth(t *testing.T) {
+	t.Parallel()
 	runAuthCases(t, "globalAuth: {url: '"+authURL+"', responseHeaders: [User]}\nnoAuthLocations: [/noauth]\n", map[string]func(*gateway, *authServer){
 		"A10": func(g *gateway, _ *authServer) {
 			g.applyAuth(protected("h"), protected("out", "enable-global-auth", "false"), protected("typo", "enable-global-auth", "no"),

@@ -19,12 +19,13 @@ import (
 
 // leadsBack is a Service whose name leads to a port of the gateway itself.
 func (g *gateway) leadsBack(name string) string {
-	_, port, _ := net.SplitHostPort(g.http)
+	_, port, _ := net.SplitHostPort(g.HTTP)
 	return fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {type: ExternalName, externalName: 127.0.0.1, ports: [{name: web, port: 80, targetPort: %s}]}\n", name, port)
 }
 
 // Nobody sends requests round in circles: the gateway's known addresses are refused, and what comes back by another way ends.
 func TestNoRequestGoesRoundForEver(t *testing.T) {
+	t.Parallel()
 	t.Run("unknown", func(t *testing.T) {
 		g := start(t, "")
 		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.leadsBack("back")))
@@ -43,11 +44,10 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 
 // A gRPC stream may be silent for as long as its time-outs say, longer than a client may pause in an upload that is gathered.
 func TestSilentGRPCStream(t *testing.T) {
+	t.Parallel()
 	g := start(t, "clientBodyTimeout: 1s\n")
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	server := &http.Server{Protocols: new(http.Protocols), ReadHeaderTimeout: 10 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/grpc")
 		message := make([]byte, 3)
@@ -65,12 +65,11 @@ func TestSilentGRPCStream(t *testing.T) {
 		"apiVersion: v1\nkind: Service\nmetadata: {name: grpc}\nspec: {ports: [{name: web, port: 80}]}\n",
 		slice("grpc-1", "grpc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [127.0.0.1]}]\n", port)),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"), g.service("echo")))
-	g.settled()
 
 	transport := &http.Transport{
 		Protocols: new(http.Protocols), TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: "grpc.test"}, //nolint:gosec // the default certificate
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", g.https)
+			return new(net.Dialer).DialContext(ctx, "tcp", g.HTTPS)
 		},
 	}
 	transport.Protocols.SetHTTP2(true)
@@ -79,14 +78,10 @@ func TestSilentGRPCStream(t *testing.T) {
 	defer cancel()
 	body, say := io.Pipe()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://grpc.test/talk", body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	go func() { _, _ = io.WriteString(say, "one") }()
 	res, err := transport.RoundTrip(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer func() { _ = res.Body.Close() }()
 	hear := func(want string) {
 		t.Helper()
@@ -97,10 +92,8 @@ func TestSilentGRPCStream(t *testing.T) {
 	}
 	hear("one")
 	// An upload that pauses is cut after the time-out: the stream has been silent for longer then.
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", g.http)
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", g.HTTP)
+	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 	_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: plain.test\r\nContent-Length: 2\r\n\r\nx")
@@ -116,6 +109,7 @@ func TestSilentGRPCStream(t *testing.T) {
 
 // Backends are told the port that clients use, and write it into links.
 func TestPortBehindOthers(t *testing.T) {
+	t.Parallel()
 	g := start(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("a", "port.test", "/", "Prefix", "echo"), g.service("echo")))
 	for url, header := range map[string]string{"https://port.test/": "X-Any: 1", "http://port.test/": "X-Forwarded-Proto: https"} {
@@ -127,16 +121,10 @@ func TestPortBehindOthers(t *testing.T) {
 
 // From the very first moment on, a host that will be served is refused or answers 503, and never says that it is not there.
 func TestFirstRequests(t *testing.T) {
-	p := product.NewGateway(t, "")
-	e := startEcho(t, "echo")
-	host, port, _ := net.SplitHostPort(e.address)
-	manifests := join(ingress("a", "first.test", "/", "Prefix", "echo"), "apiVersion: v1\nkind: Service\nmetadata: {name: echo}\nspec: {ports: [{name: web, port: 80}]}\n",
-		slice("echo-1", "echo", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host)))
-	if err := os.WriteFile(filepath.Join(p.Manifests, "first.yaml"), []byte(manifests), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p.Start(binary)
-	g := &gateway{owner: t, t: t, dir: p.Dir, http: p.HTTP, https: p.HTTPS, log: p.Log}
+	t.Parallel()
+	g := &gateway{Gateway: product.NewGateway(t, ""), owner: t, t: t, echoes: map[string]*echo{}}
+	g.Write("first.yaml", join(ingress("a", "first.test", "/", "Prefix", "echo"), g.service("echo")))
+	g.Start()
 	statuses := map[int]int{}
 	g.await("the host is served", func() bool {
 		for range 20 {
@@ -155,6 +143,7 @@ func TestFirstRequests(t *testing.T) {
 
 // What a request lacks is "-" in the combined access log.
 func TestAccessLogWithoutReferer(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(product.PublicDir(t), "access.log")
 	g := start(t, fmt.Sprintf("accessLog: {path: %q}\n", path))
 	g.apply(join(ingress("a", "log.test", "/", "Prefix", "echo"), g.service("echo")))

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // field are applications as their charts and controllers write them, and faults that their users met. They run one after the
@@ -27,6 +27,7 @@ func field() map[string]func(*testing.T, *gateway) {
 }
 
 func TestField(t *testing.T) {
+	t.Parallel()
 	g := start(t, "takeOverIngressNginx: true\n")
 	for name, run := range field() {
 		t.Run(name, func(t *testing.T) {
@@ -47,7 +48,6 @@ func closedRegex(_ *testing.T, g *gateway) {
 			ingress("site", "s1.test", "/", "Prefix", "site"),
 			ingress("admin", "s1.test", "/admin(/|$)(.*)", "ImplementationSpecific", "site", annotations("use-regex", "true", c.name, c.value)),
 			g.service("site")))
-		g.settled()
 		g.wants("http://s1.test/", "200 site")
 		g.wants("http://s1.test/administrator", "200 site")
 		for _, path := range []string{"/admin", "/admin/users", "/ADMIN/users", "/x/../admin/", "/%61dmin/users", "//admin"} {
@@ -78,10 +78,8 @@ func certManagerSolver(t *testing.T, g *gateway) {
 
 // The chart of GitLab asks for the addresses of Services, which a host outside of the cluster cannot reach.
 func unreachableService(t *testing.T, g *gateway) {
-	host, port, err := net.SplitHostPort(refusing(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	host, port, err := net.SplitHostPort(product.FreeAddress(t))
+	product.Must(t, err)
 	service := g.expand(fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n", host, port))
 	g.apply(join(service, slice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", ""))),
 		strings.ReplaceAll(ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab", annotations("service-upstream", "true", "proxy-connect-timeout", "15")),
@@ -101,7 +99,6 @@ func encodedRewrite(t *testing.T, g *gateway) {
 	}
 	g.apply(join(g.service("mq"), regex("mq", "/mq(/|$)(.*)", "/$2"), regex("sized", "/mq(/|$)(.*)", "/$2", "proxy-body-size", "20m"),
 		regex("query", "/mq/(.*)", "/v1/$1?from=$1"), regex("whole", "/(.*)", "/all/$1")))
-	g.settled()
 	for url, want := range map[string]string{
 		"mq.test/mq/api/queues/%2F/orders":         "/api/queues/%2F/orders",
 		"mq.test/mq/api/queues/%2f":                "/api/queues/%2f",
@@ -152,13 +149,14 @@ func rewriteElsewhere(t *testing.T, g *gateway) {
 
 // TestExplainRewrites: explain shows what peers and clients get.
 func TestExplainRewrites(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	g.apply(join(g.service("mq"), ingress("mq", "mq.test", "/mq(/|$)(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "/$2")),
 		ingress("old", "old.test", "/(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "https://new.test/$1"))))
 	for url, want := range map[string]string{
 		"http://mq.test/mq/api/queues/%2F/orders?a=b": "/api/queues/%2F/orders?a=b", "http://mq.test/mq/plain": "/plain", "http://old.test/x": "https://new.test/x",
 	} {
-		out, _ := exec.CommandContext(t.Context(), binary, "explain", url, "--config", filepath.Join(g.dir, "headgate.yaml")).CombinedOutput()
+		out, _ := g.Command("explain", url).CombinedOutput()
 		if !strings.Contains(string(out), want) {
 			t.Errorf("explain %s, want %q:\n%s", url, want, out)
 		}
@@ -171,7 +169,6 @@ func requestHostForPeers(t *testing.T, g *gateway) {
 	}
 	g.apply(join(g.service("echo"), rule("plain", "vh.test", "$host"), rule("usual", "usual.test", "$http_host"),
 		rule("wild", "*.vh.test", "$host"), rule("part", "*.part.test", "${host}.internal:8080"), rule("any", "", "$host")))
-	g.settled()
 	for host, want := range map[string]string{
 		"vh.test:8080": "vh.test", "VH.test": "vh.test", "usual.test:8080": "usual.test:8080", "a.vh.test:8080": "a.vh.test",
 		"a.part.test": "a.part.test.internal:8080", "any.test:81": "any.test",
@@ -206,7 +203,6 @@ endpoints: [{addresses: [%s]}]
 		a, err := g.try(request{url: "https://argocd.test/"})
 		return err == nil && a.echoed.Name == "argocd" && len(g.problemsOf("argocd")) == 0
 	})
-	g.settled()
 	g.wants("http://argocd.test/", "308")
 	if a := g.ask(request{url: "https://argocd.test/", sni: "other.test"}); a.status != http.StatusMisdirectedRequest {
 		t.Errorf("over a connection for another name: %d", a.status)
@@ -253,6 +249,7 @@ func secretWithoutHost(t *testing.T, g *gateway) {
 
 // Who claims a wildcard with TLS does not change the certificate of a host that has the default one.
 func TestWildcardLeavesDefaultCertificate(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	g.apply(join(
 		ingress("pay", "pay.corp.test", "/", "Prefix", "echo", tlsSection("", "pay.corp.test")),
@@ -271,6 +268,7 @@ func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 
 // A host that the default certificate is valid for keeps it when another namespace adds a path with its own certificate.
 func TestStrangerLeavesDefaultCertificate(t *testing.T) {
+	t.Parallel()
 	g := start(t, "defaultCertificate: default/corp\n")
 	manifests := join(g.service("echo"), tlsSecret(t, "corp", "corp", "*.corp.test"))
 	cases := map[string]struct{ namespace, want string }{
@@ -295,6 +293,7 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 
 // A younger Ingress of another namespace changes nothing for older paths.
 func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	g.apply(join(
 		ingress("site", "h.test", "/", "Prefix", "site", created("2020-01-01T00:00:00Z")),

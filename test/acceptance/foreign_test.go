@@ -8,8 +8,9 @@ import (
 )
 
 func TestAccessControlOfOtherProducts(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
-	_, port, _ := net.SplitHostPort(g.http)
+	_, port, _ := net.SplitHostPort(g.HTTP)
 	object := func(kind, metadata, spec string) string {
 		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, metadata, spec)
 	}

@@ -7,14 +7,11 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -26,114 +23,45 @@ import (
 	"headgate/test/product"
 )
 
-// binary is built once by TestMain.
-var binary string
-
-func TestMain(m *testing.M) { product.Main(m, &binary) }
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcollector")) }
 
 // gateway is one running headgate with its proxy.
 type gateway struct {
-	owner       *testing.T // the test that started it
-	t           *testing.T // the case that is running
-	dir         string
-	manifests   string
-	http, https string // "127.0.0.1:port"
-	log         *product.Log
-	applied     atomic.Int64
-	echoes      map[string]*echo
-	dns         *nameServer
+	*product.Gateway
+	owner  *testing.T // the test that started it
+	t      *testing.T // the case that is running
+	echoes map[string]*echo
+	dns    *nameServer
 }
 
-// start runs headgate with the usual configuration and extra top-level keys in YAML.
-func start(t *testing.T, extra string) *gateway {
+// start runs headgate with the usual configuration, extra top-level keys in YAML, and variables of its environment.
+func start(t *testing.T, extra string, variables ...string) *gateway {
 	t.Helper()
-	names := startNameServer(t)
-	p := product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", names.address, extra))
-	p.Start(binary)
-	g := &gateway{
-		owner: t, t: t, dir: p.Dir, manifests: p.Manifests, http: p.HTTP, https: p.HTTPS,
-		log: p.Log, echoes: map[string]*echo{}, dns: names,
-	}
-	g.apply("") // a case may begin with a look at the status
+	g := &gateway{owner: t, t: t, echoes: map[string]*echo{}, dns: startNameServer(t)}
+	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extra))
+	g.Env = append(g.Env, variables...)
+	g.Start()
+	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 	return g
 }
 
-// apply replaces the whole configuration with the given manifests and returns once it is served. Every
-// change carries a marker host of its own: when the marker answers, the change is live.
+// apply replaces the manifests of the case, and returns once they are in force.
 func (g *gateway) apply(manifests string) {
 	g.t.Helper()
-	n := g.applied.Add(1)
-	marker := fmt.Sprintf("marker-%d.invalid", n)
-	text := join(g.expand(manifests), ingress("marker", marker, "/", "Prefix", "marker", annotations("service-upstream", "false", "enable-global-auth", "false")), g.service("marker"))
-	temp := filepath.Join(g.manifests, ".case.yaml.tmp")
-	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
-		g.t.Fatal(err)
-	}
-	if err := os.Rename(temp, filepath.Join(g.manifests, "case.yaml")); err != nil {
-		g.t.Fatal(err)
-	}
-	var last answer
-	var err error
-	g.await("marker "+marker, func() bool {
-		last, err = g.try(request{url: "http://" + marker + "/"})
-		return err == nil && last.echoed.Name == "marker"
-	}, &last, &err)
-	g.awaitPassEnd()
-}
-
-// awaitPassEnd waits until status and explain know what the proxy serves: the daemon pushes first and publishes afterwards. It
-// answers this question only between two passes.
-func (g *gateway) awaitPassEnd() {
-	g.t.Helper()
-	g.await("the end of the pass", func() bool {
-		_, err := admin.AskApplied(g.t.Context(), filepath.Join(g.dir, "run"), "")
-		if err != nil {
-			g.t.Log(err)
-		}
-		return err == nil
-	})
-}
-
-// settled waits until no worker from before the last reload takes requests: for a tenth of a second some do, and the profiles
-// that the reload was for are not theirs.
-func (g *gateway) settled() {
-	g.t.Helper()
-	const workers = 2 // product.NewGateway configures so many
-	proxy, _ := g.status()["proxy"].(map[string]any)
-	master, _ := proxy["masterPid"].(float64)
-	g.await("the workers of the last reload alone take requests", func() bool {
-		children, err := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", int(master)))
-		if err != nil {
-			g.t.Fatal(err)
-		}
-		taking := 0
-		for _, pid := range strings.Fields(string(children)) {
-			title, err := os.ReadFile("/proc/" + pid + "/cmdline")
-			if strings.HasPrefix(string(title), "nginx: master process") {
-				return false // a new worker without its title yet: an old one would be counted in its place
-			}
-			if err == nil && strings.HasPrefix(string(title), "nginx: worker process") && !strings.Contains(string(title), "shutting down") {
-				taking++
-			}
-		}
-		return taking == workers
-	})
+	g.Write("case.yaml", join(g.expand(manifests), product.Class("edge")))
+	g.Settle(g.t)
 }
 
 // await polls until ok holds; the deadline is far beyond any time that a healthy gateway needs, and below the proxy's
 // time-outs of a minute, which must not be what makes ok hold.
 func (g *gateway) await(what string, ok func() bool, seen ...any) {
 	g.t.Helper()
-	deadline := time.After(45 * time.Second)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-deadline:
-			g.t.Fatalf("%s: not within 45 s; last seen: %+v; headgate status: %v\nheadgate's log:\n%s", what, seen, g.status(), g.log)
-		case <-tick.C:
+	product.Within(g.t, 45*time.Second, func() error {
+		if !ok() {
+			return fmt.Errorf("%s; last seen: %+v; problems: %v", what, seen, g.Status(g.t).Problems)
 		}
-	}
+		return nil
+	})
 }
 
 // request is one question to the gateway.
@@ -178,9 +106,9 @@ func (g *gateway) try(r request) (answer, error) {
 	}
 	transport := &http.Transport{
 		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			to := g.http
+			to := g.HTTP
 			if req.URL.Scheme == "https" {
-				to = g.https
+				to = g.HTTPS
 			}
 			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, to)
 		},
@@ -215,9 +143,7 @@ func (g *gateway) try(r request) (answer, error) {
 func (g *gateway) ask(r request) answer {
 	g.t.Helper()
 	a, err := g.try(r)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	return a
 }
 
@@ -230,25 +156,9 @@ func (g *gateway) wants(url, want string, header ...string) answer {
 		got += " " + a.echoed.Name
 	}
 	if got != want {
-		g.t.Errorf("GET %s %q: got %q, want %q (body %q); problems %v", url, header, got, want, a.body, g.status()["problems"])
+		g.t.Errorf("GET %s %q: got %q, want %q (body %q); problems %v", url, header, got, want, a.body, g.Status(g.t).Problems)
 	}
 	return a
-}
-
-// status gives the daemon's own account of itself.
-func (g *gateway) status() map[string]any {
-	g.t.Helper()
-	out, err := exec.CommandContext(context.Background(), binary, "status", "-o", "json",
-		"--config", filepath.Join(g.dir, "headgate.yaml")).Output()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		g.t.Fatal(err)
-	}
-	status := map[string]any{}
-	if err := json.Unmarshal(out, &status); err != nil {
-		g.t.Fatalf("headgate status -o json: %v in %q", err, out)
-	}
-	return status
 }
 
 // nameServer answers A queries from a table that a test may change; everything else does not exist.
@@ -260,9 +170,7 @@ type nameServer struct {
 func startNameServer(t *testing.T) *nameServer {
 	t.Helper()
 	packets, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	n := &nameServer{address: packets.LocalAddr().String()}
 	n.records.Store(&map[string]string{})
 	server := &dns.Server{PacketConn: packets, Handler: dns.HandlerFunc(n.answer)}

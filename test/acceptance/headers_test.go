@@ -5,10 +5,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/fcgi" //nolint:gosec // G504 concerns Go before 1.6.3
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 func configMapOf(name, data string) string {
@@ -18,9 +18,7 @@ func configMapOf(name, data string) string {
 // serving makes the backend of a Service something other than an echo.
 func (g *gateway) serving(name string, serve func(net.Listener, http.Handler) error, handler http.HandlerFunc) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	go func() { _ = serve(listener, handler) }()
 	g.owner.Cleanup(func() { _ = listener.Close() })
 	g.echoes[name] = &echo{name: name, address: listener.Addr().String()}
@@ -31,6 +29,7 @@ func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
 // Rows C01 and C02.
 func TestCORS(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	const on, origins, ac = "enable-cors", "cors-allow-origin", "Access-Control-"
 	g.apply(join(g.service("echo"), g.serving("broken", http.Serve, hangUp),
@@ -41,7 +40,6 @@ func TestCORS(t *testing.T) {
 		annotated("closed", on, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
 		ingress("broken", "broken.test", "/", "Prefix", "broken", annotations(on, "true")),
 	))
-	g.settled()
 	for _, c := range []struct {
 		request
 		status int
@@ -72,7 +70,7 @@ func TestCORS(t *testing.T) {
 	}
 	g.reportsOnce("wrong", "InvalidAnnotation", "is not an origin")
 	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
-		out, err := exec.CommandContext(t.Context(), binary, "explain", "--config", filepath.Join(g.dir, "headgate.yaml"), "--method", method, "http://any.test/").CombinedOutput()
+		out, err := g.Command("explain", "--method", method, "http://any.test/").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
 			t.Errorf("explain %s: %v\n%s", method, err, out)
 		}
@@ -81,6 +79,7 @@ func TestCORS(t *testing.T) {
 
 // Rows W14 and W16, and the other annotations that change headers.
 func TestHeaderAnnotations(t *testing.T) {
+	t.Parallel()
 	g := start(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
 	objects := join(g.service("echo"),
 		g.serving("app", http.Serve, func(w http.ResponseWriter, _ *http.Request) {
@@ -106,7 +105,6 @@ func TestHeaderAnnotations(t *testing.T) {
 		configMapOf("php", `SCRIPT_FILENAME: /www$fastcgi_script_name, ODD: '"; } \'`),
 	)
 	g.apply(join(objects, configMapOf("headers", `My-Custom-Header: "42", X: $remote_addr, X_Y: z, Strict-Transport-Security: max-age=7`)))
-	g.settled()
 	forged := []string{"X-Forwarded-Prefix: /forged", "Remote-User: root"}
 	a := g.wants("http://prefix.test/shop/a%2Fb?c", "200 echo", forged...)
 	g.carries(a.echoed.Header, "X-Forwarded-Prefix", "/test/shop", "Remote-User", "")

@@ -2,23 +2,17 @@ package acceptance
 
 import (
 	"bufio"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // echoed is what a backend was asked.
@@ -40,9 +34,7 @@ type echo struct {
 func startEcho(t *testing.T, name string) *echo {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	e := &echo{name: name, address: listener.Addr().String()}
 	server := &http.Server{Handler: e, ReadHeaderTimeout: 10 * time.Second}
 	go func() { _ = server.Serve(listener) }()
@@ -96,13 +88,7 @@ func (g *gateway) echo(name string) *echo {
 
 // service is a Service NAME:80 with one EndpointSlice at the echo of that name.
 func (g *gateway) service(name string) string {
-	return g.expand(fmt.Sprintf(`
----
-apiVersion: v1
-kind: Service
-metadata: {name: %[1]s}
-spec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80, targetPort: http}]}
-%[2]s`, name, slice(name+"-1", name, endpoint(name, ""))))
+	return "\n" + product.Service{Name: name, PortName: "web", PortFields: "targetPort: http", Spec: "clusterIP: 10.96.0.10"}.At(g.echo(name).address)
 }
 
 // slice is an EndpointSlice of a Service; every endpoint brings its own ports in this suite's one-backend slices.
@@ -150,12 +136,7 @@ metadata:
 %s  rules:
   - %s:
       paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]
----
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {name: edge}
-spec: {controller: headgate.io/ingress}
-`, name, metadata, spec, rule, path, pathType, service)
+`, name, metadata, spec, rule, path, pathType, service) + product.Class("edge")
 }
 
 // join puts manifests together; the class that each ingress() brings along is kept once.
@@ -194,34 +175,7 @@ func tlsSection(secret string, hosts ...string) string {
 	return "spec:tls: [{hosts: [\"" + strings.Join(hosts, "\", \"") + "\"]" + secret + "}]"
 }
 
-// tlsSecret is a Secret of type kubernetes.io/tls with a fresh self-signed certificate.
+// tlsSecret is a Secret with a fresh self-signed certificate.
 func tlsSecret(t *testing.T, name, commonName string, hosts ...string) string {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: commonName}, DNSNames: hosts,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	encode := func(kind string, b []byte) string {
-		return base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}))
-	}
-	return fmt.Sprintf(`
----
-apiVersion: v1
-kind: Secret
-metadata: {name: %s}
-type: kubernetes.io/tls
-data: {tls.crt: %s, tls.key: %s}
-`, name, encode("CERTIFICATE", der), encode("PRIVATE KEY", pkcs8))
+	return "\n" + product.TLSSecret(name, product.Issue(t, nil, commonName, hosts...))
 }

@@ -40,6 +40,7 @@ func (c *copies) await(g *gateway, target, method, host, body string) {
 }
 
 func TestMirror(t *testing.T) {
+	t.Parallel()
 	var originals, mirrored copies
 	mirrored.released = t.Context().Done()
 	backend, shadow, secure := httptest.NewServer(&originals), httptest.NewServer(&mirrored), httptest.NewTLSServer(&mirrored)
@@ -57,7 +58,6 @@ func TestMirror(t *testing.T) {
 		mirroring("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"), mirroring("inspected", shadow.URL, "enable-modsecurity", "true"),
 		mirroring("dead", "http://"+product.FreeAddress(t)), mirroring("missing", "http://missing.default.svc"), mirroring("wrong", "x y"),
 		mirroring("slow", shadow.URL+"/stall")))
-	g.settled()
 	post := func(url, body string, want int) {
 		g.t.Helper()
 		if a := g.ask(request{url: url, method: "POST", body: body, header: []string{"Content-Type: application/json"}}); a.status != want {
@@ -104,7 +104,7 @@ func TestMirror(t *testing.T) {
 			for range 50 {
 				g.wants("http://slow.test/", "200")
 			}
-			return strings.Contains(product.ErrorLogs(g.dir), "too many copies")
+			return strings.Contains(product.ErrorLogs(g.Dir), "too many copies")
 		})
 	})
 }

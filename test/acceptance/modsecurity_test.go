@@ -25,17 +25,18 @@ func startInspecting(t *testing.T, config string) *gateway {
 		ingress("base", "base.test", "/", "Prefix", "echo", annotations("enable-modsecurity", "true")),
 		ingress("crs", "crs.test", "/", "Prefix", "echo",
 			annotations("enable-modsecurity", "true", "enable-owasp-core-rules", "true", "modsecurity-transaction-id", "edge-$req_id"))))
-	g.settled()
 	return g
 }
 
 func TestModSecurityDetects(t *testing.T) {
+	t.Parallel()
 	g := startInspecting(t, "")
 	id := g.wants("http://crs.test/?"+scriptArgument, "200 echo").echoed.Header.Get("X-Request-Id")
-	g.await("the finding is logged with its ID", func() bool { return strings.Contains(product.ErrorLogs(g.dir), `[unique_id "edge-`+id+`"]`) })
+	g.await("the finding is logged with its ID", func() bool { return strings.Contains(product.ErrorLogs(g.Dir), `[unique_id "edge-`+id+`"]`) })
 }
 
 func TestModSecurityBlocks(t *testing.T) {
+	t.Parallel()
 	g := startInspecting(t, "modsecurity: {block: true, required: true}")
 	g.wants("http://crs.test/?q=shoes", "200 echo")
 	g.wants("http://crs.test/?"+scriptArgument, "403")
@@ -57,7 +58,6 @@ func TestModSecurityBlocks(t *testing.T) {
 	}
 	for _, size := range []string{"8k", "16k"} { // the second reload unloads the module
 		g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", size))))
-		g.settled()
 		g.wants("http://crs.test/?"+scriptArgument, "200 echo")
 	}
 }

@@ -57,7 +57,7 @@ func (g *gateway) call(host, message string) (*http.Response, string, error) {
 	protocols.SetHTTP2(true)
 	transport := &http.Transport{
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, g.https)
+			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, g.HTTPS)
 		},
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: host}, //nolint:gosec // the certificate is not what is looked at
 		Protocols:       protocols,
@@ -81,12 +81,12 @@ func (g *gateway) call(host, message string) (*http.Response, string, error) {
 
 // Row S14: backend-protocol GRPC and GRPCS, a call over h2 TLS, with trailers and metadata.
 func TestGRPCBackend(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
 	g.echoes["rpcs"] = startGRPC(t, "rpcs", &tls.Config{MinVersion: tls.VersionTLS12})
 	g.apply(join(g.service("rpc"), ingress("rpc", "rpc.test", "/", "Prefix", "rpc", annotations("backend-protocol", "GRPC")),
 		g.service("rpcs"), ingress("rpcs", "rpcs.test", "/", "Prefix", "rpcs", annotations("backend-protocol", "GRPCS"))))
-	g.settled()
 	const message = "\x00\x00\x00\x00\x05hello"
 	for _, host := range []string{"rpc.test", "rpcs.test"} {
 		res, body, err := g.call(host, message)
@@ -105,13 +105,9 @@ func TestGRPCBackend(t *testing.T) {
 func scrape(t *testing.T, address string) (text []byte, series map[string]float64) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+"/metrics", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	res, err := (&http.Client{Timeout: 10 * time.Second}).Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer func() { _ = res.Body.Close() }()
 	if text, err = io.ReadAll(res.Body); err != nil {
 		t.Fatal(err)
@@ -137,10 +133,10 @@ func scrape(t *testing.T, address string) (text []byte, series map[string]float6
 // Row I08, under our names: after traffic the daemon tells requests by host, Ingress, service and status; hosts without
 // an Ingress have no labels of their own.
 func TestMetricsAfterTraffic(t *testing.T) {
-	address := product.FreeAddress(t)
-	t.Setenv("HEADGATE_METRICS_LISTEN", address)
+	t.Parallel()
 	log := filepath.Join(product.PublicDir(t), "access.log")
 	g := start(t, fmt.Sprintf("accessLog: {path: %q, format: json}\n", log))
+	address := g.Metrics
 	g.apply(join(g.service("shop"), ingress("shop", "shop.test", "/", "Prefix", "shop"),
 		ingress("quiet", "quiet.test", "/", "Prefix", "shop", annotations("enable-access-log", "false"))))
 	for range 3 {

@@ -37,6 +37,7 @@ func (l eitherScheme) Accept() (net.Conn, error) {
 }
 
 func TestAutoHTTP(t *testing.T) {
+	t.Parallel()
 	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprint(r.TLS != nil, " ", r.RequestURI))
 	}))
@@ -47,7 +48,6 @@ func TestAutoHTTP(t *testing.T) {
 	g.echoes["both"] = &echo{address: backend.Listener.Addr().String()}
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both", annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
-	g.settled()
 	for range 4 { // also over kept connections
 		for _, target := range []string{"/a?b", "/a%2Fb?c"} {
 			for scheme, want := range map[string]string{"http": "false ", "https": "true "} {
@@ -60,12 +60,12 @@ func TestAutoHTTP(t *testing.T) {
 }
 
 func TestTraceContext(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	const parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
 	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {
 		g.apply(join(g.service("echo"),
 			ingress("a", "a.test", "/", "Prefix", "echo", annotations("enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", trust))))
-		g.settled()
 		h := g.wants("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").echoed.Header
 		if got := h.Get("Traceparent") + h.Get("Tracestate"); got != want {
 			t.Errorf("trust %s: the backend got %q, want %q", trust, got, want)

@@ -28,6 +28,7 @@ func basicAuth(user, password string) string {
 
 // Rows A01 and A03.
 func TestBasicAuth(t *testing.T) {
+	t.Parallel()
 	g := start(t, trusting)
 	basic := func(more ...string) []string {
 		return append([]string{"auth-type", "basic", "auth-secret", "users"}, more...)
@@ -43,7 +44,6 @@ func TestBasicAuth(t *testing.T) {
 			ingress("acme", "basic.test", "/.well-known/acme-challenge/x", "Exact", "echo", annotations(basic()...))))
 	}
 	apply(usersSecret("users", "auth", passwordFile))
-	g.settled()
 	g.carries(g.wants("http://basic.test/", "401").header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
 	for line := range strings.Lines(passwordFile) {
 		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
@@ -72,7 +72,7 @@ func TestBasicAuth(t *testing.T) {
 			g.wants("http://"+host+".test/", want[i], headers...)
 		}
 	}
-	if out := g.output("render"); strings.Contains(out, "{PLAIN}") || !strings.Contains(out, "setting/users-") {
+	if out := g.Output("render"); strings.Contains(out, "{PLAIN}") || !strings.Contains(out, "setting/users-") {
 		t.Errorf("render must show the lists of users without their content:\n%s", out)
 	}
 
@@ -89,6 +89,7 @@ func TestBasicAuth(t *testing.T) {
 
 // A version with a mistake is replaced by the last good one only if that admits nobody more.
 func TestLastGoodVersionAndAuth(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	const basic, here = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
 	cases := map[string]struct{ before, after, want string }{
@@ -107,18 +108,17 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 	}
 	g.apply(before)
 	g.apply(after)
-	g.settled()
 	for name, c := range cases {
 		g.wants("http://"+name+".test/", c.want)
 	}
 }
 
 func TestDigestAuth(t *testing.T) {
+	t.Parallel()
 	sum := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) } //nolint:gosec // RFC 7616
 	g := start(t, "")
 	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+sum("ann", "Staff", "secret")),
 		protected("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
-	g.settled()
 	const uri, url = "/a?b=1,2", "http://digest.test/a?b=1,2"
 	challenge := g.wants(url, "401").header.Get("WWW-Authenticate")
 	found := regexp.MustCompile(`^Digest .*realm="Staff", nonce="(\w+)"$`).FindStringSubmatch(challenge)

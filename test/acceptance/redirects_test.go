@@ -31,6 +31,7 @@ func (g *gateway) reportsOnce(name, reason, words string) {
 
 // Rows W02, W03, W05, W06 and W17.
 func TestRedirectAnnotations(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	const permanent, temporal = "permanent-redirect", "temporal-redirect"
 	g.apply(join(g.service("echo"),
@@ -55,7 +56,6 @@ func TestRedirectAnnotations(t *testing.T) {
 		annotated("port", "force-ssl-redirect", "true", "use-port-in-redirects", "true"),
 		annotated("push", "http2-push-preload", "true"),
 	))
-	g.settled()
 	for url, want := range map[string][2]string{
 		"http://root.test/?a=b":              {"302", "http://root.test/foo"},
 		"https://root.test:8443/":            {"302", "https://root.test:8443/foo"},
@@ -90,13 +90,13 @@ func TestRedirectAnnotations(t *testing.T) {
 }
 
 func TestServerAlias(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	shop := join(g.service("echo"), g.service("other"), tlsSecret(t, "shop", "shop", "shop.test"), tlsSecret(t, "store", "store", "store.test"),
 		ingress("shop", "shop.test", "/", "Prefix", "echo",
 			annotations("server-alias", "store.test, *.shop.test, ~^regex$", "upstream-vhost", "$host.internal"),
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
 	g.apply(shop)
-	g.settled()
 	for name, leaf := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
 		if a := g.wants("https://"+name+"/admin", "200 echo"); a.leaf != leaf || a.echoed.Host != name+".internal" {
 			t.Errorf("%s: certificate %q, Host %q", name, a.leaf, a.echoed.Host)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/test/product"
 )
 
 // withSecrets has SECRET and a name for its place wherever authors put credentials, in valid and in invalid objects.
@@ -48,19 +49,16 @@ func (g *gateway) withSecrets(secret string) string {
 }
 
 func TestOutputHasNoSecrets(t *testing.T) {
+	t.Parallel()
 	g := start(t, `allowedResponseHeaders: [X-Key]
 headers: {request: ["X-Edge-Key: hunter2request"], response: ["X-Edge-Key: hunter2response"]}
 globalSnippets: {http: 'map $http_a $known { hunter2table 1; }'}
 globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_set_header A hunter2global;"}
 `)
 	g.apply(g.withSecrets("hunter1"))
-	g.settled()
 	g.apply(g.withSecrets("hunter2"))
-	g.settled()
 	next := t.TempDir()
-	if err := os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.withSecrets("hunter3"))), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.withSecrets("hunter3"))), 0o600))
 	secret := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
 	check := func(what, text string, wanted ...string) {
 		t.Helper()
@@ -73,19 +71,19 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 			}
 		}
 	}
-	check("render", g.output("render", "--manifests", next), `"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
-	check("render as JSON", g.output("render", "--manifests", next, "-o", "json"), `"hash"`, `"notValidated"`)
-	check("diff", g.output("diff", "--manifests", next), "auth-url changed", "headers for auth-url changed", "auth-signin changed", "auth-secret changed",
+	check("render", g.Output("render", "--manifests", next), `"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
+	check("render as JSON", g.Output("render", "--manifests", next, "-o", "json"), `"hash"`, `"notValidated"`)
+	check("diff", g.Output("diff", "--manifests", next), "auth-url changed", "headers for auth-url changed", "auth-signin changed", "auth-secret changed",
 		"response header X-Key changed", "mirror-target changed", "rewrite-target changed", "parameters of FastCGI changed", "values of requestHeaderModifier changed",
 		"+ path prefix / with header x-key=[redacted]")
-	check("status", g.output("status", "-o", "json"), "bad-pattern", "bad-match")
+	check("status", g.Output("status", "-o", "json"), "bad-pattern", "bad-match")
 	for _, host := range []string{"auth", "custom", "snippet", "mirror", "rewrite", "value", "match", "filter", "bad-match", "bad-snippet"} {
-		check("explain of "+host, g.output("explain", "http://"+host+".test/", "-o", "json"), `"outcome"`)
+		check("explain of "+host, g.Output("explain", "http://"+host+".test/", "-o", "json"), `"outcome"`)
 	}
 	check("the API", g.inventory(), "header x-key=[redacted", "/check?key=[redacted]", "auth-url changed")
 
 	bundle := filepath.Join(t.TempDir(), "bundle.tgz")
-	check("support-bundle", g.output("support-bundle", "--out", bundle))
+	check("support-bundle", g.Output("support-bundle", "--out", bundle))
 	check("the bundle", unzipped(t, bundle), "/check?key=[secret ", "headers.request", "nginx.conf", "applied.json")
 }
 
@@ -95,12 +93,8 @@ func (g *gateway) inventory() string {
 	var all []byte
 	get := func(path string, into any) {
 		var answer json.RawMessage
-		if err := admin.Call(g.t.Context(), filepath.Join(g.dir, "run"), admin.Request{Path: path}, &answer); err != nil {
-			g.t.Fatal(err)
-		}
-		if err := json.Unmarshal(answer, into); err != nil {
-			g.t.Fatal(err)
-		}
+		product.Must(g.t, admin.Call(g.t.Context(), g.RuntimeDir, admin.Request{Path: path}, &answer))
+		product.Must(g.t, json.Unmarshal(answer, into))
 		all = append(all, answer...)
 	}
 	var routes, changes struct {
@@ -126,16 +120,10 @@ func (g *gateway) inventory() string {
 func unzipped(t *testing.T, path string) string {
 	t.Helper()
 	packed, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	r, err := gzip.NewReader(strings.NewReader(string(packed)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	text, err := io.ReadAll(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	return string(text)
 }

@@ -36,9 +36,7 @@ func snippetCases(t *testing.T) []snippetCase {
 	var cases []snippetCase
 	for _, file := range []string{"testdata/snippets-common.tsv", "testdata/snippets-details.tsv"} {
 		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		for line := range strings.Lines(string(text)) {
 			if id, _, _ := strings.Cut(line, "\t"); line[0] != '#' && id != "id" {
 				cases = append(cases, readSnippetCase(strings.ToLower(id), strings.TrimSpace(line)))
@@ -128,9 +126,7 @@ func sendCase(t *testing.T, address, host, written string) answer {
 	lines := strings.Split(written, " | ")
 	method, target, _ := strings.Cut(lines[0], " ")
 	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+address+target, strings.NewReader(map[string]string{"POST": "a body"}[method]))
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	for _, line := range lines[1:] {
 		name, value, _ := strings.Cut(strings.Replace(line, "from: ", from(""), 1), ": ")
 		req.Header.Add(name, value)
@@ -142,9 +138,7 @@ func sendCase(t *testing.T, address, host, written string) answer {
 	}
 	defer func() { _ = res.Body.Close() }()
 	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	return answer{status: res.StatusCode, header: res.Header, body: string(body)}
 }
 
@@ -191,6 +185,7 @@ func (c snippetCase) run(t *testing.T, address string, app, auth *pageServer, ot
 
 // TestSnippetCases runs the tables against headgate. Plain nginx must pass those that claim to show its behaviour.
 func TestSnippetCases(t *testing.T) {
+	t.Parallel()
 	cases := snippetCases(t)
 	var httpSnippet, mainSnippet string
 	manifests := []string{usersSecret("users", "auth", passwordFile)}
@@ -208,19 +203,18 @@ func TestSnippetCases(t *testing.T) {
 		problems = g.messages()
 		return problems["bad-regex"] != "" && strings.Contains(problems["s60"], "main-snippet") && problems["s46"] == ""
 	}, &problems)
-	g.apply(all) // its marker comes after whatever the ConfigMap caused
-	g.settled()
+	g.Settle(t)
 	for _, c := range cases {
 		g.scene(c.id, func(t *testing.T) {
 			if strings.HasPrefix(c.id, "rule-") {
 				needDebianModule(t, "ModSecurity")
 			}
-			c.run(t, g.http, app, auth, func(kind, rest string) bool {
+			c.run(t, g.HTTP, app, auth, func(kind, rest string) bool {
 				switch kind {
 				case "setting":
-					return strings.Contains(g.output("explain", "http://"+c.hosts[0]+"/"), rest)
+					return strings.Contains(g.Output("explain", "http://"+c.hosts[0]+"/"), rest)
 				case "port":
-					return !regexp.MustCompile(`listen [^;/]*\b` + strings.Fields(rest)[0] + `\b`).MatchString(g.nginxConf())
+					return !regexp.MustCompile(`listen [^;/]*\b` + strings.Fields(rest)[0] + `\b`).MatchString(g.NginxConf())
 				}
 				return kind == "problem" && problems[c.id] != "" && strings.Contains(problems[c.id], rest)
 			})
@@ -229,7 +223,7 @@ func TestSnippetCases(t *testing.T) {
 			}
 		})
 	}
-	if text := regexp.MustCompile(`X-Tenant|coffee|robots|k-100|</head>|demobot`).FindString(g.nginxConf()); text != "" {
+	if text := regexp.MustCompile(`X-Tenant|coffee|robots|k-100|</head>|demobot`).FindString(g.NginxConf()); text != "" {
 		t.Errorf("nginx.conf holds %q of a snippet", text)
 	}
 
@@ -243,21 +237,10 @@ func TestSnippetCases(t *testing.T) {
 // messages joins those of the problems of each object.
 func (g *gateway) messages() map[string]string {
 	byName := map[string]string{}
-	all, _ := g.status()["problems"].([]any)
-	for _, one := range all {
-		fields, _ := one.(map[string]any)
-		byName[fmt.Sprint(fields["name"])] += fmt.Sprintln(fields["message"])
+	for _, p := range g.Status(g.t).Problems {
+		byName[p.Name] += p.Message + "\n"
 	}
 	return byName
-}
-
-func (g *gateway) nginxConf() string {
-	g.t.Helper()
-	text, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	return string(text)
 }
 
 // startPlainNginx pastes the snippets where ingress-nginx does, and returns the address.
@@ -271,14 +254,10 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 		conf += fmt.Sprintf("server { listen %s; server_name %s; %s\nlocation %s { proxy_set_header Host $host; %s\nproxy_pass http://upstream_balancer; } }\n",
 			address, strings.Join(c.hosts, " "), c.snippets[snippet.Server], c.path, c.snippets[snippet.Configuration])
 	}
-	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600))
 	cmd, log := exec.CommandContext(t.Context(), product.Proxy(), "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;"), &product.Log{}
 	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	g.await("plain nginx answers", func() bool { return sendCase(t, address, "s22.test", "GET /").status != 0 }, log)
 	return address
@@ -286,6 +265,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 
 // The compatibility page names TestSnippetCases as the proof of each directive.
 func TestSnippetCasesAreComplete(t *testing.T) {
+	t.Parallel()
 	var all string
 	for _, c := range snippetCases(t) {
 		all += fmt.Sprint(c.snippets)

@@ -7,11 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 const inLocation, inServer = "configuration-snippet", "server-snippet"
 
 func TestSnippetsBesideOtherObjects(t *testing.T) {
+	t.Parallel()
 	g := start(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
 	secure := g.startPageServer("secure", httptest.NewTLSServer)
 	on := func(name, path string, more ...string) string {
@@ -26,7 +29,6 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(inServer, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
 		protected("token", inLocation, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
 	g.apply(join(fixed, protected("edited"), protected("regex", inLocation, "rewrite ^/a /b;")))
-	g.settled()
 
 	g.scene("a snippet stays within its Ingress", func(*testing.T) {
 		g.wants("http://shared.test/?ban=1", "403")
@@ -64,15 +66,13 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 	g.scene("explain and diff show rules but no tokens", func(t *testing.T) {
 		dir := t.TempDir()
 		next := join(g.service("echo"), protected("token", inLocation, "proxy_set_header Authorization n3ws3cret; expires 1h;"))
-		if err := os.WriteFile(filepath.Join(dir, "next.yaml"), []byte(next), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, os.WriteFile(filepath.Join(dir, "next.yaml"), []byte(next), 0o600))
 		for want, args := range map[string][]string{
 			"configuration-snippet: set request header Authorization": {"explain", "http://token.test/"},
 			"cache time: 1h":          {"diff", "--manifests", dir},
 			`"program": "[redacted]"`: {"render", "--manifests", dir},
 		} {
-			if out := g.output(args...); !strings.Contains(out, want) || strings.Contains(out, "s3cret") {
+			if out := g.Output(args...); !strings.Contains(out, want) || strings.Contains(out, "s3cret") {
 				t.Errorf("%v does not show %q, or shows a token:\n%s", args, want, out)
 			}
 		}
@@ -86,6 +86,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 
 // TestSnippetsAndPlainRoutes has no global snippet, so other routes have no steps.
 func TestSnippetsAndPlainRoutes(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	slow := g.startAuthServer("slow", httptest.NewServer)
 	canary := func(host string) string {
@@ -98,7 +99,6 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 		protected("slow-regex", inLocation, `if ($uri ~ "^/(a+)+$") { return 403; }`),
 		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow", annotations(inLocation, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
 		protected("large", inLocation, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
-	g.settled()
 	g.wants("http://a.test/to/pages", "200 other")
 	g.wants("http://a.test/", "410 other")
 	g.wants("http://open.test/", "200 echo")
@@ -110,10 +110,8 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 		t.Errorf("HSTS: %q", got)
 	}
 
-	conn, err := net.Dial("tcp", g.http)
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn, err := net.Dial("tcp", g.HTTP)
+	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_, _ = conn.Write([]byte("GET / HTTP/1.1\r\nHost: one.test\r\nVerdict: hang\r\n\r\n"))
 	g.await("a request is in flight", func() bool { return slow.asked.Load() > 0 })
@@ -124,10 +122,10 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 
 // Row I05.
 func TestSnippetsIgnored(t *testing.T) {
+	t.Parallel()
 	g := start(t, "snippets: ignore\n")
 	g.apply(join(g.service("echo"), protected("redirect", inLocation, "return 302 /a;"), protected("ban", inServer, "location /a { deny all; }"),
 		ingress("typed", "typed.test", "/", "Prefix", "echo", "annotations: {headgate.io/deny-paths: /a}")))
-	g.settled()
 	g.wants("http://redirect.test/", "200 echo")
 	g.wants("http://ban.test/", "503")
 	g.wants("http://typed.test/", "200 echo")

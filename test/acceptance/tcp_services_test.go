@@ -17,9 +17,7 @@ import (
 func lineServer(t *testing.T, name string) int {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {
@@ -52,6 +50,7 @@ func exchangeLines(address, text string) string {
 
 // Row I03.
 func TestTCPServices(t *testing.T) {
+	t.Parallel()
 	g := start(t, "compat: {ingressNginx: {tcpServices: ingress-nginx/tcp-services}}")
 	address, one, two := product.FreeAddress(t), lineServer(t, "one"), lineServer(t, "two")
 	const header = "PROXY TCP4 192.0.2.7 192.0.2.8 7 8\r\n"

@@ -8,8 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +17,7 @@ import (
 
 	"headgate/sync/answers/overview"
 	"headgate/sync/telemetry/traffic"
+	"headgate/test/product"
 )
 
 const (
@@ -62,6 +61,7 @@ func moodyService(t *testing.T) string {
 }
 
 func TestTracing(t *testing.T) {
+	t.Parallel()
 	c := startCollector(t)
 	settings := func(more string) string {
 		return fmt.Sprintf("tracing: {endpoint: 'http://%s', interval: 20ms, %s}", c.address, more)
@@ -80,46 +80,32 @@ func TestTracing(t *testing.T) {
 		site("trusting", "echo", "enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", "true"),
 		site("guarded", "echo", "auth-url", "http://moody.default.svc/", "auth-response-headers", "Seen"),
 		site("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
-	g.settled()
-	run := func(name string, f func(t *testing.T)) {
-		t.Run(name, func(t *testing.T) {
-			g.t = t
-			defer func() { g.t = g.owner }()
-			f(t)
-		})
-	}
 	sent := func(url string, header ...string) (traceparent, tracestate string) {
 		h := g.wants(url, "200 echo", header...).echoed.Header
 		return strings.Join(h.Values("Traceparent"), ","), h.Get("Tracestate")
 	}
-	file := filepath.Join(g.dir, "headgate.yaml")
+	file := g.Config
 	configuration, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	reload := func(tracing string) {
-		if err := os.WriteFile(file, []byte(strings.Replace(string(configuration), settings("share: 0%, propagateUnsampled: true"), tracing, 1)), 0o600); err != nil {
-			g.t.Fatal(err)
-		}
-		if out, err := exec.Command(binary, "reload", "--config", file).CombinedOutput(); err != nil {
+		product.Must(g.t, os.WriteFile(file, []byte(strings.Replace(string(configuration), settings("share: 0%, propagateUnsampled: true"), tracing, 1)), 0o600))
+		if out, err := g.Command("reload").CombinedOutput(); err != nil {
 			g.t.Fatalf("reload: %v: %s", err, out)
 		}
-		g.settled()
+		g.Settle(g.t)
 	}
 	scrape := func() string {
 		address := regexp.MustCompile(`metrics: {listen: "(.*?)"`).FindSubmatch(configuration)[1]
 		req, _ := http.NewRequest(http.MethodGet, "http://"+string(address)+"/metrics", nil)
 		req.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;q=0.5")
 		res, err := (&http.Client{Timeout: time.Minute}).Do(req)
-		if err != nil {
-			g.t.Fatal(err)
-		}
+		product.Must(g.t, err)
 		defer func() { _ = res.Body.Close() }()
 		body, _ := io.ReadAll(res.Body)
 		return string(body)
 	}
 
-	run("unsampled requests get a context, or keep theirs", func(t *testing.T) {
+	g.scene("unsampled requests get a context, or keep theirs", func(t *testing.T) {
 		if got, state := sent("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1"); "traceparent: "+got != unsampledParent || state != "a=1" {
 			t.Errorf("the backend got %q and %q", got, state)
 		}
@@ -137,7 +123,7 @@ func TestTracing(t *testing.T) {
 			t.Errorf("without tracing, the backend got %q", got)
 		}
 	})
-	run("a sampled trace is continued", func(t *testing.T) {
+	g.scene("a sampled trace is continued", func(t *testing.T) {
 		got, state := sent("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush", "Cookie: a=hush", "User-Agent: a\xffb")
 		s := c.await(g, "/cart/7", "GET /cart, pick, GET")
 		if got != "00-"+clientTrace+"-"+s[2].ID+"-01" || state != "a=1" || s[0].Trace != clientTrace || s[0].Parent != clientSpan || s[0].State != state ||
@@ -150,14 +136,14 @@ func TestTracing(t *testing.T) {
 		exemplar := regexp.MustCompile(`request_duration_seconds_bucket{host="shop.test",.* # {trace_id="` + clientTrace + `"}`)
 		g.await("an exemplar", func() bool { return exemplar.MatchString(scrape()) })
 	})
-	run("an auth server gets the same context", func(t *testing.T) {
+	g.scene("an auth server gets the same context", func(t *testing.T) {
 		h := g.wants("http://guarded.test/guarded", "200 echo", sampledParent).echoed.Header
 		s := c.await(g, "/guarded", "GET /, pick, GET")
 		if want := "00-" + clientTrace + "-" + s[2].ID + "-01"; h.Get("Seen") != want || !slices.Equal(h["Traceparent"], []string{want}) {
 			t.Errorf("the backend got %v, want %s", h, want)
 		}
 	})
-	run("each try says how it ended", func(t *testing.T) {
+	g.scene("each try says how it ended", func(t *testing.T) {
 		got := g.wants("http://moody.test/busy-once", "200", sampledParent).header.Get("Seen")
 		s := c.await(g, "/busy-once", "GET /, pick, GET !503, pick, GET")
 		s[4].has(t, "http.request.resend_count=1", "headgate.try.reason=503")
@@ -172,7 +158,7 @@ func TestTracing(t *testing.T) {
 		g.wants("http://unknown.test/nowhere", "404", sampledParent, "User-Agent: "+strings.Repeat("a", 5000))
 		c.await(g, "/nowhere", "GET")[0].has(t, "user_agent.original=<nil>")
 	})
-	run("errors are exported under the ID that the backend got", func(t *testing.T) {
+	g.scene("errors are exported under the ID that the backend got", func(t *testing.T) {
 		got := g.wants("http://moody.test/fail", "500").header.Get("Seen")
 		s := c.await(g, "/fail", "GET / !500, pick, GET !500")
 		s[0].has(t, "headgate.sampling.reason=error")
@@ -184,12 +170,12 @@ func TestTracing(t *testing.T) {
 			t.Errorf("spans: %+v", s)
 		}
 	})
-	run("top names the route that fails", func(*testing.T) {
+	g.scene("top names the route that fails", func(*testing.T) {
 		var o overview.Overview
 		g.await("figures and an item for empty.test", func() bool {
 			g.wants("http://empty.test/", "503")
 			g.wants("http://shop.test/cart", "200 echo")
-			out, err := exec.Command(binary, "top", "-o", "json", "--config", file).Output()
+			out, err := g.Command("top", "-o", "json").Output()
 			return err == nil && json.Unmarshal(out, &o) == nil &&
 				slices.ContainsFunc(o.Attention, func(a overview.Attention) bool { return a.Remedy == "headgate backends default/empty/80" }) &&
 				slices.ContainsFunc(o.Traffic.Busiest, func(r traffic.RouteFigures) bool {
@@ -197,14 +183,14 @@ func TestTracing(t *testing.T) {
 				})
 		}, &o)
 	})
-	run("slow requests are exported without having had a context", func(t *testing.T) {
+	g.scene("slow requests are exported without having had a context", func(t *testing.T) {
 		reload(settings("share: 0%, slow: 50ms"))
 		if got := g.wants("http://moody.test/slow", "200").header.Get("Seen"); got != "" {
 			t.Errorf("the backend got %q", got)
 		}
 		c.await(g, "/slow", "GET /, pick, GET")[0].has(t, "headgate.sampling.reason=slow")
 	})
-	run("annotations win over the configuration", func(t *testing.T) {
+	g.scene("annotations win over the configuration", func(t *testing.T) {
 		reload(settings("share: 100%, allRoutes: false, trustIncoming: false"))
 		if got, _ := sent("http://shop.test/cart/quiet"); got != "" {
 			t.Errorf("the backend of a route that is not traced got %q", got)
@@ -218,7 +204,7 @@ func TestTracing(t *testing.T) {
 			t.Errorf("spans: %+v", s)
 		}
 	})
-	run("off", func(t *testing.T) {
+	g.scene("off", func(t *testing.T) {
 		reload("")
 		if got, _ := sent("http://named.test/quiet"); got != "" || strings.Contains(scrape(), "# EOF") {
 			t.Errorf("the backend got %q, or the metrics are still OpenMetrics", got)

@@ -18,6 +18,7 @@ func (g *gateway) asksServer(s *authServer, times int64, r request) {
 
 // A check decides about the request that is served, also where every client is a trusted proxy.
 func TestChecksBehindProxies(t *testing.T) {
+	t.Parallel()
 	runAuthCases(t, trusting+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, *authServer){
 		"the server": serverGetsRoutedHost, "the backend": backendGetsCheckedHost, "conditions and redirects": rulesGetRoutedHost,
 		"ExternalAuth": routeAuthGetsRoutedHost, "cache": verdictsStayWithCredentials,
@@ -86,7 +87,7 @@ func rulesGetRoutedHost(g *gateway, _ *authServer) {
 
 // edgeGateway is a Gateway on the port of the Ingresses.
 func (g *gateway) edgeGateway() string {
-	_, port, _ := strings.Cut(g.http, ":")
+	_, port, _ := strings.Cut(g.HTTP, ":")
 	return `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: ` + port + `, protocol: HTTP}]}}
@@ -147,6 +148,7 @@ func verdictsStayWithCredentials(g *gateway, s *authServer) {
 
 // The gateway removes these headers unless a trusted proxy sent them.
 func TestBansOnRemovedHeaders(t *testing.T) {
+	t.Parallel()
 	for config, admitted := range map[string]string{"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403"} {
 		g := start(t, config)
 		const address, user, ban = "CF-Connecting-IP: 203.0.113.5", "X-Forwarded-User: ann", `if ($http_cf_connecting_ip != "") { return 403; }`
@@ -175,7 +177,6 @@ func TestBansOnRemovedHeaders(t *testing.T) {
 			}
 		}
 		g.apply(join(all...))
-		g.settled()
 		for name := range bans {
 			g.wants("http://"+name+".test/", "200 echo")
 			g.wants("http://"+name+".test/", "403", address)

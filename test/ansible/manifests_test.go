@@ -13,7 +13,7 @@ import (
 
 func TestTheRoleAppliesManifests(t *testing.T) {
 	g := product.NewGateway(t, "")
-	g.Start(binary)
+	g.Start()
 	s := newSite(t, "edge1")
 	s.vars["edge_config_file"] = g.Config
 	write(t, filepath.Join(s.dir, "ready.yml"), strings.Replace(onlyConfigure, "configure", "ready", 1))
@@ -38,7 +38,7 @@ func TestTheRoleAppliesManifests(t *testing.T) {
 
 func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
 	g := product.NewGateway(t, "vip: {interface: lo, addresses: [192.0.2.10]}")
-	g.Start(binary)
+	g.Start()
 	awaitReady(t, g.RuntimeDir)
 	s := newSite(t, "edge1")
 	s.vars["edge_config_file"], s.vars["edge_wait_seconds"] = g.Config, 1

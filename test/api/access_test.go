@@ -15,6 +15,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/dashboard"
 	"headgate/sync/run/daemon"
+	"headgate/test/product"
 )
 
 func cookieOf(t *testing.T, a answer) string {
@@ -25,6 +26,7 @@ func cookieOf(t *testing.T, a answer) string {
 }
 
 func TestWhoMayLook(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, standalone).start(t)
 	own := "Origin: http://" + h.dashboard
 	viewer := h.run(t, 0, "token", "create", "wall")
@@ -78,7 +80,7 @@ func TestWhoMayLook(t *testing.T) {
 		awaitLine(t, stream, "retry")
 		h.run(t, 0, "token", "revoke", "brief")
 		rest, err := io.ReadAll(stream.Body)
-		must(t, err)
+		product.Must(t, err)
 		lacks(t, string(rest), "revokeToken")
 		h.call(t, 401, "GET /status", "", bearer(token))
 		h.call(t, 401, "GET /status", "", noToken, session)
@@ -86,49 +88,51 @@ func TestWhoMayLook(t *testing.T) {
 
 	t.Run("tokens of the configuration follow a reload", func(t *testing.T) {
 		token := strings.Repeat("fleet", 8)
-		h.configure(t, fmt.Sprintf("  tokens: [{name: fleet, role: viewer, sha256: %x}]\n%s", sha256.Sum256([]byte(token)), standalone))
+		h.configure(fmt.Sprintf("  tokens: [{name: fleet, role: viewer, sha256: %x}]\n%s", sha256.Sum256([]byte(token)), standalone))
 		h.run(t, 0, "reload")
 		has(t, h.call(t, 200, "GET /session", "", bearer(token)).body, "token fleet", "viewer")
-		h.configure(t, standalone)
+		h.configure(standalone)
 		h.run(t, 0, "reload")
 		h.call(t, 401, "GET /session", "", bearer(token))
 	})
 
-	stored, err := os.ReadFile(filepath.Join(h.dir, "state", "credentials.json"))
-	must(t, err)
+	stored, err := os.ReadFile(filepath.Join(h.Dir, "state", "credentials.json"))
+	product.Must(t, err)
 	_, code, _ := strings.Cut(link, "=")
 	_, session, _ := strings.Cut(cookie, "=")
-	lacks(t, string(stored)+h.log.String()+h.run(t, 0, "token", "list"), h.token, viewer, code, session)
+	lacks(t, string(stored)+h.Log.String()+h.run(t, 0, "token", "list"), h.token, viewer, code, session)
 
 	// The daemon starts while its port is in use, takes it later, and still knows its sessions.
-	h.stop()
+	h.Stop()
 	other, err := net.Listen("tcp", h.dashboard)
-	must(t, err)
+	product.Must(t, err)
 	h.start(t)
 	has(t, h.run(t, 1, "dashboard"), "address already in use", "dashboard.listen")
-	must(t, other.Close())
+	product.Must(t, other.Close())
 	h.logs(t, "the dashboard is served")
 	h.call(t, 200, "DELETE /session", "", noToken, cookie, own)
 	h.call(t, 401, "GET /session", "", noToken, cookie)
 }
 
 func TestAListenerKeepsThePortOfTheDashboard(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, "")
-	h.dashboard = h.http
-	h.configure(t, standalone)
+	h.dashboard = h.HTTP
+	h.configure(standalone)
 	h.start(t).serves(t, "localhost", 404)
 	has(t, h.run(t, 1, "dashboard"), "for something else")
 }
 
 func TestPublishing(t *testing.T) {
+	t.Parallel()
 	const name = "Host: edge.test"
-	h := newHost(t, "  url: https://edge.test/\n  service: edge/dashboard\nstandalone: true").start(t)
+	h := newHost(t, "  url: https://edge.test/\n  service: edge/dashboard\nstandalone: true\nupstreams: {}").start(t)
 	h.call(t, 200, "PUT /manifests/dashboard", `{apiVersion: v1, kind: Service, metadata: {name: dashboard, namespace: edge}, spec: {ports: [{port: 80}]}}
 `+ingress("dashboard, namespace: edge", "edge.test", "dashboard"))
-	public := "https://" + h.https
+	public := "https://" + h.HTTPS
 	send(t, 401, "GET", public+"/api/v1/status", "", name)
 	send(t, 200, "GET", public+"/api/v1/status", "", name, "Authorization: Basic eDp5", "X-Headgate-Token: "+h.token)
-	send(t, 403, "GET", "http://"+h.http+"/api/v1/status", "", name, bearer(h.token))
+	send(t, 403, "GET", "http://"+h.HTTP+"/api/v1/status", "", name, bearer(h.token))
 
 	link := decode[dashboard.Link](t, h.run(t, 0, "dashboard", "-o", "json"))
 	login := send(t, 303, "GET", public+strings.TrimPrefix(link.PublicURL, "https://edge.test"), "", name)
@@ -145,6 +149,7 @@ func TestPublishing(t *testing.T) {
 }
 
 func TestNobodyElseGetsTheHostOfTheDashboard(t *testing.T) {
+	t.Parallel()
 	const name = "Host: edge.test"
 	h := newHost(t, "  url: https://Edge.test/\n  service: edge/dashboard\n"+standalone).start(t)
 	annotated := func(annotation string) string {
@@ -157,7 +162,7 @@ func TestNobodyElseGetsTheHostOfTheDashboard(t *testing.T) {
 		{"other", "''", "other.test"},
 	} {
 		h.call(t, 200, "PUT /manifests/other?force", backend(t, "web")+ingress(c[0], c[1], "web"))
-		send(t, 200, "GET", "http://"+h.http+"/login", "", "Host: "+c[2])
-		send(t, 404, "GET", "http://"+h.http+"/login?code=abc", "", name)
+		send(t, 200, "GET", "http://"+h.HTTP+"/login", "", "Host: "+c[2])
+		send(t, 404, "GET", "http://"+h.HTTP+"/login?code=abc", "", name)
 	}
 }

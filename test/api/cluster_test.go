@@ -6,15 +6,17 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 func TestApplyBesideACluster(t *testing.T) {
+	t.Parallel()
 	cluster := harness.Start(t)
 	inCluster := func(name, host string) {
 		cluster.Apply(t, ingress(name+", namespace: default, annotations: {kubernetes.io/ingress.class: headgate}", host, "web"))
 	}
 	inCluster("theirs", "theirs.test")
-	h := newHost(t, "upstreams: {allowLoopback: true}\nstatus: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
+	h := newHost(t, "status: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
 	web := backend(t, "web")
 	has(t, h.call(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).body, "the cluster defines it already")
@@ -23,7 +25,7 @@ func TestApplyBesideACluster(t *testing.T) {
 	h.serves(t, "theirs.test", 200)
 
 	inCluster("mine", "later.test")
-	eventually(t, "the second definition is reported", func() bool {
+	product.Until(t, "the second definition is reported", func() bool {
 		return strings.Contains(h.call(t, 200, "GET /problems", "").body, "the applied one is served")
 	})
 	h.serves(t, "mine.test", 200)
@@ -33,7 +35,7 @@ func TestApplyBesideACluster(t *testing.T) {
 	h.serves(t, "outage.test", 200)
 
 	// After a restart without the cluster, nothing can be checked, and nothing is lost.
-	h.stop()
+	h.Stop()
 	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood })
 	h.readAll(t)
 	has(t, h.call(t, 503, "DELETE /manifests/shop", "").body, "has not read its source")

@@ -8,67 +8,43 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"headgate/sync/api/admin"
 	"headgate/sync/host/socket"
 	"headgate/test/product"
 )
 
-var binary string
-
-func TestMain(m *testing.M) { product.Main(m, &binary) }
-
-const patience = 2 * time.Minute
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcluster")) }
 
 // host is a daemon with its proxy, and a token of the role admin.
 type host struct {
-	dir, http, https, dashboard string
-	token                       string
-	log                         *product.Log
-	stop                        func()
-	document                    *document
+	*product.Gateway
+	dashboard, token string
+	document         *document
+	started          int // where the log of the newest daemon begins
 }
 
 // newHost writes a configuration; nothing runs yet.
 func newHost(t *testing.T, keys string) *host {
 	t.Helper()
-	product.LookAt(t)
-	h := &host{dir: product.PublicDir(t), document: newDocument(t)}
-	h.http, h.https, h.dashboard = product.FreeAddress(t), product.FreeAddress(t), product.FreeAddress(t)
-	h.configure(t, keys)
+	h := &host{Gateway: product.NewGateway(t, ""), dashboard: product.FreeAddress(t), document: newDocument(t)}
+	h.Env = append(h.Env, "SUDO_USER=alice")
+	h.configure(keys)
 	return h
 }
 
-// configure appends keys to the section dashboard: those that are indented belong to it.
-func (h *host) configure(t *testing.T, keys string) {
-	t.Helper()
-	write(t, filepath.Join(h.dir, "headgate.yaml"), fmt.Sprintf(`
-listeners: {http: [%q], https: [%q]}
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}
-metrics: {listen: "127.0.0.1:0"}
-stateDir: %s/state
-runtimeDir: %[3]s/run
-dashboard:
-  listen: %q
-%s`, h.http, h.https, h.dir, h.dashboard, keys))
-}
-
-func (h *host) command(args ...string) *exec.Cmd {
-	cmd := exec.Command(binary, append(args, "--config", filepath.Join(h.dir, "headgate.yaml"))...)
-	cmd.Env = append(product.Environment(), "SUDO_USER=alice")
-	return cmd
+// configure appends keys to the section dashboard: those that are indented belong to it. There is no source unless keys name one.
+func (h *host) configure(keys string) {
+	if !strings.Contains(keys, "manifests:") {
+		keys += "\nmanifests: []"
+	}
+	h.Configure(fmt.Sprintf("dashboard:\n  listen: %q\n%s", h.dashboard, keys))
 }
 
 func (h *host) start(t *testing.T) *host {
@@ -78,20 +54,9 @@ func (h *host) start(t *testing.T) *host {
 
 func (h *host) startUntil(t *testing.T, ready func(admin.Status) bool) *host {
 	t.Helper()
-	cmd, log := h.command("run"), &product.Log{}
-	cmd.Stdout, cmd.Stderr, h.log = log, log, log
-	must(t, cmd.Start())
-	h.stop = sync.OnceFunc(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		if err := cmd.Wait(); err != nil || t.Failed() || strings.Contains(log.String(), "panic") {
-			t.Errorf("the daemon ended with %v:\n%s", err, log)
-		}
-	})
-	t.Cleanup(h.stop)
-	eventually(t, "the daemon is ready", func() bool {
-		s, err := admin.Ask(t.Context(), filepath.Join(h.dir, "run"))
-		return err == nil && ready(s)
-	})
+	h.started = len(h.Log.String())
+	h.Start()
+	h.Await(t, "the daemon is ready", ready)
 	if h.token == "" {
 		h.token = h.run(t, 0, "token", "create", "ci", "--role", "admin")
 	}
@@ -102,7 +67,7 @@ func (h *host) startUntil(t *testing.T, ready func(admin.Status) bool) *host {
 func (h *host) run(t *testing.T, code int, args ...string) string {
 	t.Helper()
 	var out, errOut bytes.Buffer
-	cmd := h.command(args...)
+	cmd := h.Command(args...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	if err := cmd.Run(); cmd.ProcessState.ExitCode() != code {
 		t.Fatalf("headgate %v: %v, want exit code %d\n%s%s", args, err, code, &out, &errOut)
@@ -122,17 +87,17 @@ type answer struct {
 func open(t *testing.T, method, url, body string, header ...string) *http.Response {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
-	must(t, err)
+	product.Must(t, err)
 	for _, line := range header {
 		name, value, _ := strings.Cut(line, ": ")
 		r.Header.Set(name, value)
 	}
 	r.Host = r.Header.Get("Host")
-	client := http.Client{Timeout: patience, CheckRedirect: socket.NoRedirect, Transport: &http.Transport{
+	client := http.Client{Timeout: product.Patience, CheckRedirect: socket.NoRedirect, Transport: &http.Transport{
 		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the default certificate
 	}}
 	res, err := client.Do(r)
-	must(t, err)
+	product.Must(t, err)
 	t.Cleanup(func() { _ = res.Body.Close() })
 	return res
 }
@@ -141,7 +106,7 @@ func send(t *testing.T, status int, method, url, body string, header ...string) 
 	t.Helper()
 	res := open(t, method, url, body, header...)
 	text, err := io.ReadAll(res.Body)
-	must(t, err)
+	product.Must(t, err)
 	if status != anyStatus && res.StatusCode != status {
 		t.Fatalf("%s %s %q: status %d, want %d: %s", method, url, header, res.StatusCode, status, text)
 	}
@@ -167,24 +132,19 @@ func (h *host) call(t *testing.T, status int, route, body string, header ...stri
 // serves asks the proxy once: a change is served when its answer has come.
 func (h *host) serves(t *testing.T, name string, status int) {
 	t.Helper()
-	send(t, status, "GET", "http://"+h.http+"/", "", "Host: "+name)
+	send(t, status, "GET", "http://"+h.HTTP+"/", "", "Host: "+name)
 }
 
 func (h *host) logs(t *testing.T, pattern string) {
 	t.Helper()
-	eventually(t, "the log has "+pattern, func() bool { return regexp.MustCompile(pattern).MatchString(h.log.String()) })
+	product.Until(t, "the log has "+pattern, func() bool { return regexp.MustCompile(pattern).MatchString(h.Log.String()[h.started:]) })
 }
 
 // backend gives a Service of that name, with a server behind it.
 func backend(t *testing.T, name string) string {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(server.Close)
-	return fmt.Sprintf(`---
-{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {ports: [{port: 80}]}}
----
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}},
- addressType: IPv4, ports: [{port: %d}], endpoints: [{addresses: [127.0.0.1]}]}
-`, name, server.Listener.Addr().(*net.TCPAddr).Port)
+	return product.Service{Name: name}.At(server.Listener.Addr().String())
 }
 
 // ingress routes a host to a Service. metadata begins with the name.
@@ -195,34 +155,17 @@ func ingress(metadata, host, service string) string {
 `, metadata, host, service)
 }
 
-const standalone = "standalone: true\nupstreams: {allowLoopback: true}\n"
-
-func eventually(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !so(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", patience, what)
-		}
-		time.Sleep(20 * time.Millisecond) // another process gives no signal
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+const standalone = "standalone: true\n"
 
 func write(t *testing.T, path, text string) string {
 	t.Helper()
-	must(t, os.WriteFile(path, []byte(text), 0o600))
+	product.Must(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
 func decode[T any](t *testing.T, text string) (v T) {
 	t.Helper()
-	must(t, json.Unmarshal([]byte(text), &v))
+	product.Must(t, json.Unmarshal([]byte(text), &v))
 	return v
 }
 

@@ -6,6 +6,7 @@ import (
 )
 
 func TestServicesAndGatewaysAreWholeUnlessLessIsAskedFor(t *testing.T) {
+	t.Parallel()
 	// No VIP process runs and the Gateways' address is in no pool, so nothing is bound.
 	h := newHost(t, standalone+"loadBalancer: {pools: [{name: lan, addresses: [198.51.100.8/29]}]}\n").start(t)
 	const gateway = "{apiVersion: gateway.networking.k8s.io/v1, "

@@ -9,11 +9,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"headgate/test/product"
 )
 
 func TestApplyWithoutACluster(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, standalone).start(t)
-	file := func(text string) string { return write(t, filepath.Join(h.dir, "shop.yaml"), text) }
+	file := func(text string) string { return write(t, filepath.Join(h.Dir, "shop.yaml"), text) }
 	h.call(t, 200, "PUT /manifests/web", backend(t, "web"))
 	one, two := ingress("shop", "one.test", "web"), ingress("shop", "two.test", "web")
 
@@ -55,7 +58,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 		path := file(two)
 		for range 4 {
 			writers.Go(func() {
-				if h.command("apply", "-f", path, "--if-version", "1").Run() == nil {
+				if h.Command("apply", "-f", path, "--if-version", "1").Run() == nil {
 					won.Add(1)
 				}
 			})
@@ -80,11 +83,11 @@ func TestApplyWithoutACluster(t *testing.T) {
 		has(t, got, "auth: '[redacted]'", "closed.test")
 		has(t, h.call(t, 422, "PUT /manifests/users?force", got).body, "write the real values")
 		shown += got + h.call(t, 200, "DELETE /manifests/users?purge", "").body
-		lacks(t, shown+h.log.String(), "sesame", encoded)
+		lacks(t, shown+h.Log.String(), "sesame", encoded)
 		h.call(t, 409, "POST /manifests/users/rollback", "")
 	})
 
-	h.stop()
+	h.Stop()
 	h.start(t).serves(t, "two.test", 200)
 	has(t, h.run(t, 0, "rollback", "shop"), "shop: rolled back to 1 (version 3)")
 	h.serves(t, "one.test", 200)
@@ -98,16 +101,17 @@ func TestApplyWithoutACluster(t *testing.T) {
 	has(t, h.run(t, 0, "get", "shop", "--history"), "deleted", "for alice", "token ci")
 	h.logs(t, `who="token ci" action=rollbackManifest detail="name=shop to=2 version=5 changed=true"`)
 
-	h.configure(t, standalone+"allowApply: false")
+	h.configure(standalone + "allowApply: false")
 	h.run(t, 0, "reload")
 	has(t, h.run(t, 1, "delete", "shop"), "allowApply")
 	h.serves(t, "two.test", 200)
 }
 
 func TestApplyBesideAFolder(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	write(t, filepath.Join(folder, "web.yaml"), backend(t, "web"))
-	h := newHost(t, "upstreams: {allowLoopback: true}\nmanifests: ["+folder+"]").start(t)
+	h := newHost(t, "manifests: ["+folder+"]").start(t)
 	has(t, h.call(t, 409, "PUT /manifests/many", backend(t, "web")).body, "web.yaml:2 defines it already")
 	var many strings.Builder
 	for i := range 30 {
@@ -118,8 +122,8 @@ func TestApplyBesideAFolder(t *testing.T) {
 	has(t, h.run(t, 0, "diff", "--manifests", folder), "nothing would change")
 
 	// The loss guard would hold a loss of this size while the source is in trouble.
-	must(t, os.Rename(folder, folder+".away"))
-	eventually(t, "the folder is missed", func() bool { return strings.Contains(h.call(t, 200, "GET /status", "").body, `"healthy":false`) })
+	product.Must(t, os.Rename(folder, folder+".away"))
+	product.Until(t, "the folder is missed", func() bool { return strings.Contains(h.call(t, 200, "GET /status", "").body, `"healthy":false`) })
 	h.run(t, 0, "delete", "many")
 	h.serves(t, "h7.test", 404)
 }

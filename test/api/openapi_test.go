@@ -13,6 +13,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/spec"
 	"headgate/sync/run/daemon"
+	"headgate/test/product"
 )
 
 // document is the OpenAPI document as an independent library reads it.
@@ -24,10 +25,10 @@ type document struct {
 func newDocument(t *testing.T) *document {
 	t.Helper()
 	text, err := spec.OpenAPI(daemon.Operations())
-	must(t, err)
+	product.Must(t, err)
 	loaded, err := openapi3.NewLoader().LoadFromData(text)
-	must(t, err)
-	must(t, loaded.Validate(t.Context()))
+	product.Must(t, err)
+	product.Must(t, loaded.Validate(t.Context()))
 	for _, s := range loaded.Components.Schemas { // clients must accept further fields, but this version may send none
 		s.Value.AdditionalProperties.Has = new(false)
 	}
@@ -70,6 +71,7 @@ func (h *host) readAll(t *testing.T) {
 }
 
 func TestAnswers(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, standalone).start(t)
 	h.readAll(t)
 	h.call(t, 200, "PUT /manifests/shop?force", backend(t, "web")+backend(t, "cart")+

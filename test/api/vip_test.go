@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"headgate/test/netns"
+	"headgate/test/product"
 	"headgate/test/vip/lab"
 )
 
 func TestSteeringVIPs(t *testing.T) {
 	netns.Require(t)
-	l := lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	l := lab.New(t, lab.Config{Binary: product.Binary(), Proxy: lab.Assemble(t, product.Binary()), Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
 	for _, edge := range l.Hosts {
 		edge.Settings = append(edge.Settings, "proxyTimeout: 2s") // a busy machine's nginx is not a hung one
 	}
@@ -20,12 +21,12 @@ func TestSteeringVIPs(t *testing.T) {
 	l.Start(t)
 	other := l.Settled(t)
 	own := l.Other(other)
-	must(t, os.Symlink(filepath.Dir(own.Socket()), filepath.Join(h.dir, "run", "vip")))
+	product.Must(t, os.Symlink(filepath.Dir(own.Socket()), filepath.Join(h.Dir, "run", "vip")))
 
 	// On a busy machine a host may be unable to take the VIP for a moment.
 	steer := func(route, body string, owner *lab.Host) {
 		t.Helper()
-		eventually(t, route+" brings the VIP to "+owner.Name, func() bool {
+		product.Until(t, route+" brings the VIP to "+owner.Name, func() bool {
 			h.call(t, anyStatus, route, body)
 			return own.Owner() == owner.Name
 		})
@@ -39,6 +40,6 @@ func TestSteeringVIPs(t *testing.T) {
 	h.call(t, 200, "PUT /log-level?process=vip", `{"level": "error"}`)
 	h.run(t, 0, "undrain")
 	for _, line := range []string{`for token ci" action=moveVIP`, `for token ci" action=drain`, `for alice" action=undrain`} {
-		eventually(t, "the VIP process logs "+line, func() bool { return strings.Contains(own.Log(), line) })
+		product.Until(t, "the VIP process logs "+line, func() bool { return strings.Contains(own.Log(), line) })
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // The network of the lab. The API server and the backend have addresses of their own: the gateway refuses to proxy to an
@@ -296,7 +296,7 @@ func (h *host) stopped(t *testing.T, names string) {
 	if err := refuses(h.address, "80"); err != nil {
 		t.Errorf("port 80 after a stop: %v", err)
 	}
-	harness.Eventually(t, bootLimit, func() error {
+	product.Within(t, bootLimit, func() error {
 		if left := h.must(t, "pgrep -a '"+names+"' || true"); left != "" {
 			return fmt.Errorf("processes after a stop:\n%s", left)
 		}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 const passedSite = `
@@ -57,7 +57,7 @@ func (a *life) passthrough(t *testing.T) {
 
 func (a *life) passesThrough(t *testing.T) {
 	t.Helper()
-	harness.Eventually(t, bootLimit, func() error {
+	product.Within(t, bootLimit, func() error {
 		c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(a.address, "443"),
 			&tls.Config{ServerName: "vault.example.com", InsecureSkipVerify: true})
 		if err != nil {

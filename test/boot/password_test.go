@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/bench/load"
-	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // guardedSite admits the user ann with the password "secret".
@@ -50,7 +50,7 @@ func (a *life) asksForPassword(t *testing.T) {
 	t.Helper()
 	client := newClient(a.address)
 	defer client.CloseIdleConnections()
-	harness.Eventually(t, bootLimit, func() error {
+	product.Within(t, bootLimit, func() error {
 		if got := load.Get(t.Context(), client, adminURL("wrong")); got.Status != http.StatusUnauthorized {
 			return fmt.Errorf("a wrong password gets %+v", got)
 		}

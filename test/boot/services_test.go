@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // Addresses of the pool.
@@ -150,7 +150,7 @@ func (p *pair) ways() map[string]way {
 // servesPool waits until the host has the addresses of the pool, and each way works.
 func (p *pair) servesPool(t *testing.T, at *host) {
 	t.Helper()
-	harness.Eventually(t, bootLimit, func() error {
+	product.Within(t, bootLimit, func() error {
 		if out := at.must(t, "ip -brief address show dev host0"); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
 			return fmt.Errorf("%s has only %s", at.name, out)
 		}
@@ -172,7 +172,7 @@ func (p *pair) hold(t *testing.T, names ...string) map[string]*http.Response {
 	for _, name := range names {
 		w := p.ways()[name]
 		t.Cleanup(w.transport.CloseIdleConnections)
-		harness.Eventually(t, bootLimit, func() error { // a worker may not have the route yet
+		product.Within(t, bootLimit, func() error { // a worker may not have the route yet
 			response, err := (&http.Client{Transport: w.transport, Timeout: 5 * bootLimit}).Get(w.url + holdPath)
 			if open[name] = response; err == nil && response.StatusCode != http.StatusOK {
 				return errors.Join(fmt.Errorf("%s: %s", name, response.Status), response.Body.Close())
@@ -198,7 +198,7 @@ func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
 	t.Helper()
 	open := p.hold(t, "kernel")
 	source := netip.MustParseAddrPort(open["kernel"].Header.Get("Source"))
-	harness.Eventually(t, bootLimit, func() error {
+	product.Within(t, bootLimit, func() error {
 		out, err := p.hosts[1].run(t.Context(), "cat", "/proc/net/nf_conntrack")
 		if !strings.Contains(out, fmt.Sprintf("sport=8080 dport=%d ", source.Port())) {
 			return fmt.Errorf("no copy in %s (%w)", out, err)

@@ -3,66 +3,31 @@ package bundle
 
 import (
 	"archive/tar"
-	"bytes"
 	"compress/gzip"
-	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
-	"net"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"headgate/sync/api/admin"
 	"headgate/sync/gossip"
 	"headgate/test/product"
 )
 
-var binary string
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-func TestMain(m *testing.M) { product.Main(m, &binary) }
-
-const patience = 2 * time.Minute
-
-// pair makes a certificate and its key, in PEM, and the key in DER.
-func pair(t *testing.T, name string) (certificate, key string, der []byte) {
-	t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
-	}
-	raw, err := x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if der, err = x509.MarshalPKCS8PrivateKey(private); err != nil {
-		t.Fatal(err)
-	}
-	certificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw}))
-	return certificate, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})), der
-}
-
-func secretManifest(name, certificate, key string) string {
-	encode := base64.StdEncoding.EncodeToString
-	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s, namespace: shop}\ntype: kubernetes.io/tls\ndata: {tls.crt: %s, tls.key: %s, ca.crt: %[2]s}\n---\n",
-		name, encode([]byte(certificate)), encode([]byte(key)))
+// secretManifest has the certificate as its own authority, too.
+func secretManifest(name string, c *tls.Certificate) string {
+	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s, namespace: shop}, type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q, ca.crt: %[2]q}}",
+		name, product.CertificatePEM(c), product.KeyPEM(c))
 }
 
 const objects = `
@@ -83,18 +48,6 @@ spec:
   rules:
     - host: shop.test
       http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 443}}}}]}
----
-apiVersion: v1
-kind: Service
-metadata: {name: web, namespace: shop}
-spec: {ports: [{port: 443}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: web-1, namespace: shop, labels: {kubernetes.io/service-name: web}}
-addressType: IPv4
-ports: [{port: %s}]
-endpoints: [{addresses: [127.0.0.1]}]
 `
 
 // forms are the ways in which a secret might have got into a file.
@@ -119,53 +72,31 @@ func TestNoSecretOfAWholeGatewayIsInItsBundle(t *testing.T) {
 		}
 		t.Skip("nginx is not installed")
 	}
-	product.LookAt(t, "vip")
-	dir, err := os.MkdirTemp("/tmp", "headgate-bundle-") //nolint:usetesting // the paths of sockets are limited, and nginx passes through
-	if err != nil {
-		t.Fatal(err)
+	selfSigned := func(name string) *tls.Certificate {
+		return product.Sign(t, nil, nil, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: true})
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers pass through
-		t.Fatal(err)
-	}
-	file := func(name, text string, mode os.FileMode) string {
-		path := filepath.Join(dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), mode)); err != nil { //nolint:gosec // see above
-			t.Fatal(err)
-		}
-		return path
-	}
-	http1, https1, gone := product.FreeAddress(t), product.FreeAddress(t), product.FreeAddress(t)
-	_, port, _ := net.SplitHostPort(gone)
-	certificate, tlsKey, tlsDER := pair(t, "shop.test")
-	toPeers, peerKey, peerDER := pair(t, "client")
-	file("m/objects.yaml", secretManifest("tls", certificate, tlsKey)+secretManifest("to-peers", toPeers, peerKey)+fmt.Sprintf(objects, port), 0o600)
-	secret := gossip.NewSecret()
-	file("gossip.key", secret.Reveal()+"\n", 0o600)
-	config := file("headgate.yaml", fmt.Sprintf(`
-manifests: [%[1]s/m]
-listeners: {http: [%[2]q], https: [%[3]q]}
+	server, client, secret := selfSigned("shop.test"), selfSigned("client"), gossip.NewSecret()
+	g := product.NewGateway(t, "")
+	g.Write("objects.yaml", secretManifest("tls", server), secretManifest("to-peers", client),
+		objects+product.Service{Name: "web", Namespace: "shop", Port: 443}.At(product.FreeAddress(t)))
+	product.Replace(t, g.Path("gossip.key"), secret.Reveal()+"\n")
+	g.Configure(fmt.Sprintf(`
 proxy: {mode: managed, workerProcesses: 1, workerConnections: 256}
-upstreams: {allowLoopback: true}
-metrics: {listen: %[4]q}
 dashboard: {listen: "127.0.0.1:0"}
-gossip: {keyFile: %[1]s/gossip.key, peers: [127.0.0.1]}
+gossip: {keyFile: %q, peers: [127.0.0.1]}
 vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-password-xyz]}
-stateDir: %[1]s/state
-runtimeDir: %[1]s/run
-# a comment with a password: hunter2-in-a-comment
-`, dir, http1, https1, product.FreeAddress(t)), 0o600)
-	run(t, config)
+# a comment with a password: hunter2-in-a-comment`, g.Path("gossip.key")))
+	g.Start("--stop-proxy-with-daemon", "--log-level", "debug")
+	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready }) // and degraded, because no VIP process runs
 
 	const token, password = "token-in-a-query-1", "cGFzc3dvcmQtb2YtYS1jbGllbnQ="
-	request(t, http1, token, password)
-	defaultKey, err := os.ReadFile(filepath.Join(dir, "state", "default.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := bundle(t, config, filepath.Join(dir, "bundle.tar.gz"))
+	request(t, g.HTTP, token, password)
+	defaultKey, err := os.ReadFile(g.Path("state/default.key"))
+	product.Must(t, err)
+	files := bundle(t, g)
 	for what, secret := range map[string][]byte{
-		"key of a TLS Secret": []byte(tlsKey), "key of a TLS Secret, DER": tlsDER, "key for peers": []byte(peerKey), "key for peers, DER": peerDER,
+		"key of a TLS Secret": product.KeyPEM(server), "key of a TLS Secret, DER": product.KeyDER(server),
+		"key for peers": product.KeyPEM(client), "key for peers, DER": product.KeyDER(client),
 		"default key": defaultKey, "gossip secret": []byte(secret.Reveal()), "token in a query": []byte(token), "password of a client": []byte(password),
 		"argument of a program": []byte("notify-password-xyz"), "comment": []byte("hunter2-in-a-comment"),
 	} {
@@ -189,58 +120,25 @@ runtimeDir: %[1]s/run
 	}
 }
 
-// run starts the daemon and waits until it serves.
-func run(t *testing.T, config string) {
-	t.Helper()
-	var log bytes.Buffer
-	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", config, "--stop-proxy-with-daemon", "--log-level", "debug")
-	cmd.Stdout, cmd.Stderr = &log, &log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(os.Interrupt)
-		err := <-ended
-		if err != nil || t.Failed() {
-			t.Logf("the daemon (%v):\n%s", err, log.String())
-		}
-	})
-	deadline := time.Now().Add(patience)
-	for {
-		out, err := exec.CommandContext(t.Context(), binary, "status", "--config", config, "-o", "json").CombinedOutput()
-		if bytes.Contains(out, []byte(`"ready": true`)) { // and degraded, because no VIP process runs
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the daemon is not ready: %v\n%s", err, out)
-		}
-	}
-}
-
 // request meets a peer that is not there, which nginx tells in its log with the request.
 func request(t *testing.T, to, token, password string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+to+"/cart?token="+token, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	r.Host = "shop.test"
 	r.Header.Set("Authorization", "Basic "+password)
-	res, err := (&http.Client{Timeout: patience}).Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	res, err := (&http.Client{Timeout: product.Patience}).Do(r)
+	product.Must(t, err)
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode != http.StatusBadGateway {
 		t.Errorf("status %d", res.StatusCode)
 	}
 }
 
-func bundle(t *testing.T, config, out string) map[string]string {
+func bundle(t *testing.T, g *product.Gateway) map[string]string {
 	t.Helper()
-	said, err := exec.CommandContext(t.Context(), binary, "support-bundle", "--config", config, "--out", out).CombinedOutput()
+	out := g.Path("bundle.tar.gz")
+	said, err := g.Command("support-bundle", "--out", out).CombinedOutput()
 	if err != nil {
 		t.Fatalf("support-bundle: %v\n%s", err, said)
 	}
@@ -249,27 +147,19 @@ func bundle(t *testing.T, config, out string) map[string]string {
 		t.Errorf("the bundle: %v, %v", info, err)
 	}
 	f, err := os.Open(out) //nolint:gosec // ours
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer func() { _ = f.Close() }()
 	zipped, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	files := map[string]string{}
 	for archive := tar.NewReader(zipped); ; {
 		head, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			return files
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		text, err := io.ReadAll(archive)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		files[strings.TrimPrefix(head.Name, "headgate-support/")] = string(text)
 	}
 }

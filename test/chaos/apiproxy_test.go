@@ -13,9 +13,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -24,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // apiProxy stands between the daemon and the API server and plays a bad network and a busy server.
@@ -38,14 +36,10 @@ type apiProxy struct {
 func startAPIProxy(t *testing.T, c *harness.Cluster) *apiProxy {
 	t.Helper()
 	to, err := url.Parse(c.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	config := rest.AnonymousClientConfig(c.Config()) // who asks is told by the request
 	transport, err := rest.TransportFor(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	p := &apiProxy{network: &network{}}
 	forward := &httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { r.SetURL(to) },
@@ -119,37 +113,12 @@ current-context: x
 func tokenIn(t *testing.T, path string) string {
 	t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	return config.BearerToken
 }
 
-// kubeconfigPath is where the daemon looks.
-func (w *world) kubeconfigPath() string {
-	w.t.Helper()
-	text, err := os.ReadFile(w.config())
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	_, after, _ := strings.Cut(string(text), `kubeconfig: "`)
-	path, _, _ := strings.Cut(after, `"`)
-	return path
-}
-
 // replaceKubeconfig puts another file in the place of the daemon's kubeconfig, as an administrator does.
-func (w *world) replaceKubeconfig(text string) { w.replaceFile(w.kubeconfigPath(), text) }
-
-func (w *world) replaceFile(path, text string) {
-	w.t.Helper()
-	next := filepath.Join(filepath.Dir(path), ".next")
-	if err := os.WriteFile(next, []byte(text), 0o600); err != nil {
-		w.t.Fatal(err)
-	}
-	if err := os.Rename(next, path); err != nil {
-		w.t.Fatal(err)
-	}
-}
+func (w *world) replaceKubeconfig(text string) { product.Replace(w.t, w.kubeconfig, text) }
 
 // network is the way between daemon and proxy.
 type network struct {

@@ -5,69 +5,70 @@
 package chaos
 
 import (
-	"path/filepath"
 	"testing"
-	"time"
 
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )
 
-// patience is far beyond what a healthy gateway needs, also on a machine that is busy with other tests.
-const patience = 60 * time.Second
+func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
 
-func TestMain(m *testing.M) { harness.Main(m) }
+// part is one fault. It leaves the world well.
+type part struct {
+	name string
+	run  func(*world)
+}
 
-// TestChaos runs its parts one after the other: they share an API server and a gateway, and each leaves both well.
+// TestChaos runs its groups side by side, each with an API server and a gateway of its own.
 func TestChaos(t *testing.T) {
-	product.LookAt(t)
-	binary := buildBinary(t)
-	t.Run("files", func(t *testing.T) { files(t, binary) })
+	for address, name := range map[string]string{backendA: "a", backendB: "b", backendF: "f"} {
+		serveBackend(t, address, name)
+	}
+	group := func(name string, rate int, parts ...part) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inTurn(t, rate, parts)
+		})
+	}
+	group("proxy", busy,
+		part{"daemon killed", daemonKilled},
+		part{"WebSocket over ten reloads", webSocketOverReloads},
+		part{"nginx killed", nginxKilled},
+		part{"master killed", masterKilled},
+		part{"master killed while no daemon runs", masterKilledAlone},
+		part{"worker killed within a push", workerKilledInPush},
+		part{"push cut half-way", pushCut},
+		part{"two daemons", twoDaemons},
+		part{"nginx upgraded by USR2", binaryUpgraded},
+		part{"clock skew", clockSkew})
+	group("API server", steady,
+		part{"gone", apiGone},
+		part{"watch compacted", watchCompacted},
+		part{"restarted, etcd restored", apiRestarted},
+		part{"absurd loss", absurdLoss},
+		part{"endpoints lost", endpointsLost})
+	group("connection", steady,
+		part{"watch hangs", watchHangs},
+		part{"too many requests", tooManyRequests},
+		part{"credentials replaced and expired", credentialsReplaced})
+	group("random kills", busy, part{"of any part", randomKills})
+	t.Run("files", files)
+}
 
-	w := newWorld(t, binary)
-	for _, part := range []struct {
-		name string
-		run  func(*world)
-	}{
-		{"daemon killed", daemonKilled},
-		{"WebSocket over ten reloads", webSocketOverReloads},
-		{"nginx killed", nginxKilled},
-		{"master killed", masterKilled},
-		{"master killed while no daemon runs", masterKilledAlone},
-		{"worker killed within a push", workerKilledInPush},
-		{"push cut half-way", pushCut},
-		{"two daemons", twoDaemons},
-		{"nginx upgraded by USR2", binaryUpgraded},
-		{"API server gone", apiGone},
-		{"watch compacted", watchCompacted},
-		{"API server restarted, etcd restored", apiRestarted},
-		{"absurd loss", absurdLoss},
-		{"endpoints lost", endpointsLost},
-		{"watch hangs", watchHangs},
-		{"too many requests", tooManyRequests},
-		{"credentials replaced and expired", credentialsReplaced},
-		{"clock skew", clockSkew},
-		{"random kills", randomKills},
-	} {
-		ok := t.Run(part.name, func(t *testing.T) {
-			before := w.t
+// inTurn runs parts in one world. After a failure the next part gets a new one.
+func inTurn(t *testing.T, rate int, parts []part) {
+	var w *world
+	for _, part := range parts {
+		if w == nil {
+			w = newWorld(t, rate)
+		}
+		passed := t.Run(part.name, func(t *testing.T) {
 			w.t = t
-			defer func() { w.t = before }()
 			part.run(w)
 			w.settled()
 		})
-		if !ok {
-			return // what follows would only tell the same once more, an hour later
+		if !passed {
+			w = nil
 		}
 	}
-}
-
-// buildBinary builds headgate as it is shipped.
-func buildBinary(t *testing.T) string {
-	t.Helper()
-	binary := filepath.Join(t.TempDir(), "headgate")
-	if err := product.Build(binary); err != nil {
-		t.Fatal(err)
-	}
-	return binary
 }

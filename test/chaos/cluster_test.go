@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/sync/api/admin"
+	"headgate/test/product"
 )
 
 func unwell(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
@@ -20,33 +21,33 @@ func apiGone(w *world) {
 	w.changeServed()
 	l := w.load()
 	w.cluster.Kill(w.t)
-	w.awaitStatus("the API server is missed", unwell)
+	w.Await(w.t, "the API server is missed", unwell)
 	l.awaitRequests(50)
 
-	w.kill9()
-	mark := w.log.mark()
+	w.Kill()
+	mark := w.mark()
 	w.start()
 	lastKnownGood := func(s admin.Status) bool {
 		return s.LastKnownGood && !s.Source.Synced && !s.Source.Healthy && s.Counts.Hosts > 0
 	}
-	w.awaitStatus("last known good is told", lastKnownGood)
+	w.Await(w.t, "last known good is told", lastKnownGood)
 	w.told(mark, "last known good")
 	w.changeServed()
 	l.awaitRequests(50)
 
 	// The whole host boots, and the cluster is away.
-	w.kill9()
+	w.Kill()
 	l.outage(func() {
 		l.kill(w.killNginx)
 		w.start()
 		w.listening()
 	})
-	w.awaitStatus("last known good is told", lastKnownGood)
+	w.Await(w.t, "last known good is told", lastKnownGood)
 	w.changeServed()
 	l.awaitRequests(50)
 
 	w.cluster.Resume(w.t)
-	w.awaitStatus("read again", well)
+	w.Await(w.t, "read again", well)
 	l.stop()
 }
 
@@ -59,7 +60,7 @@ func watchCompacted(w *world) {
 	l := w.load()
 	before := w.api.gone.Load()
 	w.api.network.cut()
-	w.awaitStatus("cut off", unwell)
+	w.Await(w.t, "cut off", unwell)
 	w.cluster.Delete(w.t, lost)
 	for n := range 20 {
 		w.cluster.Apply(w.t, ingress("passing", fmt.Sprintf("passing-%d.test", n), "b"))
@@ -86,9 +87,7 @@ func apiRestarted(w *world) {
 	data := filepath.Join(filepath.Dir(w.cluster.KubeconfigPath), "etcd")
 	backup := filepath.Join(w.t.TempDir(), "etcd")
 	w.cluster.Stop(w.t)
-	if err := os.CopyFS(backup, os.DirFS(data)); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, os.CopyFS(backup, os.DirFS(data)))
 	w.cluster.Resume(w.t)
 	resumed := time.Now()
 	w.cluster.Delete(w.t, older)
@@ -98,12 +97,8 @@ func apiRestarted(w *world) {
 	w.t.Logf("a change is served %v after the API server came back", time.Since(resumed).Round(time.Millisecond))
 
 	w.cluster.Stop(w.t)
-	if err := os.RemoveAll(data); err != nil {
-		w.t.Fatal(err)
-	}
-	if err := os.CopyFS(data, os.DirFS(backup)); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, os.RemoveAll(data))
+	product.Must(w.t, os.CopyFS(data, os.DirFS(backup)))
 	w.cluster.Resume(w.t)
 	resumed = time.Now()
 	w.serves(target{"http://older.test/", "b"})
@@ -124,23 +119,23 @@ func absurdLoss(w *world) {
 	w.serves(target{fmt.Sprintf("http://doubtful-%d.test/", many-1), "b"})
 	l := w.load()
 	w.api.network.cut()
-	w.awaitStatus("cut off", unwell)
+	w.Await(w.t, "cut off", unwell)
 	w.cluster.Delete(w.t, all)
 	w.change()
 	w.api.network.flow()
-	w.awaitStatus("the loss is held back", func(s admin.Status) bool {
+	w.Await(w.t, "the loss is held back", func(s admin.Status) bool {
 		h := s.LossGuard.Held
 		return h != nil && h.Before.Routes >= many && h.Now.Routes < many/2 && len(s.Degraded()) > 0
 	})
 	w.serves(target{"http://doubtful-0.test/", "b"})
 	w.serves(target{"http://" + w.changeHost() + "/", "b"}) // what is new is served anyway
 	var accepted admin.Acceptance
-	if err := admin.Call(w.t.Context(), w.runtimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
+	if err := admin.Call(w.t.Context(), w.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Logf("let go: %+v", accepted.Held) // null on a machine so slow that a second reading has confirmed the loss
 	w.awaitCode("http://doubtful-0.test/", http.StatusNotFound)
-	w.awaitStatus("nothing is held any more", func(s admin.Status) bool { return s.LossGuard.Held == nil && well(s) })
+	w.Await(w.t, "nothing is held any more", func(s admin.Status) bool { return s.LossGuard.Held == nil && well(s) })
 	l.stop()
 }
 
@@ -149,15 +144,15 @@ func absurdLoss(w *world) {
 func endpointsLost(w *world) {
 	const many = 60 // more than half of all that there are
 	crowd := func(n int) string {
-		text := service("crowd", backendB) + "---" + ingress("crowd", "crowd.test", "crowd")
+		peers := []string{backendB}
 		for i := range n - 1 {
-			text = strings.Replace(text, "endpoints: [", fmt.Sprintf("endpoints: [{addresses: [10.244.9.%d], conditions: {ready: true}}, ", i+1), 1)
+			peers = append(peers, fmt.Sprintf("10.244.9.%d:8080", i+1))
 		}
-		return text
+		return product.Service{Name: "crowd"}.At(peers...) + "---" + ingress("crowd", "crowd.test", "crowd")
 	}
 	peers := func(want int) {
 		w.t.Helper()
-		harnessEventually(w.t, patience, func() error {
+		product.Eventually(w.t, func() error {
 			ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 			defer cancel()
 			view, err := w.control.View(ctx, "default/crowd/80")
@@ -171,11 +166,11 @@ func endpointsLost(w *world) {
 	peers(many)
 	l := w.load()
 	w.api.network.cut()
-	w.awaitStatus("cut off", unwell)
+	w.Await(w.t, "cut off", unwell)
 	w.cluster.Apply(w.t, crowd(1))
 	w.change()
 	w.api.network.flow()
-	w.awaitStatus("the loss is held back", func(s admin.Status) bool {
+	w.Await(w.t, "the loss is held back", func(s admin.Status) bool {
 		h := s.LossGuard.Held
 		return h != nil && h.Before.Endpoints >= many && h.Now.Endpoints < many/2
 	})
@@ -183,13 +178,7 @@ func endpointsLost(w *world) {
 	w.serves(target{"http://" + w.changeHost() + "/", "b"})
 	peers(many)
 	// The guard waits for half a minute without trouble before it asks for another reading.
-	harnessEventually(w.t, 2*patience, func() error {
-		s, err := w.status()
-		if err == nil && s.LossGuard.Held != nil {
-			err = fmt.Errorf("still held: %+v", s.LossGuard.Held)
-		}
-		return err
-	})
+	w.Await(w.t, "the loss is let go", func(s admin.Status) bool { return s.LossGuard.Held == nil })
 	peers(1)
 	w.serves(target{"http://crowd.test/", "b"})
 	w.cluster.Delete(w.t, crowd(1))
@@ -201,7 +190,7 @@ func watchHangs(w *world) {
 	l := w.load()
 	w.api.network.hang()
 	w.change()
-	w.awaitStatus("the silence is noticed", unwell)
+	w.Await(w.t, "the silence is noticed", unwell)
 	l.awaitRequests(50)
 	w.api.network.flow()
 	flows := time.Now()
@@ -216,9 +205,9 @@ func tooManyRequests(w *world) {
 	before := w.api.refused.Load()
 	w.api.network.cut() // so that watches must be asked for again
 	w.api.network.flow()
-	w.awaitStatus("the refusals are told", unwell)
+	w.Await(w.t, "the refusals are told", unwell)
 	w.change()
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		if n := w.api.refused.Load() - before; n < 5 {
 			return fmt.Errorf("%d requests were refused", n)
 		}
@@ -233,25 +222,25 @@ func tooManyRequests(w *world) {
 // kubeconfig.
 func credentialsReplaced(w *world) {
 	l := w.load()
-	pid := w.daemon.Process.Pid
-	file := filepath.Join(filepath.Dir(w.kubeconfigPath()), "token")
-	w.replaceFile(file, w.token("headgate"))
-	mark := w.log.mark()
+	pid := w.Cmd.Process.Pid
+	file := filepath.Join(filepath.Dir(w.kubeconfig), "token")
+	product.Replace(w.t, file, w.token("headgate"))
+	mark := w.mark()
 	w.replaceKubeconfig(w.api.kubeconfigWith("tokenFile: " + file))
 	w.switched(mark)
 
 	w.expireTokens()
-	s := w.awaitStatus("the refusal is told", unwell)
+	s := w.Await(w.t, "the refusal is told", unwell)
 	if !strings.Contains(s.Source.Error, "401") || !strings.Contains(s.Source.Error, "renew the token") {
 		w.t.Errorf("the status says %q of a token that is not accepted", s.Source.Error)
 	}
 	l.awaitRequests(50)
-	w.replaceFile(file, w.token("headgate"))
+	product.Replace(w.t, file, w.token("headgate"))
 	w.change()
 	w.changeServed()
-	w.awaitStatus("accepted again", well)
+	w.Await(w.t, "accepted again", well)
 
-	mark = w.log.mark()
+	mark = w.mark()
 	w.replaceKubeconfig(w.api.kubeconfig(w.token("headgate")))
 	w.switched(mark)
 	w.change()
@@ -259,13 +248,13 @@ func credentialsReplaced(w *world) {
 
 	// What cannot be read changes nothing.
 	w.replaceKubeconfig("{")
-	s = w.awaitStatus("the broken file is told", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "kubeconfig") })
+	s = w.Await(w.t, "the broken file is told", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "kubeconfig") })
 	w.change()
 	w.changeServed()
-	mark = w.log.mark()
+	mark = w.mark()
 	w.replaceKubeconfig(w.api.kubeconfig(w.token("headgate")))
 	w.switched(mark)
-	if s = w.awaitStatus("well", well); s.PID != pid {
+	if s = w.Await(w.t, "well", well); s.PID != pid {
 		w.t.Errorf("the daemon was restarted: %d, was %d", s.PID, pid)
 	}
 	l.stop()
@@ -274,9 +263,8 @@ func credentialsReplaced(w *world) {
 // switched waits until the new kubeconfig is in use.
 func (w *world) switched(mark int) {
 	w.t.Helper()
-	w.awaitStatus("the new kubeconfig is used", func(s admin.Status) bool {
-		return well(s) && w.log.since(mark, "the cluster is read completely")
-	})
+	w.told(mark, "the cluster is read completely")
+	w.Await(w.t, "the new kubeconfig is used", well)
 }
 
 // expireTokens makes all tokens of the daemon's ServiceAccount invalid: it is another one of the same name now.
@@ -294,8 +282,8 @@ func clockSkew(w *world) {
 		notBefore time.Duration
 		reason    string
 	}{{time.Hour, "CertificateNotYetValid"}, {-25 * time.Hour, "CertificateExpired"}} {
-		w.cluster.Apply(w.t, secret("tls", certificate(w.t, "tls.test", time.Now().Add(skew.notBefore))))
-		w.awaitStatus(skew.reason+" is told", func(s admin.Status) bool {
+		w.cluster.Apply(w.t, product.TLSSecret("tls", certificate(w.t, "tls.test", time.Now().Add(skew.notBefore))))
+		w.Await(w.t, skew.reason+" is told", func(s admin.Status) bool {
 			for _, p := range s.Problems {
 				if p.Reason == skew.reason && p.Warning {
 					return well(s)
@@ -305,7 +293,7 @@ func clockSkew(w *world) {
 		})
 		l.awaitRequests(30)
 	}
-	w.cluster.Apply(w.t, secret("tls", certificate(w.t, "tls.test", time.Now().Add(-time.Hour))))
-	w.awaitStatus("no problem is left", func(s admin.Status) bool { return well(s) && len(s.Problems) == 0 })
+	w.cluster.Apply(w.t, product.TLSSecret("tls", certificate(w.t, "tls.test", time.Now().Add(-time.Hour))))
+	w.Await(w.t, "no problem is left", func(s admin.Status) bool { return well(s) && len(s.Problems) == 0 })
 	l.stop()
 }

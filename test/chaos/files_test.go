@@ -14,11 +14,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/api/admin"
+	"headgate/test/product"
 )
 
 // files breaks what lies on disk and in memory, with a folder of manifests in the cluster's place.
-func files(t *testing.T, binary string) {
-	serveBackend(t, "10.244.0.3", "f")
+func files(t *testing.T) {
+	t.Parallel()
 	for _, part := range []struct {
 		name string
 		run  func(*folder)
@@ -29,55 +30,34 @@ func files(t *testing.T, binary string) {
 		{"state log damaged", stateLogDamaged},
 		{"daemon killed before a reload", killedBeforeReload},
 	} {
-		t.Run(part.name, func(t *testing.T) { part.run(newFolder(t, binary)) })
+		t.Run(part.name, func(t *testing.T) {
+			t.Parallel()
+			part.run(newFolder(t))
+		})
 	}
 }
 
 // folder is a gateway in front of a folder of manifests.
-type folder struct {
-	*gateway
-	manifests string
-}
+type folder struct{ *gateway }
 
-func newFolder(t *testing.T, binary string) *folder {
+func newFolder(t *testing.T) *folder {
 	t.Helper()
-	f := &folder{manifests: t.TempDir()}
-	f.gateway = newGateway(t, binary, 8090, fmt.Sprintf(`
-manifests: [%q]
-proxy: {mode: managed, workerProcesses: 2, stateMemory: 1MiB}
-`, f.manifests))
-	f.write("site.yaml", service("f", "10.244.0.3"), ingress("always", "always.test", "f"), `
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {name: headgate}
-spec: {controller: headgate.io/ingress}
-`)
+	f := &folder{newGateway(t, busy, "proxy: {mode: managed, workerProcesses: 2, stateMemory: 1MiB}")}
+	f.Write("site.yaml", product.Class("headgate")+product.Service{Name: "f"}.At(backendF), ingress("always", "always.test", "f"))
 	return f
-}
-
-// write replaces a file of the folder.
-func (f *folder) write(name string, documents ...string) {
-	f.t.Helper()
-	next := filepath.Join(f.manifests, "."+name)
-	if err := os.WriteFile(next, []byte(strings.Join(documents, "---\n")), 0o600); err != nil {
-		f.t.Fatal(err)
-	}
-	if err := os.Rename(next, filepath.Join(f.manifests, name)); err != nil {
-		f.t.Fatal(err)
-	}
 }
 
 func (f *folder) target() target { return target{"http://always.test/", "f"} }
 
 func (f *folder) load() *traffic {
 	f.serves(f.target())
-	return startLoad(f.t, f.http, f.https, f.target())
+	return f.startLoad(f.target())
 }
 
 // host makes an Ingress of its own and waits until it is served.
 func (f *folder) host(name string) {
 	f.t.Helper()
-	f.write(name+".yaml", ingress(name, name+".test", "f"))
+	f.Write(name+".yaml", ingress(name, name+".test", "f"))
 	f.serves(target{"http://" + name + ".test/", "f"})
 }
 
@@ -85,15 +65,15 @@ func (f *folder) host(name string) {
 func dictFull(f *folder) {
 	f.start()
 	l := f.load()
-	before := f.awaitStatus("well", well)
+	before := f.Await(f.t, "well", well)
 	var many []string
 	for n := range 2500 {
 		many = append(many, ingress(fmt.Sprintf("many-%d", n), fmt.Sprintf("many-%d.test", n), "f"))
 	}
-	f.write("many.yaml", many...)
+	f.Write("many.yaml", many...)
 	f.serves(target{"http://many-2499.test/", "f"})
 	f.serves(target{"http://many-0.test/", "f"})
-	s := f.awaitStatus("all of them", func(s admin.Status) bool { return well(s) && s.Counts.Hosts > 2500 })
+	s := f.Await(f.t, "all of them", func(s admin.Status) bool { return well(s) && s.Counts.Hosts > 2500 })
 	if s.Reloads["resize"] == 0 || s.Proxy.DictCapacityBytes <= before.Proxy.DictCapacityBytes {
 		f.t.Errorf("reloads %v, capacity %d, was %d: want it larger", s.Reloads, s.Proxy.DictCapacityBytes, before.Proxy.DictCapacityBytes)
 	}
@@ -104,14 +84,12 @@ func dictFull(f *folder) {
 // disk mounts a small disk of its own as the state directory. It goes with the test.
 func (f *folder) disk() {
 	f.t.Helper()
-	if err := os.MkdirAll(f.stateDir, 0o750); err != nil {
-		f.t.Fatal(err)
-	}
-	if err := unix.Mount("chaos", f.stateDir, "tmpfs", 0, "size=1m"); err != nil {
+	product.Must(f.t, os.MkdirAll(f.StateDir, 0o750))
+	if err := unix.Mount("chaos", f.StateDir, "tmpfs", 0, "size=1m"); err != nil {
 		f.t.Fatalf("mount a tmpfs: %v", err)
 	}
 	f.t.Cleanup(func() {
-		if err := unix.Unmount(f.stateDir, unix.MNT_DETACH); err != nil {
+		if err := unix.Unmount(f.StateDir, unix.MNT_DETACH); err != nil {
 			f.t.Error(err)
 		}
 	})
@@ -122,38 +100,34 @@ func diskFull(f *folder) {
 	f.disk()
 	f.start()
 	l := f.load()
-	f.awaitStatus("well", well)
+	f.Await(f.t, "well", well)
 	f.fill()
 	var hosts []string
 	for n := range 50 { // more than what is left of the log's last page
 		hosts = append(hosts, ingress(fmt.Sprintf("full-%d", n), fmt.Sprintf("full-%d.test", n), "f"))
 	}
-	f.write("full.yaml", hosts...)
+	f.Write("full.yaml", hosts...)
 	f.serves(target{"http://full-49.test/", "f"})
 	f.host("fuller")
-	s := f.awaitStatus("the full disk is told", func(s admin.Status) bool { return s.StateLog.Error != "" })
+	s := f.Await(f.t, "the full disk is told", func(s admin.Status) bool { return s.StateLog.Error != "" })
 	if !strings.Contains(s.StateLog.Error, unix.ENOSPC.Error()) {
 		f.t.Errorf("the status says %q of a full disk", s.StateLog.Error)
 	}
 	l.awaitRequests(30)
-	if err := os.Remove(filepath.Join(f.stateDir, "ballast")); err != nil {
-		f.t.Fatal(err)
-	}
-	f.awaitStatus("written again", well)
+	product.Must(f.t, os.Remove(filepath.Join(f.StateDir, "ballast")))
+	f.Await(f.t, "written again", well)
 	l.stop()
 	f.restartAlone()
 	f.serves(target{"http://fuller.test/", "f"})
 	f.start()
-	f.awaitStatus("well", well)
+	f.Await(f.t, "well", well)
 }
 
 // fill leaves not a byte on the disk.
 func (f *folder) fill() {
 	f.t.Helper()
-	ballast, err := os.Create(filepath.Join(f.stateDir, "ballast"))
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	ballast, err := os.Create(filepath.Join(f.StateDir, "ballast"))
+	product.Must(f.t, err)
 	block := make([]byte, 4096)
 	for err == nil {
 		_, err = ballast.Write(block)
@@ -164,7 +138,7 @@ func (f *folder) fill() {
 // restartAlone ends the daemon, kills nginx and starts that alone.
 func (f *folder) restartAlone() {
 	f.t.Helper()
-	f.stop()
+	f.Stop()
 	f.killNginx()
 	f.startNginx()
 }
@@ -174,19 +148,19 @@ func diskReadOnly(f *folder) {
 	f.disk()
 	f.start()
 	l := f.load()
-	f.awaitStatus("well", well)
-	f.kill9()
+	f.Await(f.t, "well", well)
+	f.Kill()
 	f.remount(unix.MS_RDONLY)
 	f.start()
 	f.host("read-only")
-	s := f.awaitStatus("the read-only disk is told", func(s admin.Status) bool { return s.StateLog.Error != "" && s.Ready })
+	s := f.Await(f.t, "the read-only disk is told", func(s admin.Status) bool { return s.StateLog.Error != "" && s.Ready })
 	if !strings.Contains(s.StateLog.Error, unix.EROFS.Error()) {
 		f.t.Errorf("the status says %q of a read-only disk", s.StateLog.Error)
 	}
 	l.awaitRequests(30)
 	f.remount(0)
 	f.host("writable")
-	f.awaitStatus("written again", well)
+	f.Await(f.t, "written again", well)
 	l.stop()
 	f.restartAlone()
 	f.serves(target{"http://read-only.test/", "f"})
@@ -195,7 +169,7 @@ func diskReadOnly(f *folder) {
 
 func (f *folder) remount(flags uintptr) {
 	f.t.Helper()
-	if err := unix.Mount("", f.stateDir, "", unix.MS_REMOUNT|flags, "size=1m"); err != nil {
+	if err := unix.Mount("", f.StateDir, "", unix.MS_REMOUNT|flags, "size=1m"); err != nil {
 		f.t.Fatalf("remount: %v", err)
 	}
 }
@@ -204,8 +178,8 @@ func (f *folder) remount(flags uintptr) {
 func stateLogDamaged(f *folder) {
 	f.start()
 	f.serves(f.target())
-	f.awaitStatus("well", well)
-	log := filepath.Join(f.stateDir, "state.log")
+	f.Await(f.t, "well", well)
+	log := filepath.Join(f.StateDir, "state.log")
 	for n, damage := range []struct {
 		name   string
 		do     func(text []byte, whole int) []byte
@@ -225,20 +199,16 @@ func stateLogDamaged(f *folder) {
 			outer := f.t
 			f.t = t
 			defer func() { f.t = outer }()
-			f.awaitStatus("well", well)
+			f.Await(f.t, "well", well)
 			whole := size(t, log)
 			late := fmt.Sprintf("late-%d", n)
 			f.host(late) // its push is the last one in the log
-			f.awaitStatus("well", well)
-			f.stop()
+			f.Await(f.t, "well", well)
+			f.Stop()
 			text, err := os.ReadFile(log)
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			f.killNginx()
-			if err := os.WriteFile(log, damage.do(text, whole), 0o640); err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, os.WriteFile(log, damage.do(text, whole), 0o640))
 			f.startNginx()
 			state := f.mustProxyState()
 			if !strings.Contains(state.Loaded.Error, damage.says) {
@@ -254,7 +224,7 @@ func stateLogDamaged(f *folder) {
 			f.start()
 			f.serves(f.target())
 			f.serves(target{"http://" + late + ".test/", "f"})
-			f.awaitStatus("well", well)
+			f.Await(f.t, "well", well)
 			f.restartAlone()
 			if got, err := f.answers("http://" + late + ".test/"); got != http.StatusOK {
 				t.Errorf("from the mended log: %d, %v", got, err)
@@ -267,9 +237,7 @@ func stateLogDamaged(f *folder) {
 func size(t *testing.T, path string) int {
 	t.Helper()
 	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	return int(info.Size())
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
+	"headgate/test/product"
 )
 
 // target is what the load asks for, and what must come back.
@@ -35,14 +36,19 @@ type interval struct {
 
 func (i interval) touches(from, to time.Time) bool { return !to.Before(i.from) && !from.After(i.to) }
 
-func loadOn(httpAddress, httpsAddress string) load.Config {
-	// The rate leaves the machine to what is tested.
-	return load.Config{Address: httpAddress, TLSAddress: httpsAddress, Rate: 500, Workers: 4, Timeout: 15 * time.Second, ConnectTimeout: 5 * time.Second}
+// The rates of the load, in requests a second.
+const (
+	busy   = 500 // some requests are in flight whenever the proxy is disturbed
+	steady = 50  // for faults of the source, which last for many seconds
+)
+
+func (g *gateway) loadConfig() load.Config {
+	return load.Config{Address: g.HTTP, TLSAddress: g.HTTPS, Rate: float64(g.rate), Workers: 4, Timeout: 15 * time.Second, ConnectTimeout: 5 * time.Second}
 }
 
 // startLoad begins to request the targets in turn. The test must call stop.
-func startLoad(t *testing.T, httpAddress, httpsAddress string, targets ...target) *traffic {
-	c := loadOn(httpAddress, httpsAddress)
+func (g *gateway) startLoad(targets ...target) *traffic {
+	t, c := g.t, g.loadConfig()
 	c.URL = func(n int64) string { return targets[int(n)%len(targets)].url }
 	c.Good = func(a load.Answer) bool {
 		return a.Status == http.StatusOK && slices.Contains(targets, target{a.URL, a.Body})
@@ -50,11 +56,6 @@ func startLoad(t *testing.T, httpAddress, httpsAddress string, targets ...target
 	l := &traffic{Generator: load.StartClients(t.Context(), c), t: t}
 	t.Cleanup(func() { l.Stop() })
 	return l
-}
-
-// newClient goes to the gateway whatever the host in the URL is.
-func newClient(httpAddress, httpsAddress string) *http.Client {
-	return loadOn(httpAddress, httpsAddress).Client()
 }
 
 // get fails unless the answer is 200 with that body.
@@ -84,9 +85,7 @@ func (l *traffic) outage(f func()) {
 // awaitRequests returns once n more requests were answered.
 func (l *traffic) awaitRequests(n int) {
 	l.t.Helper()
-	if err := l.Await(n, patience); err != nil {
-		l.t.Fatal(err)
-	}
+	product.Must(l.t, l.Await(n, product.Patience))
 }
 
 // stop ends the load and fails the test for each request that had no reason to fail.

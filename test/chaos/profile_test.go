@@ -11,13 +11,16 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"headgate/test/product"
+	"headgate/test/seed"
 )
 
 // identity is an Ingress whose peers are spoken to with a certificate of its own: nginx.conf needs a profile for it, and that
 // a file with a private key. The size of its buffers says which one it is.
 func (f *folder) identity(n int) []string {
 	return []string{
-		secret("peers", certificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
+		product.TLSSecret("peers", certificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
 		strings.Replace(ingress("peers", "peers.test", "f"), "metadata: {name: peers}", fmt.Sprintf(`metadata:
   name: peers
   annotations:
@@ -38,7 +41,7 @@ type moment struct {
 // moments are told by what has just appeared in the runtime directory. Whoever looks too late for one of them sees the
 // configuration, which comes last.
 func (f *folder) moments(random *rand.Rand) []moment {
-	conf := filepath.Join(f.runtimeDir, "nginx.conf")
+	conf := filepath.Join(f.RuntimeDir, "nginx.conf")
 	before, _ := os.Stat(conf)
 	keys := len(f.list("tls"))
 	at := time.Now().Add(time.Duration(random.IntN(200)) * time.Millisecond)
@@ -68,10 +71,10 @@ func exists(path string) bool {
 // list names what lies below a folder of the runtime directory, sorted.
 func (f *folder) list(name string) []string {
 	var found []string
-	root := filepath.Join(f.runtimeDir, name)
+	root := filepath.Join(f.RuntimeDir, name)
 	_ = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
-			rest, _ := filepath.Rel(f.runtimeDir, path)
+			rest, _ := filepath.Rel(f.RuntimeDir, path)
 			found = append(found, rest)
 		}
 		return nil // what vanishes meanwhile is not there
@@ -86,23 +89,23 @@ func (f *folder) list(name string) []string {
 func killedBeforeReload(f *folder) {
 	f.start()
 	served, round := f.identity(0), 0
-	f.write("peers.yaml", served...)
+	f.Write("peers.yaml", served...)
 	l := f.load()
 	f.awaitBuffer(round)
 	f.tidy("a gateway that is well")
-	s := f.awaitStatus("well", well)
-	random := rand.New(rand.NewPCG(1, 0))
+	s := f.Await(f.t, "well", well)
+	random := seed.Rand(f.t)
 	for n := 1; n <= 20; n++ {
 		moments := f.moments(random)
 		moment := moments[n%len(moments)]
 		next := f.identity(n)
-		f.write("peers.yaml", next...)
-		for end := time.Now().Add(patience); !moment.come(); pause(time.Millisecond) {
+		f.Write("peers.yaml", next...)
+		for end := time.Now().Add(product.Patience); !moment.come(); pause(time.Millisecond) {
 			if time.Now().After(end) {
 				f.t.Fatalf("round %d: never saw %s", n, moment.name)
 			}
 		}
-		f.kill9()
+		f.Kill()
 		if n%4 == 0 {
 			l.outage(func() {
 				l.kill(f.killNginx)
@@ -113,12 +116,12 @@ func killedBeforeReload(f *folder) {
 			}
 		}
 		if n%3 == 0 { // the author has thought better of it
-			f.write("peers.yaml", served...)
+			f.Write("peers.yaml", served...)
 		} else {
 			served, round = next, n
 		}
 		f.start()
-		s = f.awaitStatus("well again", well)
+		s = f.Await(f.t, "well again", well)
 		f.awaitBuffer(round)
 		f.tidy(fmt.Sprintf("round %d, killed at %s", n, moment.name))
 	}
@@ -129,14 +132,14 @@ func killedBeforeReload(f *folder) {
 // awaitBuffer waits until the profile of round n is the one in nginx.conf.
 func (f *folder) awaitBuffer(n int) {
 	f.t.Helper()
-	harnessEventually(f.t, patience, func() error {
-		text, err := os.ReadFile(filepath.Join(f.runtimeDir, "nginx.conf"))
+	product.Eventually(f.t, func() error {
+		text, err := os.ReadFile(filepath.Join(f.RuntimeDir, "nginx.conf"))
 		if want := fmt.Sprintf("proxy_buffer_size %dk;", bufferKiB(n)); err == nil && !strings.Contains(string(text), want) {
 			err = fmt.Errorf("nginx.conf has no %q", want)
 		}
 		return err
 	})
-	f.awaitStatus("the profile is served", well)
+	f.Await(f.t, "the profile is served", well)
 }
 
 // lasting are the files of a runtime directory that a gateway which is well has.
@@ -145,7 +148,7 @@ var lasting = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pi
 // tidy waits until nothing is left over.
 func (f *folder) tidy(what string) {
 	f.t.Helper()
-	harnessEventually(f.t, patience, func() error {
+	product.Eventually(f.t, func() error {
 		if left := f.leftovers(); len(left) > 0 {
 			return fmt.Errorf("%s: left behind are %q", what, left)
 		}
@@ -159,7 +162,7 @@ func (f *folder) leftovers() []string {
 	f.t.Helper()
 	var named string
 	for _, name := range []string{"nginx.conf", "nginx.conf.last"} {
-		text, err := os.ReadFile(filepath.Join(f.runtimeDir, name))
+		text, err := os.ReadFile(filepath.Join(f.RuntimeDir, name))
 		if err != nil && name == "nginx.conf" {
 			f.t.Fatal(err)
 		}
@@ -167,7 +170,7 @@ func (f *folder) leftovers() []string {
 	}
 	var left []string
 	for _, name := range f.list("") {
-		if !lasting.MatchString(name) && !strings.Contains(named, `"`+filepath.Join(f.runtimeDir, name)+`"`) {
+		if !lasting.MatchString(name) && !strings.Contains(named, `"`+filepath.Join(f.RuntimeDir, name)+`"`) {
 			left = append(left, name)
 		}
 	}

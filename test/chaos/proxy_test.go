@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
+	"headgate/test/product"
 )
 
 // daemonKilled: the proxy goes on, and the next daemon takes it over as it is.
@@ -27,7 +28,7 @@ func daemonKilled(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
 	master := w.master()
-	w.kill9()
+	w.Kill()
 	l.awaitRequests(100)
 	if now := w.master(); now != master {
 		w.t.Errorf("the master was %d and is %d now that the daemon is dead", master, now)
@@ -35,7 +36,7 @@ func daemonKilled(w *world) {
 	w.change() // while nobody watches
 	w.start()
 	w.changeServed()
-	s := w.awaitStatus("adopted", well)
+	s := w.Await(w.t, "adopted", well)
 	if s.Proxy.MasterPID != master || len(s.Reloads) > 0 {
 		w.t.Errorf("master %d, reloads %v; want the master %d taken over without one", s.Proxy.MasterPID, s.Reloads, master)
 	}
@@ -44,14 +45,12 @@ func daemonKilled(w *world) {
 
 func webSocketOverReloads(w *world) {
 	l := w.load()
-	socket := openWebSocket(w.t, w.http, "plain.test")
+	socket := openWebSocket(w.t, w.HTTP, "plain.test")
 	master := w.master()
 	for n := range 10 {
 		before := w.workers()
-		if err := syscall.Kill(master, syscall.SIGHUP); err != nil {
-			w.t.Fatal(err)
-		}
-		harnessEventually(w.t, patience, func() error {
+		product.Must(w.t, syscall.Kill(master, syscall.SIGHUP))
+		product.Eventually(w.t, func() error {
 			now := w.workers()
 			if len(now) != 2 || slices.ContainsFunc(now, func(pid int) bool { return slices.Contains(before, pid) }) {
 				return fmt.Errorf("workers %v, before the reload %v", now, before)
@@ -64,12 +63,10 @@ func webSocketOverReloads(w *world) {
 	}
 	w.change()
 	w.changeServed()
-	if err := socket.says("and a push"); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, socket.says("and a push"))
 	l.stop()
 	_ = socket.conn.Close() // the worker that holds it may end now
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		if all := w.nginx(); len(all) != 3 {
 			return fmt.Errorf("a master and two workers should be left: %v", all)
 		}
@@ -81,7 +78,7 @@ func webSocketOverReloads(w *world) {
 func nginxKilled(w *world) {
 	w.change()
 	w.changeServed()
-	w.stop()
+	w.Stop()
 	before := w.mustProxyState()
 	l := w.load()
 	l.awaitRequests(20)
@@ -96,7 +93,7 @@ func nginxKilled(w *world) {
 	l.awaitRequests(50)
 	master := w.master()
 	w.start()
-	s := w.awaitStatus("adopted", well)
+	s := w.Await(w.t, "adopted", well)
 	if s.Proxy.MasterPID != master || len(s.Reloads) > 0 || s.Pushes > 0 {
 		w.t.Errorf("master %d, reloads %v, %d pushes; want %d taken over as it is", s.Proxy.MasterPID, s.Reloads, s.Pushes, master)
 	}
@@ -110,7 +107,7 @@ func masterKilled(w *world) {
 	master := w.master()
 	killed := time.Now()
 	killProcesses(w.t, master)
-	s := w.awaitStatus("a new master", func(s admin.Status) bool { return well(s) && s.Proxy.MasterPID != master })
+	s := w.Await(w.t, "a new master", func(s admin.Status) bool { return well(s) && s.Proxy.MasterPID != master })
 	w.t.Logf("master replaced in %v", time.Since(killed).Round(time.Millisecond))
 	w.onlyOf(s.Proxy.MasterPID)
 	l.stop()
@@ -119,7 +116,7 @@ func masterKilled(w *world) {
 // onlyOf waits until no nginx process is left but of that master.
 func (w *world) onlyOf(master int) {
 	w.t.Helper()
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		for _, p := range w.nginx() {
 			if p.pid != master && p.parent != master {
 				return fmt.Errorf("of another master than %d: %v", master, p)
@@ -133,13 +130,13 @@ func (w *world) onlyOf(master int) {
 func masterKilledAlone(w *world) {
 	l := w.load()
 	l.awaitRequests(20)
-	w.kill9()
+	w.Kill()
 	killProcesses(w.t, w.master())
 	l.awaitRequests(50)
 	w.change()
 	w.start()
 	w.changeServed()
-	s := w.awaitStatus("a new master", well)
+	s := w.Await(w.t, "a new master", well)
 	w.onlyOf(s.Proxy.MasterPID)
 	l.stop()
 }
@@ -152,13 +149,9 @@ type rawPush struct {
 
 func (w *world) rawPush() *rawPush {
 	w.t.Helper()
-	conn, err := net.Dial("unix", filepath.Join(w.runtimeDir, "proxy", "control.sock"))
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
-		w.t.Fatal(err)
-	}
+	conn, err := net.Dial("unix", filepath.Join(w.RuntimeDir, "proxy", "control.sock"))
+	product.Must(w.t, err)
+	product.Must(w.t, conn.SetDeadline(time.Now().Add(product.Patience)))
 	return &rawPush{conn, bufio.NewReader(conn)}
 }
 
@@ -175,13 +168,9 @@ func (w *world) begin(pusher string) *rawPush {
 	w.t.Helper()
 	revision := w.mustProxyState().Revision
 	p, body := w.rawPush(), strayBody()
-	if err := errors.Join(p.head(pusher, revision+1, revision, "1/2", len(body)), write(p, body)); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, errors.Join(p.head(pusher, revision+1, revision, "1/2", len(body)), write(p, body)))
 	res, err := http.ReadResponse(p.answer, nil)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, err)
 	if _ = res.Body.Close(); res.StatusCode != http.StatusAccepted {
 		w.t.Fatalf("the first part got %d", res.StatusCode)
 	}
@@ -209,9 +198,7 @@ func workerKilledInPush(w *world) {
 	_ = w.begin("half").Close() // nginx closes the connection after each part
 	p, body := w.rawPush(), strayBody()
 	defer func() { _ = p.Close() }()
-	if err := errors.Join(p.head("half", revision+1, revision, "2/2", len(body)), write(p, body[:9])); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, errors.Join(p.head("half", revision+1, revision, "2/2", len(body)), write(p, body[:9])))
 	l.kill(func() { killProcesses(w.t, w.workers()...) })
 	if now := w.mustProxyState().Revision; now != revision {
 		w.t.Errorf("half a push made revision %d of %d", now, revision)
@@ -219,7 +206,7 @@ func workerKilledInPush(w *world) {
 	w.change()
 	w.changeServed()
 	l.stop()
-	w.awaitStatus("the push after", well)
+	w.Await(w.t, "the push after", well)
 }
 
 func pushCut(w *world) {
@@ -228,9 +215,7 @@ func pushCut(w *world) {
 	revision := w.mustProxyState().Revision
 	for _, part := range []string{"1/1", "1/2"} {
 		p, body := w.rawPush(), strayBody()
-		if err := errors.Join(p.head("cut", revision+1, revision, part, len(body)), write(p, body[:len(body)/2]), p.Close()); err != nil {
-			w.t.Fatal(err)
-		}
+		product.Must(w.t, errors.Join(p.head("cut", revision+1, revision, part, len(body)), write(p, body[:len(body)/2]), p.Close()))
 	}
 	if now := w.mustProxyState().Revision; now != revision {
 		w.t.Errorf("a cut push made revision %d of %d", now, revision)
@@ -238,48 +223,46 @@ func pushCut(w *world) {
 	w.change()
 	w.changeServed()
 	l.stop()
-	w.awaitStatus("the push after", well)
+	w.Await(w.t, "the push after", well)
 }
 
 // twoDaemons: a second one is told to go away; one that pushes anyway is seen, and does not break anything.
 func twoDaemons(w *world) {
 	l := w.load()
-	second := w.run(w.t.Context())
+	second := w.Command("run")
 	out, err := second.CombinedOutput()
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(string(out), "PID "+strconv.Itoa(w.daemon.Process.Pid)) ||
+	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.Contains(string(out), "PID "+strconv.Itoa(w.Cmd.Process.Pid)) ||
 		!strings.Contains(string(out), "stop it first") {
 		w.t.Errorf("a second daemon says %q and ends with %v; it should be told which PID to stop", out, err)
 	}
 
 	// One that is pushing at this moment.
-	mark := w.log.mark()
+	mark := w.mark()
 	p := w.begin("rival")
 	w.change()
-	w.awaitStatus("the rival is shown", func(s admin.Status) bool { return s.Rival == "rival" })
+	w.Await(w.t, "the rival is shown", func(s admin.Status) bool { return s.Rival == "rival" })
 	w.told(mark, "another daemon pushes to this proxy")
 	_ = p.Close()
 	w.changeServed()
-	w.awaitStatus("alone again", well)
+	w.Await(w.t, "alone again", well)
 
 	// One that has pushed: its state is not ours, ours comes back.
-	rival := luapush.New(luapush.Config{Socket: filepath.Join(w.runtimeDir, "proxy", "control.sock"), Pusher: "usurper"})
+	rival := luapush.New(luapush.Config{Socket: filepath.Join(w.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
 	defer rival.Close()
 	state := w.mustProxyState()
-	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), product.Patience)
 	defer cancel()
 	next := state.Revision + 1
 	_, err = rival.Push(ctx, luapush.Push{Base: state.Revision, Revision: next, Records: []luastate.Record{
 		{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, next, 10)},
 		{Op: luastate.OpDelete, Key: "host/" + w.changeHost()},
 	}})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.awaitStatus("the usurper is shown", func(s admin.Status) bool { return s.Rival == "usurper" })
+	product.Must(w.t, err)
+	w.Await(w.t, "the usurper is shown", func(s admin.Status) bool { return s.Rival == "usurper" })
 	w.changeServed()
 	l.stop()
-	w.awaitStatus("alone again", well)
+	w.Await(w.t, "alone again", well)
 }
 
 // binaryUpgraded: nginx is replaced the way its documentation says, with a daemon that goes along: it retires the workers
@@ -287,16 +270,14 @@ func twoDaemons(w *world) {
 func binaryUpgraded(w *world) {
 	l := w.load()
 	// nginx takes no USR2 from a parent that lives: a daemon of before has started this one.
-	w.kill9()
+	w.Kill()
 	w.start()
 	l.awaitRequests(20)
 	before := w.master()
 	began := time.Now()
-	if err := syscall.Kill(before, syscall.SIGUSR2); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, syscall.Kill(before, syscall.SIGUSR2))
 	var after int
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		masters := w.masters()
 		if len(masters) != 2 {
 			return fmt.Errorf("masters %v", masters)
@@ -305,10 +286,10 @@ func binaryUpgraded(w *world) {
 		return nil
 	})
 	w.change() // in the middle of it
-	s := w.awaitStatus("handed over", func(s admin.Status) bool { return well(s) && s.Proxy.MasterPID == after })
+	w.Await(w.t, "handed over", func(s admin.Status) bool { return well(s) && s.Proxy.MasterPID == after })
 	w.t.Logf("handed over in %v", time.Since(began).Round(time.Millisecond))
 	w.changeServed()
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		for _, p := range w.nginx() {
 			if p.worker() && p.parent == before {
 				return fmt.Errorf("the old master has a worker that takes requests: %v", p)
@@ -316,13 +297,11 @@ func binaryUpgraded(w *world) {
 		}
 		return nil
 	})
-	if err := syscall.Kill(before, syscall.SIGQUIT); err != nil {
-		w.t.Fatal(err)
-	}
+	product.Must(w.t, syscall.Kill(before, syscall.SIGQUIT))
 	w.onlyOf(after)
 	l.awaitRequests(50)
 	l.stop()
-	if s = w.awaitStatus("upgraded", well); s.Proxy.Restarts != 0 || s.Proxy.MasterPID != after {
+	if s := w.Await(w.t, "upgraded", well); s.Proxy.Restarts != 0 || s.Proxy.MasterPID != after {
 		w.t.Errorf("the proxy was restarted: master %d, want %d", s.Proxy.MasterPID, after)
 	}
 }

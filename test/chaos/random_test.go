@@ -3,27 +3,23 @@ package chaos
 import (
 	"math/rand/v2"
 	"os"
-	"strconv"
 	"time"
+
+	"headgate/test/product"
+	"headgate/test/seed"
 )
 
 // randomKills kills a random part at a random moment, for 30 s or HEADGATE_CHAOS, while requests run and the cluster
-// changes. HEADGATE_CHAOS_SEED repeats a run.
+// changes.
 func randomKills(w *world) {
-	length, seed := 30*time.Second, uint64(time.Now().UnixNano())
+	length := 30 * time.Second
 	var err error
 	if text := os.Getenv("HEADGATE_CHAOS"); text != "" {
 		if length, err = time.ParseDuration(text); err != nil {
 			w.t.Fatalf("HEADGATE_CHAOS: %v; write a duration such as 5m", err)
 		}
 	}
-	if text := os.Getenv("HEADGATE_CHAOS_SEED"); text != "" {
-		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			w.t.Fatalf("HEADGATE_CHAOS_SEED: %v; write the number that a run has printed", err)
-		}
-	}
-	w.t.Logf("HEADGATE_CHAOS_SEED=%d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := seed.Rand(w.t)
 	l := w.load()
 	killed := map[string]int{}
 	apiUp := true
@@ -37,7 +33,7 @@ func randomKills(w *world) {
 		killed[part]++
 		switch part {
 		case "daemon":
-			w.kill9()
+			w.Kill()
 			pause(time.Duration(random.IntN(300)) * time.Millisecond)
 			w.start()
 		case "master":
@@ -70,7 +66,7 @@ func randomKills(w *world) {
 func (w *world) anyMaster(random *rand.Rand) int {
 	w.t.Helper()
 	var masters []int
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		if masters = w.masters(); len(masters) == 0 {
 			return errNoMaster
 		}

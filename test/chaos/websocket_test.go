@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // echoWebSocket agrees to the upgrade and sends back what comes. The frames of RFC 6455 are none of the gateway's
@@ -34,23 +36,15 @@ type webSocket struct {
 func openWebSocket(t *testing.T, address, host string) *webSocket {
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", address, 5*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(2 * patience)); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, conn.SetDeadline(time.Now().Add(2*product.Patience)))
 	_, err = fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", host)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	s := &webSocket{conn, bufio.NewReader(conn)}
 	res, err := http.ReadResponse(s.answer, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	if res.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("the answer to the upgrade is %d", res.StatusCode)
 	}

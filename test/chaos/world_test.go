@@ -2,23 +2,17 @@ package chaos
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/base64"
-	"encoding/pem"
 	"fmt"
 	"io"
 	"maps"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -27,21 +21,24 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/statelog"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // world is a cluster with a gateway in front.
 type world struct {
 	*gateway
-	cluster *harness.Cluster
-	api     *apiProxy // between the daemon and the API server
-	changes int
-	present string // the manifest of the last change, "" before the first
+	cluster    *harness.Cluster
+	api        *apiProxy // between the daemon and the API server
+	kubeconfig string    // where the daemon looks
+	changes    int
+	present    string // the manifest of the last change, "" before the first
 }
 
 // The addresses of the backends: local in the test's network namespace, and no loopback ones, which the API server refuses.
 const (
-	backendA = "10.244.0.1"
-	backendB = "10.244.0.2"
+	backendA = "10.244.0.1:8080"
+	backendB = "10.244.0.2:8080"
+	backendF = "10.244.0.3:8080"
 )
 
 // always are the requests of the load: two hosts, one of them over TLS.
@@ -49,26 +46,21 @@ func always() []target {
 	return []target{{"http://plain.test/", "a"}, {"https://tls.test/", "a"}}
 }
 
-func newWorld(t *testing.T, binary string) *world {
+func newWorld(t *testing.T, rate int) *world {
 	t.Helper()
-	serveBackend(t, backendA, "a")
-	serveBackend(t, backendB, "b")
-	w := &world{cluster: harness.Start(t)}
+	w := &world{cluster: harness.Start(t), kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
 	w.api = startAPIProxy(t, w.cluster)
-	w.gateway = newGateway(t, binary, 8080, `
-kubeconfig: "`+filepath.Join(t.TempDir(), "kubeconfig")+`"
+	w.gateway = newGateway(t, rate, `
+manifests: []
+kubeconfig: "`+w.kubeconfig+`"
 proxy: {mode: managed, workerProcesses: 2}
 publish: {addresses: [192.0.2.1]}
 `)
-	roles, err := os.ReadFile("../../packaging/rbac.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.cluster.Apply(t, string(roles))
+	w.cluster.Apply(t, product.Read(t, "../../packaging/rbac.yaml"))
 	w.cluster.Apply(t, objects(certificate(t, "tls.test", time.Now().Add(-time.Hour))))
 	w.replaceKubeconfig(w.api.kubeconfig(w.token("headgate")))
 	w.start()
-	w.awaitStatus("served for the first time", well)
+	w.Await(w.t, "served for the first time", well)
 	for _, a := range always() {
 		w.serves(a)
 	}
@@ -76,13 +68,9 @@ publish: {addresses: [192.0.2.1]}
 }
 
 // objects are what every part serves.
-func objects(tls string) string {
-	return strings.Join([]string{`
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {name: headgate}
-spec: {controller: headgate.io/ingress}
-`, service("a", backendA), service("b", backendB), secret("tls", tls), ingress("plain", "plain.test", "a"), `
+func objects(c *tls.Certificate) string {
+	return product.Class("headgate") + product.Service{Name: "a"}.At(backendA) + product.Service{Name: "b"}.At(backendB) +
+		product.TLSSecret("tls", c) + "---" + ingress("plain", "plain.test", "a") + `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: tls}
@@ -90,7 +78,7 @@ spec:
   ingressClassName: headgate
   tls: [{hosts: [tls.test], secretName: tls}]
   rules: [{host: tls.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: a, port: {number: 80}}}}]}}]
-`}, "---\n")
+`
 }
 
 func ingress(name, host, service string) string {
@@ -104,60 +92,20 @@ spec:
 `, name, host, service)
 }
 
-// service is one without a selector, with a slice of its own.
-func service(name, address string) string {
-	return fmt.Sprintf(`
-apiVersion: v1
-kind: Service
-metadata: {name: %[1]s}
-spec: {ports: [{port: 80, targetPort: 8080}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: %[1]s-slice, labels: {kubernetes.io/service-name: %[1]s}}
-addressType: IPv4
-ports: [{name: "", port: 8080, protocol: TCP}]
-endpoints: [{addresses: [%[2]s], conditions: {ready: true}}]
-`, name, address)
-}
-
-func secret(name, data string) string {
-	return fmt.Sprintf("\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: kubernetes.io/tls\ndata: {%s}\n", name, data)
-}
-
-// certificate gives the data of a TLS Secret, valid for a day from notBefore on.
-func certificate(t *testing.T, host string, notBefore time.Time) string {
+// certificate is valid for a day from notBefore on.
+func certificate(t *testing.T, host string, notBefore time.Time) *tls.Certificate {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: host}, DNSNames: []string{host},
-		NotBefore: notBefore, NotAfter: notBefore.Add(24 * time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	encode := func(kind string, b []byte) string {
-		return base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}))
-	}
-	return fmt.Sprintf("tls.crt: %s, tls.key: %s", encode("CERTIFICATE", der), encode("PRIVATE KEY", private))
+	return product.Sign(t, nil, nil, &x509.Certificate{
+		Subject: pkix.Name{CommonName: host}, DNSNames: []string{host}, NotBefore: notBefore, NotAfter: notBefore.Add(24 * time.Hour),
+	})
 }
 
 // serveBackend answers every request with name after a few milliseconds, so that some are always in flight; a request
 // to upgrade becomes a WebSocket that sends back what it gets.
 func serveBackend(t *testing.T, address, name string) {
 	t.Helper()
-	listener, err := net.Listen("tcp", net.JoinHostPort(address, "8080"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	listener, err := net.Listen("tcp", address)
+	product.Must(t, err)
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") == "websocket" {
 			echoWebSocket(w, r)
@@ -174,7 +122,7 @@ func serveBackend(t *testing.T, address, name string) {
 }
 
 // load asks for what is always there.
-func (w *world) load() *traffic { return startLoad(w.t, w.http, w.https, always()...) }
+func (w *world) load() *traffic { return w.startLoad(always()...) }
 
 // change makes another Ingress through the API server, and takes the one of the last change away.
 func (w *world) change() {
@@ -208,7 +156,7 @@ func (w *world) settled() {
 	}
 	w.change()
 	w.changeServed()
-	s := w.awaitStatus("all is well again", well)
+	s := w.Await(w.t, "all is well again", well)
 	w.everyWorker(s)
 	w.sameOnDisk()
 	w.processes(s)
@@ -217,7 +165,7 @@ func (w *world) settled() {
 // everyWorker asks until each worker of the newest generation has used the newest revision.
 func (w *world) everyWorker(s admin.Status) {
 	w.t.Helper()
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		if _, err := w.answers(always()[0].url); err != nil {
 			return err
 		}
@@ -244,8 +192,8 @@ func (w *world) everyWorker(s admin.Status) {
 // sameOnDisk: what nginx would load after a restart is what it has.
 func (w *world) sameOnDisk() {
 	w.t.Helper()
-	harnessEventually(w.t, patience, func() error {
-		text, err := os.ReadFile(filepath.Join(w.stateDir, "state.log"))
+	product.Eventually(w.t, func() error {
+		text, err := os.ReadFile(filepath.Join(w.StateDir, "state.log"))
 		if err != nil {
 			return err
 		}
@@ -278,7 +226,7 @@ func (w *world) sameOnDisk() {
 // processes: one master, which the daemon knows, its workers, and nothing that a dead one left.
 func (w *world) processes(s admin.Status) {
 	w.t.Helper()
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		all := w.nginx()
 		for _, p := range all {
 			if p.master() && p.pid != s.Proxy.MasterPID || p.worker() && p.parent != s.Proxy.MasterPID {
@@ -292,7 +240,7 @@ func (w *world) processes(s admin.Status) {
 // published: the address stands in the status of the last change's Ingress.
 func (w *world) published() {
 	w.t.Helper()
-	harnessEventually(w.t, patience, func() error {
+	product.Eventually(w.t, func() error {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 		defer cancel()
 		in, err := w.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", w.changes), metav1.GetOptions{})

@@ -30,23 +30,20 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output within the scripts")
 
-// patience is far beyond what a healthy gateway needs, also on a machine that is busy with other tests.
-const patience = 2 * time.Minute
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.RacedHeadgate)) }
 
 func TestScripts(t *testing.T) {
 	product.LookAt(t)
-	bin := filepath.Join(t.TempDir(), "bin")
-	build := exec.CommandContext(t.Context(), "go", "build", race, "-o", filepath.Join(bin, "headgate"), "headgate/cmd/headgate")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build headgate: %v\n%s", err, out)
-	}
+	bin := t.TempDir()
+	product.Must(t, os.Symlink(product.Binary(), filepath.Join(bin, "headgate")))
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
-		WorkdirRoot:         reachable(t),
+		WorkdirRoot:         product.PublicDir(t),
 		UpdateScripts:       *update,
 		RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("PATH", bin+string(os.PathListSeparator)+env.Getenv("PATH"))
+			env.Setenv("GORACE", os.Getenv("GORACE"))
 			env.Setenv("NGINX_BINARY", product.Proxy())
 			env.Vars = append(env.Vars, product.ProxyVariables()...)
 			env.Defer(func() { endProcesses(t, env.WorkDir) })
@@ -73,18 +70,6 @@ func TestScripts(t *testing.T) {
 			return false, fmt.Errorf("unknown condition %s", cond)
 		},
 	})
-}
-
-// reachable gives a folder that nginx's workers, another user, can pass through.
-func reachable(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // see above
-			t.Fatal(err)
-		}
-	}
-	return dir
 }
 
 // port NAME... sets each variable to a free port of 127.0.0.1.
@@ -160,18 +145,14 @@ func request(to string) (int, string) {
 	return res.StatusCode, text.String()
 }
 
+// poll reports whether ok came to hold. A script fails by its own means.
 func poll(ok func() bool) bool {
-	deadline := time.After(patience)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-deadline:
-			return false
-		case <-tick.C:
+	return product.Poll(product.Patience, func() error {
+		if !ok() {
+			return errors.New("not yet")
 		}
-	}
-	return true
+		return nil
+	}) == nil
 }
 
 // until PATTERN COMMAND... runs the command until its output (both streams) matches; its exit code does not matter.

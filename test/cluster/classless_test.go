@@ -10,11 +10,11 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
-// TestHostsAgreeOnIngressesWithoutAClass by what the one that writes has noted on the Lease.
-func TestHostsAgreeOnIngressesWithoutAClass(t *testing.T) {
-	c := harness.Start(t)
+// hostsAgreeOnIngressesWithoutAClass by what the one that writes has noted on the Lease.
+func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *harness.Cluster) {
 	kubeconfig := shippedRoles(t, c)
 	read := kubewatch.Config{Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}}
 	joins := func(want *snapshot.Classless) {
@@ -39,7 +39,7 @@ func TestHostsAgreeOnIngressesWithoutAClass(t *testing.T) {
 	web := []snapshot.Key{{Namespace: "shop", Name: "web"}}
 	e.set(func() { e.classless = web })
 	e.leads(t)
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		lease, err := c.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
 		if err == nil && lease.Annotations[snapshot.ClasslessAnnotation] != "shop/web" {
 			err = fmt.Errorf("annotations %v", lease.Annotations)

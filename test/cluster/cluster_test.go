@@ -5,9 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,34 +18,16 @@ import (
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
-
-const soon = 2 * time.Minute
 
 func TestMain(m *testing.M) {
 	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
 	harness.Main(m)
 }
 
-// journal is a log that a test can read.
-type journal struct {
-	mu    sync.Mutex
-	lines strings.Builder
-}
-
-func (j *journal) Write(p []byte) (int, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.lines.Write(p)
-}
-
-func (j *journal) String() string {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.lines.String()
-}
-
-func (j *journal) logger(t *testing.T) *slog.Logger {
+// logger writes to j, which is shown if the test fails.
+func logger(t *testing.T, j *product.Log) *slog.Logger {
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -79,14 +59,12 @@ func start(t *testing.T, run func(context.Context) error) (stop func()) {
 }
 
 // watching starts a source.
-func watching(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *journal) {
+func watching(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *product.Log) {
 	t.Helper()
-	j := &journal{}
-	config.Logger = j.logger(t)
+	j := &product.Log{}
+	config.Logger = logger(t, j)
 	source, err := kubewatch.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	start(t, source.Run)
 	return source, j
 }
@@ -95,7 +73,7 @@ func watching(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *journa
 func complete(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		var ok bool
 		if s, ok = source.Snapshot(); !ok {
 			return fmt.Errorf("not complete: %+v", source.Health())
@@ -109,7 +87,7 @@ func complete(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 func sees(t *testing.T, source *kubewatch.Source, f func(*snapshot.Snapshot) error) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		var ok bool
 		if s, ok = source.Snapshot(); !ok {
 			return fmt.Errorf("not complete: %+v", source.Health())
@@ -161,11 +139,7 @@ func hasHost(namespace, name, want string) func(*snapshot.Snapshot) error {
 // shippedRoles applies packaging/rbac.yaml and gives a kubeconfig of its ServiceAccount.
 func shippedRoles(t *testing.T, c *harness.Cluster) string {
 	t.Helper()
-	roles, err := os.ReadFile("../../packaging/rbac.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Apply(t, string(roles))
+	c.Apply(t, product.Read(t, "../../packaging/rbac.yaml"))
 	kubeconfig := c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	awaitRoles(t, kubeconfig, rbac.Rules(rbac.From(configured("", nil, ""))))
 	return kubeconfig
@@ -175,34 +149,15 @@ func shippedRoles(t *testing.T, c *harness.Cluster) string {
 func copyFile(t *testing.T, from string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "kubeconfig")
-	replace(t, to, read(t, from))
+	product.Replace(t, to, product.Read(t, from))
 	return to
-}
-
-func read(t *testing.T, path string) string {
-	t.Helper()
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(raw)
-}
-
-func replace(t *testing.T, path, content string) {
-	t.Helper()
-	if err := os.WriteFile(path+".new", []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // host of an edge: a source, a writer, and a loop that takes everything of class headgate for served.
 type edge struct {
 	source *kubewatch.Source
 	writer *kubestatus.Writer
-	log    *journal
+	log    *product.Log
 	stop   func() // of the writer
 
 	mu        sync.Mutex
@@ -282,7 +237,7 @@ func (e *edge) set(change func()) {
 // leads waits until this host writes.
 func (e *edge) leads(t *testing.T) {
 	t.Helper()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if identity, mine := e.writer.Leader(); !mine {
 			return fmt.Errorf("%s leads", identity)
 		}

@@ -3,15 +3,16 @@ package cluster
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // Only ConfigMaps that are named are read. Roles that forbid them block nothing, and can be extended without a restart.
 func TestNamedConfigMapsAreRead(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	object := func(name, value string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: %s}\ndata: {a: %s}\n---\n", name, value)
@@ -22,7 +23,7 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
 	expect := func(want string) {
 		t.Helper()
-		harness.Eventually(t, 2*time.Minute, func() error { // client-go's backoff is up to a minute
+		product.Eventually(t, func() error { // client-go's backoff is up to a minute
 			known, got := source.ConfigMaps().Want(wanted), ""
 			for _, o := range complete(t, source).ConfigMaps {
 				got += fmt.Sprintf("%s=%s,%t ", o.Name, o.Data["a"], o.Forbidden)

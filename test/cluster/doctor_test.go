@@ -12,11 +12,13 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/source/rbac"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // TestDoctorAsksForEachRule: without roles every rule is named with the command that grants it, and no pod is tried; with them all
 // is well.
 func TestDoctorAsksForEachRule(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
@@ -70,7 +72,7 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 func doctor(t *testing.T, c config.Config) map[string][]check.Line {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
-	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:18080")}, nil
+	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
 	lines := map[string][]check.Line{}
 	for _, l := range check.Doctor(t.Context(), check.Subject{Config: c, Version: "test", Host: check.This()}).Lines {
 		lines[l.Area] = append(lines[l.Area], l)

@@ -17,6 +17,7 @@ import (
 )
 
 func TestPoliciesOfOtherProducts(t *testing.T) {
+	t.Parallel()
 	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
 	g.holder.Store(&programmed.Answer{})

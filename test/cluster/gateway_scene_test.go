@@ -25,6 +25,7 @@ import (
 	"headgate/sync/status/kubestatus"
 	"headgate/sync/status/programmed"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // gatewayScene is a cluster, and what an edge host keeps over a restart.
@@ -39,14 +40,14 @@ type gatewayScene struct {
 // gatewayHost is a daemon without a proxy.
 type gatewayHost struct {
 	*kubewatch.Source
-	log  *journal
+	log  *product.Log
 	stop func()
 }
 
 func (g *gatewayScene) startHost(t *testing.T) gatewayHost {
 	t.Helper()
-	log := &journal{}
-	logger := log.logger(t)
+	log := &product.Log{}
+	logger := logger(t, log)
 	var writer *kubestatus.Writer
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: g.settings.Kubeconfig, Features: []snapshot.Feature{snapshot.GatewayClasses}, Controllers: g.settings.ControllerNames,
@@ -59,9 +60,7 @@ func (g *gatewayScene) startHost(t *testing.T) gatewayHost {
 			Programmed: func(context.Context, programmed.Question) programmed.Answer { return *g.holder.Load() },
 		})
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	builder := compose.New(assemble.Build(g.settings))
 	stopSource, stopWriter := start(t, source.Run), start(t, writer.Run)
 	start(t, func(ctx context.Context) error {
@@ -119,9 +118,7 @@ func (g *gatewayScene) get(t *testing.T, id, template string) string {
 	t.Helper()
 	client, name := g.resource(id)
 	path := jsonpath.New(id).AllowMissingKeys(true)
-	if err := path.Parse(template); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, path.Parse(template))
 	var out strings.Builder
 	o, err := client.Get(t.Context(), name, metav1.GetOptions{})
 	if err == nil {
@@ -135,7 +132,7 @@ func (g *gatewayScene) get(t *testing.T, id, template string) string {
 
 func (g *gatewayScene) await(t *testing.T, id, template, want string) {
 	t.Helper()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if got := g.get(t, id, template); got != want {
 			return fmt.Errorf("%s %s: %q, want %q\n%s", id, template, got, want, g.get(t, id, "{.status}"))
 		}
@@ -151,9 +148,7 @@ func (g *gatewayScene) patch(t *testing.T, id, operations string, subresource ..
 	if err == nil {
 		_, err = client.Patch(t.Context(), name, types.JSONPatchType, text, metav1.PatchOptions{}, subresource...)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 }
 
 func (g *gatewayScene) awaitEvent(t *testing.T, id, text string) {
@@ -163,10 +158,5 @@ func (g *gatewayScene) awaitEvent(t *testing.T, id, text string) {
 
 func mentions(t *testing.T, text string, read func() any) {
 	t.Helper()
-	harness.Eventually(t, soon, func() error {
-		if got := fmt.Sprint(read()); !strings.Contains(got, text) {
-			return fmt.Errorf("no %q in %s", text, got)
-		}
-		return nil
-	})
+	product.Mentions(t, text, func() string { return fmt.Sprint(read()) })
 }

@@ -26,6 +26,7 @@ const (
 
 // The steps build on one another.
 func TestGatewayAPI(t *testing.T) {
+	t.Parallel()
 	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1beta1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the roles of the first release
 	g.holder.Store(&programmed.Answer{})
@@ -187,6 +188,7 @@ func (g *gatewayScene) departure(t *testing.T) {
 }
 
 func TestBackendTLSPolicyOfGatewayAPI10(t *testing.T) {
+	t.Parallel()
 	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
 	g.holder.Store(&programmed.Answer{})

@@ -3,7 +3,6 @@ package cluster
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -21,16 +20,8 @@ import (
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/rbac"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
-
-func samples(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile("testdata/kinds.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
 
 func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
 	if kind.Namespaced {
@@ -59,9 +50,10 @@ func grant(t *testing.T, c *harness.Cluster, features []snapshot.Feature) string
 
 // An entry in the table is enough for a kind to be granted, watched, and read from manifests with the same result.
 func TestEveryKindIsRead(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	c.Install(t, snapshot.Kinds()...)
-	c.Apply(t, samples(t))
+	c.Apply(t, product.Read(t, "testdata/kinds.yaml"))
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, allFeatures()), Features: allFeatures()})
 	sees(t, source, func(s *snapshot.Snapshot) error {
 		if !source.ConfigMaps().Want([]snapshot.Key{{Namespace: "default", Name: "sample"}}) {
@@ -72,9 +64,7 @@ func TestEveryKindIsRead(t *testing.T) {
 	watched := sees(t, source, unread(func(snapshot.Kind) snapshot.Cause { return "" }))
 
 	folder, err := manifests.New(manifests.Config{Folders: []string{"testdata"}, StateDir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	start(t, folder.Run)
 	<-folder.Changed()
 	written, _ := folder.Snapshot()
@@ -108,7 +98,7 @@ func TestEveryKindIsRead(t *testing.T) {
 			return nil
 		})
 	})
-	c.Delete(t, samples(t))
+	c.Delete(t, product.Read(t, "testdata/kinds.yaml"))
 	sees(t, source, func(s *snapshot.Snapshot) error {
 		for _, kind := range snapshot.Kinds() {
 			if sampleOf(kind, s) != nil && kind.Name != "Namespace" { // no controller finalizes it
@@ -149,6 +139,7 @@ func nodes(want string) func(*snapshot.Snapshot) error {
 }
 
 func TestOptionalKindsComeAndGo(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	kubeconfig := grant(t, c, nil) // the roles of the first release
 	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: allFeatures(), Recheck: 200 * time.Millisecond})
@@ -173,7 +164,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		t.Errorf("doctor should warn about nodes and ConfigMaps only: %v", lines)
 	}
 	c.Install(t, snapshot.Kinds()...)
-	c.Apply(t, samples(t))
+	c.Apply(t, product.Read(t, "testdata/kinds.yaml"))
 	expect(snapshot.Forbidden, snapshot.Forbidden)
 	if n := strings.Count(log.String(), "resources: [nodes]"); n != 1 {
 		t.Errorf("the missing rule was logged %d times", n)
@@ -185,9 +176,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	}
 
 	// The role is taken away and the connection renewed: what was read stays.
-	if err := c.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, c.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}))
 	awaitRight(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
 	source.Relist()
 	if err := nodes("sample")(expect(snapshot.Forbidden, snapshot.Forbidden)); err != nil {
@@ -212,6 +201,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 
 // Calico's own API server has the group of the v3 CRDs, too. It only mirrors v1, so it is not read, and no role is missed for it.
 func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	options := rbac.From(configured("", nil, ""))
 	roles := slices.DeleteFunc(strings.Split(string(rbac.YAML(options, "test")), "\n"), func(line string) bool { return strings.Contains(line, "[projectcalico.org]") })
@@ -226,7 +216,7 @@ kind: APIService
 metadata: {name: v3.projectcalico.org}
 spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versionPriority: 200, insecureSkipTLSVerify: true, service: {namespace: default, name: none}}`
 	c.Apply(t, aggregated)
-	harness.Eventually(t, time.Minute, func() error {
+	product.Eventually(t, func() error {
 		if _, err := c.Client.Discovery().ServerResourcesForGroupVersion(v3.APIVersion()); !apierrors.IsServiceUnavailable(err) {
 			return fmt.Errorf("discovery does not answer 503: %w", err)
 		}

@@ -11,11 +11,11 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
-// TestALastingProblemIsSeenAgain: whoever writes repeats an Event that the API server would forget soon, and no other.
-func TestALastingProblemIsSeenAgain(t *testing.T) {
-	c := harness.Start(t)
+// aLastingProblemIsSeenAgain: whoever writes repeats an Event that the API server would forget soon, and no other.
+func aLastingProblemIsSeenAgain(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)
@@ -27,17 +27,13 @@ func TestALastingProblemIsSeenAgain(t *testing.T) {
 	hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: "+old.Message, "Warning Unsupported 1: "+young.Message)
 
 	list, err := c.Client.EventsV1().Events(shop).List(t.Context(), metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	for _, event := range list.Items {
 		if event.Reason != string(old.Reason) {
 			continue
 		}
 		series, err := json.Marshal(map[string]any{"series": eventsv1.EventSeries{Count: 4, LastObservedTime: metav1.NewMicroTime(time.Now().Add(-40 * time.Minute))}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		if _, err := c.Client.EventsV1().Events(shop).Patch(t.Context(), event.Name, types.MergePatchType, series, metav1.PatchOptions{}); err != nil {
 			t.Fatal(err)
 		}

@@ -10,15 +10,16 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // guarding puts a guard before a source, as the daemon does.
-func guarding(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *journal) {
+func guarding(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *product.Log) {
 	t.Helper()
-	j := &journal{}
+	j := &product.Log{}
 	g := lossguard.New(lossguard.Config{
 		Source: source, Signs: func() lossguard.Signs { return assemble.ClusterSigns(source.Health()) }, Relist: source.Relist,
-		Logger: j.logger(t),
+		Logger: logger(t, j),
 	})
 	start(t, g.Run)
 	return g, j
@@ -27,7 +28,7 @@ func guarding(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *journa
 // passes waits until the guard lets so many Ingresses through.
 func passes(t *testing.T, g *lossguard.Guard, want int) {
 	t.Helper()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if s, ok := g.Snapshot(); !ok || len(s.Ingresses) != want {
 			return fmt.Errorf("%d Ingresses pass, want %d; %+v", len(s.Ingresses), want, g.Condition())
 		}
@@ -38,6 +39,7 @@ func passes(t *testing.T, g *lossguard.Guard, want int) {
 // TestAnAbsurdLoss deletes everything twice: what goes in good order goes at once; what is missing after an outage is held
 // until somebody says that it is true.
 func TestAnAbsurdLoss(t *testing.T) {
+	t.Parallel()
 	const many = 20
 	c := harness.Start(t)
 	shop := c.Namespace(t, "shop")
@@ -88,9 +90,8 @@ func TestAnAbsurdLoss(t *testing.T) {
 	passes(t, guard, 0)
 }
 
-// TestRelistReadsEverythingOnceMore: the new reading is a later one, is not a sign of trouble, and keeps what did not change.
-func TestRelistReadsEverythingOnceMore(t *testing.T) {
-	c := harness.Start(t)
+// relistReadsEverythingOnceMore: the new reading is a later one, is not a sign of trouble, and keeps what did not change.
+func relistReadsEverythingOnceMore(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath, Namespaces: []string{shop}})
@@ -101,7 +102,7 @@ func TestRelistReadsEverythingOnceMore(t *testing.T) {
 		t.Fatalf("health %+v", was)
 	}
 	source.Relist()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if h := source.Health(); !h.Listed.After(was.Listed) || !h.Healthy {
 			return fmt.Errorf("health %+v", h)
 		}

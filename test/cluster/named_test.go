@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // generic is what `kubectl create secret generic` makes.
@@ -37,10 +38,9 @@ func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 	}
 }
 
-// TestNamedSecretsAreRead: a Secret of type Opaque is read once it is named, followed as long as it is, with the rights that the shipped
+// namedSecretsAreRead: a Secret of type Opaque is read once it is named, followed as long as it is, with the rights that the shipped
 // roles give; no other is.
-func TestNamedSecretsAreRead(t *testing.T) {
-	c := harness.Start(t)
+func namedSecretsAreRead(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, generic(shop, "peers", "Opaque", "one")+generic(shop, "private", "Opaque", "no")+generic(shop, "usual", "kubernetes.io/tls", "tls"))
 	source, log := watching(t, kubewatch.Config{Kubeconfig: shippedRoles(t, c)})
@@ -52,7 +52,7 @@ func TestNamedSecretsAreRead(t *testing.T) {
 	wanted := []snapshot.Key{{Namespace: shop, Name: "missing"}, {Namespace: shop, Name: "peers"}, {Namespace: shop, Name: "usual"}}
 	want := func() {
 		t.Helper()
-		harness.Eventually(t, soon, func() error {
+		product.Eventually(t, func() error {
 			if !source.Want(wanted) {
 				return fmt.Errorf("not read yet")
 			}
@@ -89,7 +89,7 @@ func TestNamedSecretsAreRead(t *testing.T) {
 	// Another connection has them before it takes over.
 	before, listed := complete(t, source), source.Health().Listed
 	source.Relist()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if s := complete(t, source); !slices.Equal(s.Secrets, before.Secrets) {
 			t.Fatalf("the Secrets were gone, or others, for a moment: %v", hasSecrets("peers Opaque four", usual)(s))
 		}

@@ -26,6 +26,7 @@ import (
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // configured is what the two sides of the test share: what `headgate rbac` reads, and what the daemon does.
@@ -50,15 +51,15 @@ data: {tls.crt: "", tls.key: ""}
 func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 	t.Helper()
 	c, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
+	c.QPS = -1 // no rate limit
 	return kubernetes.NewForConfigOrDie(c)
 }
 
 // TestNamespacedRoles: with `headgate rbac --namespaces` everything works in those namespaces, and nothing can be read in
 // any other.
 func TestNamespacedRoles(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	shop, blog, other, certs := c.Namespace(t, "shop"), c.Namespace(t, "blog"), c.Namespace(t, "other"), c.Namespace(t, "certs")
 	for _, n := range []string{shop, blog, other} {
@@ -166,7 +167,7 @@ func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string
 func rights(t *testing.T, c config.Config) []string {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
-	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:18080")}, nil
+	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
 	report := check.Run(t.Context(), check.Subject{Config: c, Version: "test", Host: check.This()})
 	var failed []string
 	seen := map[string]bool{}
@@ -188,6 +189,7 @@ func rights(t *testing.T, c config.Config) []string {
 // TestEachRuleIsNeeded takes the verbs away one by one: each time something no longer works, and says which rule it
 // lacks. list is left out where a server streams it through the watch, as this one does (see rbac.Rules).
 func TestEachRuleIsNeeded(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
@@ -244,9 +246,7 @@ func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) 
 		Kind       string           `json:"kind"`
 		Items      []map[string]any `json:"items"`
 	}
-	if err := json.Unmarshal(text, &list); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, json.Unmarshal(text, &list))
 	taken := 0
 	for _, item := range list.Items {
 		metadata, _ := item["metadata"].(map[string]any)
@@ -272,17 +272,16 @@ func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) 
 		t.Fatalf("%+v stands %d times in the manifest", less, taken)
 	}
 	text, err = json.Marshal(list)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	return string(text)
 }
 
 // awaitRoles waits until the API server allows all rules: it authorizes from a cache, which lags behind a write.
 func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 	t.Helper()
+	client := clientOf(t, kubeconfig)
 	for _, rule := range rules {
-		awaitRight(t, clientOf(t, kubeconfig), rule, rule.Verbs, true) // one client would hit its rate limit
+		awaitRight(t, client, rule, rule.Verbs, true)
 	}
 }
 
@@ -290,7 +289,7 @@ func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string, want bool) {
 	t.Helper()
 	resource, sub, _ := strings.Cut(rule.Resource, "/")
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		for _, verb := range verbs {
 			review, err := client.AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
 				Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
@@ -311,21 +310,12 @@ func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs
 // told runs what needs the rule, and waits for the word.
 func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, rule rbac.Rule, without []string) {
 	t.Helper()
-	says := func(log *journal, text string) {
-		t.Helper()
-		harness.Eventually(t, soon, func() error {
-			if !strings.Contains(log.String(), text) {
-				return fmt.Errorf("the log does not say %q", text)
-			}
-			return nil
-		})
-	}
 	if slices.Contains(without, "watch") {
 		source, log := watching(t, read)
 		if rule.Kind == "ConfigMap" {
 			source.ConfigMaps().Want([]snapshot.Key{{Namespace: shop, Name: "headers"}})
 		}
-		says(log, "resources: ["+rule.Resource+"], verbs: [list, watch]")
+		product.Mentions(t, "resources: ["+rule.Resource+"], verbs: [list, watch]", log.String)
 		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
 			complete(t, source)
 			return
@@ -347,28 +337,28 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 	e := newEdgeOf(t, read, "host-"+strings.Join(without, "-"), func(config *kubestatus.Config) { config.ClearOnStop = true })
 	switch rule.Resource {
 	case "leases":
-		says(e.log, "the Lease cannot be used")
-		says(e.log, "resources: [leases], verbs: [create]")
+		product.Mentions(t, "the Lease cannot be used", e.log.String)
+		product.Mentions(t, "resources: [leases], verbs: [create]", e.log.String)
 	case "ingresses/status":
-		says(e.log, "resources: [ingresses/status], verbs: [patch]")
+		product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", e.log.String)
 	case "ingresses": // get
 		hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 		e.stop()
-		says(e.log, "an Ingress keeps its addresses")
+		product.Mentions(t, "an Ingress keeps its addresses", e.log.String)
 	case "events":
 		e.leads(t)
 		i := findIngress(complete(t, e.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano)
 		e.setProblems(problemOf(i, problem.BackendNotFound, message))
 		if !slices.Contains(without, "create") {
-			harness.Eventually(t, soon, func() error {
+			product.Eventually(t, func() error {
 				if got := events(t, c, shop, i.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
 					return fmt.Errorf("events %v", got)
 				}
 				return nil
 			})
 			e.setProblems()
-			harness.Eventually(t, soon, func() error {
+			product.Eventually(t, func() error {
 				if got := events(t, c, shop, i.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, "is over: "+message) }) {
 					return fmt.Errorf("events %v", got)
 				}
@@ -376,7 +366,7 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 			})
 			e.setProblems(problemOf(i, problem.BackendNotFound, message)) // counted by a patch
 		}
-		says(e.log, "resources: [events], verbs: [create, patch]")
+		product.Mentions(t, "resources: [events], verbs: [create, patch]", e.log.String)
 	default:
 		t.Fatalf("nothing is known to need %s %s", without, rule.Resource)
 	}

@@ -22,14 +22,13 @@ import (
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 func addresses(t *testing.T, c *harness.Cluster, namespace, name string) []string {
 	t.Helper()
 	o, err := c.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var list []string
 	for _, one := range o.Status.LoadBalancer.Ingress {
 		list = append(list, one.IP+one.Hostname)
@@ -39,7 +38,7 @@ func addresses(t *testing.T, c *harness.Cluster, namespace, name string) []strin
 
 func hasAddresses(t *testing.T, c *harness.Cluster, namespace, name string, want ...string) {
 	t.Helper()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if got := addresses(t, c, namespace, name); !slices.Equal(got, want) {
 			return fmt.Errorf("status of %s/%s is %v, want %v", namespace, name, got, want)
 		}
@@ -51,18 +50,14 @@ func patchStatus(t *testing.T, c *harness.Cluster, namespace, name, ingress stri
 	t.Helper()
 	_, err := c.Client.NetworkingV1().Ingresses(namespace).Patch(t.Context(), name, types.MergePatchType,
 		[]byte(`{"status":{"loadBalancer":{"ingress":`+ingress+`}}}`), metav1.PatchOptions{}, "status")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 }
 
 // events are "type reason count: note" of one object, oldest first.
 func events(t *testing.T, c *harness.Cluster, namespace, uid string) []string {
 	t.Helper()
 	list, err := c.Client.EventsV1().Events(namespace).List(t.Context(), metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	slices.SortFunc(list.Items, func(a, b eventsv1.Event) int { return a.EventTime.Compare(b.EventTime.Time) })
 	var lines []string
 	for _, e := range list.Items {
@@ -82,7 +77,7 @@ func events(t *testing.T, c *harness.Cluster, namespace, uid string) []string {
 func hasEvents(t *testing.T, c *harness.Cluster, namespace, uid string, want ...string) {
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if got := slices.Sorted(slices.Values(events(t, c, namespace, uid))); !slices.Equal(got, want) {
 			return fmt.Errorf("events\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 		}
@@ -97,8 +92,7 @@ func problemOf(i *snapshot.Ingress, reason problem.Reason, message string) probl
 	}
 }
 
-func TestTheShippedRoles(t *testing.T) {
-	c := harness.Start(t)
+func theShippedRoles(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)
@@ -130,9 +124,7 @@ func TestTheShippedRoles(t *testing.T) {
 	})
 	t.Run("deny", func(t *testing.T) {
 		config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		denied(t, kubernetes.NewForConfigOrDie(config), shop)
 	})
 }
@@ -181,8 +173,7 @@ func denied(t *testing.T, client kubernetes.Interface, namespace string) {
 	}
 }
 
-func TestTwoHosts(t *testing.T) {
-	c := harness.Start(t)
+func twoHosts(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)
@@ -190,7 +181,7 @@ func TestTwoHosts(t *testing.T) {
 	one := newEdge(t, kubeconfig, "host-1", clearing)
 	one.leads(t)
 	two := newEdge(t, kubeconfig, "host-2", clearing)
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if identity, mine := two.writer.Leader(); mine || identity != "host-1" {
 			return fmt.Errorf("host-2 sees %q lead, itself: %v", identity, mine)
 		}
@@ -230,14 +221,12 @@ func TestTwoHosts(t *testing.T) {
 // steadyVersion is the resourceVersion once it has not changed for a second.
 func steadyVersion(t *testing.T, c *harness.Cluster, namespace, name string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), soon)
+	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
 	defer cancel()
 	last, since := "", time.Now()
 	for time.Since(since) < time.Second {
 		o, err := c.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		if o.ResourceVersion != last {
 			last, since = o.ResourceVersion, time.Now()
 		}
@@ -250,8 +239,7 @@ func steadyVersion(t *testing.T, c *harness.Cluster, namespace, name string) str
 	return last
 }
 
-func TestAnIngressThatIsNoLongerOurs(t *testing.T) {
-	c := harness.Start(t)
+func anIngressThatIsNoLongerOurs(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test")+
 		strings.Replace(ingress(shop, "never", "c.test"), "ingressClassName: headgate", "ingressClassName: other", 1))
@@ -265,9 +253,7 @@ func TestAnIngressThatIsNoLongerOurs(t *testing.T) {
 		t.Helper()
 		_, err := c.Client.NetworkingV1().Ingresses(shop).Patch(t.Context(), name, types.MergePatchType,
 			[]byte(`{"spec":{"ingressClassName":"`+class+`"}}`), metav1.PatchOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 	}
 	changeClass("a", "other")
 	hasAddresses(t, c, shop, "a")
@@ -281,8 +267,7 @@ func TestAnIngressThatIsNoLongerOurs(t *testing.T) {
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 }
 
-func TestEventsOncePerTransition(t *testing.T) {
-	c := harness.Start(t)
+func eventsOncePerTransition(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	e := newEdge(t, shippedRoles(t, c), "host-1", nil)
@@ -299,7 +284,7 @@ func TestEventsOncePerTransition(t *testing.T) {
 		c.Apply(t, ingress(shop, "other", "other.test")) // passes that change nothing for a
 		c.Delete(t, ingress(shop, "other", "other.test"))
 	}
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		got := events(t, c, shop, i.UID)
 		slices.Sort(got)
 		if len(got) != 2 || got[1] != "Warning Unsupported 1: annotation x is not served yet" ||
@@ -310,7 +295,7 @@ func TestEventsOncePerTransition(t *testing.T) {
 	})
 	// The same kind of Problem with other words is another Problem, and not the end of the first.
 	e.setProblems(problemOf(i, problem.Unsupported, "annotation y is not served yet"), problems[1])
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		got := events(t, c, shop, i.UID)
 		if len(got) != 3 || !slices.Contains(got, "Warning Unsupported 1: annotation y is not served yet") {
 			return errors.New(strings.Join(got, "\n"))
@@ -319,8 +304,7 @@ func TestEventsOncePerTransition(t *testing.T) {
 	})
 }
 
-func TestARefusedWriteIsTold(t *testing.T) {
-	c := harness.Start(t)
+func aRefusedWriteIsTold(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)
@@ -329,19 +313,10 @@ func TestARefusedWriteIsTold(t *testing.T) {
 	client := clientOf(t, kubeconfig)
 	awaitRight(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"}, []string{"create"}, false)
 	e := newEdge(t, kubeconfig, "host-1", nil)
-	logged := func(text string) {
-		t.Helper()
-		harness.Eventually(t, soon, func() error {
-			if !strings.Contains(e.log.String(), text) {
-				return fmt.Errorf("the log does not say %q", text)
-			}
-			return nil
-		})
-	}
-	logged("resourceNames: [edge-status], verbs: [get, update]")
+	product.Mentions(t, "resourceNames: [edge-status], verbs: [get, update]", e.log.String)
 	shippedRoles(t, c)
 	e.leads(t)
-	logged("the Lease can be used")
+	product.Mentions(t, "the Lease can be used", e.log.String)
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 	if strings.Count(e.log.String(), "the Lease cannot be used") != 1 {
 		t.Error("one refusal must be logged once")
@@ -350,7 +325,7 @@ func TestARefusedWriteIsTold(t *testing.T) {
 	c.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
 	awaitRight(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
 	c.Apply(t, ingress(shop, "b", "b.test"))
-	logged("resources: [ingresses/status], verbs: [patch]")
+	product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", e.log.String)
 	shippedRoles(t, c)
 	hasAddresses(t, c, shop, "b", "192.0.2.10", "edge.example.org")
 }

@@ -7,16 +7,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
-func TestTheSnapshotFollowsTheCluster(t *testing.T) {
-	c := harness.Start(t)
+func theSnapshotFollowsTheCluster(t *testing.T, c *harness.Cluster) {
 	shop, other, third := c.Namespace(t, "shop"), c.Namespace(t, "other"), c.Namespace(t, "third")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(other, "b", "b.test")+ingress(third, "c", "c.test")+fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1
@@ -140,6 +139,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 }
 
 func TestAnOutageChangesNothing(t *testing.T) {
+	t.Parallel()
 	c := harness.Start(t)
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
@@ -157,7 +157,7 @@ func TestAnOutageChangesNothing(t *testing.T) {
 	}
 	// Another source that starts meanwhile waits, and says why.
 	late, lateLog := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath})
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if _, ok := late.Snapshot(); ok || late.Health().LastError != "connection refused" {
 			return fmt.Errorf("health %+v", late.Health())
 		}
@@ -184,7 +184,7 @@ func TestAnOutageChangesNothing(t *testing.T) {
 
 func healthy(t *testing.T, source *kubewatch.Source, want bool) {
 	t.Helper()
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if h := source.Health(); h.Healthy != want {
 			return fmt.Errorf("health %+v", h)
 		}
@@ -192,8 +192,7 @@ func healthy(t *testing.T, source *kubewatch.Source, want bool) {
 	})
 }
 
-func TestARefusedReadIsTold(t *testing.T) {
-	c := harness.Start(t)
+func aRefusedReadIsTold(t *testing.T, c *harness.Cluster) {
 	kubeconfig := shippedRoles(t, c)
 	const role = `
 apiVersion: rbac.authorization.k8s.io/v1
@@ -207,7 +206,7 @@ rules:
 	awaitRight(t, clientOf(t, kubeconfig), rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}, []string{"watch"}, false)
 	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig})
 	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: [endpointslices], verbs: [list, watch]}`
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		h := source.Health()
 		if len(h.Forbidden) == 0 || !strings.Contains(h.Forbidden[0], advice) {
 			return fmt.Errorf("health %+v", h)
@@ -221,7 +220,7 @@ rules:
 		t.Error("half a cluster must not be complete")
 	}
 	c.Apply(t, role+`- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}`)
-	harness.Eventually(t, time.Minute, func() error {
+	product.Eventually(t, func() error {
 		if _, ok := source.Snapshot(); !ok || len(source.Health().Forbidden) > 0 {
 			return fmt.Errorf("health %+v", source.Health())
 		}
@@ -229,8 +228,7 @@ rules:
 	})
 }
 
-func TestAReplacedKubeconfigIsTakenUp(t *testing.T) {
-	c := harness.Start(t)
+func aReplacedKubeconfigIsTakenUp(t *testing.T, c *harness.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	first := shippedRoles(t, c)
@@ -239,8 +237,8 @@ func TestAReplacedKubeconfigIsTakenUp(t *testing.T) {
 	before := complete(t, source)
 	client := source.Client()
 
-	replace(t, path, "apiVersion: v1\nkind: Config\nclusters: [")
-	harness.Eventually(t, soon, func() error {
+	product.Replace(t, path, "apiVersion: v1\nkind: Config\nclusters: [")
+	product.Eventually(t, func() error {
 		if h := source.Health(); !strings.Contains(h.Kubeconfig, "cannot be read") || !h.Healthy {
 			return fmt.Errorf("health %+v", h)
 		}
@@ -250,11 +248,11 @@ func TestAReplacedKubeconfigIsTakenUp(t *testing.T) {
 	sees(t, source, hasHost(shop, "b", "b.test"))
 
 	// Well-formed, and refused: the old connection stays.
-	good := read(t, first)
+	good := product.Read(t, first)
 	token := good[strings.Index(good, "token: ")+len("token: "):]
 	token, _, _ = strings.Cut(token, "\n")
-	replace(t, path, strings.Replace(good, token, "nonsense", 1))
-	harness.Eventually(t, soon, func() error {
+	product.Replace(t, path, strings.Replace(good, token, "nonsense", 1))
+	product.Eventually(t, func() error {
 		if h := source.Health(); !strings.Contains(h.Kubeconfig, "refuses our credentials") || !h.Healthy {
 			return fmt.Errorf("health %+v", h)
 		}
@@ -271,8 +269,8 @@ func TestAReplacedKubeconfigIsTakenUp(t *testing.T) {
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: second}\n"+
 		"roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: cluster-admin}\n"+
 		"subjects: [{kind: ServiceAccount, namespace: headgate-system, name: second}]\n")
-	replace(t, path, read(t, c.ServiceAccountKubeconfig(t, "headgate-system", "second")))
-	harness.Eventually(t, soon, func() error {
+	product.Replace(t, path, product.Read(t, c.ServiceAccountKubeconfig(t, "headgate-system", "second")))
+	product.Eventually(t, func() error {
 		if h := source.Health(); source.Client() == client || h.Kubeconfig != "" {
 			return fmt.Errorf("health %+v", h)
 		}
@@ -289,16 +287,15 @@ func TestAReplacedKubeconfigIsTakenUp(t *testing.T) {
 	}
 }
 
-func TestAKubeconfigThatAppearsLater(t *testing.T) {
-	c := harness.Start(t)
+func aKubeconfigThatAppearsLater(t *testing.T, c *harness.Cluster) {
 	path := t.TempDir() + "/kubeconfig"
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: path})
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		if h := source.Health(); !strings.Contains(h.Kubeconfig, "does not exist") {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
 	})
-	replace(t, path, read(t, c.KubeconfigPath))
+	product.Replace(t, path, product.Read(t, c.KubeconfigPath))
 	complete(t, source)
 }

@@ -12,7 +12,7 @@ import (
 
 	"k8s.io/client-go/util/cert"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 // shop is what the how-to expects to exist.
@@ -51,7 +51,7 @@ func (l *lab) firstGateway(t *testing.T) {
 	}
 	arguments := strings.Fields(regexp.MustCompile(`(?m)^curl (.*)$`).FindStringSubmatch(page)[1])
 	arguments = append(arguments, "--no-progress-meter", "--noproxy", "*", "--max-time", "10", "--cacert", authority, "--write-out", "%{url_effective}")
-	harness.Eventually(t, 2*time.Minute, func() error {
+	product.Within(t, 2*time.Minute, func() error {
 		return l.client.Do(func() error {
 			out, _ := exec.Command("curl", arguments...).CombinedOutput()
 			if answer := string(out); !strings.Contains(answer, `"pod": "web"`) || !strings.HasSuffix(answer, "https://shop.example.com/cart") {

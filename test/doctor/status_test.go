@@ -156,7 +156,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	h.says(t, "status --wait=1ms", 2, "no headgate daemon answers")
 	h.says(t, "status --wait 30s", 3, "--wait=30s")
 	must(t, h.Do(func() error {
-		h.Gateway.Start(binary)
+		h.Gateway.Start()
 		return nil
 	}))
 

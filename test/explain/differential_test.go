@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/sync/answers/explain"
+	"headgate/test/product"
 )
 
 // site is a configuration with every kind of rule, host and fault. Names of services are those of backends.
@@ -17,20 +18,7 @@ func site(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
 	for _, name := range []string{"root", "one", "two", "three", "any", "wild"} {
-		fmt.Fprintf(&b, `
----
-apiVersion: v1
-kind: Service
-metadata: {name: %[1]s}
-spec: {ports: [{port: 80}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: %[1]s-1, labels: {kubernetes.io/service-name: %[1]s}}
-addressType: IPv4
-ports: [{name: "", port: %[2]d}]
-endpoints: [{addresses: [127.0.0.1]}]
-`, name, startBackend(t, name))
+		b.WriteString(product.Service{Name: name}.At(startBackend(t, name)))
 	}
 	b.WriteString(`
 ---

@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,51 +22,19 @@ import (
 	"headgate/test/product"
 )
 
-// binary is built once by TestMain.
-var binary string
-
-func TestMain(m *testing.M) { product.Main(m, &binary) }
-
-// patience bounds every wait. It is long: the machine may be busy.
-const patience = 2 * time.Minute
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // gateway is one running headgate with its proxy.
-type gateway struct {
-	*product.Gateway
-	http, https string // "127.0.0.1:port"
-}
+type gateway struct{ *product.Gateway }
 
 // start runs headgate over the manifests, with extra top-level keys in YAML, and returns once it is ready.
 func start(t *testing.T, manifests, extra string) *gateway {
 	t.Helper()
-	p := product.NewGateway(t, extra)
-	if err := os.WriteFile(filepath.Join(p.Manifests, "site.yaml"), []byte(manifests), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p.Start(binary)
-	g := &gateway{p, p.HTTP, p.HTTPS}
-	g.awaitReady(t)
+	g := &gateway{product.NewGateway(t, extra)}
+	g.Write("site.yaml", manifests)
+	g.Start()
+	g.Settle(t)
 	return g
-}
-
-func (g *gateway) awaitReady(t *testing.T) {
-	t.Helper()
-	deadline := time.After(patience)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if s, err := admin.Ask(t.Context(), g.RuntimeDir); err == nil && s.Ready {
-			// Explain gets its snapshot after the status is published. This question is answered only between two passes.
-			if _, err := admin.AskApplied(t.Context(), g.RuntimeDir, ""); err == nil {
-				return
-			}
-		}
-		select {
-		case <-deadline:
-			t.Fatalf("not ready within %s; its log:\n%s", patience, g.Log)
-		case <-tick.C:
-		}
-	}
 }
 
 // request is a request for the gateway and for explain alike.
@@ -105,16 +72,16 @@ func (a answer) String() string {
 // send gives the gateway the bytes of r on a connection of their own.
 func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 	var a answer
-	address := g.http
+	address := g.HTTP
 	if r.tls {
-		address = g.https
+		address = g.HTTPS
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return a, err
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	if r.tls {
 		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true}) //nolint:gosec // the certificate is looked at, not trusted
 		if err := secure.HandshakeContext(ctx); err != nil {
@@ -147,9 +114,9 @@ func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 
 // explain asks the daemon about r.
 func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, error) {
-	scheme, address := "http", g.http
+	scheme, address := "http", g.HTTP
 	if r.tls {
-		scheme, address = "https", g.https
+		scheme, address = "https", g.HTTPS
 	}
 	_, port, _ := net.SplitHostPort(address)
 	var e explain.Explanation
@@ -165,12 +132,10 @@ func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, 
 type received struct{ Name, Method, URI, Host string }
 
 // startBackend answers every request with what it got, byte by byte: net/http would refuse some of it.
-func startBackend(t *testing.T, name string) int {
+func startBackend(t *testing.T, name string) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -181,14 +146,12 @@ func startBackend(t *testing.T, name string) int {
 			go answerWithHead(conn, name)
 		}
 	}()
-	_, port, _ := net.SplitHostPort(l.Addr().String())
-	number, _ := strconv.Atoi(port)
-	return number
+	return l.Addr().String()
 }
 
 func answerWithHead(conn net.Conn, name string) {
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	in := bufio.NewReader(conn)
 	line, err := in.ReadString('\n')
 	if err != nil {

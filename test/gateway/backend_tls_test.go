@@ -1,9 +1,6 @@
 package gateway_test
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -15,13 +12,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // securePod answers with what it knows of the connection, and remembers the paths that have reached it.
 func (s *site) securePod(ca *tls.Certificate, reached *sync.Map) net.Addr {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(s.t, err)
-	certificate := s.sign(ca, key, &x509.Certificate{
+	certificate := product.Sign(s.t, ca, nil, &x509.Certificate{
 		DNSNames: []string{"pod.shop.test", "*.pods.test"}, URIs: []*url.URL{{Scheme: "spiffe", Host: "cluster", Path: "/shop"}},
 	})
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +52,7 @@ func TestBackendTLSPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var reached sync.Map
-	ca := s.issue(s.issue(nil, "root"), "intermediate")
+	ca := product.Issue(s.t, product.Issue(s.t, nil, "root"), "intermediate")
 	pod := s.securePod(ca, &reached)
 	s.gateway()
 	s.bundle("ca", ca)
@@ -103,9 +100,9 @@ func TestBackendTLSPolicy(t *testing.T) {
 			}
 		}
 	}
-	s.bundle("ca", s.issue(nil, "another"))
+	s.bundle("ca", product.Issue(s.t, nil, "another"))
 	s.await(request{url: "http://a.test/name", via: oneWorker}, "502")
-	s.bundle("ca", s.issue(nil, "another"), ca)
+	s.bundle("ca", product.Issue(s.t, nil, "another"), ca)
 	s.await(request{url: "http://a.test/name", via: oneWorker}, "200")
 }
 
@@ -113,7 +110,7 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	t.Parallel()
 	s, other := newSite(t), newSite(t)
 	var reached sync.Map
-	ca := s.issue(nil, "ca")
+	ca := product.Issue(s.t, nil, "ca")
 	s.service("pod", s.securePod(ca, &reached))
 	s.bundle("ca", ca)
 	s.gateway()
@@ -125,7 +122,7 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	s.await(r, "200")
 	other.await(r, "500")
 	for _, subject := range []string{"first", "renewed"} {
-		s.secret("client", s.issue(ca, subject, "gateway.test"))
+		s.secret("client", product.Issue(s.t, ca, subject, "gateway.test"))
 		s.eventually(func() error {
 			if got := other.send(r); got.body != "HTTP/1.1 pod.shop.test "+subject {
 				return fmt.Errorf("got %s %q", got, got.body)
@@ -142,7 +139,7 @@ func TestAPolicyThatCannotBeReadClosesItsBackend(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var reached sync.Map
-	ca := s.issue(nil, "ca")
+	ca := product.Issue(s.t, nil, "ca")
 	s.gateway()
 	s.bundle("ca", ca)
 	s.service("pod", s.securePod(ca, &reached))

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/test/product"
 )
 
 const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [
@@ -31,7 +32,7 @@ func TestCommandsKnowGateways(t *testing.T) {
 	fill := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace, "$SECOND", other.address).Replace
 	s.echoes("web")
 	other.echoes("far")
-	s.secret("cert", s.issue(nil, "shop", "*.commands.test"))
+	s.secret("cert", product.Issue(s.t, nil, "shop", "*.commands.test"))
 	const withCertificate = "protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: cert}]}"
 	s.gateway("{name: http, port: 80, protocol: HTTP}",
 		"{name: shop, hostname: shop.commands.test, "+withCertificate+"}", "{name: blog, hostname: blog.commands.test, "+withCertificate+"}",
@@ -58,15 +59,15 @@ func TestCommandsKnowGateways(t *testing.T) {
 	}
 	command := func(line string, parts ...string) {
 		t.Helper()
-		shows(func() string { return s.headgate(strings.Fields(fill(line))...) }, parts...)
+		shows(func() string { return s.Output(strings.Fields(fill(line))...) }, parts...)
 	}
 	get := func(path string, parts ...string) {
 		t.Helper()
 		shows(func() string {
 			var answer json.RawMessage
 			var compact bytes.Buffer
-			must(t, admin.Call(t.Context(), s.path("run"), admin.Request{Path: fill(path)}, &answer))
-			must(t, json.Compact(&compact, answer))
+			product.Must(t, admin.Call(t.Context(), s.Path("run"), admin.Request{Path: fill(path)}, &answer))
+			product.Must(t, json.Compact(&compact, answer))
 			return compact.String()
 		}, parts...)
 	}
@@ -92,25 +93,25 @@ func TestCommandsKnowGateways(t *testing.T) {
 	get("/certificates?q=$NS/cert", `"listeners":["$NS/edge/blog","$NS/edge/shop"]`)
 
 	archive := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	said := s.headgate("support-bundle", "--out", archive)
+	said := s.Output("support-bundle", "--out", archive)
 	listed, err := exec.CommandContext(t.Context(), "tar", "-xzOf", archive, "--wildcards", "*gateways.json").CombinedOutput()
 	if err != nil || !json.Valid(listed) || !bytes.Contains(listed, []byte(fill("$NS/typo"))) {
 		t.Errorf("gateways.json of the bundle: %v\n%s\n%s", err, listed, said)
 	}
 
 	stray := filepath.Join(t.TempDir(), "stray.yaml")
-	must(t, os.WriteFile(stray, []byte(fill("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\nspec: {parentRefs: [{name: absent}]}")), 0o600))
-	if out, err := s.command(t.Context(), "apply", "-f", stray).CombinedOutput(); err == nil || !bytes.Contains(out, []byte(fill("there is no Gateway $NS/absent"))) {
+	product.Must(t, os.WriteFile(stray, []byte(fill("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\nspec: {parentRefs: [{name: absent}]}")), 0o600))
+	if out, err := s.Command("apply", "-f", stray).CombinedOutput(); err == nil || !bytes.Contains(out, []byte(fill("there is no Gateway $NS/absent"))) {
 		t.Errorf("apply of a route without its parent: %v\n%s", err, out)
 	}
 
 	draft := t.TempDir()
-	own, err := filepath.Glob(s.path("manifests/" + s.namespace + "-*"))
-	must(t, err)
-	for _, file := range append(own, s.path("manifests/classes.yaml")) {
+	own, err := filepath.Glob(s.Path("manifests/" + s.namespace + "-*"))
+	product.Must(t, err)
+	for _, file := range append(own, s.Path("manifests/classes.yaml")) {
 		text, err := os.ReadFile(file)
-		must(t, err)
-		must(t, os.WriteFile(filepath.Join(draft, filepath.Base(file)), bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4")), 0o600))
+		product.Must(t, err)
+		product.Must(t, os.WriteFile(filepath.Join(draft, filepath.Base(file)), bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4")), 0o600))
 	}
 	command("diff --manifests "+draft, "host shop.commands.test on $NS/edge/http", "weight 3 -> 4", "listener $OTHER/edge/http")
 	command("render --manifests "+draft, "NoMatchingParent")

@@ -6,16 +6,19 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
 	route := func(name, pattern, service string) {
 		s.apply("routes", ruleRoute("HTTPRoute", "shop", "fallback.test",
 			"{name: "+name+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+service+", port: 80}]}"))
 	}
-	certificate, cart := s.issue(nil, "shop", "fallback.test"), request{url: "https://fallback.test:8371/cart/1"}
+	certificate, cart := product.Issue(s.t, nil, "shop", "fallback.test"), request{url: "https://fallback.test:8371/cart/1"}
 	s.echoes("old", "new")
 	s.secret("cert", certificate)
 	s.gateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
@@ -25,11 +28,11 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 
 	t.Log("diff foresees the fall back")
 	draft, file := t.TempDir(), s.namespace+"-routes.yaml"
-	must(t, os.CopyFS(draft, os.DirFS(s.path("manifests"))))
+	product.Must(t, os.CopyFS(draft, os.DirFS(s.Path("manifests"))))
 	text, err := os.ReadFile(filepath.Join(draft, file))
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
-	if out := s.headgate("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") || strings.Contains(out, "host fallback.test") {
+	product.Must(t, err)
+	product.Must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
+	if out := s.Output("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") || strings.Contains(out, "host fallback.test") {
 		t.Error(out)
 	}
 
@@ -42,15 +45,15 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		if got := s.await(cart, "old"); !bytes.Equal(got.tls.PeerCertificates[0].Raw, certificate.Certificate[0]) {
 			t.Error("another certificate is served")
 		}
-		if out := s.headgate("gateways", s.namespace+"/edge"); strings.Contains(out, "not serving") {
+		if out := s.Output("gateways", s.namespace+"/edge"); strings.Contains(out, "not serving") {
 			t.Error(out)
 		}
 	}
 	unchanged()
-	must(t, s.stop())
-	must(t, s.start())
+	s.Stop()
+	s.Start()
 	unchanged()
-	if out := s.headgate("diff"); strings.Contains(out, s.namespace+"/") {
+	if out := s.Output("diff"); strings.Contains(out, s.namespace+"/") {
 		t.Error(out)
 	}
 
@@ -59,25 +62,26 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 }
 
 func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8372"], https: []}`)
 	route := func(service, weight string) {
 		s.apply("route", "{kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [db.test], "+
 			"rules: [{backendRefs: [{name: "+service+", port: 80, weight: "+weight+"}]}]}}")
 	}
-	s.greeter("old", s.issue(nil, "pod", "pod"))
-	s.greeter("new", s.issue(nil, "pod", "pod"))
+	s.greeter("old", product.Issue(s.t, nil, "pod", "pod"))
+	s.greeter("new", product.Issue(s.t, nil, "pod", "pod"))
 	s.gateway("{name: tls, port: 8373, protocol: TLS, tls: {mode: Passthrough}}")
 	route("old", "7")
 	s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
 
 	t.Log("diff foresees the fall back")
 	draft, file := t.TempDir(), s.namespace+"-route.yaml"
-	must(t, os.CopyFS(draft, os.DirFS(s.path("manifests"))))
+	product.Must(t, os.CopyFS(draft, os.DirFS(s.Path("manifests"))))
 	text, err := os.ReadFile(filepath.Join(draft, file))
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("weight: 7"), []byte("weight: -7")), 0o600))
-	if out := s.headgate("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") {
+	product.Must(t, err)
+	product.Must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("weight: 7"), []byte("weight: -7")), 0o600))
+	if out := s.Output("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") {
 		t.Error(out)
 	}
 
@@ -89,8 +93,8 @@ func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 		s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
 	}
 	unchanged()
-	must(t, s.stop())
-	must(t, s.start())
+	s.Stop()
+	s.Start()
 	unchanged()
 
 	route("new", "7")

@@ -197,7 +197,7 @@ func TestBadFiltersCloseTheirRule(t *testing.T) {
 		s.expect(request{url: fmt.Sprint("http://shop.test/", i)}, "500")
 	}
 	s.eventually(func() error {
-		status := strings.ReplaceAll(s.headgate("status", "-o", "json"), `\"`, `"`)
+		status := strings.ReplaceAll(s.Output("status", "-o", "json"), `\"`, `"`)
 		for _, b := range bad {
 			if !strings.Contains(status, b[1]) {
 				return fmt.Errorf("the status lacks %q", b[1])
@@ -209,11 +209,10 @@ func TestBadFiltersCloseTheirRule(t *testing.T) {
 
 func TestFiltersLeaveNginxConfAlone(t *testing.T) {
 	s := newSite(t)
-	s.daemon = &daemon{dir: t.TempDir()} // never started
-	must(t, s.configure(sharedSettings))
+	s.daemon = newDaemon(t, sharedSettings) // never started
 	render := func(file string) string {
 		out := t.TempDir()
-		said := s.headgate("render", "--out", out, "--set", "runtimeDir=/run/headgate")
+		said := s.Output("render", "--out", out, "--set", "runtimeDir=/run/headgate")
 		text, err := os.ReadFile(filepath.Join(out, file))
 		if err != nil {
 			t.Fatal(err, said)

@@ -20,7 +20,7 @@ import (
 func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: presenting(c, tls.VersionTLS13),
-		QUICConfig:      &quic.Config{HandshakeIdleTimeout: patience},
+		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.Patience},
 		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddr(ctx, net.JoinHostPort(s.address, "8171"), t, q)
 		},
@@ -31,18 +31,18 @@ func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
 
 func TestGatewayOverHTTP3(t *testing.T) {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
-	must(t, err)
+	product.Must(t, err)
 	if !found.Features.HTTP3 {
 		t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
 	s := newSite(t)
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
 publish: {httpsPort: 8171}`)
-	ca, partners := s.issue(nil, "ca"), s.issue(nil, "partners")
-	employee, partner, nobody := s.issue(ca, "employee", "e"), s.issue(partners, "partner", "p"), &tls.Certificate{}
+	ca, partners := product.Issue(s.t, nil, "ca"), product.Issue(s.t, nil, "partners")
+	employee, partner, nobody := product.Issue(s.t, ca, "employee", "e"), product.Issue(s.t, partners, "partner", "p"), &tls.Certificate{}
 	s.bundle("ca", ca)
 	s.bundle("clients", ca)
-	s.secret("server", s.issue(nil, "server", "*.quic.test"))
+	s.secret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
 	s.attachEchoes("a", "b")
 	s.service("pod", s.securePod(ca, &sync.Map{}))
 	s.backend("tries", &scripted{tries: map[string][]time.Time{}})

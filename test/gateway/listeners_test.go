@@ -45,7 +45,7 @@ func (s *site) at(address string) *site {
 func (s *site) says(command string, parts ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		out := s.headgate(strings.Fields(command)...)
+		out := s.Output(strings.Fields(command)...)
 		for _, part := range parts {
 			if !strings.Contains(strings.Join(strings.Fields(out), " "), part) {
 				return fmt.Errorf("%s lacks %q:\n%s", command, part, out)
@@ -58,17 +58,8 @@ func (s *site) says(command string, parts ...string) {
 // ownDaemon gives the site a daemon that no other test disturbs.
 func (s *site) ownDaemon(settings string) {
 	s.t.Helper()
-	dir, err := os.MkdirTemp(shared.dir, "own") // the path of a socket must be short
-	must(s.t, err)
-	d := &daemon{dir: dir}
-	must(s.t, d.configure(settings))
-	must(s.t, d.start())
-	s.daemon = d
-	s.t.Cleanup(func() {
-		if err := d.stop(); err != nil || s.t.Failed() {
-			s.t.Error(err, d.logs())
-		}
-	})
+	s.daemon = newDaemon(s.t, settings)
+	s.Start()
 }
 
 func (s *site) occupy(address string) net.Listener {
@@ -110,8 +101,8 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	own, s := newSite(t), newSite(t).at(hostAddress)
 	own.attachEchoes("http")
 	own.gateway()
-	s.secret("ingress", s.issue(nil, "ingress", "shop.beside.example"))
-	s.secret("gateway", s.issue(nil, "gateway", "*.beside.example"))
+	s.secret("ingress", product.Issue(s.t, nil, "ingress", "shop.beside.example"))
+	s.secret("gateway", product.Issue(s.t, nil, "gateway", "*.beside.example"))
 	s.ingress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
 	s.attachEchoes("secure", "extra")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
@@ -135,20 +126,22 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 }
 
 func TestPortsOfOneHost(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8110"], https: []}`)
+	const listeners = `listeners: {http: ["0.0.0.0:8110"], https: []}`
+	s.ownDaemon(listeners)
 	const first, taken = "{name: first, port: 8111, protocol: HTTP}", "{name: taken, port: 8112, protocol: HTTP}"
 	other := s.occupy("0.0.0.0:8112")
 	s.attachEchoes("first", "taken", "named", "known")
 	s.gateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
 	s.await(request{url: "http://a.example:8111/"}, "first")
 	s.says("status", s.address+":8112 is taken by", "the edge hosts need port 22")
-	must(t, other.Close())
+	product.Must(t, other.Close())
 	s.await(request{url: "http://a.example:8112/"}, "taken")
 
 	t.Log("a listener on a known port, and a Gateway on a configured one, cost no reload")
-	before, err := os.ReadFile(s.path("run/nginx.conf"))
-	must(t, err)
+	before, err := os.ReadFile(s.Path("run/nginx.conf"))
+	product.Must(t, err)
 	next := newSite(t)
 	next.daemon = s.daemon
 	next.attachEchoes("next")
@@ -156,20 +149,17 @@ func TestPortsOfOneHost(t *testing.T) {
 	next.await(request{url: "http://a.example:8110/"}, "next")
 	s.gateway(first, taken, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
 	s.await(request{url: "http://a.example:8111/"}, "named")
-	after, err := os.ReadFile(s.path("run/nginx.conf"))
+	after, err := os.ReadFile(s.Path("run/nginx.conf"))
 	if err != nil || !bytes.Equal(before, after) {
 		t.Errorf("nginx.conf has changed (%v)", err)
 	}
 
 	t.Log("after a reboot without a source, a port that was taken meanwhile costs only itself")
-	must(t, s.stop())
-	must(t, errors.Join(os.RemoveAll(s.path("run")), os.WriteFile(s.path("kubeconfig"), fmt.Appendf(nil, unreachableCluster, product.FreeAddress(t)), 0o600)))
-	settings, err := os.ReadFile(s.path("headgate.yaml"))
-	must(t, err)
-	settings = bytes.Replace(settings, []byte("manifests: ["+s.path("manifests")+"]"), []byte("kubeconfig: "+s.path("kubeconfig")), 1)
-	must(t, os.WriteFile(s.path("headgate.yaml"), settings, 0o600))
+	s.Stop()
+	product.Must(t, errors.Join(os.RemoveAll(s.Path("run")), os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableCluster, product.FreeAddress(t)), 0o600)))
+	s.Configure(commonSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
 	s.occupy("0.0.0.0:8112")
-	must(t, s.start())
+	s.Start()
 	s.await(request{url: "http://a.example:8111/"}, "named")
 	next.expect(request{url: "http://a.example:8110/"}, "next")
 	s.says("explain http://a.example:8111/", "BACKEND "+s.namespace+"/named/80")
@@ -180,23 +170,24 @@ const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, c
  users: [{name: c, user: {token: none}}], contexts: [{name: c, context: {cluster: c, user: c}}]}`
 
 func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).at("::1")
 	s.ownDaemon(`listeners: {http: ["[::1]:8130"], https: []}`)
-	s.secret("six", s.issue(nil, "six", "six.example"))
+	s.secret("six", product.Issue(s.t, nil, "six", "six.example"))
 	s.attachEchoes("before", "after")
 	const listener = "{name: %s, port: 8131, protocol: HTTPS, tls: {certificateRefs: [{name: six}]}}"
 	s.gateway(fmt.Sprintf(listener, "before"))
 	s.shows(request{url: "https://six.example:8131/"}, "before", "six")
 
-	text, err := os.ReadFile(assemble.PathsOf(config.Config{RuntimeDir: s.path("run")}).PID)
-	must(t, err)
+	text, err := os.ReadFile(assemble.PathsOf(config.Config{RuntimeDir: s.Path("run")}).PID)
+	product.Must(t, err)
 	master, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	must(t, err)
-	must(t, syscall.Kill(master, syscall.SIGKILL))
+	product.Must(t, err)
+	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
 	s.gateway(fmt.Sprintf(listener, "after"), "{name: before, port: 8132, protocol: HTTP}")
 	s.await(request{url: "http://six.example:8132/"}, "before")
 	s.await(request{url: "https://six.example:8131/"}, "after")
-	if log := s.log.String(); strings.Contains(log, "PortConflict") {
+	if log := s.Log.String(); strings.Contains(log, "PortConflict") {
 		t.Error("the proxy's own socket was taken for that of another program")
 	}
 }

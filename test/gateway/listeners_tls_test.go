@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // shows waits for an answer over a connection with the certificate of a subject.
@@ -25,11 +27,11 @@ func (s *site) shows(r request, want, subject string) {
 func TestCertificatesBelongToListeners(t *testing.T) {
 	s := newSite(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
-	must(t, err)
-	s.secret("rsa", s.sign(nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
-	s.secret("ecdsa", s.issue(nil, "ecdsa", "*.cert.example"))
-	s.secret("deep", s.issue(nil, "deep", "a.b.cert.example"))
-	s.secret("exact", s.issue(nil, "exact", "exact.cert.example"))
+	product.Must(t, err)
+	s.secret("rsa", product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
+	s.secret("ecdsa", product.Issue(s.t, nil, "ecdsa", "*.cert.example"))
+	s.secret("deep", product.Issue(s.t, nil, "deep", "a.b.cert.example"))
+	s.secret("exact", product.Issue(s.t, nil, "exact", "exact.cert.example"))
 	s.attachEchoes("wide", "exact", "broken")
 	s.gateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, {name: ecdsa}, {name: deep}]}}`,
 		"{name: exact, port: 443, protocol: HTTPS, hostname: exact.cert.example, tls: {certificateRefs: [{name: exact}]}}",
@@ -48,14 +50,14 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s.says("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
 	s.says("explain https://broken.cert.example/", "the connection is closed", "missing")
 
-	s.secret("exact", s.issue(nil, "renewed", "exact.cert.example"))
+	s.secret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
 	s.shows(request{url: "https://exact.cert.example/"}, "exact", "renewed")
 	s.apply("secret-exact", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
 	s.says("status", "Secret "+s.namespace+"/exact cannot be used")
 	s.shows(request{url: "https://exact.cert.example/"}, "exact", "renewed")
 
 	// An Ingress that asks for client certificates has no say on the address of a Gateway.
-	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", certificatePEM(s.issue(nil, "ca"))))
+	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
 	s.ingress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
 	s.at(hostAddress).await(request{url: "https://a.cert.example/"}, "400")
 	s.await(request{url: "https://a.cert.example/", header: []string{"Host: b.cert.example"}}, "wide")
@@ -71,15 +73,15 @@ func presenting(c *tls.Certificate, version uint16) *tls.Config {
 
 func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
-	staff, partners := s.issue(nil, "staff"), s.issue(s.issue(nil, "root"), "partners")
-	employee, partner, nobody := s.issue(staff, "employee", "e"), s.issue(partners, "partner", "p"), &tls.Certificate{}
+	staff, partners := product.Issue(s.t, nil, "staff"), product.Issue(s.t, product.Issue(s.t, nil, "root"), "partners")
+	employee, partner, nobody := product.Issue(s.t, staff, "employee", "e"), product.Issue(s.t, partners, "partner", "p"), &tls.Certificate{}
 	// Only the signature tells this certificate from an employee's. Checking it leaves errors in OpenSSL, which nginx would log as alerts.
-	namesake := s.issue(nil, "staff")
+	namesake := product.Issue(s.t, nil, "staff")
 	namesake.Leaf.SubjectKeyId = nil
-	stranger := s.issue(namesake, "stranger", "s")
+	stranger := product.Issue(s.t, namesake, "stranger", "s")
 	s.bundle("staff", staff)
 	s.bundle("partners", partners)
-	s.secret("server", s.issue(nil, "server", "mtls.example"))
+	s.secret("server", product.Issue(s.t, nil, "server", "mtls.example"))
 	s.attachEchoes("staff", "partners", "lax")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}, perPort: [

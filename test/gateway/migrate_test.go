@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // ingressToMigrate takes annotations without their prefix.
@@ -25,7 +27,7 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 	s := newSite(t)
 	s.backend("web", reporter("web"))
 	s.backend("next", reporter("next"))
-	s.secret("tls", s.issue(nil, "secure", "secure.migrate.test"))
+	s.secret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
 	s.apply("ingresses", strings.Join([]string{
 		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`, `cors-allow-origin: "https://a.test"`),
 		ingressToMigrate("canary", "shop", "/", "next", `canary: "true"`, "canary-by-header: Canary", "canary-by-cookie: beta"),
@@ -36,8 +38,8 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 		ingressToMigrate("secure", "secure", "/", "web"),
 		ingressToMigrate("all", "secure", "/", "next", `canary: "true"`, `canary-weight: "100"`),
 	}, "\n---\n"))
-	file := func(name string) string { return s.path("manifests/" + s.namespace + "-" + name + ".yaml") }
-	cmd := s.command(t.Context(), "migrate", "ingress", "--gateway", s.namespace+"/edge", file("ingresses"), file("service-web"), file("service-next"))
+	file := func(name string) string { return s.Path("manifests/" + s.namespace + "-" + name + ".yaml") }
+	cmd := s.Command("migrate", "ingress", "--gateway", s.namespace+"/edge", file("ingresses"), file("service-web"), file("service-next"))
 	out, err := cmd.Output()
 	if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "shop.migrate.test/admin: it has a list of client addresses") {
 		t.Fatalf("%v\n%s", err, out)

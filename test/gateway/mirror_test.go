@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"headgate/test/product"
 )
 
 func mirrorTo(name string, fields ...string) string {
@@ -21,8 +23,8 @@ func mirrorTo(name string, fields ...string) string {
 // securedBackend serves a Service over TLS, with a certificate for a host. Its BackendTLSPolicy expects NAME.test.
 func (s *site) securedBackend(name, host string, handler http.Handler) {
 	s.t.Helper()
-	ca, server := s.issue(nil, "authority"), httptest.NewUnstartedServer(handler)
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{*s.issue(ca, host, host)}}
+	ca, server := product.Issue(s.t, nil, "authority"), httptest.NewUnstartedServer(handler)
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, ca, host, host)}}
 	server.EnableHTTP2, server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
@@ -102,7 +104,7 @@ func TestMirrorFilters(t *testing.T) {
 
 func TestMirrorOfGRPC(t *testing.T) {
 	s, seen := newSite(t), &copies{}
-	s.secret("tls", s.issue(nil, "shop", "shop.test"))
+	s.secret("tls", product.Issue(s.t, nil, "shop", "shop.test"))
 	s.gateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
 	s.backend("copy", seen.of("copy"))
 	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -126,11 +128,11 @@ func TestMirrorOfGRPC(t *testing.T) {
 	// This client ends its body only after the answer has begun.
 	body, more := io.Pipe()
 	stream, err := http.NewRequestWithContext(t.Context(), "POST", "https://shop.test/shop.Cart/Stream", body)
-	must(t, err)
+	product.Must(t, err)
 	stream.Header.Set("Content-Type", "application/grpc")
-	res, err := (&http.Client{Transport: transport, Timeout: patience}).Do(stream)
-	must(t, err)
-	must(t, errors.Join(more.Close(), res.Body.Close()))
+	res, err := (&http.Client{Transport: transport, Timeout: product.Patience}).Do(stream)
+	product.Must(t, err)
+	product.Must(t, errors.Join(more.Close(), res.Body.Close()))
 	if res.StatusCode != http.StatusOK {
 		t.Errorf("the stream got %d", res.StatusCode)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // The annotations of the cases. "$" stands for their prefix.
@@ -240,6 +242,7 @@ func (p *protection) fill(texts []string) (filled []string) {
 }
 
 func TestWhatIsProtectedStaysClosed(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.namespace, s.address = "default", hostAddress
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8400", "0.0.0.0:8401"], https: []}`)
@@ -267,18 +270,19 @@ func TestWhatIsProtectedStaysClosed(t *testing.T) {
 	s.awaitWords("explain http://route-loses.test:8400/admin", "HTTPRoute", "restricts access to this request")
 	s.awaitWords("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site", "HTTPRoute other/stranger-r")
 
-	must(t, s.stop())
-	must(t, s.start())
+	s.Stop()
+	s.Start()
 	s.edits.Add(1)
 	s.answers(want...)
 }
 
 func TestDefaultRangesHoldForRoutesOfEveryKind(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8402"], https: []}
 ingressDefaults: {allowlistSourceRange: [192.0.2.0/24]}`)
 	s.greeter("plain", nil)
-	s.secret("edge", s.issue(nil, "edge", "*.sni.test"))
+	s.secret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
 	s.gateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`, `{name: tcp, port: 8404, protocol: TCP}`)
 	s.tlsRoute("db", "db", "db.sni.test", "{name: plain, port: 80}")
 	s.apply("tcp", `{kind: TCPRoute, metadata: {name: tcp}, spec: {parentRefs: [{name: edge, sectionName: tcp}], rules: [{backendRefs: [{name: plain, port: 80}]}]}}`)

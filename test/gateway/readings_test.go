@@ -102,9 +102,9 @@ func (s *spelled) overHTTP1(host, target string, header []string) string {
 		return err.Error()
 	}
 	defer func() { _ = conn.Close() }()
-	must(s.t, conn.SetDeadline(time.Now().Add(patience)))
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.Patience)))
 	_, err = io.WriteString(conn, strings.Join(append([]string{"GET " + target + " HTTP/1.1", "Host: " + host}, header...), "\r\n")+"\r\n\r\n")
-	must(s.t, err)
+	product.Must(s.t, err)
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return err.Error()
@@ -127,7 +127,7 @@ func (s *spelled) overHTTP2(host, target string, header []string) string {
 }
 
 func (s *spelled) explained(host, target string) (e explain.Explanation) {
-	out := s.headgate("explain", fmt.Sprintf("http://%s:%d%s", host, s.portOf(host), target), "-o", "json")
+	out := s.Output("explain", fmt.Sprintf("http://%s:%d%s", host, s.portOf(host), target), "-o", "json")
 	if err := json.NewDecoder(strings.NewReader(out)).Decode(&e); err != nil {
 		s.t.Errorf("explain %s%s: %v\n%s", host, target, err, out)
 	}
@@ -265,7 +265,7 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 		"a.wild.gw /admin;a -> 400", "split.gw /admin;a -> 400", "split.gw /a;b -> 200", "grpc.gw /a.B/Drop;a -> 400",
 	)
 	proxy, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
-	must(t, err)
+	product.Must(t, err)
 	if proxy.Version < "1.29" { // newer nginx refuses such hosts itself
 		s.check("x@a.test /x -> 200", "x@open.test /admin -> 200")
 	}

@@ -16,7 +16,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"sigs.k8s.io/yaml"
 
@@ -47,7 +46,7 @@ func (s *site) apply(file, manifests string) {
 	var all []byte
 	for text := range strings.SplitSeq(strings.NewReplacer("$NAMESPACE", s.namespace, "$ADDRESS", s.address).Replace(manifests), "\n---\n") {
 		object := map[string]any{"apiVersion": "gateway.networking.k8s.io/v1"}
-		must(s.t, yaml.Unmarshal([]byte(text), &object))
+		product.Must(s.t, yaml.Unmarshal([]byte(text), &object))
 		meta, ok := object["metadata"].(map[string]any)
 		if !ok {
 			continue
@@ -56,7 +55,7 @@ func (s *site) apply(file, manifests string) {
 			meta["namespace"] = s.namespace
 		}
 		out, err := yaml.Marshal(object)
-		must(s.t, err)
+		product.Must(s.t, err)
 		all = append(append(all, "---\n"...), out...)
 	}
 	s.write(file, all)
@@ -66,10 +65,9 @@ func (s *site) apply(file, manifests string) {
 func (s *site) write(file string, text []byte) {
 	s.t.Helper()
 	name := s.namespace + "-" + file + ".yaml"
-	must(s.t, os.WriteFile(s.path(name), text, 0o600))
-	must(s.t, os.Rename(s.path(name), s.path("manifests/"+name)))
+	product.Replace(s.t, s.Path("manifests/"+name), string(text))
 	s.edits.Add(1)
-	s.t.Cleanup(func() { _ = os.Remove(s.path("manifests/" + name)) })
+	s.t.Cleanup(func() { _ = os.Remove(s.Path("manifests/" + name)) })
 }
 
 // gateway applies the Gateway "edge" on the site's address. Without listeners, it has one for HTTP on port 80.
@@ -82,12 +80,7 @@ func (s *site) gateway(listeners ...string) {
 // service applies a Service whose port 80 leads to a TCP address. fields are added to that port.
 func (s *site) service(name string, peer net.Addr, fields ...string) {
 	s.t.Helper()
-	address, port, err := net.SplitHostPort(peer.String())
-	must(s.t, err)
-	s.apply("service-"+name, fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {ports: [{name: main, port: 80, %[4]s}]}}
----
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}},
- addressType: IPv4, ports: [{name: main, port: %[3]s}], endpoints: [{addresses: [%[2]s]}]}`, name, address, port, strings.Join(fields, ", ")))
+	s.apply("service-"+name, product.Service{Name: name, PortName: "main", PortFields: strings.Join(fields, ", ")}.At(peer.String()))
 }
 
 // backend serves a Service over HTTP/1.1 and HTTP/2 in the clear.
@@ -108,12 +101,6 @@ func (s *site) echoes(names ...string) {
 	for _, name := range names {
 		s.backend(name, echo.Handler{Name: name})
 	}
-}
-
-// headgate runs a command against the daemon, and returns what it prints.
-func (s *site) headgate(args ...string) string {
-	out, _ := s.command(s.t.Context(), args...).CombinedOutput() // the text says more than the exit code
-	return string(out)
 }
 
 // request goes to the site's address, whatever host its URL names.
@@ -160,7 +147,7 @@ func (s *site) transport(config *tls.Config) *http.Transport {
 // send makes a new connection unless the request says via what it goes. It follows no redirect.
 func (s *site) send(r request) response {
 	s.settle()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), product.Patience)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, r.method, r.url, strings.NewReader(r.body))
 	if err != nil {
@@ -209,22 +196,9 @@ func (s *site) expect(r request, want string) response {
 	return got
 }
 
-const patience = time.Minute
-
 func (s *site) eventually(check func() error) {
 	s.t.Helper()
-	deadline := time.Now().Add(patience)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			s.t.Fatalf("%v\n%s", err, s.headgate("status"))
-		}
-		time.Sleep(20 * time.Millisecond) // between two polls
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
+	if err := product.Poll(product.Patience, check); err != nil {
+		s.t.Fatalf("%v\n%s", err, s.Output("status"))
 	}
 }

@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // greeter serves a Service that says its name, over TLS if it has a certificate.
 func (s *site) greeter(name string, certificate *tls.Certificate) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(s.t, err)
+	product.Must(s.t, err)
 	if certificate != nil {
 		l = tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{*certificate}})
 	}
@@ -41,7 +43,7 @@ func (s *site) greeting(to string) string {
 		return "closed"
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(product.Patience))
 	shown := ""
 	if name != "" {
 		c = tls.Client(c, &tls.Config{ServerName: name, InsecureSkipVerify: true, VerifyConnection: func(state tls.ConnectionState) error {
@@ -76,7 +78,7 @@ func (s *site) awaitGreetings(want map[string]string) {
 func (s *site) awaitWords(command string, texts ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		out := s.headgate(strings.Fields(command)...)
+		out := s.Output(strings.Fields(command)...)
 		for _, text := range texts {
 			if !strings.Contains(out, text) {
 				return fmt.Errorf("%s lacks %q:\n%s", command, text, out)
@@ -95,9 +97,9 @@ func TestTLSRoutes(t *testing.T) {
 	s := newSite(t)
 	s.echoes("web")
 	s.greeter("plain", nil)
-	s.greeter("one", s.issue(nil, "pod", "pod"))
-	s.greeter("two", s.issue(nil, "pod", "pod"))
-	s.secret("edge", s.issue(nil, "edge", "*.sni.test"))
+	s.greeter("one", product.Issue(s.t, nil, "pod", "pod"))
+	s.greeter("two", product.Issue(s.t, nil, "pod", "pod"))
+	s.secret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
 	s.gateway(`{name: wide, port: 443, protocol: TLS, hostname: "*.sni.test", tls: {mode: Passthrough}}`,
 		`{name: idle, port: 443, protocol: TLS, hostname: "*.idle.sni.test", tls: {mode: Passthrough}}`,
 		`{name: db, port: 443, protocol: TLS, hostname: db.sni.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
@@ -135,17 +137,17 @@ func TestTLSRoutes(t *testing.T) {
 	s.awaitWords("explain tcp://x.idle.sni.test:443 --address "+s.address, "no TLSRoute")
 	s.awaitWords("diff --manifests "+t.TempDir(), "of TLSRoute "+s.namespace+"/db")
 
-	s.secret("edge", s.issue(nil, "renewed", "*.sni.test"))
+	s.secret("edge", product.Issue(s.t, nil, "renewed", "*.sni.test"))
 	s.tlsRoute("narrow", "wide", `other.sni.test`, `{name: two, port: 80}`)
 	s.awaitGreetings(map[string]string{"db.sni.test:443": "plain as renewed", "x.y.b.sni.test:443": "one as pod"})
 }
 
 func TestBackendTLSOfStreams(t *testing.T) {
 	s := newSite(t)
-	ca := s.issue(nil, "ca")
+	ca := product.Issue(s.t, nil, "ca")
 	s.bundle("ca", ca)
-	s.greeter("db", s.issue(ca, "pod", "db.internal"))
-	s.secret("edge", s.issue(nil, "edge", "ends.test"))
+	s.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	s.secret("edge", product.Issue(s.t, nil, "edge", "ends.test"))
 	s.gateway(`{name: tcp, port: 5432, protocol: TCP}`, `{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
 		`{name: ends, port: 443, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`)
 	s.apply("tcp", `{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)

@@ -9,17 +9,19 @@ import (
 	"testing"
 
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/product"
 )
 
 func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
+	t.Parallel()
 	s, rival := newSite(t).at(hostAddress), newSite(t).at(hostAddress)
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8150"], https: ["0.0.0.0:8151"]}`)
 	rival.daemon = s.daemon
-	staff, strangers := s.issue(nil, "staff"), s.issue(nil, "strangers")
+	staff, strangers := product.Issue(s.t, nil, "staff"), product.Issue(s.t, nil, "strangers")
 	s.bundle("staff", staff)
-	s.secret("own", s.issue(nil, "own", "*.old.example"))
+	s.secret("own", product.Issue(s.t, nil, "own", "*.old.example"))
 	s.echoes("route")
-	s.greeter("db", s.issue(nil, "pod", "pod"))
+	s.greeter("db", product.Issue(s.t, nil, "pod", "pod"))
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}}},
   listeners: [{name: http, port: 8150, protocol: HTTP}, {name: https, port: 8151, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}},
@@ -29,11 +31,11 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
   rules: [{backendRefs: [{name: %s, port: 80}]}]}}`, kind[0], name, kind[1], map[string]string{"HTTPRoute": "route", "TLSRoute": "db"}[kind[0]]))
 	}
 	const shop = "https://shop.old.example:8151/"
-	employee := s.issue(staff, "employee", "e")
+	employee := product.Issue(s.t, staff, "employee", "e")
 	unharmed := func() {
 		t.Helper()
 		s.shows(request{url: shop, tls: presenting(employee, tls.VersionTLS13)}, "route", "own")
-		s.expect(request{url: shop, tls: presenting(s.issue(strangers, "stranger", "s"), tls.VersionTLS13)}, "closed")
+		s.expect(request{url: shop, tls: presenting(product.Issue(s.t, strangers, "stranger", "s"), tls.VersionTLS13)}, "closed")
 		s.expect(request{url: shop}, "closed")
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
 			s.expect(request{url: "http://" + host + ":8150/"}, "route")
@@ -43,8 +45,8 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod"})
 	s.says("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
 
-	rival.secret("rival", s.issue(nil, "rival", "*.old.example"))
-	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", certificatePEM(strangers)))
+	rival.secret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
+	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(strangers)))
 	rival.attachEchoes("free")
 	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
   {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
@@ -78,13 +80,13 @@ func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   listeners: [{name: taken, port: 8152, protocol: TCP}, {name: local, port: 8153, protocol: TCP}]}}`)
 	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 not serving", "0.0.0.0:8152 is taken by", "8153/TCP - 0 serving")
-	must(t, other.Close())
+	product.Must(t, other.Close())
 	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 serving")
 
 	t.Log("the stream process is no other program")
-	ca := s.issue(nil, "ca")
+	ca := product.Issue(s.t, nil, "ca")
 	s.bundle("ca", ca)
-	s.greeter("db", s.issue(ca, "pod", "db.internal"))
+	s.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
 		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
 	s.awaitGreetings(map[string]string{":8152": "db"})
@@ -97,7 +99,7 @@ func TestAUDPListenerOnAPortOfTheHost(t *testing.T) {
 	s := newSite(t).at(hostAddress)
 	occupy := func(network, address string) net.PacketConn {
 		c, err := (&net.ListenConfig{}).ListenPacket(t.Context(), network, address)
-		must(t, err)
+		product.Must(t, err)
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
@@ -108,16 +110,16 @@ func TestAUDPListenerOnAPortOfTheHost(t *testing.T) {
 	s.says(list, "8155/UDP - 0 not serving", "8156/UDP - 0 serving", "8155/TCP - 0 serving")
 	s.says(list+" -o json", "PortUnavailable")
 	s.says("status", "UDP port 0.0.0.0:8155 is taken by")
-	if out := s.headgate("diff"); strings.Contains(out, "UDP port 0.0.0.0:8155") {
+	if out := s.Output("diff"); strings.Contains(out, "UDP port 0.0.0.0:8155") {
 		t.Error(out)
 	}
-	must(t, other.Close())
+	product.Must(t, other.Close())
 	s.says(list, "8155/UDP - 0 serving")
 
 	t.Log("a program that comes later, and has only one address")
 	other = occupy("udp4", "10.244.143.254:8155")
 	s.says(list, "8155/UDP - 0 degraded", "UDP port 10.244.143.254:8155 is taken by")
-	must(t, other.Close())
+	product.Must(t, other.Close())
 
 	t.Log("a socket of IPv6 that takes IPv4, too")
 	occupy("udp", ":8155")
@@ -128,9 +130,9 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	s, team := newSite(t), newSite(t)
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
   allowedListeners: {namespaces: {from: All}}, listeners: [{name: http, port: 80, protocol: HTTP}]}}`)
-	ca := s.issue(nil, "ca")
+	ca := product.Issue(s.t, nil, "ca")
 	team.bundle("ca", ca)
-	team.greeter("db", s.issue(ca, "pod", "db.internal"))
+	team.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	const spec = "parentRefs: [{kind: ListenerSet, name: db}], rules: [{backendRefs: [{name: db, port: 80}]}]"
 	team.apply("tls", "{kind: TLSRoute, metadata: {name: db}, spec: {hostnames: [db.example], "+spec+"}}")
 	team.apply("tcp", backendPolicy("db", trustCA+"hostname: db.internal")+"{kind: TCPRoute, metadata: {name: db}, spec: {"+spec+"}}")

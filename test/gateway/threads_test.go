@@ -5,10 +5,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // The thread costs each request something. The Ingress asks for the settings that routes have, so only its passwords can tell them apart.
 func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).at(hostAddress)
 	s.ownDaemon(`listeners: {http: ["0.0.0.0:8190"], https: ["0.0.0.0:8191"]}`)
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8190, protocol: HTTP}]}}`)
@@ -16,8 +19,8 @@ func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
 	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
   filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}], backendRefs: [{name: route, port: 80}]}]}}`)
 	s.await(request{url: "http://route.example:8190/"}, "route")
-	conf, err := os.ReadFile(s.path("run/nginx.conf"))
-	if must(t, err); strings.Contains(string(conf), "thread_pool") {
+	conf, err := os.ReadFile(s.Path("run/nginx.conf"))
+	if product.Must(t, err); strings.Contains(string(conf), "thread_pool") {
 		t.Error("nginx.conf has a thread pool")
 	}
 

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // scripted answers the n-th try of a URL as the n-th word of its parameter "do" says, and then with 200. "103-" before a word
@@ -121,7 +123,7 @@ func TestRetries(t *testing.T) {
 			}
 		}
 		// Before 1.29, nginx takes a 103 for the answer itself.
-		if regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.headgate("status")) {
+		if regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status")) {
 			const hinted = "two?do=103-409,103-599,103-200"
 			s.expect(request{url: "http://a.test" + service + hinted}, "200")
 			if n := len(b.seen(service + hinted)); n != 3 {
@@ -178,10 +180,10 @@ func TestDeadlines(t *testing.T) {
 	s.eventually(func() (err error) {
 		n++
 		conn, err = net.Dial("tcp", s.address+":80")
-		must(t, err)
+		product.Must(t, err)
 		_, _ = fmt.Fprintf(conn, "GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", n)
 		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if must(t, err); res.StatusCode != http.StatusSwitchingProtocols {
+		if product.Must(t, err); res.StatusCode != http.StatusSwitchingProtocols {
 			_ = conn.Close()
 			return fmt.Errorf("the upgrade got %s", res.Status)
 		}
@@ -201,7 +203,7 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 	b := s.scriptedRules(map[string]string{"pause": "retry: {codes: [503], backoff: 1h}"})
 	const target = "/http/pause?do=503"
 	conn, err := net.DialTCP("tcp", nil, &net.TCPAddr{IP: net.ParseIP(s.address), Port: 80})
-	must(t, err)
+	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_, _ = io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: a.test\r\n\r\n")
 	s.eventually(func() error {
@@ -213,8 +215,8 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 	s.expect(request{url: "http://a.test/http/pause"}, "200") // meanwhile the pause begins
 	// nginx does not see an end that follows unread bytes, such as the last alert of TLS.
 	_, _ = io.WriteString(conn, "\r\n")
-	must(t, conn.CloseWrite())
-	must(t, conn.SetDeadline(time.Now().Add(patience)))
+	product.Must(t, conn.CloseWrite())
+	product.Must(t, conn.SetDeadline(time.Now().Add(product.Patience)))
 	if _, err := io.ReadAll(conn); os.IsTimeout(err) {
 		t.Error("nginx keeps the connection of a client that has left")
 	}

@@ -15,6 +15,8 @@ import (
 
 	"headgate/gateway/annotations"
 	filters "headgate/gateway/filter/all"
+	"headgate/sync/api/admin"
+	"headgate/test/product"
 )
 
 // hostileValues are what people, or those who want to be taken for them, write where a number, a time, a size, a word
@@ -86,9 +88,7 @@ func (g *gateway) dressed(name, backend string, pairs ...string) string {
 func mute(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var done sync.WaitGroup
 	done.Go(func() {
 		for {
@@ -164,26 +164,19 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 // Annotations of every kind hold whatever their authors like: each value is served, or told with the name of the
 // annotation and what to write; neighbours do not notice, and no byte of a value is syntax anywhere.
 func TestHostileAnnotations(t *testing.T) {
-	t.Parallel()
 	g := start(t, "")
 	goodSite(g)
-	chain, key := tlsPair(t, "peers.test")
-	g.write("mute.yaml", service("mute", mute(t))+secret("peers", chain, key))
-	g.write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
+	g.Write("mute.yaml", service("mute", mute(t))+tlsSecret(t, "peers", "peers.test"))
+	g.Write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
 	files, all := wardrobe(g)
 	for name, text := range files {
-		g.write(name, text)
+		g.Write(name, text)
 	}
-	g.settle()
+	g.Settle(g.t)
 	g.wants("good.test", "/", "200 good")
-	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err := parseConf(string(conf))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conf := g.NginxConf()
+	list, err := parseConf(conf)
+	product.Must(t, err)
 	for _, v := range hostileValues() {
 		takeOut(list, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v)) // where it may stand, as a word
 	}
@@ -196,11 +189,11 @@ func TestHostileAnnotations(t *testing.T) {
 			refused = append(refused, d.object+" metadata.annotations["+d.key+"]")
 		}
 	}
-	var status daemonStatus
+	var status admin.Status
 	told := map[string]bool{}
-	end := time.Now().Add(patience / 2) // then the missing ones are named below
-	g.await("the problems are told", func() bool {
-		status = g.status()
+	end := time.Now().Add(product.Patience / 2) // then the missing ones are named below
+	product.Until(g.t, "the problems are told", func() bool {
+		status = g.Status(g.t)
 		clear(told)
 		for _, p := range status.Problems {
 			told[p.Name+" "+p.Field] = true
@@ -250,7 +243,7 @@ func TestHostileAnnotations(t *testing.T) {
 
 // passesThrough reports whether nginx.conf hands TLS connections to the stream process.
 func (g *gateway) passesThrough() bool {
-	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	return err == nil && strings.Contains(string(conf), "headgate.pass_through()")
 }
 

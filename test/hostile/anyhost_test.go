@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // A host that nobody claims is served by the catch-all, and there any name goes: what a client writes into Host
@@ -20,12 +22,12 @@ func anyHosts() []string {
 func TestAnyHost(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
-	g.write("any.yaml", class+
+	g.Write("any.yaml", product.Class("edge")+
 		ingress("any", "", prefix("/", "any"), prefix("/safe", "safe"))+
 		ingress("force", "*.force.test", prefix("/", "safe"), annotated("force-ssl-redirect", "true"))+
 		g.service("any")+g.service("safe")+
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+g.service("sentinel"))
-	g.settle()
+	g.Settle(g.t)
 	for _, h := range anyHosts() {
 		t.Run("served/"+cut(h, 20), func(t *testing.T) {
 			g.check(t, probe{raw: get("/x", "Host: "+h, "Connection: close"), wants: []string{"200 any → any /x", "400 → "}})
@@ -54,9 +56,9 @@ func TestForcedRedirect(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := start(t, config)
-			g.write("any.yaml", class+
+			g.Write("any.yaml", product.Class("edge")+
 				ingress("any", "", prefix("/", "any"), annotated("force-ssl-redirect", "true"))+g.service("any"))
-			g.settle()
+			g.Settle(g.t)
 			trusting := config != ""
 			for _, h := range anyHosts() {
 				t.Run(cut(h, 20), func(t *testing.T) { redirectsOf(t, g, h, trusting) })

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // seen is one request as a backend got it.
@@ -67,9 +69,7 @@ func startBackend(t *testing.T, name string) *backend { return startBackendAt(t,
 func startBackendAt(t *testing.T, name, address string) *backend {
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	b := &backend{name: name, address: listener.Addr().String(), listener: listener}
 	var open sync.WaitGroup
 	open.Go(func() {

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // manyPeers answers on all addresses of loopback: 500 on those whose last byte ends in 0, 200 on the others.
@@ -25,12 +27,10 @@ type manyPeers struct {
 func startManyPeers(t *testing.T) *manyPeers {
 	t.Helper()
 	listener, err := net.Listen("tcp4", "0.0.0.0:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	m := &manyPeers{gate: make(chan struct{})}
 	_, m.port, _ = net.SplitHostPort(listener.Addr().String())
-	server := &http.Server{Handler: m, ReadHeaderTimeout: patience}
+	server := &http.Server{Handler: m, ReadHeaderTimeout: product.Patience}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 	return m
@@ -86,19 +86,15 @@ func (g *gateway) allocated() int64 {
 	_, text, _ = strings.Cut(text, label)
 	text, _, _ = strings.Cut(text, "\n")
 	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	return n
 }
 
 // files counts the open files of the daemon.
 func (g *gateway) files() int {
 	g.t.Helper()
-	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", g.cmd.Process.Pid))
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", g.Cmd.Process.Pid))
+	product.Must(g.t, err)
 	return len(entries)
 }
 
@@ -108,21 +104,20 @@ func TestThousandsOfChecks(t *testing.T) {
 	const many, slots, mostEach = 2000, 64, 16 << 10
 	g := start(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", slots))
 	goodSite(g)
-	g.settle()
+	g.Settle(g.t)
 	files, goroutines := g.files(), g.goroutines()
 	peers := startManyPeers(t)
 	write := func(interval string) {
-		half := service("many", peers.addresses(many/2, many/2)...)
-		g.write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+
+		g.Write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+
 			serviceWith("many", []string{"health-check: http", "health-check-interval: " + interval, "health-check-timeout: " + interval},
 				peers.addresses(0, many/2)...)+
-			strings.Replace(half[strings.LastIndex(half, "---\n"):], "many-1", "many-2", 1))
+			product.Service{Name: "many", PortName: "web"}.Slice("many-2", peers.addresses(many/2, many/2)...))
 	}
 
 	// No peer answers: the pool fills up, and the others wait.
 	write("1m")
-	g.await("the pool is full and checks are late", func() bool {
-		h := g.status().Health
+	product.Until(g.t, "the pool is full and checks are late", func() bool {
+		h := g.Status(g.t).Health
 		return h.Running == slots && h.LateMs > 0
 	})
 	if most := peers.open(); most > slots {
@@ -130,11 +125,11 @@ func TestThousandsOfChecks(t *testing.T) {
 	}
 
 	write("2s")
-	g.await("each peer has its verdict", func() bool {
-		h := g.status().Health
+	product.Until(g.t, "each peer has its verdict", func() bool {
+		h := g.Status(g.t).Health
 		return h.Up == many-many/10 && h.Down == many/10 && h.Unknown == 0
 	})
-	g.await("the proxy has all verdicts", func() bool {
+	product.Until(g.t, "the proxy has all verdicts", func() bool {
 		g.get("many.test", "/") // it reports on upstreams that are used
 		told, err := g.scrape()
 		return err == nil && told.sum("headgate_proxy_upstream_peers", `upstream="default/many/80"`, `state="down"`) == many/10
@@ -142,9 +137,9 @@ func TestThousandsOfChecks(t *testing.T) {
 	for range 50 {
 		g.wants("many.test", "/", "200")
 	}
-	checks := func() int64 { h := g.status().Health; return h.Succeeded + h.Failed }
+	checks := func() int64 { h := g.Status(g.t).Health; return int64(h.Succeeded + h.Failed) }
 	from, allocated := checks(), g.allocated()
-	g.await("each peer is checked again", func() bool { return checks() >= from+2*many })
+	product.Until(g.t, "each peer is checked again", func() bool { return checks() >= from+2*many })
 	n := checks() - from
 	each := (g.allocated() - allocated) / n
 	t.Logf("%d checks: %d bytes allocated for each", n, each)
@@ -152,14 +147,14 @@ func TestThousandsOfChecks(t *testing.T) {
 		t.Errorf("a check allocates %d bytes, want at most %d", each, mostEach)
 	}
 
-	g.remove("many.yaml")
-	g.settle()
-	g.await("nobody is checked any more", func() bool {
-		h := g.status().Health
+	g.Remove("many.yaml")
+	g.Settle(g.t)
+	product.Until(g.t, "nobody is checked any more", func() bool {
+		h := g.Status(g.t).Health
 		return h.Up+h.Down+h.Unknown+h.Running == 0
 	})
 	const slack = 8 // of the commands that ask
-	g.await("goroutines and files of the checks are gone", func() bool {
+	product.Until(g.t, "goroutines and files of the checks are gone", func() bool {
 		return g.goroutines() <= goroutines+slack && g.files() <= files+slack
 	})
 	g.stillWell(t, "good.test", "200 good")
@@ -204,7 +199,7 @@ func (f *flapper) live() {
 		return
 	}
 	f.address = listener.Addr().String()
-	f.server = &http.Server{Handler: f.got, ReadHeaderTimeout: patience}
+	f.server = &http.Server{Handler: f.got, ReadHeaderTimeout: product.Patience}
 	go func(s *http.Server) { _ = s.Serve(listener) }(f.server)
 }
 

@@ -14,14 +14,15 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // call speaks to the control socket as nobody should.
 func (p *proxy) call(method, target string, header map[string]string, body []byte) (int, string, error) {
-	client := &http.Client{Timeout: patience, Transport: &http.Transport{
+	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", p.dir+"/control.sock")
+			return (&net.Dialer{}).DialContext(ctx, "unix", p.Dir+"/control.sock")
 		},
 	}}
 	req, err := http.NewRequestWithContext(p.t.Context(), method, "http://control"+target, bytes.NewReader(body))
@@ -52,6 +53,7 @@ func (p *proxy) serveOne(address string) {
 
 // What comes over the control socket is refused unless it is whole and right; the state that is served stays.
 func TestHostileControl(t *testing.T) {
+	t.Parallel()
 	p := startProxy(t)
 	p.serveOne(startBackend(t, "echo").address)
 	record := func(op luastate.Op, key, value string) []byte {
@@ -122,7 +124,7 @@ func TestHostileControl(t *testing.T) {
 			t.Errorf("%s %s %q: %d %s %v", c.method, cut(c.target, 80), cut(c.body, 80), status, cut(text, 300), err)
 		}
 	}
-	p.marks.Store(1000) // some of what was refused had committed its revision before
+	p.revision = 1000 // some of what was refused had committed its revision before
 	p.serveOne(startBackend(t, "other").address)
 	if got := p.get("one.test", "/"); got != "200 other" {
 		t.Errorf("after it all: %s", got)
@@ -132,6 +134,7 @@ func TestHostileControl(t *testing.T) {
 // The regexes that take longest to compile are checked in turns (lua/spec/control/api_spec.lua counts them): requests of the same
 // worker go on between.
 func TestRegexesThatCompileLong(t *testing.T) {
+	t.Parallel()
 	p := startProxy(t)
 	p.serveOne(startBackend(t, "echo").address)
 	var patterns []string

@@ -10,19 +10,22 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // TestExpectContinue: a client that asks before it sends its body (RFC 9110 section 10.1.1) is told at once what will not be
 // taken, as far as its header says so: too large a body, nobody's host, a redirect. Of a chunked body the size is not known
 // before it came: that client is asked to send, and told 413 in the middle of it.
 func TestExpectContinue(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	site(t, g)
-	g.write("limits.yaml",
+	g.Write("limits.yaml",
 		ingress("small", "small.test", prefix("/", "one"), annotated("proxy-body-size", "1k"))+
 			ingress("stream", "stream.test", prefix("/", "one"), annotated("proxy-body-size", "1k", "proxy-request-buffering", "off"))+
 			ingress("gone", "gone.test", prefix("/", "nobody")))
-	g.settle()
+	g.Settle(g.t)
 	const chunks = "Transfer-Encoding: chunked\r\n"
 	length := func(n int) string { return fmt.Sprintf("Content-Length: %d\r\n", n) }
 	for _, c := range []struct {
@@ -65,12 +68,10 @@ func TestExpectContinue(t *testing.T) {
 // unasked), and gives the statuses that came. The connection must then either be closed or serve a request of its own.
 func (g *gateway) expecting(t *testing.T, head, body string) string {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", g.http, patience)
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	asks := !strings.Contains(head, "HTTP/1.0") && strings.Contains(head, "100-continue")
 	if !asks {
 		head += body

@@ -9,13 +9,17 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"headgate/test/product"
+	"headgate/test/seed"
 )
 
 // TestFlappingPeers: of five peers four die and come back all the time, each in a rhythm of its own, with requests in flight.
 // While one of them lives no request fails; who fails is ejected and returns, both are counted; and retries stay within the
 // budget, for a storm of them would make it worse.
 func TestFlappingPeers(t *testing.T) {
-	const flapping, deaths, seed = 4, 60, 1
+	const flapping, deaths = 4, 60
+	seed := seed.Of(t)
 	g := start(t, "")
 	got := &counterOf{}
 	steady := &flapper{t: t, address: "127.3.0.1:0", got: got}
@@ -29,9 +33,9 @@ func TestFlappingPeers(t *testing.T) {
 	}
 	// One try for each peer: a request may meet several deaths, above all when a busy machine wakes their timers together.
 	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(peers)))
-	g.write("site.yaml", class+ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)+
+	g.Write("site.yaml", product.Class("edge")+ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)+
 		serviceWith("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
-	g.settle()
+	g.Settle(g.t)
 	l := g.load("flapping.test")
 	l.await(50)
 
@@ -59,12 +63,10 @@ func TestFlappingPeers(t *testing.T) {
 	}
 	told := func(family string) float64 {
 		s, err := g.scrape()
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		return s.sum("headgate_proxy_"+family, `upstream="default/flapping/80"`)
 	}
-	g.await("peers died, were ejected and returned", func() bool {
+	product.Until(g.t, "peers died, were ejected and returned", func() bool {
 		return died.Load() >= deaths && told("ejections_total") >= 3 && told("returns_total") >= 3
 	})
 	requests, took := l.stop()

@@ -11,13 +11,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // site is what the requests of these tests meet: two hosts with paths of each kind, one for the sentinel, one
 // that redirects, and nobody for any other name.
 func site(t *testing.T, g *gateway) {
 	t.Helper()
-	g.write("site.yaml", class+
+	g.Write("site.yaml", product.Class("edge")+
 		ingress("one", "one.test", prefix("/", "one"), prefix("/admin", "admin"), exact("/exact", "exact"), prefix("/a/b", "deep"))+
 		ingress("two", "two.test", prefix("/only", "two"))+
 		ingress("wild", "*.wild.test", prefix("/", "wild"))+
@@ -27,7 +29,7 @@ func site(t *testing.T, g *gateway) {
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+
 		g.service("one")+g.service("admin")+g.service("exact")+g.service("deep")+g.service("two")+g.service("wild")+
 		g.service("regex")+g.service("tls")+g.service("sentinel")+tlsSecret(t, "cert", "tls.test"))
-	g.settle()
+	g.Settle(g.t)
 }
 
 // probe is a hostile request, byte by byte, and all that may come of it.
@@ -57,10 +59,8 @@ func (g *gateway) outcome(t *testing.T, p probe) string {
 	for _, b := range g.backends {
 		b.requests()
 	}
-	conn, err := net.DialTimeout("tcp", g.http, patience)
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	limit := 10 * time.Second
 	if p.waits {
@@ -383,7 +383,7 @@ func TestHTTP1(t *testing.T) {
 func (g *gateway) stillWell(t *testing.T, host, want string) {
 	t.Helper()
 	g.wants(host, "/", want)
-	s := g.status()
+	s := g.Status(g.t)
 	if s.Proxy.Restarts != 0 || s.Error != "" || s.Failures != 0 {
 		t.Errorf("after it all: %+v", s)
 	}

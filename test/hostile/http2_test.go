@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"headgate/test/product"
 )
 
 // field is one header field as it goes into a HEADERS frame: order, case and doubles as written.
@@ -155,7 +157,7 @@ type h2 struct {
 }
 
 func (g *gateway) dialHTTP2(sni string) (*h2, error) {
-	raw, err := net.DialTimeout("tcp", g.https, patience)
+	raw, err := net.DialTimeout("tcp", g.HTTPS, product.Patience)
 	if err != nil {
 		return nil, err
 	}
@@ -322,9 +324,7 @@ func floods(t *testing.T, g *gateway) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := g.dialHTTP2("one.test")
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			defer func() { _ = c.conn.Close() }()
 			go func() { _, _ = io.Copy(io.Discard, c.conn) }()
 			for i := range uint32(2000) {
@@ -334,7 +334,7 @@ func floods(t *testing.T, g *gateway) {
 			}
 			g.wants("one.test", "/", "200 one")
 			if name == "rapid reset" {
-				g.await("the streams are counted", func() bool {
+				product.Until(g.t, "the streams are counted", func() bool {
 					s, err := g.scrape()
 					return err == nil && s.sum("headgate_proxy_requests_total", `host="one.test"`, `status="499"`) > 0
 				})

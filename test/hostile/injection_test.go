@@ -1,7 +1,6 @@
 package hostile
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,9 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
@@ -237,48 +234,36 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 
 // proxy is an nginx that gets its model from the test, without daemon, API server or checks between.
 type proxy struct {
-	gateway // for exchange
-	client  *luapush.Client
-	encoder *luastate.Encoder
+	gateway  // for exchange
+	client   *luapush.Client
+	encoder  *luastate.Encoder
+	revision uint64
 }
 
 func startProxy(t *testing.T) *proxy {
 	t.Helper()
 	dir := product.PublicDir(t)
 	l, found := layout(t, dir)
-	p := &proxy{gateway: gateway{t: t, dir: dir, http: product.FreeAddress(t)}, encoder: luastate.NewEncoder()}
-	m := &model.Model{Settings: settings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.http), Scheme: model.HTTP}}}
+	p := &proxy{gateway: gateway{t: t, Gateway: &product.Gateway{Dir: dir, HTTP: product.FreeAddress(t)}}, encoder: luastate.NewEncoder()}
+	m := &model.Model{Settings: settings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.HTTP), Scheme: model.HTTP}}}
 	config, err := nginxconf.Render(m, l)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	conf := filepath.Join(dir, "nginx.conf")
 	for _, err := range []error{lua.Write(dir + "/lua"), os.Mkdir(l.TempDir, 0o755), os.WriteFile(conf, config.Text, 0o600)} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 	}
 	out, err := exec.CommandContext(t.Context(), found.Binary, "-t", "-p", dir, "-c", conf, "-e", dir+"/error.log").CombinedOutput()
 	if err != nil {
 		t.Fatalf("nginx -t: %v\n%s", err, out)
 	}
-	//nolint:usetesting // it is ended by stop, in the right order and with SIGTERM
-	p.cmd = exec.CommandContext(context.Background(), found.Binary, "-p", dir, "-c", conf, "-e", dir+"/error.log")
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
-	product.Run(t, p.cmd, dir)
-	p.client = luapush.New(luapush.Config{Socket: l.ControlSocket, Timeout: patience})
+	product.Run(t, exec.Command(found.Binary, "-p", dir, "-c", conf, "-e", dir+"/error.log"), dir)
+	p.client = luapush.New(luapush.Config{Socket: l.ControlSocket, Timeout: product.Patience})
 	t.Cleanup(p.client.Close)
-	deadline := time.Now().Add(patience)
-	for {
+	product.Eventually(t, func() error {
 		_, err := p.client.State(t.Context())
-		if err == nil {
-			return p
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		time.Sleep(5 * time.Millisecond) // nginx tells nobody that it is up
-	}
+		return err
+	})
+	return p
 }
 
 // push makes a model the proxy's state.
@@ -286,16 +271,14 @@ func (p *proxy) push(m *model.Model) {
 	p.t.Helper()
 	m.Settings = settings()
 	keys, err := p.client.Keys(p.t.Context())
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	bodies := map[string]int{}
 	for _, b := range keys.Bodies {
 		bodies[b] = 1
 	}
-	revision := uint64(p.marks.Add(1))
-	records := plan.Changes(keys.Pointers, bodies, p.encoder.Encode(m)).Records(revision)
-	if _, err := p.client.Push(p.t.Context(), luapush.Push{AnyBase: true, Revision: revision, Records: records}); err != nil {
+	p.revision++
+	records := plan.Changes(keys.Pointers, bodies, p.encoder.Encode(m)).Records(p.revision)
+	if _, err := p.client.Push(p.t.Context(), luapush.Push{AnyBase: true, Revision: p.revision, Records: records}); err != nil {
 		p.t.Fatal(err)
 	}
 }
@@ -425,11 +408,9 @@ func TestHostileManifests(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
 	goodSite(g)
-	conf := filepath.Join(g.dir, "run", "nginx.conf")
+	conf := filepath.Join(g.Dir, "run", "nginx.conf")
 	before, err := os.ReadFile(conf)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var b strings.Builder
 	var served []string
 	for i, s := range hostileStrings() {
@@ -450,15 +431,15 @@ func TestHostileManifests(t *testing.T) {
 			b.WriteString(ingress(fmt.Sprintf("a%d-%d", i, j), fmt.Sprintf("a%d-%d.test", i, j), prefix("/", "good"), annotated(name, s)))
 		}
 		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
-		b.WriteString(secret(s, []byte(s), []byte(s)))
+		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
 		if path := "/" + s; reachable(path) && !strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
 			served = append(served, fmt.Sprintf("p%d.test %s", i, encoded(path)), fmt.Sprintf("p%d.test /p%s/x", i, encoded(path)))
 		}
 	}
-	g.write("evil.yaml", b.String())
-	g.settle()
+	g.Write("evil.yaml", b.String())
+	g.Settle(g.t)
 	g.wants("good.test", "/", "200 good")
-	for _, p := range g.status().Problems {
+	for _, p := range g.Status(g.t).Problems {
 		if p.Name == "" && strings.HasPrefix(p.Origin, "evil.yaml") {
 			t.Fatalf("the file as a whole: %s %s", p.Origin, p.Message)
 		}
@@ -479,16 +460,14 @@ func TestHostileManifests(t *testing.T) {
 		g.wants(fmt.Sprintf("t%d.test", i), "/", "200 good")
 	}
 	after, err := os.ReadFile(conf)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	if string(after) != string(before) {
 		t.Error("nginx.conf is another one")
 	}
 	if err := checkConf(string(after), mark); err != nil {
 		t.Error(err)
 	}
-	s := g.status()
+	s := g.Status(g.t)
 	if n := len(s.Reloads); n != 1 || s.Reloads["first-start"] != 1 {
 		t.Errorf("reloads: %v", s.Reloads)
 	}
@@ -516,8 +495,8 @@ func TestHostileRewrites(t *testing.T) {
 			n++
 		}
 	}
-	g.write("rewrite.yaml", b.String())
-	g.settle()
+	g.Write("rewrite.yaml", b.String())
+	g.Settle(g.t)
 	for i := range n {
 		host := fmt.Sprintf("w%d.test", i)
 		for _, target := range []string{"/a", "/%20%0d%0aX:y%3f%23", "/a?b=c%20d", "/\xff?\xfe"} {
@@ -532,7 +511,7 @@ func TestHostileRewrites(t *testing.T) {
 
 func (g *gateway) problemsOf(host string) []string {
 	var list []string
-	for _, p := range g.status().Problems {
+	for _, p := range g.Status(g.t).Problems {
 		if p.Name == strings.TrimSuffix(host, ".test") {
 			list = append(list, p.Message)
 		}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // badInput is a file that nobody should have written, and what the daemon has to say about it. Beside it, the
@@ -92,7 +94,7 @@ func badInputs() []badInput {
 		{name: "an address that is none", file: "x.yaml", text: neighbour() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:", words: []string{"endpoints[0].addresses[0]"}, serves: []string{besideServed}},
 		{name: "external names that are none", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "ext")) +
 			meta("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"), origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{besideServed, "x.test / → 503"}},
-		{name: "a Secret that is no certificate", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) + secret("junk", []byte("; } server {"), []byte("\x00\xff")),
+		{name: "a Secret that is no certificate", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) + product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
 			origin: "x.yaml:", words: []string{"junk"}, serves: []string{besideServed, "x.test / → 308"}},
 		{name: "a Secret whose data is not valid base64", file: "x.yaml", text: neighbour() + meta("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"}, serves: []string{besideServed}},
 		{name: "annotations that mean nothing", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:", words: []string{"rewrite-target"}, serves: []string{besideServed}},
@@ -122,8 +124,8 @@ func laughs() string {
 }
 
 func goodSite(g *gateway) {
-	g.write("good.yaml", class+ingress("good", "good.test", prefix("/", "good"))+g.service("good"))
-	g.settle()
+	g.Write("good.yaml", product.Class("edge")+ingress("good", "good.test", prefix("/", "good"))+g.service("good"))
+	g.Settle(g.t)
 }
 
 func TestBadInput(t *testing.T) {
@@ -135,8 +137,8 @@ func TestBadInput(t *testing.T) {
 			outer := g.t
 			g.t = t
 			defer func() { g.t = outer }()
-			g.write(c.file, c.text)
-			g.settle()
+			g.Write(c.file, c.text)
+			g.Settle(g.t)
 			g.wants("good.test", "/", "200 good")
 			for _, s := range c.serves {
 				request, want, _ := strings.Cut(s, " → ")
@@ -144,7 +146,7 @@ func TestBadInput(t *testing.T) {
 				g.wants(host, target, want)
 			}
 			if c.refuses != "" {
-				if out := g.command("explain", "http://"+c.refuses+"/"); !strings.HasPrefix(string(out), "503 ") {
+				if out := g.Output("explain", "http://"+c.refuses+"/"); !strings.HasPrefix(out, "503 ") {
 					t.Errorf("%s is not refused:\n%s", c.refuses, out)
 				}
 			}
@@ -152,12 +154,12 @@ func TestBadInput(t *testing.T) {
 				g.told(c.origin, c.words...)
 			}
 			// Gone for good: the next one must not inherit a last good version.
-			g.remove(c.file)
-			g.settle()
+			g.Remove(c.file)
+			g.Settle(g.t)
 		})
 	}
 	g.stillWell(t, "good.test", "200 good")
-	for _, p := range g.status().Problems {
+	for _, p := range g.Status(g.t).Problems {
 		if strings.HasPrefix(p.Origin, "x.") {
 			t.Errorf("the file is gone, its problem is not: %+v", p)
 		}
@@ -167,26 +169,27 @@ func TestBadInput(t *testing.T) {
 // A file that breaks keeps what it last held, and is named with its line; an object that breaks keeps its last
 // good version while the rest of its file goes on.
 func TestLastGood(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	goodSite(g)
 	shop := ingress("shop", "shop.test", prefix("/", "good"))
-	g.write("shop.yaml", shop+ingress("cart", "cart.test", prefix("/", "good")))
-	g.settle()
+	g.Write("shop.yaml", shop+ingress("cart", "cart.test", prefix("/", "good")))
+	g.Settle(g.t)
 
-	g.write("shop.yaml", shop+"---\napiVersion: v1\nkind: [\n")
-	g.settle()
+	g.Write("shop.yaml", shop+"---\napiVersion: v1\nkind: [\n")
+	g.Settle(g.t)
 	g.told("shop.yaml:", "not YAML", "still served")
 	g.wants("shop.test", "/", "200 good")
 	g.wants("cart.test", "/", "200 good")
 
-	g.write("shop.yaml", shop+ingress("cart", "cart.test", prefix("no-slash", "good"))+ingress("new", "new.test", prefix("/", "good")))
-	g.settle()
+	g.Write("shop.yaml", shop+ingress("cart", "cart.test", prefix("no-slash", "good"))+ingress("new", "new.test", prefix("/", "good")))
+	g.Settle(g.t)
 	g.told("shop.yaml:", "cart", "paths[0].path", "still served")
 	g.wants("cart.test", "/", "200 good")
 	g.wants("new.test", "/", "200 good")
 
-	g.write("shop.yaml", shop)
-	g.settle()
+	g.Write("shop.yaml", shop)
+	g.Settle(g.t)
 	g.wants("shop.test", "/", "200 good")
 	g.wants("cart.test", "/", "404")
 	g.wants("good.test", "/", "200 good")
@@ -194,17 +197,14 @@ func TestLastGood(t *testing.T) {
 
 // What lies in a folder besides files: none of it is followed out of the folder, waited for or read for ever.
 func TestOddFiles(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	goodSite(g)
-	in := func(name string) string { return filepath.Join(g.manifests, name) }
-	outside := filepath.Join(g.dir, "outside.yaml")
-	if err := os.WriteFile(outside, []byte(ingress("outside", "outside.test", prefix("/", "good"))), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	in := func(name string) string { return filepath.Join(g.Manifests, name) }
+	outside := filepath.Join(g.Dir, "outside.yaml")
+	product.Must(t, os.WriteFile(outside, []byte(ingress("outside", "outside.test", prefix("/", "good"))), 0o600))
 	listener, err := net.Listen("unix", in("socket.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer func() { _ = listener.Close() }()
 	for _, err := range []error{
 		os.Mkdir(in("folder.yaml"), 0o755),
@@ -224,27 +224,23 @@ func TestOddFiles(t *testing.T) {
 		os.WriteFile(in(".hidden.yaml"), []byte("}{"), 0o600),
 		os.WriteFile(in("a;b $x\n'\".yaml"), []byte("}{"), 0o600),
 	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 	}
-	g.settle()
+	g.Settle(g.t)
 	g.wants("good.test", "/", "200 good")
 	g.wants("outside.test", "/", "404")
 	g.wants("inner.test", "/", "404")
 	for _, name := range []string{"fifo", "socket", "dot", "loop1", "self", "dangling", "absolute", "relative", "zero", "passwd", "environ"} {
 		g.told(name + ".yaml")
 	}
-	for _, p := range g.status().Problems {
+	for _, p := range g.Status(g.t).Problems {
 		if strings.Contains(p.Message, "root:") || strings.Contains(p.Message, "PATH=") {
 			t.Errorf("a problem quotes what it must not read: %+v", p)
 		}
 	}
 	if os.Geteuid() != 0 { // root reads everything
-		if err := os.WriteFile(in("unreadable.yaml"), []byte(neighbour()), 0); err != nil {
-			t.Fatal(err)
-		}
-		g.settle()
+		product.Must(t, os.WriteFile(in("unreadable.yaml"), []byte(neighbour()), 0))
+		g.Settle(g.t)
 		g.told("unreadable.yaml", "readable")
 	}
 	g.stillWell(t, "good.test", "200 good")
@@ -259,12 +255,12 @@ func TestLargeObjects(t *testing.T) {
 		for i := range 50 {
 			b.WriteString(ingress(fmt.Sprintf("same-%02d", i), "same.test", prefix("/", "good"), prefix(fmt.Sprintf("/%d", i), "good")))
 		}
-		g.write("same.yaml", b.String())
-		g.settle()
+		g.Write("same.yaml", b.String())
+		g.Settle(g.t)
 		g.wants("same.test", "/", "200 good")
 		g.wants("same.test", "/49", "200 good")
 		g.told("same.yaml:", "PathConflict", "same.test")
-		g.remove("same.yaml")
+		g.Remove("same.yaml")
 	})
 	t.Run("an EndpointSlice with a thousand addresses", func(t *testing.T) {
 		g.t = t
@@ -274,34 +270,35 @@ func TestLargeObjects(t *testing.T) {
 		for i := range 1000 {
 			addresses = append(addresses, fmt.Sprintf("127.1.%d.%d:%s", i/250, 1+i%250, port))
 		}
-		g.write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+service("many", addresses...))
-		g.settle()
+		g.Write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+service("many", addresses...))
+		g.Settle(g.t)
 		for range 100 {
 			g.wants("many.test", "/", "200 anywhere")
 		}
-		g.remove("many.yaml")
-		g.settle()
+		g.Remove("many.yaml")
+		g.Settle(g.t)
 	})
 	t.Run("a Secret of 1 MiB", func(t *testing.T) {
 		g.t = t
-		chain, key := tlsPair(t, "big.test")
+		big := product.Issue(t, nil, "big.test", "big.test")
+		chain, key := product.CertificatePEM(big), product.KeyPEM(big)
 		var long []byte
 		for len(long) < 1<<20 {
 			long = append(long, chain...)
 		}
-		g.write("big.yaml", ingress("big", "big.test", prefix("/", "good"), withTLS("big", "big.test"), annotated("ssl-redirect", "false"))+
-			secret("big", long, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+tlsSecret(t, "small", "beside.test"))
-		g.settle()
+		g.Write("big.yaml", ingress("big", "big.test", prefix("/", "good"), withTLS("big", "big.test"), annotated("ssl-redirect", "false"))+
+			product.RawTLSSecret("big", long, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+tlsSecret(t, "small", "beside.test"))
+		g.Settle(g.t)
 		g.wants("big.test", "/", "200 good")
 		if got := g.streamOutcome(t, stream{fields: pseudo("GET", "big.test", "/"), sni: "big.test"}); !strings.HasPrefix(got, "200 good") {
 			t.Errorf("https: %s", got)
 		}
-		s := g.status()
+		s := g.Status(g.t)
 		if len(s.TooLarge) == 0 {
 			g.told("big.yaml:", "big")
 		}
-		g.remove("big.yaml")
-		g.settle()
+		g.Remove("big.yaml")
+		g.Settle(g.t)
 	})
 	t.Run("an Ingress with 500 rules", func(t *testing.T) {
 		g.t = t
@@ -310,12 +307,12 @@ func TestLargeObjects(t *testing.T) {
 		for i := range 500 {
 			fmt.Fprintf(&rules, "  - {host: r%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}, {path: /%d, pathType: Exact, backend: {service: {name: good, port: {number: 80}}}}]}}\n", i, i)
 		}
-		g.write("rules.yaml", meta("Ingress", "networking.k8s.io/v1", "{name: rules}", rules.String()))
-		g.settle()
+		g.Write("rules.yaml", meta("Ingress", "networking.k8s.io/v1", "{name: rules}", rules.String()))
+		g.Settle(g.t)
 		for _, i := range []int{0, 250, 499} {
 			g.wants(fmt.Sprintf("r%d.test", i), "/x", "200 good")
 		}
-		g.remove("rules.yaml")
+		g.Remove("rules.yaml")
 	})
 	t.Run("a host with 3000 paths", func(t *testing.T) {
 		g.t = t
@@ -323,11 +320,11 @@ func TestLargeObjects(t *testing.T) {
 		for i := range 3000 {
 			parts = append(parts, prefix(fmt.Sprintf("/p%d/%s", i, strings.Repeat("x", i%50)), "good"))
 		}
-		g.write("paths.yaml", ingress("paths", "paths.test", parts...))
-		g.settle()
+		g.Write("paths.yaml", ingress("paths", "paths.test", parts...))
+		g.Settle(g.t)
 		g.wants("paths.test", "/p2999/"+strings.Repeat("x", 2999%50)+"/y", "200 good")
 		g.wants("paths.test", "/p3000", "404")
-		g.remove("paths.yaml")
+		g.Remove("paths.yaml")
 	})
 	t.Run("10,000 hosts in one file", func(t *testing.T) {
 		g.t = t
@@ -335,8 +332,8 @@ func TestLargeObjects(t *testing.T) {
 		for i := range 10_000 {
 			fmt.Fprintf(&b, "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: h%d}, spec: {ingressClassName: edge, rules: [{host: h%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}}\n", i, i)
 		}
-		g.write("hosts.yaml", b.String())
-		g.settle()
+		g.Write("hosts.yaml", b.String())
+		g.Settle(g.t)
 		for _, i := range []int{0, 5000, 9999} {
 			g.wants(fmt.Sprintf("h%d.test", i), "/", "200 good")
 		}
@@ -344,7 +341,7 @@ func TestLargeObjects(t *testing.T) {
 	})
 	g.t = t
 	g.stillWell(t, "good.test", "200 good")
-	if n := g.status().Reloads["state-memory"]; n > 1 {
+	if n := g.Status(g.t).Reloads["state-memory"]; n > 1 {
 		t.Errorf("%d reloads for more memory", n)
 	}
 }

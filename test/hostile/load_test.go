@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
+	"headgate/test/product"
 )
 
 // traffic is load of which no request may fail.
@@ -18,7 +19,7 @@ type traffic struct {
 func (g *gateway) load(host string) *traffic {
 	l := &traffic{t: g.t, began: time.Now()}
 	l.Generator = load.StartClients(g.t.Context(), load.Config{
-		Address: g.http, Rate: 500, Workers: 4, Timeout: patience, URL: func(int64) string { return "http://" + host + "/" },
+		Address: g.HTTP, Rate: 500, Workers: 4, Timeout: product.Patience, URL: func(int64) string { return "http://" + host + "/" },
 	})
 	g.t.Cleanup(func() { l.Stop() })
 	return l
@@ -27,9 +28,7 @@ func (g *gateway) load(host string) *traffic {
 // await returns once n more requests were answered.
 func (l *traffic) await(n int) {
 	l.t.Helper()
-	if err := l.Await(n, patience); err != nil {
-		l.t.Fatal(err)
-	}
+	product.Must(l.t, l.Await(n, product.Patience))
 }
 
 // stop ends the load, fails the test if a request failed, and returns the number of requests and the time they took.

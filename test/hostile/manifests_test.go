@@ -1,19 +1,11 @@
 package hostile
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/base64"
-	"encoding/pem"
 	"fmt"
-	"math/big"
-	"net"
 	"strings"
 	"testing"
-	"time"
+
+	"headgate/test/product"
 )
 
 // path is one path of an Ingress.
@@ -85,13 +77,6 @@ func ingress(name, host string, parts ...any) string {
 	return b.String()
 }
 
-const class = `---
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {name: edge}
-spec: {controller: headgate.io/ingress}
-`
-
 // quote writes any text as a double-quoted scalar of YAML; bytes that are not UTF-8 cannot stand in YAML.
 func quote(s string) string {
 	var b strings.Builder
@@ -120,63 +105,14 @@ func service(name string, addresses ...string) string { return serviceWith(name,
 
 // serviceWith is a Service with annotations, each "name: value", under our own prefix.
 func serviceWith(name string, annotations []string, addresses ...string) string {
-	var endpoints []string
-	port := "80"
-	for _, a := range addresses {
-		host, p, _ := net.SplitHostPort(a)
-		port = p
-		endpoints = append(endpoints, fmt.Sprintf("{addresses: [%q]}", host))
-	}
 	var ours []string
 	for _, a := range annotations {
 		key, value, _ := strings.Cut(a, ": ")
 		ours = append(ours, quote("headgate.io/"+key)+": "+quote(value))
 	}
-	return fmt.Sprintf(`---
-apiVersion: v1
-kind: Service
-metadata: {name: %[1]s, annotations: {%[4]s}}
-spec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80, targetPort: http}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: %[1]s-1, labels: {kubernetes.io/service-name: %[1]s}}
-addressType: IPv4
-ports: [{name: web, port: %[2]s, protocol: TCP}]
-endpoints: [%[3]s]
-`, name, port, strings.Join(endpoints, ", "), strings.Join(ours, ", "))
+	return product.Service{Name: name, PortName: "web", Annotations: strings.Join(ours, ", "), Spec: "clusterIP: 10.96.0.10"}.At(addresses...)
 }
 
-// tlsPair is a fresh self-signed certificate and its key, both PEM.
-func tlsPair(t *testing.T, names ...string) (chain, key []byte) {
-	t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: names[0]}, DNSNames: names,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
-}
-
-// tlsSecret is a Secret of type kubernetes.io/tls.
 func tlsSecret(t *testing.T, name string, names ...string) string {
-	t.Helper()
-	chain, key := tlsPair(t, names...)
-	return secret(name, chain, key)
-}
-
-func secret(name string, chain, key []byte) string {
-	return fmt.Sprintf("---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: kubernetes.io/tls\ndata: {tls.crt: %s, tls.key: %s}\n",
-		quote(name), base64.StdEncoding.EncodeToString(chain), base64.StdEncoding.EncodeToString(key))
+	return product.TLSSecret(name, product.Issue(t, nil, names[0], names...))
 }

@@ -95,9 +95,7 @@ func TestHostileProfiles(t *testing.T) {
 	written := func(m *model.Model) int {
 		m.Settings = settings()
 		c, err := nginxconf.Render(m, l)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		if len(c.Profiles)+len(c.Refused) != 3 {
 			t.Errorf("%d profiles and %v refused", len(c.Profiles), c.Refused)
 		}

@@ -16,6 +16,9 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"headgate/test/product"
+	"headgate/test/seed"
 )
 
 // oddities make requests and answers that no parser was written for. Its randomness is that of a seed.
@@ -151,9 +154,7 @@ func (o oddities) answer() string {
 func oddPeer(t *testing.T, seed uint64) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var open sync.WaitGroup
 	ended := make(chan struct{})
 	t.Cleanup(func() {
@@ -209,12 +210,12 @@ func (o oddities) serve(conn net.Conn) {
 
 // disturb is one connection of a client of no good will.
 func (o oddities) disturb(g *gateway) error {
-	address := g.http
+	address := g.HTTP
 	secure := o.once(3)
 	if secure {
-		address = g.https
+		address = g.HTTPS
 	}
-	raw, err := net.DialTimeout("tcp", address, patience)
+	raw, err := net.DialTimeout("tcp", address, product.Patience)
 	if err != nil {
 		return err
 	}
@@ -293,21 +294,15 @@ func (o oddities) frames(conn net.Conn) {
 
 // TestOddities: clients and a peer at random, which the gateway speaks each of its protocols to, for ten seconds or HEADGATE_HOSTILE,
 // and all the time others are served as if nobody else was there. Whatever came, no worker ended, none of our Lua complained (stop looks for that), and nothing of it
-// is left over: neither connections nor requests in flight. HEADGATE_HOSTILE_SEED repeats a run, as far as clocks allow.
+// is left over: neither connections nor requests in flight. The seed repeats a run, as far as clocks allow.
 func TestOddities(t *testing.T) {
-	length, seed := 10*time.Second, uint64(time.Now().UnixNano())
+	length, seed := 10*time.Second, seed.Of(t)
 	var err error
 	if text := os.Getenv("HEADGATE_HOSTILE"); text != "" {
 		if length, err = time.ParseDuration(text); err != nil {
 			t.Fatalf("HEADGATE_HOSTILE: %v; write a duration such as 5m", err)
 		}
 	}
-	if text := os.Getenv("HEADGATE_HOSTILE_SEED"); text != "" {
-		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatalf("HEADGATE_HOSTILE_SEED: %v; write the number that a run has printed", err)
-		}
-	}
-	t.Logf("HEADGATE_HOSTILE_SEED=%d", seed)
 	g := start(t, "", fmt.Sprintf("HEADGATE_UPSTREAMS_STRICTANSWERS=%t", seed%2 == 0))
 	site(t, g)
 	// The backends of the site are strict: what a proxy must not send them is a failure.
@@ -317,10 +312,10 @@ func TestOddities(t *testing.T) {
 		name := strings.ToLower(protocol)
 		odd += ingress(name, name+".test", prefix("/", "odd"), annotated("backend-protocol", protocol, "ssl-redirect", "false"))
 	}
-	g.write("odd.yaml", odd)
-	g.settle()
+	g.Write("odd.yaml", odd)
+	g.Settle(g.t)
 	var workers []int
-	g.await("the workers from before the reload have ended", func() bool {
+	product.Until(g.t, "the workers from before the reload have ended", func() bool {
 		workers = g.children()
 		return len(workers) == 2
 	})
@@ -343,7 +338,7 @@ func TestOddities(t *testing.T) {
 	if now := g.children(); !slices.Equal(now, workers) {
 		t.Errorf("the workers were %v and are %v", workers, now)
 	}
-	g.await("nothing is in flight any more", func() bool {
+	product.Until(g.t, "nothing is in flight any more", func() bool {
 		s, err := g.scrape()
 		return err == nil && s.sum("headgate_proxy_upstream_requests", `upstream="default/odd/80"`) == 0 && s["headgate_proxy_websockets"] == 0
 	})

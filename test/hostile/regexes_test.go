@@ -6,18 +6,21 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // A regex may take its match limit on each request: then that request gets 503 after as many steps, the
 // worker says which host it was, and no other is served something else.
 func TestCatastrophicRegexes(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	goodSite(g)
-	g.write("slow.yaml", ingress("slow", "slow.test", free("/(x+x+)+[yz]", "good"), free("/", "good"), annotated("use-regex", "true"))+
+	g.Write("slow.yaml", ingress("slow", "slow.test", free("/(x+x+)+[yz]", "good"), free("/", "good"), annotated("use-regex", "true"))+
 		ingress("deep", "deep.test", free("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
 		ingress("wide", "wide.test", free("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
-	g.settle()
-	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+	g.Settle(g.t)
+	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	if err != nil || !strings.Contains(string(conf), "lua_regex_match_limit 100000;") {
 		t.Errorf("%v: nginx.conf bounds no regex at 100,000 steps, which take some milliseconds", err)
 	}
@@ -50,9 +53,9 @@ func TestManySlowRegexes(t *testing.T) {
 		paths = append(paths, free(pattern, "good"))
 		fmt.Fprintf(&snippet, "if ($uri ~ \"^%s\") { return 410; }\n", pattern)
 	}
-	g.write("slow.yaml", ingress("paths", "paths.test", paths...)+
+	g.Write("slow.yaml", ingress("paths", "paths.test", paths...)+
 		ingress("snippet", "snippet.test", prefix("/", "good"), annotated("configuration-snippet", snippet.String())))
-	g.settle()
+	g.Settle(g.t)
 	long := "/" + strings.Repeat("a", 4000)
 	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
 		g.wants(host, long, want)
@@ -64,8 +67,8 @@ func TestManySlowRegexes(t *testing.T) {
 
 func (g *gateway) awaitWorkerError(text string) {
 	g.t.Helper()
-	g.await("a worker reports "+text, func() bool {
-		for _, w := range g.status().Proxy.Workers {
+	product.Until(g.t, "a worker reports "+text, func() bool {
+		for _, w := range g.Status(g.t).Proxy.Workers {
 			if strings.Contains(strings.Join(w.Errors, "\n"), text) {
 				return true
 			}

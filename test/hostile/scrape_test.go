@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"headgate/test/product"
 )
 
 // scrapeBound is what Prometheus waits for a scrape by default: an answer that comes later is none.
@@ -22,7 +24,7 @@ type series map[string]float64
 // scrape reads /metrics as Prometheus does.
 func (g *gateway) scrape() (series, error) {
 	client := &http.Client{Timeout: scrapeBound}
-	res, err := client.Get("http://" + g.metrics + "/metrics")
+	res, err := client.Get("http://" + g.Metrics + "/metrics")
 	if err != nil {
 		return nil, err
 	}
@@ -90,20 +92,16 @@ func (g *gateway) goroutines() int {
 // profile is one of the daemon's, as text.
 func (g *gateway) profile(name string) string {
 	g.t.Helper()
-	client := &http.Client{Timeout: patience, Transport: &http.Transport{
+	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(g.dir, "run", "admin", "admin.sock"))
+			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(g.Dir, "run", "admin", "admin.sock"))
 		},
 		DisableKeepAlives: true,
 	}}
 	res, err := client.Get("http://admin/debug/pprof/" + name + "?debug=1")
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	defer func() { _ = res.Body.Close() }()
 	text, err := io.ReadAll(res.Body)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	return string(text)
 }

@@ -5,18 +5,19 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // Clients that send a header or a body byte by byte, or never read, hold a connection each and nobody up. How
 // long they may is nginx's business: the timeouts stand in nginx.conf.
 func TestSlowClients(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	site(t, g)
 	defer g.stillWell(t, "one.test", "200 one")
@@ -28,21 +29,19 @@ func TestSlowClients(t *testing.T) {
 		}
 	}()
 	open := func(address, raw string) {
-		conn, err := net.DialTimeout("tcp", address, patience)
-		if err != nil {
-			t.Fatal(err)
-		}
+		conn, err := net.DialTimeout("tcp", address, product.Patience)
+		product.Must(t, err)
 		conns = append(conns, conn)
 		if _, err := io.WriteString(conn, raw); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for range each {
-		open(g.http, "GET / HTTP/1.1\r\nHost: one.test\r\nX:")
-		open(g.http, "POST / HTTP/1.1\r\nHost: one.test\r\nContent-Length: 1000\r\n\r\nx")
-		open(g.http, "POST / HTTP/1.1\r\nHost: nobody.test\r\nContent-Length: 1000\r\n\r\nx")
-		open(g.https, "\x16\x03\x01")
-		open(g.http, "")
+		open(g.HTTP, "GET / HTTP/1.1\r\nHost: one.test\r\nX:")
+		open(g.HTTP, "POST / HTTP/1.1\r\nHost: one.test\r\nContent-Length: 1000\r\n\r\nx")
+		open(g.HTTP, "POST / HTTP/1.1\r\nHost: nobody.test\r\nContent-Length: 1000\r\n\r\nx")
+		open(g.HTTPS, "\x16\x03\x01")
+		open(g.HTTP, "")
 	}
 	for range 50 {
 		g.wants("one.test", "/", "200 one")
@@ -57,23 +56,21 @@ func TestSlowClients(t *testing.T) {
 // timeouts looks for the directives that end slow clients.
 func timeouts(t *testing.T, g *gateway) {
 	t.Helper()
-	conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conf := g.NginxConf()
 	for _, directive := range []string{"client_header_timeout", "client_body_timeout", "keepalive_timeout"} {
-		m := regexp.MustCompile(`(?m)^\s*` + directive + ` (\d+)s;`).FindSubmatch(conf)
+		m := regexp.MustCompile(`(?m)^\s*` + directive + ` (\d+)s;`).FindStringSubmatch(conf)
 		if m == nil {
 			t.Errorf("nginx.conf has no %s", directive)
 			continue
 		}
-		if n, err := strconv.Atoi(string(m[1])); err != nil || n < 1 || n > 75 {
+		if n, err := strconv.Atoi(m[1]); err != nil || n < 1 || n > 75 {
 			t.Errorf("%s is %s s", directive, m[1])
 		}
 	}
 }
 
 func TestWebSockets(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	site(t, g)
 	defer g.stillWell(t, "one.test", "200 one")
@@ -93,20 +90,16 @@ func TestWebSockets(t *testing.T) {
 		{name: "a NUL in the protocol", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: web\x00socket\r\n" + key + "\r\n", want: "400"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			conn, err := net.DialTimeout("tcp", g.http, patience)
-			if err != nil {
-				t.Fatal(err)
-			}
+			conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+			product.Must(t, err)
 			defer func() { _ = conn.Close() }()
-			_ = conn.SetDeadline(time.Now().Add(patience))
+			_ = conn.SetDeadline(time.Now().Add(product.Patience))
 			if _, err := io.WriteString(conn, c.raw); err != nil {
 				t.Fatal(err)
 			}
 			r := bufio.NewReader(conn)
 			a, err := readAnswer(r, "GET")
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			if !c.tunnel {
 				if a.String() != c.want {
 					t.Errorf("got %s, want %s", a, c.want)

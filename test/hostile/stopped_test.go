@@ -14,19 +14,17 @@ import (
 // children are the workers of nginx that live, those on their way out among them.
 func (g *gateway) children() []int {
 	g.t.Helper()
-	return product.Children(g.t, g.status().Proxy.MasterPID)
+	return product.Children(g.t, g.Status(g.t).Proxy.MasterPID)
 }
 
 // suspend stops a process as a debugger, a frozen cgroup or a host without memory does, and returns once it has stopped.
 // What it gives lets it go on.
 func (g *gateway) suspend(pid int) (resume func()) {
 	g.t.Helper()
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, syscall.Kill(pid, syscall.SIGSTOP))
 	resume = func() { _ = syscall.Kill(pid, syscall.SIGCONT) }
 	g.t.Cleanup(resume)
-	g.await(fmt.Sprintf("process %d has stopped", pid), func() bool {
+	product.Until(g.t, fmt.Sprintf("process %d has stopped", pid), func() bool {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return err == nil && bytes.Contains(stat, []byte(") T "))
 	})
@@ -37,10 +35,11 @@ func (g *gateway) suspend(pid int) (resume func()) {
 // say what is missing; pushes and reloads go on as long as one worker runs. When all run again nothing is lost: each request
 // was counted once, and no counter ever goes backwards.
 func TestStoppedWorkers(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	site(t, g)
 	var workers []int
-	g.await("two workers run", func() bool {
+	product.Until(g.t, "two workers run", func() bool {
 		workers = g.children()
 		return len(workers) == 2
 	})
@@ -83,26 +82,25 @@ func TestStoppedWorkers(t *testing.T) {
 				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], counted(now), made)
 			}
 		}
-		g.write("pushed.yaml", ingress("pushed", "pushed.test", prefix("/", "one")))
-		g.settle()
-		g.wants("pushed.test", "/", "200 one")
-		g.write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "13k")))
-		g.settle()
-		g.wants("loaded.test", "/", "200 one")
+		g.Write("pushed.yaml", ingress("pushed", "pushed.test", prefix("/", "one")))
+		// The stopped worker reports no revision, so nothing counts as settled.
+		product.Until(g.t, "the push is served", func() bool { return g.get("pushed.test", "/") == "200 one" })
+		g.Write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "13k")))
+		product.Until(g.t, "the reload is served", func() bool { return g.get("loaded.test", "/") == "200 one" })
 		ask()
 		scrape()
-		if s := g.status(); !s.Proxy.Reachable || s.Error != "" || s.Proxy.Restarts != 0 {
+		if s := g.Status(g.t); !s.Proxy.Reachable || s.Error != "" || s.Proxy.Restarts != 0 {
 			t.Errorf("the status while one worker is stopped: %+v", s)
 		}
-		g.await("the old worker that runs ends", func() bool { return !slices.Contains(g.children(), workers[1]) })
+		product.Until(g.t, "the old worker that runs ends", func() bool { return !slices.Contains(g.children(), workers[1]) })
 		if now := g.children(); !slices.Contains(now, workers[0]) || slices.Contains(now, workers[1]) {
 			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", now, workers)
 		}
 		resume()
-		g.await("the worker of before ends", func() bool { return !slices.Contains(g.children(), workers[0]) })
+		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.children(), workers[0]) })
 	})
 	g.t = t
-	g.await("each request is counted once", func() bool { return counted(scrape()) == float64(made) })
+	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(made) })
 
 	t.Run("all", func(t *testing.T) {
 		g.t = t
@@ -117,7 +115,7 @@ func TestStoppedWorkers(t *testing.T) {
 		if up, told := now["headgate_proxy_up"]; !told || up != 0 {
 			t.Errorf("headgate_proxy_up is %v (%v) while no worker runs", up, told)
 		}
-		g.await("it is told that the proxy does not answer", func() bool { return !g.status().Proxy.Reachable })
+		product.Until(g.t, "it is told that the proxy does not answer", func() bool { return !g.Status(g.t).Proxy.Reachable })
 		for _, f := range resume {
 			f()
 		}
@@ -125,11 +123,11 @@ func TestStoppedWorkers(t *testing.T) {
 			t.Errorf("the request that waited got %s", got)
 		}
 		made++
-		g.await("the proxy answers again", func() bool { return g.status().Proxy.Reachable && scrape()["headgate_proxy_up"] == 1 })
+		product.Until(g.t, "the proxy answers again", func() bool { return g.Status(g.t).Proxy.Reachable && scrape()["headgate_proxy_up"] == 1 })
 	})
 	g.t = t
 	ask()
-	g.await("each request is counted once", func() bool { return counted(scrape()) == float64(made) })
-	g.settle()
+	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(made) })
+	g.Settle(g.t)
 	g.stillWell(t, "one.test", "200 one")
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // tunnelled is an open WebSocket to the backend "one".
@@ -20,16 +22,12 @@ type tunnelled struct {
 
 func (g *gateway) tunnel(host string) *tunnelled {
 	g.t.Helper()
-	conn, err := net.DialTimeout("tcp", g.http, patience)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	product.Must(g.t, err)
 	g.t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(10 * patience))
+	_ = conn.SetDeadline(time.Now().Add(10 * product.Patience))
 	_, err = fmt.Fprintf(conn, "GET /ws HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", host)
-	if err != nil {
-		g.t.Fatal(err)
-	}
+	product.Must(g.t, err)
 	r := bufio.NewReader(conn)
 	if a, err := readAnswer(r, "GET"); err != nil || a.status != 101 {
 		g.t.Fatalf("to open a WebSocket: %s %v", a, err)
@@ -53,6 +51,7 @@ func (w *tunnelled) says(line string) error {
 // loaded. What comes together is one reload; no request fails; a WebSocket outlives them all; and when that is closed nothing
 // is left of the old workers, neither processes nor memory of the shared dicts.
 func TestStormOfProfiles(t *testing.T) {
+	t.Parallel()
 	g := start(t, "")
 	site(t, g)
 	const many = 24
@@ -60,7 +59,7 @@ func TestStormOfProfiles(t *testing.T) {
 		return ingress(fmt.Sprintf("storm-%d", n), fmt.Sprintf("storm-%d.test", n), prefix("/", "one"),
 			annotated("proxy-buffer-size", fmt.Sprintf("%dk", kib)))
 	}
-	reloads := func() int { return g.status().Reloads["new-profile"] }
+	reloads := func() int { return int(g.Status(g.t).Reloads["new-profile"]) }
 	socket := g.tunnel("one.test")
 	l := g.load("one.test")
 	l.await(20)
@@ -70,11 +69,9 @@ func TestStormOfProfiles(t *testing.T) {
 	for n := range many {
 		burst.WriteString(stormy(n, 5+n))
 	}
-	g.write("burst.yaml", burst.String())
-	g.settle()
-	g.await("the status tells of the reload", func() bool { return reloads() > before })
-	// The folder may be read while the marker is written behind the burst.
-	if n := reloads() - before; n < 1 || n > 2 {
+	g.Write("burst.yaml", burst.String())
+	g.Settle(g.t)
+	if n := reloads() - before; n != 1 {
 		t.Errorf("%d new profiles at once: %d reloads", many, n)
 	}
 	for _, n := range []int{0, many - 1} {
@@ -85,15 +82,15 @@ func TestStormOfProfiles(t *testing.T) {
 		before, last := reloads(), 0
 		for n := range many {
 			last = from + n
-			g.write("storm.yaml", stormy(many, last))
+			g.Write("storm.yaml", stormy(many, last))
 			l.await(16)
 			if err := socket.says(fmt.Sprintf("change %d", n)); err != nil {
 				t.Fatalf("the WebSocket: %v", err)
 			}
 		}
-		g.settle()
+		g.Settle(g.t)
 		g.wants(fmt.Sprintf("storm-%d.test", many), "/", "200 one")
-		conf, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.conf"))
+		conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 		if want := fmt.Sprintf("proxy_buffer_size %dk;", last); err != nil || !strings.Contains(string(conf), want) {
 			t.Errorf("nginx.conf has no %q: %v", want, err)
 		}
@@ -105,11 +102,9 @@ func TestStormOfProfiles(t *testing.T) {
 	}
 	free := func() map[string]float64 {
 		s, err := g.scrape()
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		all := map[string]float64{}
-		for _, dict := range []string{"meta", "peers", "clients"} { // those of metrics remember each marker for minutes
+		for _, dict := range []string{"meta", "peers", "clients"} { // those of metrics remember each host for minutes
 			all[dict] = s.sum("headgate_proxy_dict_free_bytes", `dict="`+dict+`"`)
 		}
 		return all
@@ -124,12 +119,12 @@ func TestStormOfProfiles(t *testing.T) {
 	}
 	_ = socket.Close()
 
-	g.await("two workers are left", func() bool { return len(g.children()) == 2 })
-	g.await("the metrics tell of two workers", func() bool {
+	product.Until(g.t, "two workers are left", func() bool { return len(g.children()) == 2 })
+	product.Until(g.t, "the metrics tell of two workers", func() bool {
 		s, err := g.scrape()
 		return err == nil && s["headgate_proxy_workers"] == 2 && s["headgate_proxy_websockets"] == 0
 	})
-	g.await("the dicts have as much room as before", func() bool {
+	product.Until(g.t, "the dicts have as much room as before", func() bool {
 		for dict, now := range free() {
 			if now < room[dict] {
 				return false
@@ -137,6 +132,6 @@ func TestStormOfProfiles(t *testing.T) {
 		}
 		return true
 	})
-	g.await("the status tells of two workers", func() bool { return len(g.status().Proxy.Workers) == 2 })
+	product.Until(g.t, "the status tells of two workers", func() bool { return len(g.Status(g.t).Proxy.Workers) == 2 })
 	g.stillWell(t, "one.test", "200 one")
 }

@@ -296,6 +296,7 @@ func checkConf(text, mark string) error {
 
 // The tokenizer finds what it is there to find.
 func TestTokenizer(t *testing.T) {
+	t.Parallel()
 	const good = "events { worker_connections 1; }\nhttp { server { listen 1; location / { return 200 \"a\\\"b;}\"; } } }\n"
 	if err := checkConf(good, "evil"); err != nil {
 		t.Error(err)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 const afUpstream = model.UpstreamID("d/a/80")
@@ -117,6 +118,7 @@ func afNear(n int, want, slack float64) bool {
 
 // TestStickyCookie: both modes over growth, draining and loss.
 func TestStickyCookie(t *testing.T) {
+	t.Parallel()
 	for name, cookie := range map[string]model.Cookie{
 		"balanced": {}, "persistent": {Persistent: true, Key: "0123456789abcdef0123456789abcdef"},
 	} {
@@ -222,6 +224,7 @@ func afNamed(t *testing.T, backends []*dpBackend, name string) *dpBackend {
 }
 
 func TestStickyCookieAttributes(t *testing.T) {
+	t.Parallel()
 	b := dpNewBackend(t, "a")
 	no, yes := false, true
 	route := dpRoute(model.PathPrefix, "/", afUpstream)
@@ -288,11 +291,10 @@ func TestStickyCookieAttributes(t *testing.T) {
 
 // TestStickyCookieBesideOthers: the cookies of the peer stay, and HSTS.
 func TestStickyCookieBesideOthers(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &http.Server{ReadHeaderTimeout: dpDeadline, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	product.Must(t, err)
+	server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.SetCookie(w, &http.Cookie{Name: "own", Value: "1"})
 		if r.URL.Path == "/missing" {
 			w.WriteHeader(http.StatusNotFound)
@@ -322,6 +324,7 @@ func TestStickyCookieBesideOthers(t *testing.T) {
 
 // TestStickyCookieHostile: whatever stands in the cookie, the request is served, and nothing of it comes back.
 func TestStickyCookieHostile(t *testing.T) {
+	t.Parallel()
 	backends := afBackends(t, 3)
 	for _, persistent := range []bool{false, true} {
 		u := dpUpstream(afUpstream, backends...)
@@ -347,6 +350,7 @@ func TestStickyCookieHostile(t *testing.T) {
 
 // TestStickyCookieFailure: the peer of a session dies without leaving.
 func TestStickyCookieFailure(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name   string
 		cookie model.Cookie
@@ -399,10 +403,8 @@ func TestStickyCookieFailure(t *testing.T) {
 func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, first map[*afClient]string) {
 	t.Helper()
 	l, err := net.Listen("tcp", dead.address.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &http.Server{ReadHeaderTimeout: dpDeadline, Handler: dead}
+	product.Must(t, err)
+	server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: dead}
 	t.Cleanup(func() { _ = server.Close() })
 	go func() { _ = server.Serve(l) }()
 	now := map[*afClient]string{}
@@ -431,6 +433,7 @@ func afAddresses(n int, format string) []*afClient {
 }
 
 func TestClientIPAffinity(t *testing.T) {
+	t.Parallel()
 	backends := afBackends(t, 5)
 	settings := dpSettings()
 	settings.UseForwardedHeaders = true
@@ -474,6 +477,7 @@ func TestClientIPAffinity(t *testing.T) {
 
 // TestClientIPEnds: a client that was idle for the time may be bound again, and no other one is.
 func TestClientIPEnds(t *testing.T) {
+	t.Parallel()
 	const timeout = 2 * time.Second
 	backends := afBackends(t, 2)
 	settings := dpSettings()
@@ -511,6 +515,7 @@ func TestClientIPEnds(t *testing.T) {
 
 // TestConsistentHash: requests with one key meet one peer, and a peer that comes or goes moves its share.
 func TestConsistentHash(t *testing.T) {
+	t.Parallel()
 	backends := afBackends(t, 5)
 	u := dpUpstream(afUpstream, backends...)
 	u.Algorithm = model.ConsistentHash
@@ -581,6 +586,7 @@ func TestConsistentHash(t *testing.T) {
 
 // TestAlgorithms: each spreads, and changing from any to any is a push: no worker is replaced, no request fails.
 func TestAlgorithms(t *testing.T) {
+	t.Parallel()
 	backends := afBackends(t, 4)
 	p := afServe(t, dpUpstream(afUpstream, backends...))
 	workers, generation := p.workerPIDs(), p.state().Generation
@@ -617,6 +623,7 @@ func TestAlgorithms(t *testing.T) {
 
 // TestBindingsAndCountersSurvivePushes: with a push before every request, nobody moves and nobody is favoured.
 func TestBindingsAndCountersSurvivePushes(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses = 1 // a round is one worker's
 	backends := afBackends(t, 3)
@@ -658,15 +665,14 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 
 // TestEWMAPrefersTheFaster: what was learned survives a push.
 func TestEWMAPrefersTheFaster(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses = 1
 	fast := dpNewBackend(t, "fast")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	release := make(chan struct{})
-	slow := &http.Server{ReadHeaderTimeout: dpDeadline, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	slow := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
 		case <-time.After(2 * time.Second): // how slow it is: slower than the other one on a busy machine
@@ -708,15 +714,14 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 
 // TestEWMAAvoidsWhoFailsFast: one peer refuses connections, one answers 503 at once. Neither looks fast.
 func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses = 1
 	good := dpNewBackend(t, "good")
 	var failing atomic.Int64
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &http.Server{ReadHeaderTimeout: dpDeadline, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	product.Must(t, err)
+	server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		failing.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})}
@@ -775,6 +780,7 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 
 // TestAffinityErrorsAreToldOf: an upstream that Lua cannot use is an error of its own, not of the worker.
 func TestAffinityErrorsAreToldOf(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses = 1 // only a worker that used the good version has it
 	p := dpStart(t, settings)

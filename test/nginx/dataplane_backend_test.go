@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpSeen is what a backend saw of a request.
@@ -34,10 +35,8 @@ func dpNewBackend(t *testing.T, name string) *dpBackend {
 	t.Helper()
 	b := &dpBackend{name: name, address: dpFreePort(t)} // nobody else gets the port while a test has the server closed
 	l, err := net.Listen("tcp", b.address.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: dpDeadline}}
+	product.Must(t, err)
+	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: product.Patience}}
 	b.server.Start()
 	t.Cleanup(b.server.Close)
 	return b

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpUpload is a request whose body comes in parts.
@@ -23,11 +24,9 @@ type dpUpload struct {
 func (p *dpProxy) upload(host, path, head, begin string) *dpUpload {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	p.t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	u := &dpUpload{p.t, conn}
 	u.send(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n%s\r\n\r\n%s", path, host, head, begin))
 	return u
@@ -43,15 +42,14 @@ func (u *dpUpload) send(text string) {
 func (u *dpUpload) answer() *http.Response {
 	u.t.Helper()
 	res, err := http.ReadResponse(bufio.NewReader(u.conn), nil)
-	if err != nil {
-		u.t.Fatal(err)
-	}
+	product.Must(u.t, err)
 	return res
 }
 
 // TestBodiesOnDiskAreBounded: where large bodies have taken the room, the next gets 507 and why; what needs none is served, other hosts
 // too, and when one ends there is room again.
 func TestBodiesOnDiskAreBounded(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics, settings.BodySpaceBytes = true, 3<<20
 	root := dpRoute(model.PathPrefix, "/", "d/a/80")
@@ -96,6 +94,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 
 // TestABodyOfUnknownLengthIsBounded: on a path without a limit, a chunked body cannot grow beyond the space for all bodies.
 func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.BodySpaceBytes = 3 << 20
 	buffered, streamed := dpRoute(model.PathPrefix, "/buffered", "d/a/80"), dpRoute(model.PathPrefix, "/streamed", "d/a/80")
@@ -132,6 +131,7 @@ func (e *dpEndless) Read(b []byte) (int, error) {
 
 // TestGrowingBodiesAreCounted: a body of unknown length that is within the limit of its path is stopped when the room is used up.
 func TestGrowingBodiesAreCounted(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics, settings.BodySpaceBytes = true, 4<<20
 	route := dpRoute(model.PathPrefix, "/", "d/a/80")

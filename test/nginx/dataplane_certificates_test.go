@@ -15,6 +15,7 @@ import (
 // TestMoreCertificatesThanAreHeld: a worker frees parsed certificates as soon as it holds too many. Whoever asks for one of
 // them gets it anyway, connections that were made with it go on, and nothing is freed twice.
 func TestMoreCertificatesThanAreHeld(t *testing.T) {
+	t.Parallel()
 	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/init/worker.lua
 	settings := dpSettings()
 	settings.WorkerProcesses = 1

@@ -14,6 +14,7 @@ import (
 
 // TestClientCertificatesOverHTTP3: neither a connection nor a session of one host opens another.
 func TestClientCertificatesOverHTTP3(t *testing.T) {
+	t.Parallel()
 	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Hosts = nil
 	certificates := map[string][]tls.Certificate{}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // watcher has LuaJIT write to a file where a trace began that it gave up, and why and where it did. Timers are left out: they are not
@@ -40,6 +41,7 @@ end
 // compiled when a trace starts in it; by chance that happens in some workers, often enough that it is given up for ever
 // ("blacklisted"), and with it whatever calls it. Those workers then need up to a third more CPU time for each request.
 func TestHotPathIsCompiled(t *testing.T) {
+	t.Parallel()
 	names, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
 	if more, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua"); err != nil || len(names)+len(more) == 0 {
 		t.Fatalf("LuaJIT's vmdef.lua, which names the reasons: not found (%v)", err)
@@ -51,9 +53,7 @@ func TestHotPathIsCompiled(t *testing.T) {
 	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("b.test", dpRoute(model.PathPrefix, "/b", "d/a/80")))
 	file, told := filepath.Join(p.layout.LuaDir, "headgate/load.lua"), filepath.Join(p.dir, "aborts")
 	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	text = append(fmt.Appendf(nil, watcher, names[0], told), text...)
 	if err := os.WriteFile(file, text, 0o644); err != nil { //nolint:gosec // nginx reads it
 		t.Fatal(err)
@@ -68,14 +68,10 @@ func TestHotPathIsCompiled(t *testing.T) {
 		p.run()
 		p.push()
 		// Functions share LuaJIT's counters, so a trace may begin in one that only runs at the start.
-		if err := os.WriteFile(told, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, os.WriteFile(told, nil, 0o600))
 		p.ask(3000, hosts...)
 		aborts, err := os.ReadFile(told)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		// So it may in one that only a worker's first request runs. LuaJIT tries a hot one about ten times before it gives up.
 		const repeatedly = 4
 		seen := map[string]int{}
@@ -117,14 +113,10 @@ func (p *dpProxy) ask(n int, hosts ...string) {
 	defer client.CloseIdleConnections()
 	for i := range n {
 		req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.http.String()+"/b?q=1", http.NoBody)
-		if err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, err)
 		req.Host = hosts[i%len(hosts)]
 		res, err := client.Do(req)
-		if err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, err)
 		_, err = io.Copy(io.Discard, res.Body)
 		if _ = res.Body.Close(); err != nil || res.StatusCode != http.StatusOK {
 			p.t.Fatalf("%s: %d, %v", req.Host, res.StatusCode, err)

@@ -11,6 +11,7 @@ import (
 // TestErrorLogHoldsNoQueries: what nginx says about a request names client, path, host and peer, and no query, wherever that stood. Of bodies
 // that went to disk it says nothing.
 func TestErrorLogHoldsNoQueries(t *testing.T) {
+	t.Parallel()
 	dead := dpFreePort(t)
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/dead", "d/dead/80"), dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a), dpBack("d/dead/80", dead)}

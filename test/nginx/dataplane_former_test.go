@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // TestRoutesOfWorkersOfTheLoadBefore: a client has connected when the configuration is loaded again, and sends its request when the
 // new routes are pushed. The worker that has its connection goes the previous way, but never in the clear where TLS is wanted now.
 func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
+	t.Parallel()
 	ca := dpNewCA(t, "former")
 	secure := &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}}
 	id := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "a.internal", ServerName: true}
@@ -45,9 +47,7 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 				p.only(w, func() { p.do(dpGet()) })
 			}
 			conn, err := p.dial(t.Context(), p.http)
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			defer conn.Close()
 			if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a.test\r\n"); err != nil {
 				t.Fatal(err)
@@ -60,16 +60,12 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 			p.model.Hosts = []*model.Host{dpHost("a.test", &next)}
 			p.reload()
 			p.push()
-			if err := conn.SetDeadline(time.Now().Add(dpDeadline)); err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, conn.SetDeadline(time.Now().Add(product.Patience)))
 			if _, err := io.WriteString(conn, "\r\n"); err != nil {
 				t.Fatal(err)
 			}
 			answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			defer answer.Body.Close()
 			if answer.StatusCode != c.want {
 				t.Errorf("answered %d, want %d", answer.StatusCode, c.want)

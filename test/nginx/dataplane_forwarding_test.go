@@ -29,6 +29,7 @@ func dpForged() map[string]string {
 // TestForwardingHeadersOfStrangers: a backend gets none of the family from a client that is no trusted proxy, over any
 // protocol, and all of it from one that is.
 func TestForwardingHeadersOfStrangers(t *testing.T) {
+	t.Parallel()
 	trust := dpSettings()
 	trust.UseForwardedHeaders, trust.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	other := trust
@@ -66,6 +67,7 @@ func TestForwardingHeadersOfStrangers(t *testing.T) {
 // TestPortOfClients: peers are told of the port that the client used, also where something between leads from it to a
 // listener of another port, or a trusted proxy says only the scheme.
 func TestPortOfClients(t *testing.T) {
+	t.Parallel()
 	trust := dpSettings()
 	trust.UseForwardedHeaders, trust.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	published := dpSettings()

@@ -13,29 +13,25 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
 	"headgate/test/goldenconf"
+	"headgate/test/product"
 )
 
 // TestGoldensPassNginxT: every golden configuration is accepted by the nginx of this machine. Only
 // the folders differ: those of the goldens are moved below a folder of the test.
 func TestGoldensPassNginxT(t *testing.T) {
+	t.Parallel()
 	for name, text := range goldenconf.Read(t, "../../gateway/nginxconf/testdata") {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			l := dpLayout(t, dir)
-			if err := lua.Write(dir + "/lua"); err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, lua.Write(dir+"/lua"))
 			conf := dpAdapt(t, text, dir, l)
 			for _, d := range []string{"/run/proxy", "/run/temp", "/state", "/log"} {
-				if err := os.MkdirAll(dir+d, 0o755); err != nil {
-					t.Fatal(err)
-				}
+				product.Must(t, os.MkdirAll(dir+d, 0o755))
 			}
 			dpWriteCertificate(t, dir+"/state/default.crt", dir+"/state/default.key", "default.invalid")
 			dpWriteIdentities(t, conf, dir+"/run/tls")
-			if err := os.WriteFile(dir+"/nginx.conf", []byte(conf), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, os.WriteFile(dir+"/nginx.conf", []byte(conf), 0o600))
 			out, err := exec.CommandContext(t.Context(), dpInstallation(t).Binary, "-t", "-p", dir, "-c", dir+"/nginx.conf", "-e", dir+"/error.log").CombinedOutput()
 			if err != nil {
 				t.Errorf("%v\n%s", err, out)
@@ -50,9 +46,7 @@ func TestGoldensPassNginxT(t *testing.T) {
 // dpWriteIdentities makes the PEM files in dir that conf names.
 func dpWriteIdentities(t *testing.T, conf, dir string) {
 	t.Helper()
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.MkdirAll(dir, 0o755))
 	for _, m := range regexp.MustCompile(regexp.QuoteMeta(dir)+`/([0-9a-f]+)\.`).FindAllStringSubmatch(conf, -1) {
 		name := dir + "/" + m[1]
 		dpWriteCertificate(t, name+".pem", name+".key", "peer.invalid")

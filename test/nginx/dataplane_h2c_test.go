@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpTrickle writes its first bytes one by one.
@@ -63,6 +64,7 @@ func (p *dpProxy) postOverH2C(header, client string, trickle, size int) error {
 }
 
 func TestHTTP2WithoutTLS(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics = true
 	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -78,9 +80,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		for i := range connections {
 			all.Go(func() error { return p.postOverH2C(header, client, i%2*i, i*i*i) })
 		}
-		if err := all.Wait(); err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, all.Wait())
 	}
 	p.model.Listeners[0].HTTP2 = true
 	reload()
@@ -101,9 +101,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	const broken = http2.ClientPreface + "no frame of HTTP/2"
 	for n := range broken {
 		conn, err := p.dial(t.Context(), p.http)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		_, _ = io.WriteString(conn, broken[:n])
 		_ = conn.Close()
 	}

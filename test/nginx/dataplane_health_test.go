@@ -14,6 +14,7 @@ func dpGet() dpRequest { return dpRequest{host: "a.test", path: "/"} }
 
 // TestEjectionIsShared: one worker sees a peer fail, and the other, which has not, leaves it alone at once.
 func TestEjectionIsShared(t *testing.T) {
+	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(good, bad)}, nil)
 	workers := p.workerPIDs()
@@ -59,6 +60,7 @@ func TestEjectionIsShared(t *testing.T) {
 
 // TestEjectedPeerReturns: after its time it gets requests again, and the log says so, once.
 func TestEjectedPeerReturns(t *testing.T) {
+	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
 	p := dpServeUpstream(t, &model.Upstream{
 		Peers: dpWirePeers(good, bad), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond},
@@ -89,6 +91,7 @@ func TestEjectedPeerReturns(t *testing.T) {
 
 // TestStatusesEject: answers are failures only by chosen statuses, and reach the client anyway.
 func TestStatusesEject(t *testing.T) {
+	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
 	bad.status.Store(503)
 	u := model.Upstream{Peers: dpWirePeers(good, bad)}
@@ -118,6 +121,7 @@ func TestStatusesEject(t *testing.T) {
 
 // TestPanic: never more than half of the peers are out; when more fail, all are used.
 func TestPanic(t *testing.T) {
+	t.Parallel()
 	peers := []*dpWirePeer{dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)}
 	p := dpServeUpstream(t, &model.Upstream{
 		Peers: dpWirePeers(peers...), Ejection: model.Ejection{Failures: 1, Base: time.Minute, Statuses: []uint16{500}},
@@ -147,6 +151,7 @@ func TestPanic(t *testing.T) {
 
 // TestDownPeers: peers that a check found ill get nothing while another one is up.
 func TestDownPeers(t *testing.T) {
+	t.Parallel()
 	up, down := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
 	u := model.Upstream{Peers: dpWirePeers(up, down)}
 	u.Peers[1].Down = true
@@ -172,6 +177,7 @@ func TestDownPeers(t *testing.T) {
 
 // TestSlowStart: a new peer gets a small share, and its full one in the end.
 func TestSlowStart(t *testing.T) {
+	t.Parallel()
 	old, young := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
 	u := model.Upstream{Peers: dpWirePeers(old), SlowStart: 10 * time.Minute}
 	p := dpServeUpstream(t, &u, nil)

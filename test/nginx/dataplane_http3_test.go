@@ -21,6 +21,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/product"
 )
 
 // dpOverQUIC serves the model with HTTP/3 on the https listener, whose port clients use. A proxy without HTTP/3 skips the test.
@@ -48,16 +49,14 @@ func (p *dpProxy) quicClient() *http.Client {
 		},
 	}
 	p.t.Cleanup(func() { _ = transport.Close() })
-	return &http.Client{Transport: transport, Timeout: dpDeadline, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return &http.Client{Transport: transport, Timeout: product.Patience, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
 // over3 makes a request of HTTP/3 as a client does that was led there by Alt-Svc: its URL has the port of the listener.
 func (p *dpProxy) over3(c *http.Client, r dpRequest) dpResponse {
 	p.t.Helper()
 	req, err := http.NewRequestWithContext(p.t.Context(), r.method, fmt.Sprintf("https://%s:%d%s", r.host, p.https.Port(), r.path), r.body)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	for k, v := range r.header {
 		req.Header.Set(k, v)
 	}
@@ -73,15 +72,14 @@ func (p *dpProxy) over3(c *http.Client, r dpRequest) dpResponse {
 	out := dpResponse{status: res.StatusCode, header: res.Header, body: string(b), proto: res.Proto, peer: res.TLS.PeerCertificates[0]}
 	if res.Header.Get("X-Echo") != "" {
 		out.seen = &dpSeen{}
-		if err := json.Unmarshal(b, out.seen); err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, json.Unmarshal(b, out.seen))
 	}
 	return out
 }
 
 // TestHTTP3 looks for what holds on https listeners in requests of HTTP/3.
 func TestHTTP3(t *testing.T) {
+	t.Parallel()
 	secure := dpHost("a.test", dpRoute(model.PathPrefix, "/a", "d/a/80"))
 	secure.HSTS, secure.TLS, secure.Certificate = true, true, "d/a"
 	settings := dpSettings()
@@ -153,6 +151,7 @@ func TestHTTP3(t *testing.T) {
 
 // TestHTTP3BehindProxies: who is trusted tells client and host in HTTP/3, too.
 func TestHTTP3BehindProxies(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.UseForwardedHeaders, settings.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	p := dpOverQUIC(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -165,6 +164,7 @@ func TestHTTP3BehindProxies(t *testing.T) {
 // TestHTTP3AfterReload: workers that leave, and live on for a connection of theirs, read no packets of new clients, and still
 // answer the requests that they have.
 func TestHTTP3AfterReload(t *testing.T) {
+	t.Parallel()
 	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	old := p.workerPIDs()
 	arrived, answer := make(chan struct{}), make(chan struct{})
@@ -182,9 +182,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 	<-arrived
 	for range 8 { // one for each worker, most likely
 		conn, err := net.Dial("tcp", p.http.String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		defer conn.Close()
 		_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 		if line, _ := bufio.NewReader(conn).ReadString('\n'); err != nil || !strings.Contains(line, "101") {
@@ -260,6 +258,7 @@ func readsUDP(pid int) error {
 
 // TestHTTP3IsLeftOut: a proxy that has none serves everything else, and promises nothing.
 func TestHTTP3IsLeftOut(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.layout.HTTP3 = false // whatever the proxy of this run can
 	p.model.Listeners[1].HTTP3 = true

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // waitInFlight waits until the proxy reports that so many requests are in flight to the peers.
@@ -44,6 +45,7 @@ func dpWant(t *testing.T, ends []<-chan dpEnd, status int) {
 // TestPeerLimit: no peer has more in flight than its bound, counted over both workers; what has no room
 // gets 503 at once.
 func TestPeerLimit(t *testing.T) {
+	t.Parallel()
 	peers := []*dpWirePeer{dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpHolds)}
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peers...), Limits: model.Limits{PeerRequests: 2}}, nil)
 	var held []<-chan dpEnd
@@ -84,10 +86,11 @@ func TestPeerLimit(t *testing.T) {
 
 // TestPeerLimitUnderLoad: a race of many requests never exceeds the bound, and the queue serves them all.
 func TestPeerLimitUnderLoad(t *testing.T) {
+	t.Parallel()
 	peer := dpNewWirePeer(t, dpAnswers)
 	p := dpServeUpstream(t, &model.Upstream{
 		Peers:  dpWirePeers(peer),
-		Limits: model.Limits{PeerRequests: 2, Queue: 1000, QueueTimeout: dpDeadline},
+		Limits: model.Limits{PeerRequests: 2, Queue: 1000, QueueTimeout: product.Patience},
 	}, nil)
 	var ends []<-chan dpEnd
 	for range 200 {
@@ -102,9 +105,10 @@ func TestPeerLimitUnderLoad(t *testing.T) {
 
 // TestQueue: requests wait for room; those that find the queue full, or wait too long, get 503.
 func TestQueue(t *testing.T) {
+	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 1, Queue: 2, QueueTimeout: dpDeadline},
+		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 1, Queue: 2, QueueTimeout: product.Patience},
 	}
 	p := dpServeUpstream(t, &u, nil)
 	w := p.workerPIDs()[0]
@@ -154,6 +158,7 @@ func TestQueue(t *testing.T) {
 
 // TestCircuitBreaker: the upstream as a whole has no more in flight than its bound.
 func TestCircuitBreaker(t *testing.T) {
+	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}}, nil)
 	var held []<-chan dpEnd
@@ -191,6 +196,7 @@ func TestCircuitBreaker(t *testing.T) {
 
 // TestKilledWorkerLeaksNothing: requests that die with their worker are not counted for ever.
 func TestKilledWorkerLeaksNothing(t *testing.T) {
+	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
 	p := dpServeUpstream(t, &model.Upstream{
 		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 3, Requests: 3},
@@ -211,9 +217,7 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 		t.Fatalf("a fourth request: %d", got.status)
 	}
 	p.killed = append(p.killed, workers[0])
-	if err := syscall.Kill(workers[0], syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
 	for _, d := range doomed {
 		if got := <-d; got.err == nil {
 			t.Errorf("a request outlived its worker: %d", got.status)
@@ -234,9 +238,10 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 // TestQueueOutlivesAWorker: a worker is killed with requests at the peer and in its queue. Its places are given to those who
 // wait in the other worker, nobody waits for ever, and the bound holds afterwards, for the worker that comes in its place, too.
 func TestQueueOutlivesAWorker(t *testing.T) {
+	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
 	p := dpServeUpstream(t, &model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 2, Queue: 100, QueueTimeout: dpDeadline},
+		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 2, Queue: 100, QueueTimeout: product.Patience},
 	}, nil)
 	workers := p.workerPIDs()
 	queued := func(n int) {
@@ -266,9 +271,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 		queued(5)
 	})
 	p.killed = append(p.killed, workers[0])
-	if err := syscall.Kill(workers[0], syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
 	for _, d := range doomed {
 		if got := <-d; got.err == nil {
 			t.Errorf("a request outlived its worker: %d", got.status)
@@ -308,9 +311,10 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 // TestReloadKeepsCounting: requests that an old worker still serves count for the new ones, until they end;
 // an ejection outlives the reload, too.
 func TestReloadKeepsCounting(t *testing.T) {
+	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: dpDeadline},
+		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.Patience},
 	}
 	p := dpServeUpstream(t, &u, nil)
 	held := []<-chan dpEnd{p.start(dpGet())}

@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
+	"headgate/test/product"
 )
 
 // dpLogged is a proxy with an access log, and a route that leaves its requests out of it.
@@ -58,6 +59,7 @@ func dpSecrets(path string) dpRequest {
 
 // TestJSONAccessLog: each line is one object, whatever clients send, with numbers as numbers and no secret.
 func TestJSONAccessLog(t *testing.T) {
+	t.Parallel()
 	p, a := dpLogged(t, nginxconf.AccessLogJSON)
 	p.do(dpSecrets("/login"))
 	p.raw("GET /\"\\\x01é?s3cret HTTP/1.1\r\nHost: a.test\r\nUser-Agent: \xff\x00\x1f\"\r\nConnection: close\r\n\r\n")
@@ -94,6 +96,7 @@ func TestJSONAccessLog(t *testing.T) {
 
 // TestNoAccessLog: the switch of a route counts for each of its requests, and for no other.
 func TestNoAccessLog(t *testing.T) {
+	t.Parallel()
 	for _, format := range []nginxconf.AccessLogFormat{nginxconf.AccessLogCombined, nginxconf.AccessLogJSON} {
 		p, _ := dpLogged(t, format)
 		for range 3 {
@@ -112,15 +115,12 @@ func TestNoAccessLog(t *testing.T) {
 
 // TestAccessLogIsOpenedAnew: after a rotation and SIGUSR1, lines go into the new file.
 func TestAccessLogIsOpenedAnew(t *testing.T) {
+	t.Parallel()
 	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
 	p.get("a.test", "/before")
 	p.logged(1)
-	if err := os.Rename(p.layout.AccessLog, p.layout.AccessLog+".1"); err != nil {
-		t.Fatal(err)
-	}
-	if err := p.cmd.Process.Signal(syscall.SIGUSR1); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.Rename(p.layout.AccessLog, p.layout.AccessLog+".1"))
+	product.Must(t, p.cmd.Process.Signal(syscall.SIGUSR1))
 	p.eventually("the new file is used", func() error {
 		p.get("a.test", "/after")
 		b, err := os.ReadFile(p.layout.AccessLog)
@@ -134,16 +134,13 @@ func TestAccessLogIsOpenedAnew(t *testing.T) {
 // TestCombinedAccessLog: what begins each line is what nginx's own format says of the same request, but for queries and
 // for what is not HTTP.
 func TestCombinedAccessLog(t *testing.T) {
+	t.Parallel()
 	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
 	own := p.dir + "/own.log"
 	conf, err := os.ReadFile(p.dir + "/nginx.conf")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	both := bytes.Replace(conf, []byte("    access_log \""), []byte("    access_log "+own+" combined;\n    access_log \""), 1)
-	if err := os.WriteFile(p.dir+"/nginx.conf", both, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.WriteFile(p.dir+"/nginx.conf", both, 0o600))
 	p.kill()
 	p.run()
 	p.push()
@@ -159,9 +156,7 @@ func TestCombinedAccessLog(t *testing.T) {
 	p.raw("password=s3cret\r\n\r\n")
 	lines := p.logged(8)
 	b, err := os.ReadFile(own)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	for _, native := range strings.Split(strings.TrimSpace(string(b)), "\n") {
 		native = strings.ReplaceAll(native, "?token=s3cret", "")
 		native = strings.ReplaceAll(native, `"password=s3cret"`, `"-"`)

@@ -17,6 +17,7 @@ func dpBack(id model.UpstreamID, to netip.AddrPort) *model.Upstream {
 // TestLoopEnds: a request that comes back to the gateway again and again gets 508, over whatever protocol and however many hosts it goes
 // round. It went through each of them a few times only.
 func TestLoopEnds(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics = true
 	grpc := model.Profile{Protocol: model.ProtocolGRPCS}
@@ -59,6 +60,7 @@ func TestLoopEnds(t *testing.T) {
 
 // TestGatewaysInARow: a request may come through several gateways, each of which adds its name.
 func TestGatewaysInARow(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	for i, u := range p.model.Upstreams {
 		outside := *u

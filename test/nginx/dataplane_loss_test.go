@@ -14,11 +14,13 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/test/netns"
+	"headgate/test/product"
 )
 
 // TestPacketLoss: 1 % of the frames to and from the peers is lost. TCP sends them again: nobody gets an error, no peer is
 // ejected for it, and what had to be tried again is counted.
 func TestPacketLoss(t *testing.T) {
+	t.Parallel()
 	edge, pods := netns.New(t), netns.New(t)
 	s := netns.NewSwitch(t, 7)
 	s.Join(t, edge, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
@@ -34,7 +36,7 @@ func TestPacketLoss(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		server := &http.Server{ReadHeaderTimeout: dpDeadline, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			_, _ = w.Write(body)
 		})}
@@ -58,7 +60,7 @@ func TestPacketLoss(t *testing.T) {
 	for range clients {
 		all.Go(func() {
 			for range each {
-				ctx, cancel := context.WithTimeout(t.Context(), dpDeadline)
+				ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
 				got, err := p.try(ctx, dpGet())
 				cancel()
 				if err != nil || got.status != 200 || len(got.body) != len(body) {

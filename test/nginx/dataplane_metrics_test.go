@@ -22,6 +22,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/lua"
+	"headgate/test/product"
 )
 
 // dpCounted is a model with a route for each kind of host, and requests counted.
@@ -103,6 +104,7 @@ func (p *dpProxy) counted(n int) map[string]*dto.MetricFamily {
 // TestMetrics is row I08 of the acceptance list, with our names: each request is counted once, by the route that it
 // matched; hosts that nobody serves are one series, however many there are.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
 	n := 0
 	send := func(times int, r dpRequest) {
@@ -198,6 +200,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 
 // TestMetricsAreOff: where nobody asked for them, nothing is counted.
 func TestMetricsAreOff(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.get("a.test", "/")
 	if got := p.metrics()[dpRequestsTotal]; got != nil {
@@ -208,6 +211,7 @@ func TestMetricsAreOff(t *testing.T) {
 // TestCountersOutliveWorkers: no counter ever goes backwards: not when a worker is killed, not over reloads, and what a
 // worker on its way out finishes counts as well.
 func TestCountersOutliveWorkers(t *testing.T) {
+	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
 	peer := dpNewPeer(t, nil, dpSlow)
 	p.model.Upstreams = append(p.model.Upstreams, dpAddressed("d/slow/80", peer.address))
@@ -247,9 +251,7 @@ func TestCountersOutliveWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = say.Close()
-	if err := <-ended; err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, <-ended)
 	families := p.counted(2*each + 1)
 	p.eventually("the workers that are gone are not told", func() error {
 		if n := dpSum(p.metrics()["headgate_proxy_workers"]); n != float64(p.model.Settings.WorkerProcesses) {
@@ -270,6 +272,7 @@ func dpSlow(w http.ResponseWriter, r *http.Request) {
 
 // TestWebSocketsAreTold: while they are open, and once as requests of status 101.
 func TestWebSocketsAreTold(t *testing.T) {
+	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
 	open := func(want float64) {
 		t.Helper()
@@ -283,15 +286,11 @@ func TestWebSocketsAreTold(t *testing.T) {
 	var conns []net.Conn
 	for range 3 {
 		conn, err := net.Dial("tcp", p.http.String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+		_ = conn.SetDeadline(time.Now().Add(product.Patience))
 		_, err = io.WriteString(conn, "GET /x HTTP/1.1\r\nHost: a.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		if res, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || res.StatusCode != http.StatusSwitchingProtocols {
 			t.Fatalf("%v, %v", res, err)
 		}
@@ -320,17 +319,16 @@ func TestWebSocketsAreTold(t *testing.T) {
 // TestExplainedRequestsLeaveNothing: what was handed over to the later phases of an explained request is not taken for that of
 // a client's, at the same place in memory.
 func TestExplainedRequestsLeaveNothing(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses = 1
 	p, _ := dpCounted(t, settings)
 	say := func(network, address, text string) net.Conn {
 		t.Helper()
 		conn, err := net.Dial(network, address)
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
-		_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+		_ = conn.SetDeadline(time.Now().Add(product.Patience))
 		if _, err := io.WriteString(conn, text); err != nil {
 			t.Fatal(err)
 		}
@@ -359,6 +357,7 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 // TestScrapeOfManyHosts: telling of 10,000 hosts goes on in pieces, and between two of them the worker serves others. What it
 // computes for a piece is counted in lua/spec/telemetry/metrics_spec.lua, and timed by bench-scale.
 func TestScrapeOfManyHosts(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses, settings.StateMemoryBytes = 1, 64<<20
 	p, _ := dpCounted(t, settings)
@@ -395,11 +394,9 @@ func TestScrapeOfManyHosts(t *testing.T) {
 func (p *dpProxy) pieces(path string) (all, count, largest int) {
 	p.t.Helper()
 	conn, err := net.Dial("unix", p.layout.ControlSocket)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: control\r\nConnection: close\r\n\r\n", path); err != nil {
 		p.t.Fatal(err)
 	}
@@ -433,11 +430,9 @@ const dpKept = 500
 func (p *dpProxy) batch(n int, host func(int) string) {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	r := bufio.NewReader(conn)
 	for i := range n {
 		if _, err := fmt.Fprintf(conn, "HEAD / HTTP/1.1\r\nHost: %s\r\n\r\n", host(i)); err != nil {

@@ -17,11 +17,13 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // TestWorkersKilledInPush: workers die while parts of pushes arrive. Whatever was acknowledged stays, a push that was cut
 // is made again, and each host always leads to its own peers.
 func TestWorkersKilledInPush(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	b := dpNewBackend(t, "b")
 	p.model.Upstreams = append(p.model.Upstreams, dpUpstream("d/b/80", b))
@@ -80,9 +82,10 @@ func (p *dpProxy) pushWhile(at int64, sent *atomic.Int64, disturb func()) int {
 // TestFullPeersDict: what is remembered of peers fills its dict. What the proxy cannot do without stays in it: requests
 // that an old worker serves are counted by the new ones, and peers still fail and are ejected.
 func TestFullPeersDict(t *testing.T) {
+	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: dpDeadline},
+		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.Patience},
 	}
 	p := dpServeUpstream(t, &u, nil)
 	p.peers() // from here on its requests are counted
@@ -171,7 +174,7 @@ func TestClockJumps(t *testing.T) {
 func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 	clock := dpNewClock(t)
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
-	eject := model.Ejection{Failures: 1, Base: dpDeadline, Max: dpDeadline}
+	eject := model.Ejection{Failures: 1, Base: product.Patience, Max: product.Patience}
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(good, bad), Ejection: eject}, nil)
 	for bad.requests.Load() == 0 {
 		p.do(dpGet())
@@ -250,9 +253,7 @@ func dpNewClock(t *testing.T) dpClock {
 		t.Fatalf("build a clock: %v\n%s", err, out)
 	}
 	c := dpClock{filepath.Join(dir, "offset")}
-	if err := os.WriteFile(c.file, make([]byte, 8), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.WriteFile(c.file, make([]byte, 8), 0o600))
 	t.Setenv("LD_PRELOAD", library)
 	t.Setenv("HEADGATE_TEST_CLOCK", c.file)
 	return c
@@ -262,9 +263,7 @@ func dpNewClock(t *testing.T) dpClock {
 func (c dpClock) jump(t *testing.T, by time.Duration) {
 	t.Helper()
 	f, err := os.OpenFile(c.file, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer f.Close()
 	var b [8]byte
 	if _, err := f.ReadAt(b[:], 0); err != nil {

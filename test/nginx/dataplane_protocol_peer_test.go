@@ -2,94 +2,46 @@ package nginx_test
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"fmt"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/fcgi"
 	"net/netip"
 	"sync"
 	"testing"
-	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpCA is a certificate authority of a test.
 type dpCA struct {
 	t    *testing.T
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	root *tls.Certificate
 	pem  []byte
 }
 
 func dpNewCA(t *testing.T, name string) *dpCA {
-	t.Helper()
-	ca := &dpCA{t: t}
-	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	ca.cert, ca.key = ca.sign(template, nil, nil)
-	ca.pem = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.cert.Raw})
-	return ca
-}
-
-// sign makes a certificate; a nil parent signs itself.
-func (ca *dpCA) sign(template, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
-	ca.t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
-	if template.SerialNumber, err = rand.Int(rand.Reader, big.NewInt(1<<62)); err != nil {
-		ca.t.Fatal(err)
-	}
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	if parent == nil {
-		parent, parentKey = template, key
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, parentKey)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
-	return cert, key
+	root := product.Issue(t, nil, name)
+	return &dpCA{t, root, product.CertificatePEM(root)}
 }
 
 // issue makes a certificate for a name, as PEM.
 func (ca *dpCA) issue(name string) (certificate, key []byte) {
-	ca.t.Helper()
-	cert, private := ca.sign(&x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, ca.cert, ca.key)
-	der, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		ca.t.Fatal(err)
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	c := ca.keyPair(name)
+	return product.CertificatePEM(&c), product.KeyPEM(&c)
 }
 
 func (ca *dpCA) keyPair(name string) tls.Certificate {
-	ca.t.Helper()
-	pair, err := tls.X509KeyPair(ca.issue(name))
-	if err != nil {
-		ca.t.Fatal(err)
-	}
-	return pair
+	return *product.Issue(ca.t, ca.root, name, name)
 }
 
 func (ca *dpCA) pool() *x509.CertPool {
 	pool := x509.NewCertPool()
-	pool.AddCert(ca.cert)
+	pool.AddCert(ca.root.Leaf)
 	return pool
 }
 
@@ -117,9 +69,7 @@ func dpNewPeer(t *testing.T, config *tls.Config, handler http.HandlerFunc) *dpPe
 		handler = p.ServeHTTP
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	p.address = netip.MustParseAddrPort(l.Addr().String())
 	server := &http.Server{
 		Protocols: new(http.Protocols), TLSConfig: config, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
@@ -166,9 +116,7 @@ func (p *dpPeer) seen() []dpCall {
 func dpNewFastCGI(t *testing.T, handler http.Handler) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	go func() { _ = fcgi.Serve(l, handler) }()
 	t.Cleanup(func() { _ = l.Close() })
 	return netip.MustParseAddrPort(l.Addr().String())

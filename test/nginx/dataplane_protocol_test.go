@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpGRPCEcho answers each message of a stream with itself, as a gRPC server does, and ends with trailers.
@@ -69,22 +70,18 @@ func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string)
 	t.Helper()
 	transport := p.http2Transport(host)
 	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), dpDeadline)
+	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
 	defer cancel()
 	body, say := io.Pipe()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+host+path, body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	req.Header.Set("Content-Type", "application/grpc")
 	req.Header.Set("TE", "trailers")
 	req.Header.Set("X-Metadata", "mine")
 	req.Header.Set("X-Forwarded-For", "6.6.6.6")
 	go func() { _, _ = say.Write(dpGRPC(messages[0])) }()
 	res, err := transport.RoundTrip(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer res.Body.Close()
 	if res.StatusCode == http.StatusOK {
 		for i, m := range messages {
@@ -108,6 +105,7 @@ func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string)
 // TestGRPC is row S14 of the acceptance list: gRPC over h2 TLS to peers of h2c and of TLS, with trailers and
 // metadata, message by message in both directions.
 func TestGRPC(t *testing.T) {
+	t.Parallel()
 	ca := dpNewCA(t, "grpc")
 	open := dpNewPeer(t, nil, dpGRPCEcho)
 	secure := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("grpc.internal")}}, dpGRPCEcho)
@@ -147,6 +145,7 @@ func TestGRPC(t *testing.T) {
 // TestHTTPS is row S15 of the acceptance list: a peer over TLS is verified against the CA and the name, and shown
 // the client certificate that it asks for; whatever is wrong is a 502.
 func TestHTTPS(t *testing.T) {
+	t.Parallel()
 	good, other := dpNewCA(t, "good"), dpNewCA(t, "other")
 	plain := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{good.keyPair("api.internal")}}, nil)
 	strict := dpNewPeer(t, &tls.Config{
@@ -203,6 +202,7 @@ func TestHTTPS(t *testing.T) {
 // TestIdentitiesShareNoConnection: one address is spoken to under two names, with two certificates, with none, and in
 // two protocols. On each connection the peer must see one of them alone, and connections must be kept.
 func TestIdentitiesShareNoConnection(t *testing.T) {
+	t.Parallel()
 	ca := dpNewCA(t, "ca")
 	peer := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}, ClientAuth: tls.RequestClientCert}, dpEchoAnything)
 	open := dpNewPeer(t, nil, dpEchoAnything)
@@ -283,6 +283,7 @@ func dpEchoAnything(w http.ResponseWriter, r *http.Request) {
 
 // TestProfileThatIsMissing: the default profile speaks HTTP in the clear. It must not stand in for one that does not.
 func TestProfileThatIsMissing(t *testing.T) {
+	t.Parallel()
 	open := dpNewPeer(t, nil, nil)
 	p := dpStart(t, dpSettings())
 	p.model.Upstreams = []*model.Upstream{dpAddressed("d/a/80", open.address)}
@@ -304,6 +305,7 @@ func TestProfileThatIsMissing(t *testing.T) {
 
 // TestFastCGI: what a peer gets, what a client can and cannot say.
 func TestFastCGI(t *testing.T) {
+	t.Parallel()
 	address := dpNewFastCGI(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		seen := map[string]string{"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(len(body)), "REMOTE": strings.Split(r.RemoteAddr, ":")[0]}
@@ -372,6 +374,7 @@ func TestFastCGI(t *testing.T) {
 
 // TestRetryConditions: what a profile names is tried again, and nothing else.
 func TestRetryConditions(t *testing.T) {
+	t.Parallel()
 	answer := func(status int) *dpPeer {
 		return dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
@@ -409,6 +412,7 @@ func TestRetryConditions(t *testing.T) {
 
 // TestHTTP10ToPeers: the profile's version is what the peer gets.
 func TestHTTP10ToPeers(t *testing.T) {
+	t.Parallel()
 	peer := dpNewPeer(t, nil, nil)
 	p := dpLoad(t, dpSettings(), model.Model{
 		Upstreams: []*model.Upstream{dpAddressed("d/a/80", peer.address)},
@@ -429,6 +433,7 @@ func TestHTTP10ToPeers(t *testing.T) {
 // TestPeersCannotRedirectInside: X-Accel-Redirect would send a request on into the profile of another tenant, with its
 // certificate, past the router.
 func TestPeersCannotRedirectInside(t *testing.T) {
+	t.Parallel()
 	target := model.Profile{Buffering: true}
 	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Accel-Redirect", r.Header.Get("X-Want"))
@@ -450,6 +455,7 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 
 // TestBuffersHoldLargeHeaders: an answer's head is as large as the profile's buffer.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
+	t.Parallel()
 	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("X-Large", strings.Repeat("x", 20_000))
 	})

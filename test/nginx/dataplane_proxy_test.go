@@ -3,17 +3,12 @@ package nginx_test
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"net/netip"
@@ -36,8 +31,7 @@ import (
 	"headgate/test/product"
 )
 
-// dpDeadline bounds every wait of these tests. It is long: the machine may be busy.
-const dpDeadline = 2 * time.Minute
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
 
 // dpProxy is a real nginx on loopback, with everything it writes in one folder.
 type dpProxy struct {
@@ -136,14 +130,12 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 	p.model = &model.Model{Settings: settings, Listeners: []model.Listener{
 		{Address: p.http, Scheme: model.HTTP}, {Address: p.https, Scheme: model.HTTPS, HTTP2: true},
 	}}
-	p.control = &http.Client{Timeout: dpDeadline, Transport: &http.Transport{
+	p.control = &http.Client{Timeout: product.Patience, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", p.layout.ControlSocket)
 		},
 	}}
-	if err := lua.Write(dir + "/lua"); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, lua.Write(dir+"/lua"))
 	dpWriteCertificate(t, p.layout.DefaultCertificate, p.layout.DefaultKey, "default.invalid")
 	p.writeConf()
 	p.run()
@@ -155,23 +147,13 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 func (p *dpProxy) writeConf() nginxconf.Config {
 	p.t.Helper()
 	c, err := nginxconf.Render(p.model, p.layout)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	if err := os.MkdirAll(p.layout.TLSDir, 0o750); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
+	product.Must(p.t, os.MkdirAll(p.layout.TLSDir, 0o750))
 	for _, f := range c.Files {
-		if err := os.WriteFile(f.Path, f.Content, 0o600); err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, os.WriteFile(f.Path, f.Content, 0o600))
 	}
-	if err := os.WriteFile(p.dir+"/nginx.conf", c.Text, 0o600); err != nil {
-		p.t.Fatal(err)
-	}
-	if err := os.MkdirAll(p.layout.TempDir, 0o755); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, os.WriteFile(p.dir+"/nginx.conf", c.Text, 0o600))
+	product.Must(p.t, os.MkdirAll(p.layout.TempDir, 0o755))
 	return c
 }
 
@@ -186,12 +168,8 @@ func (p *dpProxy) run() {
 	start := p.cmd.Start
 	if p.inside != nil {
 		start = func() error { return p.inside.Start(p.cmd) }
-	} else { // the thread that enters a namespace ends at once, and with it would the process
-		p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	}
-	if err := start(); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, start())
 	p.eventually("nginx answers", func() error {
 		_, err := p.call(http.MethodGet, "/v1/state", nil, nil)
 		return err
@@ -275,13 +253,13 @@ func (p *dpProxy) workerPIDs() []int {
 // errorLog gives all that nginx has said; what nobody is there to take out of the queue stands at the end.
 func (p *dpProxy) errorLog() string {
 	var queued []byte
-	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
+	_ = product.Poll(2*time.Second, func() error { // a timer of nginx empties the queue
 		queued, _ = os.ReadFile(p.dir + "/errors.queue") // none is empty
-		if queued = bytes.Trim(queued, "\x00"); len(queued) == 0 || p.cmd != nil && p.cmd.ProcessState != nil {
-			break
+		if queued = bytes.Trim(queued, "\x00"); len(queued) > 0 && (p.cmd == nil || p.cmd.ProcessState == nil) {
+			return errors.New("lines are queued")
 		}
-		time.Sleep(5 * time.Millisecond) // a timer of nginx empties it
-	}
+		return nil
+	})
 	b, err := os.ReadFile(p.dir + "/error.log")
 	if err != nil {
 		return err.Error()
@@ -292,16 +270,8 @@ func (p *dpProxy) errorLog() string {
 // eventually waits until check has no complaint.
 func (p *dpProxy) eventually(what string, check func() error) {
 	p.t.Helper()
-	end := time.Now().Add(dpDeadline)
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			p.t.Fatalf("%s: %v\n%s", what, err, p.errorLog())
-		}
-		time.Sleep(5 * time.Millisecond) // nginx gives no signal that a test could wait for
+	if err := product.Poll(product.Patience, check); err != nil {
+		p.t.Fatalf("%s: %v", what, err)
 	}
 }
 
@@ -311,15 +281,12 @@ type dpAnswer struct {
 }
 
 // call asks a worker; as the contract wants it, one that is on its way out is not the last that is asked.
-func (p *dpProxy) call(method, path string, header map[string]string, body []byte) (dpAnswer, error) {
-	for deadline := time.Now().Add(dpDeadline); ; {
-		a, err := p.callOnce(method, path, header, body)
-		retired := a.status == http.StatusServiceUnavailable && bytes.Contains(a.body, []byte(`"exiting"`))
-		if err != nil || !retired || time.Now().After(deadline) {
-			return a, err
-		}
-		time.Sleep(5 * time.Millisecond) // nothing says when the old workers are gone
-	}
+func (p *dpProxy) call(method, path string, header map[string]string, body []byte) (a dpAnswer, err error) {
+	product.Until(p.t, "a worker answers that is not exiting", func() bool {
+		a, err = p.callOnce(method, path, header, body)
+		return err != nil || a.status != http.StatusServiceUnavailable || !bytes.Contains(a.body, []byte(`"exiting"`))
+	})
+	return a, err
 }
 
 func (p *dpProxy) callOnce(method, path string, header map[string]string, body []byte) (dpAnswer, error) {
@@ -483,9 +450,7 @@ func (p *dpProxy) push() {
 func (p *dpProxy) reload() nginxconf.Config {
 	p.t.Helper()
 	c := p.writeConf()
-	if err := p.cmd.Process.Signal(syscall.SIGHUP); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, p.cmd.Process.Signal(syscall.SIGHUP))
 	p.eventually("workers of the new generation", func() error {
 		s := p.state()
 		n := 0
@@ -516,66 +481,21 @@ func (p *dpProxy) settle(old []int) {
 	})
 }
 
-// dpFreePort reserves a port on loopback until the test ends. A socket is bound to it and does not listen: connections are refused,
-// the kernel gives the port to nobody else, and nginx can listen on it.
-func dpFreePort(t *testing.T) netip.AddrPort {
-	t.Helper()
-	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = syscall.Close(fd) })
-	loopback := [4]byte{127, 0, 0, 1}
-	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: loopback}); err != nil {
-		t.Fatal(err)
-	}
-	bound, err := syscall.Getsockname(fd)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return netip.AddrPortFrom(netip.AddrFrom4(loopback), uint16(bound.(*syscall.SockaddrInet4).Port))
-}
+// dpFreePort is an address that refuses connections until the test listens on it.
+func dpFreePort(t *testing.T) netip.AddrPort { return netip.MustParseAddrPort(product.FreeAddress(t)) }
 
-// dpCertificate makes a self-signed certificate for names; the model's certificate and its PEM forms.
+// dpCertificate makes a self-signed certificate for names.
 func dpCertificate(t *testing.T, id model.CertificateID, names ...string) *model.Certificate {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	serial, err := rand.Int(rand.Reader, big.NewInt(1<<62))
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: names[0]}, DNSNames: names,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &model.Certificate{ID: id, Chain: [][]byte{der}, Key: pkcs8, NotAfter: template.NotAfter}
+	c := product.Issue(t, nil, names[0], names...)
+	return &model.Certificate{ID: id, Chain: c.Certificate, Key: product.KeyDER(c), NotAfter: c.Leaf.NotAfter}
 }
 
 func dpWriteCertificate(t *testing.T, certificate, key string, names ...string) {
 	t.Helper()
-	c := dpCertificate(t, "default", names...)
-	for path, block := range map[string]*pem.Block{
-		certificate: {Type: "CERTIFICATE", Bytes: c.Chain[0]},
-		key:         {Type: "PRIVATE KEY", Bytes: c.Key},
-	} {
-		if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	c := product.Issue(t, nil, names[0], names...)
+	product.Replace(t, certificate, string(product.CertificatePEM(c)))
+	product.Replace(t, key, string(product.KeyPEM(c)))
 }
 
 // dpRequest is one request through the proxy on a connection of its own.
@@ -652,7 +572,7 @@ func (p *dpProxy) try(ctx context.Context, r dpRequest) (dpResponse, error) {
 
 func (p *dpProxy) do(r dpRequest) dpResponse {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), dpDeadline)
+	ctx, cancel := context.WithTimeout(p.t.Context(), product.Patience)
 	defer cancel()
 	res, err := p.try(ctx, r)
 	if err != nil {
@@ -671,11 +591,9 @@ func (p *dpProxy) get(host, path string) dpResponse {
 func (p *dpProxy) raw(text string) string {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	if _, err := io.WriteString(conn, text); err != nil {
 		p.t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 func (a dpAnswer) reason() string {
@@ -28,6 +29,7 @@ func (a dpAnswer) reason() string {
 }
 
 func TestPushRefusals(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	commit := func(n string) []byte {
 		return dpEncode([]luastate.Record{{Op: luastate.OpRevision, Value: []byte(n)}})
@@ -78,6 +80,7 @@ func TestPushRefusals(t *testing.T) {
 // TestPushCutHalfWay: a pusher that dies leaves the old state, keeps others out for the time of its
 // lock, and may start again at once itself.
 func TestPushCutHalfWay(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Hosts = append(p.model.Hosts, dpHost("b.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	parts := dpParts(p.records(2), 1)
@@ -116,6 +119,7 @@ func TestPushCutHalfWay(t *testing.T) {
 
 // TestNoMemory: a push that does not fit is refused, and everything goes on as before.
 func TestNoMemory(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.StateMemoryBytes = 1 << 20
 	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -208,14 +212,13 @@ func dpLog(revision uint64, records []luastate.Record) []byte {
 
 func (p *dpProxy) writeLog(revision uint64, records []luastate.Record) {
 	p.t.Helper()
-	if err := os.WriteFile(p.layout.StateLog, append([]byte("HGSTATE1"), dpLog(revision, records)...), 0o600); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, os.WriteFile(p.layout.StateLog, append([]byte("HGSTATE1"), dpLog(revision, records)...), 0o600))
 }
 
 // TestStateLog: nginx serves the logged state before any daemon speaks to it, and refuses what it
 // cannot trust.
 func TestStateLog(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	full := p.fullRecords(5)
 	p.model.Hosts = append(p.model.Hosts, dpHost("b.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -246,9 +249,7 @@ func TestStateLog(t *testing.T) {
 		{"other schema", foreign, "empty", 0, true, 503, 503},
 	} {
 		p.kill()
-		if err := os.WriteFile(p.layout.StateLog, c.log, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, os.WriteFile(p.layout.StateLog, c.log, 0o600))
 		p.run()
 		s := p.state()
 		if s.Loaded.From != c.from || s.Loaded.Revision != c.revision || s.Revision != c.revision || (s.Loaded.Error != "") != c.err {
@@ -273,13 +274,12 @@ func TestStateLog(t *testing.T) {
 
 // TestWorkerRespawn: a worker that dies is replaced by one that serves and reports.
 func TestWorkerRespawn(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	old := p.workerPIDs()
 	for _, pid := range old {
 		p.killed = append(p.killed, pid)
-		if err := (&os.Process{Pid: pid}).Kill(); err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, (&os.Process{Pid: pid}).Kill())
 	}
 	p.eventually("only new workers report", func() error {
 		workers := p.state().Workers
@@ -299,12 +299,11 @@ func TestWorkerRespawn(t *testing.T) {
 }
 
 func TestRegexCheckAndPeers(t *testing.T) {
+	t.Parallel()
 	p, a := dpServe(t, dpSettings())
 	patterns := []string{"/ok(.*)", "/broken(", "", "/[z-a]", "/a{1,2}"}
 	body, err := json.Marshal(patterns)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var verdicts []*string
 	answer := p.must(http.MethodPost, "/v1/regex", nil, body)
 	if err := json.Unmarshal(answer.body, &verdicts); err != nil || len(verdicts) != len(patterns) {
@@ -338,6 +337,7 @@ func dpDead(t *testing.T) netip.AddrPort {
 }
 
 func TestRetriesAndDraining(t *testing.T) {
+	t.Parallel()
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	u := p.model.Upstreams[0]
 	drain := dpNewBackend(t, "drain")
@@ -385,15 +385,14 @@ func TestRetriesAndDraining(t *testing.T) {
 // TestPeersGoneAtPick: the router still saw peers, the balancer sees none when it retries: the
 // client gets 503.
 func TestPeersGoneAtPick(t *testing.T) {
+	t.Parallel()
 	// Two peers that take a connection, say nothing, and reset it when told to.
 	hanging := make(chan struct{})
 	taken := make(chan struct{}, 2)
 	var peers []model.Peer
 	for range 2 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		t.Cleanup(func() { _ = l.Close() })
 		peers = append(peers, model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1})
 		go func() {
@@ -432,6 +431,7 @@ func TestPeersGoneAtPick(t *testing.T) {
 // TestDeletesInALaterPart: the part of a push that commits is asked about before the one that deletes arrives. From the
 // acknowledgement on nobody is served what is gone, by whatever name it was found before: its own, a wildcard, or any.
 func TestDeletesInALaterPart(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("*.w.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
 		dpHost("h.test", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("stays.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	names := []string{"h.test", "x.w.test", "anything.test"}
@@ -474,6 +474,7 @@ func TestDeletesInALaterPart(t *testing.T) {
 // TestPushesUnderLoadDropNothing: peers come and go by push; every request is served, and none
 // reaches a peer after the acknowledgement of the push that removed it.
 func TestPushesUnderLoadDropNothing(t *testing.T) {
+	t.Parallel()
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	b := dpNewBackend(t, "b")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -543,6 +544,7 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 
 // TestLargePush: 100,000 routes arrive in parts, and requests are served between them.
 func TestLargePush(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.StateMemoryBytes = 128 << 20
 	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -585,6 +587,7 @@ func TestLargePush(t *testing.T) {
 
 // TestBrokenObjectKeepsTheOldOne: a body that Lua cannot use leaves what was served, and is told.
 func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Settings.WorkerProcesses = 1
 	old := p.workerPIDs()
@@ -624,6 +627,7 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 
 // TestBeforeTheFirstPush: a proxy that was given nothing does not say that there is no such host.
 func TestBeforeTheFirstPush(t *testing.T) {
+	t.Parallel()
 	p := dpStart(t, dpSettings())
 	if got := p.get("a.test", "/"); got.status != 503 {
 		t.Errorf("before the first push: %d, want 503", got.status)

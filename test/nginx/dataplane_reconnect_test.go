@@ -9,33 +9,29 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpDeaf is an address on loopback that drops SYNs, as a dead pod does: the queue of its listener is full.
 func dpDeaf(t *testing.T) model.Peer {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { l.Close() })
 	raw, err := l.SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	if failed := raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) }); failed != nil || err != nil {
 		t.Fatal(failed, err)
 	}
 	filler, err := new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { filler.Close() })
 	return model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1}
 }
 
 // Connections that are given up early use up neither the tries nor the budget, and the request is sent once.
 func TestReconnectsAreFree(t *testing.T) {
+	t.Parallel()
 	good := dpNewWirePeer(t, dpAnswers)
 	p := dpServeUpstream(t, &model.Upstream{
 		Peers:    append(dpWirePeers(good), dpDeaf(t), dpDeaf(t), dpDeaf(t), dpDeaf(t)),
@@ -52,6 +48,7 @@ func TestReconnectsAreFree(t *testing.T) {
 }
 
 func TestReconnectsEnd(t *testing.T) {
+	t.Parallel()
 	u := &model.Upstream{Peers: []model.Peer{dpDeaf(t)}, Reconnect: 10 * time.Millisecond}
 	p := dpServeUpstream(t, u, dpQuick(3))
 	if got := p.get("a.test", "/").status; got != 504 {

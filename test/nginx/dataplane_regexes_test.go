@@ -9,6 +9,7 @@ import (
 
 // TestThousandsOfRegexes: PCRE takes the patterns that the router joins, and each request finds its own among them.
 func TestThousandsOfRegexes(t *testing.T) {
+	t.Parallel()
 	h := dpHost("re.test")
 	h.Regex = true
 	add := func(pattern string) {

@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // TestKeptConnectionsEndBeforeAReload: as soon as a new worker runs, an old one answers with "Connection: close". Otherwise nginx
 // would close the connection between two requests, and lose the second if it is on its way.
 func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
+	t.Parallel()
 	plain, tuned := dpRoute(model.PathPrefix, "/", "d/a/80"), dpRoute(model.PathPrefix, "/tuned", "d/a/80")
 	tuned.Profile.BufferSize = 8
 	settings := dpSettings()
@@ -36,9 +38,7 @@ func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
 func (p *dpProxy) askDuringReload(path string) error {
 	p.t.Helper()
 	signal := func(s syscall.Signal) {
-		if err := p.cmd.Process.Signal(s); err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, p.cmd.Process.Signal(s))
 	}
 	old := p.workerPIDs()
 	conn, err := p.dial(p.t.Context(), p.http)
@@ -71,7 +71,7 @@ func (p *dpProxy) askDuringReload(path string) error {
 
 // dpIsLast sends a request, and reports whether the answer ends the connection.
 func dpIsLast(conn net.Conn, path string) (bool, error) {
-	if err := conn.SetDeadline(time.Now().Add(dpDeadline)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(product.Patience)); err != nil {
 		return false, err
 	}
 	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a.test\r\n\r\n", path); err != nil {

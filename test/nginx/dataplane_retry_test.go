@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpQuick makes time-outs short, so that tests need not wait; tries is Retry.Tries.
@@ -39,6 +40,7 @@ func dpUnbounded(peers ...model.Peer) *model.Upstream {
 
 // TestRetries: what is tried again on another peer, and what must not be because it was sent already.
 func TestRetries(t *testing.T) {
+	t.Parallel()
 	resend := model.Profile{RetryNonIdempotent: true}
 	for name, c := range map[string]struct {
 		way     dpWays
@@ -94,6 +96,7 @@ func TestRetries(t *testing.T) {
 
 // TestBrokenOffAnswer: what began to reach the client is never sent by another peer.
 func TestBrokenOffAnswer(t *testing.T) {
+	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpBreaksOff)
 	p := dpServeUpstream(t, dpUnbounded(dpWirePeers(good, bad)...), nil)
 	broken := 0
@@ -113,6 +116,7 @@ func TestBrokenOffAnswer(t *testing.T) {
 // TestRetryBudget: when all peers fail, retries stay within the budget, and the client gets the kind of
 // error that there was.
 func TestRetryBudget(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		way    dpWays
 		status int
@@ -168,8 +172,9 @@ func TestRetryBudget(t *testing.T) {
 
 // TestRetryTotal: no retry begins after the total time. A try takes 100 ms, and more on a busy machine.
 func TestRetryTotal(t *testing.T) {
+	t.Parallel()
 	for total, want := range map[time.Duration]struct{ least, most int64 }{
-		50 * time.Millisecond: {1, 1}, 150 * time.Millisecond: {1, 2}, dpDeadline: {3, 3}, 0: {3, 3},
+		50 * time.Millisecond: {1, 1}, 150 * time.Millisecond: {1, 2}, product.Patience: {3, 3}, 0: {3, 3},
 	} {
 		t.Run(total.String(), func(t *testing.T) {
 			peers := []*dpWirePeer{dpNewWirePeer(t, dpSilent), dpNewWirePeer(t, dpSilent), dpNewWirePeer(t, dpSilent)}
@@ -203,6 +208,7 @@ func TestRetryTotal(t *testing.T) {
 // TestKeptConnectionsThatPeersClose: nginx tries once more when a kept connection turns out to be closed; a
 // single peer is then asked again.
 func TestKeptConnectionsThatPeersClose(t *testing.T) {
+	t.Parallel()
 	peer := dpNewWirePeer(t, dpAnswers)
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peer)}, nil)
 	p.awaitRetryProbe()
@@ -228,6 +234,7 @@ func TestKeptConnectionsThatPeersClose(t *testing.T) {
 // TestManyDroppedConnections: a healthy peer that has forgotten all its kept connections, as behind a firewall that was restarted,
 // costs no request, however small the budget and the number of tries, and is not ejected.
 func TestManyDroppedConnections(t *testing.T) {
+	t.Parallel()
 	const kept = 12
 	peer := dpNewWirePeer(t, dpAnswers)
 	u := &model.Upstream{Peers: dpWirePeers(peer), Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}}
@@ -256,15 +263,13 @@ func TestManyDroppedConnections(t *testing.T) {
 // awaitRetryProbe returns when the workers know whether this nginx grants a try after a connection that the peer had closed.
 func (p *dpProxy) awaitRetryProbe() {
 	p.t.Helper()
-	client := &http.Client{Timeout: dpDeadline, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", p.dir+"/retry.sock")
 	}}}
 	defer client.CloseIdleConnections()
 	for {
 		r, err := client.Get("http://retry/ask")
-		if err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, err)
 		_, _ = io.Copy(io.Discard, r.Body)
 		_ = r.Body.Close()
 		if strings.Contains(r.Header.Get("Tries"), ",") {

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // TestSilentStreams: where bodies are passed on as they come, a client may be silent for longer than within a body that is gathered.
 func TestSilentStreams(t *testing.T) {
+	t.Parallel()
 	grpc := model.Profile{Protocol: model.ProtocolGRPC, BodyMinutes: 10}
 	unbuffered := model.Profile{RequestUnbuffered: true}
 	settings := dpSettings()
@@ -32,19 +34,15 @@ func TestSilentStreams(t *testing.T) {
 
 	transport := p.http2Transport("a.test")
 	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), dpDeadline)
+	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
 	defer cancel()
 	body, say := io.Pipe()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://a.test/grpc", body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	req.Header.Set("Content-Type", "application/grpc")
 	go func() { _, _ = say.Write(dpGRPC("one")) }()
 	res, err := transport.RoundTrip(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer res.Body.Close()
 	if got, err := dpReadGRPC(res.Body); got != "one" || err != nil {
 		t.Fatalf("the first message: %q, %v", got, err)

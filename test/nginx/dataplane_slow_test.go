@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"headgate/test/product"
 )
 
 // impatient loads the configuration with time-outs of 3 s for clients, so that a test need not wait for the real ones.
@@ -18,20 +20,14 @@ func (p *dpProxy) impatient() {
 	p.t.Helper()
 	file := p.dir + "/nginx.conf"
 	text, err := os.ReadFile(file)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, err)
 	short := regexp.MustCompile(`(client_(?:header|body)_timeout|send_timeout) \d+s;`).ReplaceAll(text, []byte("$1 3s;"))
 	if bytes.Equal(short, text) {
 		p.t.Fatal("nginx.conf has no time-outs for clients")
 	}
-	if err := os.WriteFile(file, short, 0o600); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, os.WriteFile(file, short, 0o600))
 	old := p.workerPIDs()
-	if err := p.cmd.Process.Signal(syscall.SIGHUP); err != nil {
-		p.t.Fatal(err)
-	}
+	product.Must(p.t, p.cmd.Process.Signal(syscall.SIGHUP))
 	p.settle(old)
 }
 
@@ -39,6 +35,7 @@ func (p *dpProxy) impatient() {
 // that had begun a request is one with status 408, by host as far as that was known. Who leaves by itself is 400 before its
 // header was whole, and 499 afterwards.
 func TestSlowClientsAreTold(t *testing.T) {
+	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
 	p.impatient()
 	const each = 5
@@ -47,11 +44,9 @@ func TestSlowClientsAreTold(t *testing.T) {
 		t.Helper()
 		for range each {
 			conn, err := net.Dial("tcp", p.http.String())
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			t.Cleanup(func() { _ = conn.Close() })
-			_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+			_ = conn.SetDeadline(time.Now().Add(product.Patience))
 			if _, err := io.WriteString(conn, text); err != nil {
 				t.Fatal(err)
 			}

@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // TestOtherStructuresTurnFeaturesOff moves fields in our declarations, which is what another build of nginx would amount to.
 func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
+	t.Parallel()
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(dpNewWirePeer(t, dpAnswers))}, nil)
 	for _, c := range []struct{ file, field, want string }{
 		{"structures", "", ""},
@@ -30,9 +32,7 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 			t.Fatalf("no %q in %s: %v", c.field, file, err)
 		}
 		write := func(text string) {
-			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, os.WriteFile(file, []byte(text), 0o600))
 		}
 		if c.field != "" {
 			write(strings.Replace(string(original), c.field, "void *moved[3]; "+c.field, 1))

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpServe starts a proxy with one backend "d/a/80" and the hosts.
@@ -34,6 +35,7 @@ func dpServe(t *testing.T, settings model.Settings, hosts ...*model.Host) (*dpPr
 // TestPathMatching is the path match table of the Kubernetes documentation (concepts, Ingress,
 // "Examples"): each row is a host with its paths, a request, and the path that must win ("" for none).
 func TestPathMatching(t *testing.T) {
+	t.Parallel()
 	exact, prefix := model.PathExact, model.PathPrefix
 	type match struct {
 		kind model.PathType
@@ -93,6 +95,7 @@ func TestPathMatching(t *testing.T) {
 }
 
 func TestHosts(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(),
 		dpHost("a.foo.test", dpRoute(model.PathPrefix, "/exact", "d/a/80")),
 		dpHost("*.foo.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
@@ -127,6 +130,7 @@ func TestHosts(t *testing.T) {
 }
 
 func TestRegexHost(t *testing.T) {
+	t.Parallel()
 	rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}}
 	query := model.RewritePath{Parts: []model.RewritePart{{Literal: "/q?was="}, {Group: 1}}}
 	bare := model.RewritePath{Parts: []model.RewritePart{{Group: 1}}}
@@ -169,6 +173,7 @@ func TestRegexHost(t *testing.T) {
 
 // TestURIs: routing looks at the normalised path, the peer gets what the client sent.
 func TestURIs(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/a/b", "d/a/80")))
 	for _, c := range []struct {
 		path string
@@ -189,6 +194,7 @@ func TestURIs(t *testing.T) {
 
 // TestOddRequests: whatever arrives is answered, never by a 500 and never by an error in Lua.
 func TestOddRequests(t *testing.T) {
+	t.Parallel()
 	p, a := dpServe(t, dpSettings(),
 		dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
 		dpHost("b.test", dpRoute(model.PathPrefix, "/b", "d/a/80")))
@@ -229,6 +235,7 @@ func TestOddRequests(t *testing.T) {
 }
 
 func TestRedirects(t *testing.T) {
+	t.Parallel()
 	redirect := model.RedirectHTTPS{Status: 308}
 	keep := model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}
 	hosts := []*model.Host{
@@ -261,6 +268,7 @@ func TestRedirects(t *testing.T) {
 }
 
 func TestHSTSOnEveryHTTPSAnswer(t *testing.T) {
+	t.Parallel()
 	secure := dpHost("a.test", dpRoute(model.PathPrefix, "/a", "d/a/80"))
 	secure.HSTS = true
 	p, _ := dpServe(t, dpSettings(), secure)
@@ -277,6 +285,7 @@ func TestHSTSOnEveryHTTPSAnswer(t *testing.T) {
 }
 
 func TestRequestHeaders(t *testing.T) {
+	t.Parallel()
 	sent := map[string]string{
 		"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "a.com, b", "X-Forwarded-Proto": "myproto",
 		"X-Forwarded-Port": "1234", "X-Real-IP": "6.6.6.6", "X-Scheme": "x", "X-Forwarded-Scheme": "x", "Proxy": "evil",
@@ -361,6 +370,7 @@ func TestRequestHeaders(t *testing.T) {
 }
 
 func TestBodyLimits(t *testing.T) {
+	t.Parallel()
 	big := dpRoute(model.PathPrefix, "/big", "d/a/80")
 	big.MaxBodyBytes, big.Profile.BodyClass = 2<<20, model.Body16M
 	small := dpRoute(model.PathPrefix, "/small", "d/a/80")
@@ -411,6 +421,7 @@ func TestBodyLimits(t *testing.T) {
 }
 
 func TestUnavailable(t *testing.T) {
+	t.Parallel()
 	broken := dpRoute(model.PathPrefix, "/broken", "d/a/80")
 	broken.Unavailable = "its Secret is missing"
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", broken,
@@ -425,6 +436,7 @@ func TestUnavailable(t *testing.T) {
 }
 
 func TestCertificatesBySNI(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses = 1 // a worker keeps what it has parsed itself
 	p := dpStart(t, settings)
@@ -477,6 +489,7 @@ func TestCertificatesBySNI(t *testing.T) {
 }
 
 func TestTLSVersions(t *testing.T) {
+	t.Parallel()
 	p := dpStart(t, dpSettings())
 	for version, want := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ //nolint:gosec // the test is about versions
@@ -493,17 +506,14 @@ func TestTLSVersions(t *testing.T) {
 
 // TestWebSocketOutlivesPushes: a tunnel goes on while routes and peers change around it.
 func TestWebSocketOutlivesPushes(t *testing.T) {
+	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("ws.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	conn, err := net.Dial("tcp", p.http.String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	_, err = io.WriteString(conn, "GET /chat HTTP/1.1\r\nHost: ws.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	r := bufio.NewReader(conn)
 	res, err := http.ReadResponse(r, nil)
 	if err != nil || res.StatusCode != http.StatusSwitchingProtocols {
@@ -531,6 +541,7 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 
 // TestAccessLogHoldsNoQueries: tokens and codes travel in queries; the log must not keep them.
 func TestAccessLogHoldsNoQueries(t *testing.T) {
+	t.Parallel()
 	a := dpNewBackend(t, "a")
 	p := dpStart(t, dpSettings())
 	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a)}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpScript treats one request, of which the head was read, byte by byte, and reports whether the connection goes on.
@@ -23,9 +24,7 @@ type dpScript func(conn net.Conn, r *bufio.Reader, head string) bool
 func dpScripted(t *testing.T, script dpScript) model.Peer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var all sync.WaitGroup
 	var mu sync.Mutex // guards open
 	var open []net.Conn
@@ -137,6 +136,7 @@ func dpHostilePeers() map[string]dpHostilePeer {
 // TestHostilePeers: what a peer sends beside an answer never becomes an answer to somebody, each failure is counted with
 // its status and charged to the peer, and the error log says which one it was and what it did.
 func TestHostilePeers(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics = true
 	p := dpStart(t, settings)
@@ -198,15 +198,11 @@ func TestHostilePeers(t *testing.T) {
 func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 	t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(dpDeadline))
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
 	_, err = fmt.Fprintf(conn, "POST /1 HTTP/1.1\r\nHost: %[1]s\r\nContent-Length: 4\r\n\r\nbodyGET /2 HTTP/1.1\r\nHost: %[1]s\r\nConnection: close\r\n\r\n", host)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	var got []string
 	for r := bufio.NewReader(conn); ; {
 		res, err := http.ReadResponse(r, nil)
@@ -255,6 +251,7 @@ func dpUnframed(t *testing.T) map[string]string {
 // and the end of the connection; no byte of it reaches the client. Each is counted, and the error log names the peer. Answers that
 // are odd and whole stay as they are.
 func TestStrictAnswers(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics, settings.StrictAnswers = true, true
 	p := dpStart(t, settings)
@@ -328,6 +325,7 @@ func TestStrictAnswers(t *testing.T) {
 
 // TestStrictAnswersKeepTunnels: a WebSocket that the client asked for is one.
 func TestStrictAnswersKeepTunnels(t *testing.T) {
+	t.Parallel()
 	settings := dpSettings()
 	settings.StrictAnswers = true
 	p := dpStart(t, settings)
@@ -344,6 +342,7 @@ func TestStrictAnswersKeepTunnels(t *testing.T) {
 // TestLateContinue: a peer that sends 100 (Continue) late, which nobody asked it for, or 103 (Early Hints), serves its own
 // client, and nobody else through the connections that were used.
 func TestLateContinue(t *testing.T) {
+	t.Parallel()
 	const ok = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n"
 	for name, text := range map[string]string{"100": "HTTP/1.1 100 Continue\r\n\r\n", "103": "HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n"} {
 		t.Run(name, func(t *testing.T) {
@@ -372,6 +371,7 @@ func TestLateContinue(t *testing.T) {
 
 // TestManyPeersThatRefuse: a request does not go through all of them, or each would hold its worker for seconds.
 func TestManyPeersThatRefuse(t *testing.T) {
+	t.Parallel()
 	const n, most = 500, 16
 	u := &model.Upstream{}
 	for i := range n {

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/test/product"
 )
 
 // dpWays are the ways in which a dpWirePeer treats a request.
@@ -48,9 +49,7 @@ type dpWirePeer struct {
 func dpNewWirePeer(t *testing.T, way dpWays) *dpWirePeer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	p := &dpWirePeer{address: netip.MustParseAddrPort(l.Addr().String()), done: make(chan struct{}), gate: make(chan struct{})}
 	p.way.Store(int32(way))
 	p.status.Store(http.StatusOK)
@@ -235,9 +234,7 @@ func (p *dpProxy) only(worker int, do func()) {
 		if pid == worker {
 			continue
 		}
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-			p.t.Fatal(err)
-		}
+		product.Must(p.t, syscall.Kill(pid, syscall.SIGSTOP))
 		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
 		// Until it has stopped, the kernel may wake it for a connection, and nobody else.
 		p.eventually("the worker has stopped", func() error {
@@ -261,7 +258,7 @@ type dpEnd struct {
 func (p *dpProxy) start(r dpRequest) <-chan dpEnd {
 	done := make(chan dpEnd, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), dpDeadline)
+		ctx, cancel := context.WithTimeout(context.Background(), product.Patience)
 		defer cancel()
 		res, err := p.try(ctx, r)
 		done <- dpEnd{res, err}

@@ -1,203 +1,181 @@
 package product
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
-	"time"
+
+	"headgate/sync/api/admin"
 )
 
-// patience bounds the wait for an end. It is long: the machine may be busy.
-const patience = 2 * time.Minute
-
-// Log is what a process writes while a test reads it. The zero value is empty and ready.
-type Log struct {
-	mu   sync.Mutex // guards text
-	text bytes.Buffer
-}
-
-// Write implements io.Writer.
-func (l *Log) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-// String gives all of it so far.
-func (l *Log) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
-// PublicDir is a folder of the test that nginx's workers, who are another user, can reach.
-func PublicDir(tb testing.TB) string {
-	tb.Helper()
-	dir := tb.TempDir()
-	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // see above
-			tb.Fatal(err)
-		}
-	}
-	return dir
-}
-
-// Gateway is one daemon with the proxy that it keeps, on addresses of its own, over a folder of manifests.
+// Gateway is one daemon with the proxy that it keeps, on addresses of its own, over a folder of manifests. Methods that wait take
+// the test that is to fail, which may be a subtest.
 type Gateway struct {
 	Dir         string // all its files
 	Manifests   string // the folder that it reads; empty at first
 	RuntimeDir  string
+	StateDir    string
 	Config      string // headgate.yaml
 	HTTP, HTTPS string // "127.0.0.1:port"
 	Metrics     string // likewise
-	// Env is the environment of the daemon; nil: that of the test.
-	Env []string
-	// Cmd and Log are the daemon's; nil before Start.
-	Cmd *exec.Cmd
-	Log *Log
+
+	// Binary and Env are those of the daemon and of commands. A test may change them before Start.
+	Binary string
+	Env    []string
+	// ProxyIsKilled stops the search for complaints in the proxy's error log, where each killed worker leaves an alert.
+	ProxyIsKilled bool
+
+	Cmd *exec.Cmd // the daemon; nil while none runs
+	Log *Log      // what all its daemons have written
 
 	tb testing.TB
 }
 
-// NewGateway writes the configuration: a small one, and extra top-level keys in YAML. Nothing runs yet.
-func NewGateway(tb testing.TB, extra string) *Gateway {
+// NewGateway writes the configuration, as Configure does. Nothing runs yet. At the end of the test the daemon is stopped, and
+// judged as by Run.
+func NewGateway(tb testing.TB, settings string) *Gateway {
 	tb.Helper()
 	LookAt(tb)
-	dir := PublicDir(tb)
 	g := &Gateway{
-		Dir: dir, Manifests: filepath.Join(dir, "manifests"), RuntimeDir: filepath.Join(dir, "run"),
-		Config: filepath.Join(dir, "headgate.yaml"), HTTP: FreeAddress(tb), HTTPS: FreeAddress(tb), Metrics: FreeAddress(tb), tb: tb,
+		Dir: PublicDir(tb), HTTP: FreeAddress(tb), HTTPS: FreeAddress(tb), Metrics: FreeAddress(tb),
+		Binary: Binary(), Env: Environment(), Log: &Log{}, tb: tb,
 	}
-	if err := os.Mkdir(g.Manifests, 0o755); err != nil { //nolint:gosec // no secret in it
-		tb.Fatal(err)
-	}
-	if !strings.Contains(extra, "dashboard:") {
-		extra += "\ndashboard: {listen: \"\"}\n"
-	}
-	conf := fmt.Sprintf(`
-manifests: [%q]
+	g.Manifests, g.RuntimeDir, g.StateDir, g.Config = g.Path("manifests"), g.Path("run"), g.Path("state"), g.Path("headgate.yaml")
+	Must(tb, os.Mkdir(g.Manifests, 0o755))
+	g.Configure(settings)
+	tb.Cleanup(func() {
+		g.Stop()
+		if !g.ProxyIsKilled {
+			judgeProxy(tb, g.Dir)
+		}
+		judgeLog(tb, g.Log.String())
+		if tb.Failed() {
+			tb.Logf("the proxy's error log, its end:\n%s", tail(ErrorLogs(g.Dir)))
+		}
+	})
+	return g
+}
+
+// Path returns that of a file below Dir.
+func (g *Gateway) Path(name string) string { return filepath.Join(g.Dir, name) }
+
+// Configure writes a small configuration. settings are top-level keys in YAML, which replace those of the same name.
+func (g *Gateway) Configure(settings string) {
+	g.tb.Helper()
+	var text strings.Builder
+	for line := range strings.Lines(fmt.Sprintf(`manifests: [%q]
 listeners: {http: [%q], https: [%q]}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2}
 upstreams: {allowLoopback: true}
 metrics: {listen: %q}
+dashboard: {listen: ""}
 stateDir: %q
 runtimeDir: %q
-%s`, g.Manifests, g.HTTP, g.HTTPS, g.Metrics, filepath.Join(dir, "state"), g.RuntimeDir, extra)
-	if err := os.WriteFile(g.Config, []byte(conf), 0o600); err != nil {
-		tb.Fatal(err)
+`, g.Manifests, g.HTTP, g.HTTPS, g.Metrics, g.StateDir, g.RuntimeDir)) {
+		if key, _, _ := strings.Cut(line, " "); !strings.Contains("\n"+settings, "\n"+key) {
+			text.WriteString(line)
+		}
 	}
-	return g
+	Replace(g.tb, g.Config, text.String()+settings+"\n")
 }
 
-// Start runs the binary, as Run does it.
-func (g *Gateway) Start(binary string) {
+// Write replaces a file in the folder of manifests.
+func (g *Gateway) Write(name string, documents ...string) {
 	g.tb.Helper()
-	g.Cmd = exec.CommandContext(context.WithoutCancel(g.tb.Context()), binary, "run", "--config", g.Config) // ends in the clean-up
-	g.Cmd.Env = g.Env
-	g.Log = Run(g.tb, g.Cmd, g.Dir)
+	Replace(g.tb, filepath.Join(g.Manifests, name), strings.Join(documents, "\n---\n"))
 }
 
-// Run starts a daemon or a proxy whose files lie below dir, and gives what it writes. At the end of the test it is stopped
-// as systemd does it; the test fails when it does not stop cleanly, or when it or its proxy logged what neither a request
-// nor an object may cause.
-func Run(tb testing.TB, cmd *exec.Cmd, dir string) *Log {
-	tb.Helper()
-	return RunWith(tb, (*exec.Cmd).Start, cmd, dir)
+// Remove removes a file from the folder of manifests.
+func (g *Gateway) Remove(name string) {
+	g.tb.Helper()
+	Must(g.tb, os.RemoveAll(filepath.Join(g.Manifests, name)))
 }
 
-// RunWith is Run with another way to start the process, such as inside a network namespace.
-func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) *Log {
-	tb.Helper()
-	log := &Log{}
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := start(cmd); err != nil {
-		tb.Fatal(err)
+// NginxConf returns the configuration of the proxy.
+func (g *Gateway) NginxConf() string {
+	g.tb.Helper()
+	return Read(g.tb, filepath.Join(g.RuntimeDir, "nginx.conf"))
+}
+
+// Command prepares a command of headgate with the configuration of this gateway.
+func (g *Gateway) Command(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(context.Background(), g.Binary, slices.Concat(args, []string{"--config", g.Config})...)
+	cmd.Env = g.Env
+	return cmd
+}
+
+// Output returns what a command prints on both streams, whatever its exit code.
+func (g *Gateway) Output(args ...string) string {
+	out, _ := g.Command(args...).CombinedOutput() // the text says more than the exit code
+	return string(out)
+}
+
+// Start starts a daemon with further flags, and does not wait for it.
+func (g *Gateway) Start(flags ...string) {
+	g.tb.Helper()
+	cmd := g.Command(append([]string{"run"}, flags...)...)
+	cmd.Stdout, cmd.Stderr = g.Log, g.Log
+	Must(g.tb, cmd.Start())
+	g.Cmd = cmd
+}
+
+// Stop ends the daemon as systemd does, if one runs. The test fails unless it stops cleanly.
+func (g *Gateway) Stop() {
+	g.tb.Helper()
+	if g.Cmd != nil {
+		end(g.tb, g.Cmd)
+		g.Cmd = nil
 	}
-	tb.Cleanup(func() {
-		end(tb, cmd)
-		judge(tb, dir, log.String())
+}
+
+// Kill ends the daemon with SIGKILL.
+func (g *Gateway) Kill() {
+	_ = g.Cmd.Process.Kill()
+	_ = g.Cmd.Wait()
+	g.Cmd = nil
+}
+
+// Status returns what `headgate status` shows, without the cost of a process.
+func (g *Gateway) Status(tb testing.TB) admin.Status {
+	tb.Helper()
+	return g.Await(tb, "the daemon answers", func(admin.Status) bool { return true })
+}
+
+// Await returns the first status for which holds is true.
+func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) bool) admin.Status {
+	tb.Helper()
+	return g.await(tb, what, admin.Ask, holds)
+}
+
+// Settle waits until all that was written before is in force in every worker, by the barrier of `headgate status --wait`. Unlike
+// that command it accepts a degraded status, which many tests cause on purpose, and waits for no VIP process that is not running.
+func (g *Gateway) Settle(tb testing.TB) admin.Status {
+	tb.Helper()
+	once := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
+		return admin.Await(ctx, runtimeDir, "", 0)
+	}
+	return g.await(tb, "the newest state is in force", once, func(s admin.Status) bool {
+		absent := s.VIPProcess != nil && s.VIPProcess.Error != ""
+		blocks := func(why string) bool { return !absent || !strings.Contains(why, "VIP process") }
+		return s.Ready && s.Error == "" && !slices.ContainsFunc(s.Pending, blocks)
 	})
-	return log
 }
 
-func end(tb testing.TB, cmd *exec.Cmd) {
+func (g *Gateway) await(tb testing.TB, what string, ask func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool) (s admin.Status) {
 	tb.Helper()
-	name := filepath.Base(cmd.Path)
-	_ = cmd.Process.Signal(syscall.SIGTERM)
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	select {
-	case err := <-ended:
-		if err != nil {
-			tb.Errorf("%s did not stop cleanly: %v", name, err)
+	err := Poll(Patience, func() (err error) {
+		if s, err = ask(context.WithoutCancel(tb.Context()), g.RuntimeDir); err == nil && !holds(s) {
+			return fmt.Errorf("faults %q", s.Degraded())
 		}
-	case <-time.After(patience):
-		_ = cmd.Process.Kill()
-		<-ended
-		tb.Errorf("%s did not stop within %s", name, patience)
-	}
-}
-
-func judge(tb testing.TB, dir, text string) {
-	tb.Helper()
-	if lines := Complaints(dir); lines != "" {
-		tb.Errorf("the proxy's error log holds what no input may cause:\n%s", lines)
-	}
-	for _, word := range []string{"panic:", "goroutine 1 [", "fatal error:", "DATA RACE"} {
-		if strings.Contains(text, word) {
-			tb.Errorf("the log holds %q", word)
-		}
-	}
-	if tb.Failed() {
-		const most = 32_000
-		tb.Logf("the log, its end:\n%s", text[max(0, len(text)-most):])
-	}
-}
-
-// Complaints gives the lines of ErrorLogs that neither a request nor an object may cause.
-func Complaints(dir string) string {
-	var bad strings.Builder
-	for line := range strings.Lines(ErrorLogs(dir)) {
-		if complains(line) {
-			bad.WriteString(line)
-		}
-	}
-	return bad.String()
-}
-
-// ErrorLogs gives all that proxies with their files below dir have reported so far.
-func ErrorLogs(dir string) string {
-	var all strings.Builder
-	_ = filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || !strings.Contains(entry.Name(), "error") || filepath.Ext(path) == ".lua" {
-			return nil //nolint:nilerr // likewise for a folder
-		}
-		text, err := os.ReadFile(path) //nolint:gosec // the test's own folder
-		if err != nil {
-			return nil //nolint:nilerr // a log that vanishes with the proxy has nothing to say
-		}
-		all.Write(text)
-		return nil
+		return err
 	})
-	return all.String()
-}
-
-func complains(line string) bool {
-	// nginx's word for a handshake that OpenSSL refused for a reason that nginx has no name for.
-	if strings.Contains(line, "[crit]") && strings.Contains(line, "SSL_do_handshake() failed") {
-		return false
+	if err != nil {
+		tb.Fatalf("not within %s: %s: %v\n%s", Patience, what, err, tail(g.Output("status")))
 	}
-	for _, mark := range []string{"[alert]", "[emerg]", "[crit]", "lua entry thread aborted", "failed to run", "stack traceback"} {
-		if strings.Contains(line, mark) {
-			return true
-		}
-	}
-	return false
+	return s
 }

@@ -5,8 +5,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
-	"time"
 )
 
 func TestComplaints(t *testing.T) {
@@ -34,23 +34,23 @@ stack traceback:
 // What was started has ended when the test has, and was asked to.
 func TestRunStops(t *testing.T) {
 	dir := PublicDir(t)
-	if info, err := os.Stat(filepath.Dir(dir)); err != nil || info.Mode().Perm() != 0o755 {
-		t.Errorf("the folder above is %v, %v", info.Mode(), err)
+	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o755 {
+		t.Errorf("the folder is %v, %v", info.Mode(), err)
 	}
 	stopped := filepath.Join(dir, "stopped")
 	t.Run("inner", func(t *testing.T) {
 		const script = `trap 'touch "$0"; exit 0' TERM; echo up; while :; do sleep 0.01; done`
 		log := Run(t, exec.CommandContext(context.WithoutCancel(t.Context()), "/bin/sh", "-c", script, stopped), dir)
-		deadline := time.After(patience)
-		for log.String() != "up\n" {
-			select {
-			case <-deadline:
-				t.Fatalf("it says %q", log)
-			case <-time.After(5 * time.Millisecond):
-			}
-		}
+		Mentions(t, "up\n", log.String)
 	})
 	if _, err := os.Stat(stopped); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestSettingsReplaceDefaultsOfTheSameName(t *testing.T) {
+	text := Read(t, NewGateway(t, "proxy: {mode: external}\nvip:\n  metrics: nested").Config)
+	if strings.Count(text, "proxy:") != 1 || !strings.Contains(text, "mode: external") || !strings.Contains(text, "\nmetrics: ") {
+		t.Error(text)
 	}
 }

@@ -19,7 +19,7 @@ func TestLookAt(t *testing.T) {
 	files := map[string]string{
 		"go.mod": "module example\n", "go.sum": "", "extra/x": "1",
 		"cmd/a/a.go": "package a\n", "gateway/g.go": "package gateway\n", "sync/s.go": "package sync\n", "lua/l.lua": "-- 1\n",
-		"product/product.go": read(t, "product.go"),
+		"product/cache.go": Read(t, "cache.go"),
 		"test/deep/t_test.go": "package deep\nimport (\"testing\"; \"example/product\")\n" +
 			"func Test(t *testing.T) { product.LookAt(t, \"extra\") }\n",
 	}
@@ -49,15 +49,6 @@ func TestLookAt(t *testing.T) {
 		}
 		files[name] += strings.Repeat(" ", 7)
 	}
-}
-
-func read(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
 }
 
 func write(t *testing.T, path, text string) {

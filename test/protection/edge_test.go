@@ -17,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )
 
@@ -138,9 +137,9 @@ func (e *edge) stop(signal syscall.Signal) {
 // restartProxy ends nginx, which the daemon then starts again from the state log.
 func (e *edge) restartProxy() {
 	var before, after proxyState
-	harness.Eventually(e.t, patience, func() error { return e.ask(controlSocket, "state", &before) })
+	product.Within(e.t, patience, func() error { return e.ask(controlSocket, "state", &before) })
 	noError(e.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
-	harness.Eventually(e.t, patience, func() error {
+	product.Within(e.t, patience, func() error {
 		return errors.Join(e.ask(controlSocket, "state", &after), either(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
 	})
 }
@@ -182,7 +181,7 @@ func (e *edge) settle() (s status) {
 	e.markers++
 	name := fmt.Sprintf("marker-%d", e.markers)
 	e.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markers, name)}}})
-	harness.Eventually(e.t, patience, func() error {
+	product.Within(e.t, patience, func() error {
 		time.Sleep(80 * time.Millisecond) // the status is large: polling it faster would slow the daemon down
 		s = status{}
 		var proxy proxyState

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -30,7 +29,7 @@ const urlsPerStep = 8
 // worldsIn is the size of a run with a fresh seed. An API server takes longer to fill than a folder.
 var worldsIn = map[sourceKind]int{folder: 100, cluster: 32}
 
-func TestMain(m *testing.M) { harness.Main(m) }
+func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
 
 // plan is one run of one daemon.
 type plan struct {
@@ -51,8 +50,7 @@ var fixedPlans = []plan{{folder, 1, 96, false}, {folder, 10, 48, false}, {folder
 
 func TestProtectedPathsStayProtected(t *testing.T) {
 	product.LookAt(t)
-	binary = filepath.Join(t.TempDir(), "headgate")
-	noError(t, product.Build(binary))
+	binary = product.Binary()
 	recorder, seen := startBackends(t), tally{}
 	try := func(p plan) {
 		t.Run(fmt.Sprintf("%s-%d", p.source, p.seed), func(t *testing.T) { seen.add(p.run(t, recorder)) })

@@ -16,70 +16,46 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"headgate/sync/api/admin"
 	"headgate/sync/stream/relay"
 	"headgate/test/product"
 )
 
-const patience = time.Minute
-
-var built string
-
-func TestMain(m *testing.M) { product.Main(m, &built) }
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // gateway is a daemon that a test may kill and start again.
 type gateway struct {
 	*product.Gateway
-	t      *testing.T
-	binary string
+	t *testing.T
 }
 
 func newGateway(t *testing.T, extra string, env ...string) *gateway {
 	g := &gateway{Gateway: product.NewGateway(t, extra), t: t}
-	g.binary, g.Log, g.Env = filepath.Join(g.Dir, "headgate"), &product.Log{}, append(os.Environ(), env...)
-	g.install(built)
+	g.Binary, g.Env = g.Path("headgate"), append(g.Env, env...)
+	g.install(product.Binary())
 	t.Cleanup(func() {
 		g.t = t
-		if g.Cmd == nil || g.Cmd.ProcessState != nil { // only a daemon stops the others
-			g.startDaemon()
-			g.awaitOutput(`"synced": true`, "status", "-o", "json")
+		if g.Cmd == nil { // only a daemon stops the others
+			g.Start()
+			g.Await(t, "the source is read", func(s admin.Status) bool { return s.Source.Synced })
 		}
-		g.endDaemon(syscall.SIGTERM)
-		if complaints := product.Complaints(g.Dir); complaints != "" || relay.Runs(g.sockets()) {
-			t.Errorf("the stream process still runs, or nginx complains:\n%s", complaints)
+		if g.Stop(); relay.Runs(g.sockets()) {
+			t.Error("the stream process still runs")
 		}
 		if t.Failed() {
-			t.Logf("daemon:\n%s\nstream process:\n%s\nnginx:\n%s", g.Log, g.relayLog(), product.ErrorLogs(g.Dir))
+			t.Logf("stream process:\n%s", g.relayLog())
 		}
 	})
 	return g
 }
 
-func (g *gateway) check(err error) {
-	g.t.Helper()
-	if err != nil {
-		g.t.Fatal(err)
-	}
-}
-
 // install replaces the binary, as a package does.
 func (g *gateway) install(from string) {
-	g.check(exec.Command("install", from, g.binary+".new").Run())
-	g.check(os.Rename(g.binary+".new", g.binary))
-}
-
-func (g *gateway) startDaemon() {
-	g.Cmd = exec.Command(g.binary, "run", "--config", g.Config)
-	g.Cmd.Stdout, g.Cmd.Stderr, g.Cmd.Env = g.Log, g.Log, g.Env
-	g.check(g.Cmd.Start())
-}
-
-func (g *gateway) endDaemon(how syscall.Signal) {
-	_ = g.Cmd.Process.Signal(how)
-	_ = g.Cmd.Wait()
+	product.Must(g.t, exec.Command("install", from, g.Binary+".new").Run())
+	product.Must(g.t, os.Rename(g.Binary+".new", g.Binary))
 }
 
 func (g *gateway) sockets() string { return filepath.Join(g.RuntimeDir, "proxy") }
@@ -94,31 +70,15 @@ func (g *gateway) relayLog() string {
 	return string(text)
 }
 
-func (g *gateway) write(name string, manifests ...string) {
-	g.check(os.WriteFile(filepath.Join(g.Dir, "next"), []byte(strings.Join(manifests, "\n---\n")), 0o600))
-	g.check(os.Rename(filepath.Join(g.Dir, "next"), filepath.Join(g.Manifests, name+".yaml")))
-}
-
 // await polls until what look returns contains want.
 func (g *gateway) await(want string, look func() string) {
 	g.t.Helper()
-	for deadline := time.Now().Add(patience); ; <-time.After(20 * time.Millisecond) {
-		got := look()
-		if strings.Contains(got, want) {
-			return
-		}
-		if time.Now().After(deadline) {
-			g.t.Fatalf("got %q, want %q", got, want)
-		}
-	}
+	product.Mentions(g.t, want, look)
 }
 
 func (g *gateway) awaitOutput(want string, args ...string) {
 	g.t.Helper()
-	g.await(want, func() string {
-		out, _ := exec.Command(built, append(args, "--config", g.Config)...).CombinedOutput()
-		return string(out)
-	})
+	g.await(want, func() string { return g.Output(args...) })
 }
 
 // connection is a TLS connection to the https listener.
@@ -134,7 +94,7 @@ func (g *gateway) dial(host, preface string) (connection, error) {
 	if err != nil {
 		return connection{}, err
 	}
-	_ = c.SetDeadline(time.Now().Add(5 * patience))
+	_ = c.SetDeadline(time.Now().Add(5 * product.Patience))
 	_, err = io.WriteString(c, preface)
 	secure := tls.Client(c, &tls.Config{ServerName: host, InsecureSkipVerify: true})
 	return connection{secure, bufio.NewReader(secure), host}, err
@@ -181,9 +141,9 @@ func tlsPod(t *testing.T) net.Addr {
 // echoPods return what they get, over TCP and UDP.
 func (g *gateway) echoPods() (tcp, udp net.Addr) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	g.check(err)
+	product.Must(g.t, err)
 	p, err := net.ListenPacket("udp", "127.0.0.1:0")
-	g.check(err)
+	product.Must(g.t, err)
 	g.t.Cleanup(func() { _, _ = l.Close(), p.Close() })
 	go func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
@@ -205,18 +165,7 @@ func (g *gateway) echoPods() (tcp, udp net.Addr) {
 func port(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 
 func service(name string, pod net.Addr, annotations string) string {
-	return fmt.Sprintf(`
-apiVersion: v1
-kind: Service
-metadata: {name: %[1]s, annotations: {%[4]s}}
-spec: {ports: [{name: main, port: 443, protocol: %[3]s}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}
-addressType: IPv4
-ports: [{name: main, port: %[2]s, protocol: %[3]s}]
-endpoints: [{addresses: [127.0.0.1]}]`, name, port(pod.String()), strings.ToUpper(pod.Network()), annotations)
+	return product.Service{Name: name, Port: 443, PortName: "main", Protocol: strings.ToUpper(pod.Network()), Annotations: annotations}.At(pod.String())
 }
 
 const passthrough = `ssl-passthrough: "true"`

@@ -8,12 +8,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os/exec"
 	"syscall"
 	"testing"
 	"time"
 
-	"headgate/gateway/compose/composetest"
 	"headgate/sync/stream/relay"
 	"headgate/test/product"
 )
@@ -26,10 +24,7 @@ func ports(name, address, target string) string {
 func (g *gateway) encrypted() string {
 	pod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "decrypted") }))
 	g.t.Cleanup(pod.Close)
-	secret := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"ends.test"}})
-	return service("plain", pod.Listener.Addr(), "") + fmt.Sprintf(`
----
-{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: ends}, stringData: {tls.crt: %q, tls.key: %q}}
+	return service("plain", pod.Listener.Addr(), "") + product.TLSSecret("ends", product.Issue(g.t, nil, "ends", "ends.test")) + fmt.Sprintf(`
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
 ---
@@ -38,10 +33,11 @@ func (g *gateway) encrypted() string {
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: TLSRoute, metadata: {name: ends},
  spec: {parentRefs: [{name: edge}], hostnames: [ends.test], rules: [{backendRefs: [{name: plain, port: 443}]}]}}`,
-		secret.Data["tls.crt"], secret.Data["tls.key"], port(g.HTTPS))
+		port(g.HTTPS))
 }
 
 func TestLifeOfTheProcess(t *testing.T) {
+	t.Parallel()
 	pod := tlsPod(t)
 	g := newGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp, udpServices: default/udp}}")
 	tcp, udp := g.echoPods()
@@ -49,16 +45,16 @@ func TestLifeOfTheProcess(t *testing.T) {
 
 	t.Log("a port in use costs only its stream")
 	holder, err := net.Listen("tcp", address)
-	g.check(err)
-	g.write("base", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
+	product.Must(g.t, err)
+	g.Write("base.yaml", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
 		service("tcp", tcp, ""), ports("tcp", address, "default/tcp:443"), service("udp", udp, ""), ports("udp", address, "default/udp:443"))
-	g.startDaemon()
+	g.Start()
 	g.await("passed", get)
 	g.awaitOutput("tcp "+address+" is not served on this edge host: another process uses the port", "status")
-	g.check(holder.Close())
+	product.Must(g.t, holder.Close())
 	g.awaitOutput(`"problems": []`, "status", "-o", "json")
 
-	g.write("encrypted", g.encrypted())
+	g.Write("encrypted.yaml", g.encrypted())
 	g.await("decrypted", g.getter("ends.test", ""))
 	g.upgrades(address)
 	g.await("children: 1", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
@@ -68,12 +64,12 @@ func TestLifeOfTheProcess(t *testing.T) {
 	g.await("passed", get)
 
 	t.Log("nginx does not depend on the process, which does not depend on the daemon")
-	g.endDaemon(syscall.SIGKILL)
+	g.Kill()
 	g.killRelay()
 	g.await("failed", get)
 	g.await(terminated, g.getter("web.test", ""))
 	g.await("false", func() string { return fmt.Sprint(relay.Runs(g.sockets())) })
-	product.Run(t, exec.Command(built, "stream", "run", "--config", g.Config), t.TempDir())
+	product.Run(t, g.Command("stream", "run"), t.TempDir())
 	g.await("<nil>", func() string {
 		c, err := net.Dial("tcp", address)
 		if err == nil {
@@ -89,18 +85,18 @@ func (g *gateway) killRelay() {
 		pid = g.relay().PID
 		return fmt.Sprint(pid > 0)
 	})
-	g.check(syscall.Kill(pid, syscall.SIGKILL))
+	product.Must(g.t, syscall.Kill(pid, syscall.SIGKILL))
 }
 
 // upgrades replaces the binary by a broken one and by a good one, while connections are open and new ones come.
 func (g *gateway) upgrades(address string) {
 	open, err := g.dial("app.test", "")
-	g.check(err)
+	product.Must(g.t, err)
 	defer func() { _ = open.Close() }()
 	defer g.meanwhile(open.get, "passed")()
 	defer g.meanwhile(g.getter("app.test", ""), "passed")()
 	encrypted, err := g.dial("ends.test", "")
-	g.check(err)
+	product.Must(g.t, err)
 	defer func() { _ = encrypted.Close() }()
 	g.await("decrypted", encrypted.get)
 	defer g.meanwhile(encrypted.get, "decrypted")()
@@ -110,7 +106,7 @@ func (g *gateway) upgrades(address string) {
 
 	// Nobody reads this one yet, so the process holds bytes of it.
 	stalled, err := net.Dial("tcp", address)
-	g.check(err)
+	product.Must(g.t, err)
 	defer func() { _ = stalled.Close() }()
 	sent := make([]byte, 48<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(sent)
@@ -120,16 +116,16 @@ func (g *gateway) upgrades(address string) {
 	}()
 
 	g.install("/bin/false")
-	g.write("more", ingress("more.test", "app", passthrough))
+	g.Write("more.yaml", ingress("more.test", "app", passthrough))
 	g.await("not upgraded", g.relayLog)
 
-	g.endDaemon(syscall.SIGKILL)
-	g.install(built)
-	g.startDaemon()
+	g.Kill()
+	g.install(product.Binary())
+	g.Start()
 	g.await("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relay().Upgrades) })
 	g.await("children: 2", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
 	g.await("passed", g.getter("more.test", ""))
-	g.check(stalled.SetDeadline(time.Now().Add(patience)))
+	product.Must(g.t, stalled.SetDeadline(time.Now().Add(product.Patience)))
 	if got, err := io.ReadAll(stalled); err != nil || !bytes.Equal(got, sent) {
 		g.t.Errorf("across the upgrade, %d other bytes came back: %v", len(got), err)
 	}
@@ -138,12 +134,12 @@ func (g *gateway) upgrades(address string) {
 // udpSession returns a function that asks the pod whom it hears from.
 func (g *gateway) udpSession(address string) func() string {
 	c, err := net.Dial("udp", address)
-	g.check(err)
+	product.Must(g.t, err)
 	t := g.t
 	t.Cleanup(func() { _ = c.Close() })
 	return func() string {
 		b := make([]byte, 100)
-		_ = c.SetDeadline(time.Now().Add(patience))
+		_ = c.SetDeadline(time.Now().Add(product.Patience))
 		_, _ = c.Write(b)
 		n, err := c.Read(b)
 		if err != nil {

@@ -24,12 +24,13 @@ import (
 const terminated = "terminated for 127.0.0.2"
 
 func TestPassthrough(t *testing.T) {
+	t.Parallel()
 	pod := tlsPod(t)
 	g := newGateway(t, "", "HEADGATE_LISTENERS_HTTP3=true")
 	echo, _ := g.echoPods()
-	g.write("base", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
+	g.Write("base.yaml", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
 		ingress("web.apps.test", "app"), ingress("ciphers.test", "app", "ssl-ciphers: HIGH"))
-	g.startDaemon()
+	g.Start()
 	for _, step := range []struct {
 		name string
 		run  func()
@@ -66,7 +67,7 @@ func (g *gateway) meanwhile(get func() string, wanted ...string) (stop func()) {
 
 func (g *gateway) switching() {
 	get := g.getter("app.test", "")
-	g.write("case", ingress("app.test", "app"))
+	g.Write("case.yaml", ingress("app.test", "app"))
 	g.await(terminated, get)
 	g.await(terminated, g.getter("web.apps.test", ""))
 	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) || relay.Runs(g.sockets()) {
@@ -76,20 +77,20 @@ func (g *gateway) switching() {
 	defer g.meanwhile(get, terminated, "passed")()
 	reloads := 0
 	for round := range 3 {
-		g.write("case", ingress("app.test", "app", passthrough))
+		g.Write("case.yaml", ingress("app.test", "app", passthrough))
 		g.await("passed", get)
 		g.await("true", func() string { // the two workers from before the reload have gone
 			return fmt.Sprint(strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2)
 		})
 		open, err := g.dial("app.test", "")
-		g.check(err)
+		product.Must(g.t, err)
 		g.await("passed", open.get)
-		g.write("case", ingress("app.test", "app"))
+		g.Write("case.yaml", ingress("app.test", "app"))
 		g.await(terminated, get)
 		g.await("passed", open.get)
-		g.check(open.Close())
+		product.Must(g.t, open.Close())
 		log, err := os.ReadFile(filepath.Join(g.RuntimeDir, "error.log"))
-		g.check(err)
+		product.Must(g.t, err)
 		if n := bytes.Count(log, []byte("reconfiguring")); round == 0 {
 			reloads = n
 		} else if n != reloads || n == 0 {
@@ -99,7 +100,7 @@ func (g *gateway) switching() {
 }
 
 func (g *gateway) namesAndClients() {
-	g.write("case", ingress("*.apps.test", "app", passthrough), ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
+	g.Write("case.yaml", ingress("*.apps.test", "app", passthrough), ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
 		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"), ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
 	for _, c := range [][2]string{
 		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
@@ -111,9 +112,9 @@ func (g *gateway) namesAndClients() {
 	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
 	g.awaitOutput("the gateway cannot see requests", "status")
 	old, err := tls.Dial("tcp", g.HTTPS, &tls.Config{ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
-	g.check(err)
+	product.Must(g.t, err)
 	g.await("passed", connection{old, bufio.NewReader(old), "any.apps.test"}.get)
-	g.check(old.Close())
+	product.Must(g.t, old.Close())
 }
 
 // clientHello returns the records of one that does not fit into a single record.
@@ -136,11 +137,11 @@ func (r *recorder) Write(b []byte) (int, error) {
 
 // rawBytes checks that the pod gets exactly what the client sends, early data included.
 func (g *gateway) rawBytes() {
-	g.write("case", ingress("raw.test", "echo", passthrough))
+	g.Write("case.yaml", ingress("raw.test", "echo", passthrough))
 	sent := string(clientHello("raw.test")) + "\x14\x03\x03\x00\x01\x01\x17\x03\x03\x00\x05early"
 	g.await("equal", func() string {
 		c, err := net.Dial("tcp", g.HTTPS)
-		g.check(err)
+		product.Must(g.t, err)
 		defer func() { _ = c.Close() }()
 		_, _ = io.WriteString(c, sent)
 		_ = c.(*net.TCPConn).CloseWrite()
@@ -154,6 +155,7 @@ func (g *gateway) rawBytes() {
 }
 
 func TestBehindALoadBalancer(t *testing.T) {
+	t.Parallel()
 	const (
 		office   = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
 		officeV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
@@ -161,10 +163,10 @@ func TestBehindALoadBalancer(t *testing.T) {
 	pod := tlsPod(t)
 	g := newGateway(t, "trustedProxies: [127.0.0.2/32]\ncompat: {ingressNginx: {configMap: default/nginx}}", "HEADGATE_LISTENERS_PROXYPROTOCOL=true")
 	echo, _ := g.echoPods()
-	g.write("base", service("app", pod, ""), ingress("web.test", "app"), ingress("app.test", "app", passthrough, "whitelist-source-range: 192.0.2.0/24"),
+	g.Write("base.yaml", service("app", pod, ""), ingress("web.test", "app"), ingress("app.test", "app", passthrough, "whitelist-source-range: 192.0.2.0/24"),
 		service("echo", echo, "headgate.io/proxy-protocol: v1"), ingress("raw.test", "echo", passthrough),
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: nginx}, data: {block-cidrs: 192.0.2.9}}")
-	g.startDaemon()
+	g.Start()
 	g.await("terminated for 192.0.2.1", g.getter("web.test", office))
 	g.await("passed", g.getter("app.test", office))
 	g.await("passed", g.getter("app.test", officeV2))
@@ -173,12 +175,12 @@ func TestBehindALoadBalancer(t *testing.T) {
 	g.await("failed", g.getter("app.test", "PROXY UNKNOWN\r\n"))
 	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
-		g.check(err)
+		product.Must(g.t, err)
 		_, _ = c.Write(append([]byte(officeV2), clientHello("raw.test")...))
 		if got, err := bufio.NewReader(c).ReadString('\n'); !strings.HasPrefix(got, want) {
 			t.Errorf("from 127.0.0.%d the pod gets %q (%v), want %q", sender, got, err, want)
 		}
-		g.check(c.Close())
+		product.Must(g.t, c.Close())
 	}
 }
 
@@ -187,7 +189,7 @@ func (g *gateway) overQUIC() {
 	if conf, _ := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); !bytes.Contains(conf, []byte(" quic")) {
 		g.t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
-	g.write("case", ingress("app.test", "app", passthrough))
+	g.Write("case.yaml", ingress("app.test", "app", passthrough))
 	for _, c := range [][2]string{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
 		g.await(c[1], func() string {
 			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"net/netip"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/test/netns"
 	"headgate/test/product"
 )
 
@@ -35,24 +33,24 @@ loadBalancer: {pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
 func newHost02(t *testing.T) host {
 	t.Helper()
 	key := filepath.Join(t.TempDir(), "gossip.key")
-	must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
+	product.Must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
 	h := newHost(t, release02, fmt.Sprintf(settings02, key))
-	must(t, os.Chmod(h.stored("gossip.keyring"), 0o600))
+	product.Must(t, os.Chmod(h.stored("gossip.keyring"), 0o600))
 	copyOf := func(manifest string) string { // it is named after the path
 		sum := sha256.Sum256([]byte(manifest))
 		return h.stored(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
 	}
 	for _, name := range []string{"/site.yaml", "/services.yaml", "/torn.yaml"} {
-		must(t, os.Rename(copyOf(sampleManifests+name), copyOf(h.Manifests+name)))
+		product.Must(t, os.Rename(copyOf(sampleManifests+name), copyOf(h.Manifests+name)))
 	}
 	cable := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
 	cable.PeerName = "eth1"
-	must(t, h.network.Netlink().LinkAdd(cable))
+	product.Must(t, h.network.Netlink().LinkAdd(cable))
 	h.network.Up(t, "eth0")
 	h.network.Up(t, "eth1")
 	h.network.AddAddress(t, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
 	// The addresses of the Gateway and of the stream answer as if this host owned them.
-	must(t, h.network.Do(exec.CommandContext(t.Context(), "ip", "route", "add", "local", "192.0.2.28/31", "dev", "lo").Run))
+	product.Must(t, h.network.Do(exec.CommandContext(t.Context(), "ip", "route", "add", "local", "192.0.2.28/31", "dev", "lo").Run))
 	return h
 }
 
@@ -68,8 +66,8 @@ func TestRelease02IsServedWithoutASource(t *testing.T) {
 func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
-	must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
-	must(t, os.Remove(h.stored("state.log"))) // so that all that is served was built now
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
+	product.Must(t, os.Remove(h.stored("state.log"))) // so that all that is served was built now
 	h.start(t)
 	h.await(t, `belongs to Ingress default/a-older`, "status")
 	h.await(t, `default/settings changes maxBodySize`, "status")
@@ -87,14 +85,14 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
-	must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
+	product.Must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
 	for _, process := range []string{"vip", "stream"} {
-		product.RunWith(t, h.network.Start, exec.CommandContext(context.WithoutCancel(t.Context()), binary, process, "run", "--config", h.Config), h.Dir)
+		product.RunWith(t, h.network.Start, h.Command(process, "run"), h.Dir)
 	}
 	h.await(t, `routes +1 to pods installed`, "vip", "status")
 	h.await(t, `services +3 addresses, 1 ports`, "vip", "status")
 	h.await(t, `388d3f58 in use\s+key +9a3d15a7 retired`, "gossip", "status")
-	netns.Eventually(t, patience, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
+	product.Until(t, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
 }
 
 func (h host) servesSample02(t *testing.T) {
@@ -114,7 +112,7 @@ func (h host) servesSample02(t *testing.T) {
 func (h host) curl(t *testing.T, arguments ...string) string {
 	t.Helper()
 	var out []byte
-	must(t, h.network.Do(func() error {
+	product.Must(t, h.network.Do(func() error {
 		out, _ = exec.CommandContext(t.Context(), "curl", append([]string{"--fail", "--silent", "--show-error", "--noproxy", "*"}, arguments...)...).CombinedOutput()
 		return nil
 	}))

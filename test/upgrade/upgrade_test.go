@@ -18,11 +18,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"testing"
-	"time"
 
 	"headgate/test/netns"
 	"headgate/test/product"
@@ -32,12 +30,9 @@ const (
 	firstRelease = "testdata/first-release"
 	// sampleManifests is where the releases read their manifests.
 	sampleManifests = "/srv/sample/manifests"
-	patience        = 2 * time.Minute
 )
 
-var binary string
-
-func TestMain(m *testing.M) { product.Main(m, &binary) }
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // With an empty source, lossguard.json keeps the state log in force, and applied.json brings the profiles that it needs.
 func TestStoredStateIsServedWithoutASource(t *testing.T) {
@@ -54,7 +49,7 @@ func TestStoredStateIsServedWithoutASource(t *testing.T) {
 func TestStoredVersionsAndAgesCount(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
-	must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
 	h.await(t, `belongs to Ingress default/a-older`, "status")
 	h.await(t, `default/plain/80: p2c`, "peers", "default/plain")
@@ -65,22 +60,22 @@ func TestStoredVersionsAndAgesCount(t *testing.T) {
 func TestModesOfStoredSecrets(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
-	must(t, os.RemoveAll(filepath.Join(h.Dir, "state")))
-	must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
+	product.Must(t, os.RemoveAll(filepath.Join(h.Dir, "state")))
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
 	h.await(t, `PathConflict`, "status")
 	for pattern, most := range map[string]fs.FileMode{
 		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640, "state/manifests-last-good/*": 0o600,
 		"state/bodies/*": 0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
 	} {
-		netns.Eventually(t, patience, pattern+" is written", func() bool {
+		product.Until(t, pattern+" is written", func() bool {
 			files, _ := filepath.Glob(filepath.Join(h.Dir, pattern))
 			for _, file := range files {
 				info, err := os.Stat(file)
 				if os.IsNotExist(err) {
 					return false // a temporary file was renamed meanwhile
 				}
-				must(t, err)
+				product.Must(t, err)
 				if mode := info.Mode().Perm(); mode&^most != 0 {
 					t.Errorf("%s has mode %#o, want at most %#o", file, mode, most)
 				}
@@ -99,9 +94,9 @@ type host struct {
 func newHost(t *testing.T, sample, settings string) host {
 	t.Helper()
 	h := host{product.NewGateway(t, settings), netns.New(t)}
-	must(t, os.CopyFS(filepath.Join(h.Dir, "state"), os.DirFS(sample+"/state")))
+	product.Must(t, os.CopyFS(filepath.Join(h.Dir, "state"), os.DirFS(sample+"/state")))
 	guard := h.stored("lossguard.json") // it names its source
-	must(t, os.WriteFile(guard, bytes.ReplaceAll(read(t, guard), []byte(sampleManifests), []byte(h.Manifests)), 0o600))
+	product.Must(t, os.WriteFile(guard, bytes.ReplaceAll(read(t, guard), []byte(sampleManifests), []byte(h.Manifests)), 0o600))
 
 	h.backend(t, "127.0.0.1:8080").Start()
 	secure := h.backend(t, "127.0.0.1:8443")
@@ -117,10 +112,10 @@ func (h host) stored(name string) string { return filepath.Join(h.Dir, "state", 
 func (h host) backend(t *testing.T, address string) *httptest.Server {
 	t.Helper()
 	s := &httptest.Server{Config: &http.Server{
-		ReadHeaderTimeout: patience,
+		ReadHeaderTimeout: product.Patience,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.URL.Path) }),
 	}}
-	must(t, h.network.Do(func() (err error) {
+	product.Must(t, h.network.Do(func() (err error) {
 		s.Listener, err = net.Listen("tcp", address)
 		return err
 	}))
@@ -130,8 +125,8 @@ func (h host) backend(t *testing.T, address string) *httptest.Server {
 
 func (h host) start(t *testing.T) {
 	t.Helper()
-	must(t, h.network.Do(func() error {
-		h.Start(binary)
+	product.Must(t, h.network.Do(func() error {
+		h.Start()
 		return nil
 	}))
 }
@@ -141,8 +136,8 @@ func (h host) await(t *testing.T, pattern string, command ...string) {
 	t.Helper()
 	var out []byte
 	defer func() { t.Logf("headgate %s:\n%s", command, out) }()
-	netns.Eventually(t, patience, pattern, func() bool {
-		out, _ = exec.CommandContext(t.Context(), binary, append(command, "--config", h.Config)...).CombinedOutput() // status exits with 1 while degraded
+	product.Until(t, pattern, func() bool {
+		out, _ = h.Command(command...).CombinedOutput() // status exits with 1 while degraded
 		return regexp.MustCompile(pattern).Match(out)
 	})
 }
@@ -167,10 +162,10 @@ func (h host) servesSample(t *testing.T) {
 func (h host) get(t *testing.T, url string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)
-	must(t, err)
+	product.Must(t, err)
 	listener := map[string]string{"http": h.HTTP, "https": h.HTTPS}[req.URL.Scheme]
 	transport := &http.Transport{
-		DisableKeepAlives: true, ResponseHeaderTimeout: patience,
+		DisableKeepAlives: true, ResponseHeaderTimeout: product.Patience,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
 		DialContext: func(ctx context.Context, network, _ string) (conn net.Conn, err error) {
 			err = h.network.Do(func() (err error) {
@@ -181,13 +176,13 @@ func (h host) get(t *testing.T, url string) string {
 		},
 	}
 	res, err := transport.RoundTrip(req)
-	must(t, err)
+	product.Must(t, err)
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode != http.StatusOK {
 		return fmt.Sprint(res.StatusCode)
 	}
 	body, err := io.ReadAll(res.Body)
-	must(t, err)
+	product.Must(t, err)
 	if res.TLS != nil {
 		return fmt.Sprintf("200 %s from %s", body, res.TLS.PeerCertificates[0].Subject.CommonName)
 	}
@@ -197,13 +192,6 @@ func (h host) get(t *testing.T, url string) string {
 func read(t *testing.T, file string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(file)
-	must(t, err)
+	product.Must(t, err)
 	return content
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

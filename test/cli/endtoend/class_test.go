@@ -22,9 +22,9 @@ func classless(name string) string {
 // TestTheDefaultClassInACluster brings Ingresses that are created after it. Older ones stay with whoever served them: nobody, or
 // the hosts that run a previous release.
 func TestTheDefaultClassInACluster(t *testing.T) {
-	product.LookAt(t)
+	t.Parallel()
 	cluster := harness.Start(t)
-	shippedRoles(t, cluster)
+	cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")
 	cluster.Apply(t, classless("old"))
 	cluster.Apply(t, `
@@ -33,7 +33,7 @@ kind: IngressClass
 metadata: {name: edge, annotations: {ingressclass.kubernetes.io/is-default-class: "true"}}
 spec: {controller: headgate.io/ingress}
 `)
-	harness.Eventually(t, soon, func() error { // the API server looks the class up in a cache
+	product.Eventually(t, func() error { // the API server looks the class up in a cache
 		cluster.Delete(t, classless("new"))
 		cluster.Apply(t, classless("new"))
 		o, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "new", metav1.GetOptions{})
@@ -50,7 +50,7 @@ spec: {controller: headgate.io/ingress}
 	first.answers("http://new.test/", served)
 	first.answers("http://old.test/", http.StatusNotFound)
 	leases := cluster.Client.CoordinationV1().Leases("headgate-system")
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		lease, err := leases.Get(t.Context(), "edge-status", metav1.GetOptions{})
 		if err == nil && lease.Annotations == nil {
 			err = fmt.Errorf("nothing is noted for hosts that join")
@@ -67,7 +67,7 @@ spec: {controller: headgate.io/ingress}
 	second := start(t, kubeconfig)
 	second.answers("http://new.test/", served)
 	second.answers("http://old.test/", served)
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		list, err := cluster.Client.EventsV1().Events("shop").List(t.Context(), metav1.ListOptions{})
 		if err != nil {
 			return err

@@ -1,12 +1,8 @@
 package endtoend
 
 import (
-	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"headgate/test/cluster/harness"
@@ -15,7 +11,7 @@ import (
 
 // The ConfigMap lies outside of the served namespaces, so only the rule with its name lets headgate read it.
 func TestTheConfigMapInACluster(t *testing.T) {
-	product.LookAt(t)
+	t.Parallel()
 	cluster := harness.Start(t)
 	settings := func(data string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: nginx}\ndata: {" + data + "}\n"
@@ -24,24 +20,13 @@ func TestTheConfigMapInACluster(t *testing.T) {
 	cluster.Apply(t, settings(""))
 	g := start(t, cluster.ServiceAccountKubeconfig(t, "shop", "edge"),
 		"namespaces: [shop]", "status: {enabled: false}", "compat: {ingressNginx: {configMap: default/nginx}}")
-	output := func(args ...string) string {
-		cmd := exec.CommandContext(t.Context(), g.cmd.Path, append(args, "--config", g.config())...)
-		cmd.Env = product.Environment()
-		out, _ := cmd.CombinedOutput()
-		return string(out)
-	}
 	says := func(text string, args ...string) {
 		t.Helper()
-		harness.Eventually(t, soon, func() error {
-			if out := output(args...); !strings.Contains(out, text) {
-				return fmt.Errorf("%q is missing in:\n%s", text, out)
-			}
-			return nil
-		})
+		product.Mentions(t, text, func() string { return g.Output(args...) })
 	}
-	cluster.Apply(t, output("rbac", "--service-account", "shop/edge", "--set", "compat.ingressNginx.configMap="))
+	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge", "--set", "compat.ingressNginx.configMap="))
 	says("nothing is applied until ConfigMap default/nginx has been read", "status")
-	cluster.Apply(t, output("rbac", "--service-account", "shop/edge"))
+	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge"))
 	g.answers("http://any.test/", http.StatusNotFound)
 	cluster.Apply(t, settings("block-cidrs: 127.0.0.0/8"))
 	g.answers("http://any.test/", http.StatusForbidden)
@@ -52,12 +37,10 @@ func TestTheConfigMapInACluster(t *testing.T) {
 	// A boot without the API server.
 	g.stop()
 	cluster.Kill(t)
-	if err := os.RemoveAll(filepath.Join(g.dir, "run")); err != nil {
-		t.Fatal(err)
-	}
-	g.run(g.cmd.Path)
+	product.Must(t, os.RemoveAll(g.RuntimeDir))
+	g.Start()
 	var first answer
-	harness.Eventually(t, soon, func() (err error) {
+	product.Eventually(t, func() (err error) {
 		first, err = g.get("http://any.test/")
 		return err
 	})

@@ -3,29 +3,17 @@
 package endtoend
 
 import (
-	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -35,82 +23,31 @@ import (
 	"headgate/test/product"
 )
 
-func TestMain(m *testing.M) { harness.Main(m) }
-
-const soon = 2 * time.Minute
+func TestMain(m *testing.M) { harness.Main(m, product.RacedHeadgate) }
 
 // gateway is one running daemon with its proxy.
 type gateway struct {
-	t           *testing.T
-	dir         string
-	http, https string
-	cmd         *exec.Cmd
-	log         *bytes.Buffer
-	stop        func()
+	*product.Gateway
+	t *testing.T
 }
 
 func start(t *testing.T, kubeconfig string, keys ...string) *gateway {
 	t.Helper()
-	dir := t.TempDir()
-	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
-			t.Fatal(err)
-		}
-	}
-	g := &gateway{t: t, dir: dir, http: product.FreeAddress(t), https: product.FreeAddress(t), log: &bytes.Buffer{}}
-	binary := filepath.Join(dir, "headgate")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", race, "-o", binary, "headgate/cmd/headgate").CombinedOutput(); err != nil {
-		t.Fatalf("build headgate: %v\n%s", err, out)
-	}
-	conf := fmt.Sprintf(`
+	g := &gateway{product.NewGateway(t, fmt.Sprintf(`
+manifests: []
 kubeconfig: %q
-listeners: {http: [%q], https: [%q]}
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 512}
 publish: {addresses: [192.0.2.10, edge.example.com]}
-metrics: {listen: ""}
-stateDir: %q
-runtimeDir: %q
-`, kubeconfig, g.http, g.https, filepath.Join(dir, "state"), filepath.Join(dir, "run"))
-	if err := os.WriteFile(g.config(), []byte(conf+strings.Join(keys, "\n")), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	g.run(binary)
+%s`, kubeconfig, strings.Join(keys, "\n"))), t}
+	g.Start()
+	t.Cleanup(g.stop)
 	return g
 }
 
-func (g *gateway) run(binary string) {
-	t := g.t
-	t.Helper()
-	g.cmd = exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", g.config())
-	g.cmd.Env = product.Environment()
-	g.cmd.Stdout, g.cmd.Stderr = g.log, g.log
-	if err := g.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	g.stop = sync.OnceFunc(g.end)
-	t.Cleanup(g.stop)
-}
-
-func (g *gateway) config() string { return filepath.Join(g.dir, "headgate.yaml") }
-
-func (g *gateway) end() {
-	_ = g.cmd.Process.Signal(syscall.SIGTERM)
-	ended := make(chan error, 1)
-	go func() { ended <- g.cmd.Wait() }()
-	select {
-	case err := <-ended:
-		if err != nil {
-			g.t.Errorf("headgate did not stop cleanly: %v", err)
-		}
-	case <-time.After(soon):
-		_ = g.cmd.Process.Kill()
-		g.t.Error("headgate did not stop in time")
-	}
-	if _, err := os.Stat(filepath.Join(g.dir, "run", "proxy", "control.sock")); !errors.Is(err, os.ErrNotExist) {
+// stop also checks that the proxy has ended with the daemon.
+func (g *gateway) stop() {
+	g.Stop()
+	if _, err := os.Stat(g.Path("run/proxy/control.sock")); !errors.Is(err, os.ErrNotExist) {
 		g.t.Errorf("the proxy's socket is left: %v", err)
-	}
-	if g.t.Failed() {
-		g.t.Logf("headgate's log:\n%s", g.log)
 	}
 }
 
@@ -124,9 +61,9 @@ type answer struct {
 
 func (g *gateway) get(url string) (answer, error) {
 	var a answer
-	to := g.http
+	to := g.HTTP
 	if strings.HasPrefix(url, "https:") {
-		to = g.https
+		to = g.HTTPS
 	}
 	request, err := http.NewRequestWithContext(g.t.Context(), http.MethodGet, url, nil)
 	if err != nil {
@@ -157,7 +94,7 @@ func (g *gateway) get(url string) (answer, error) {
 
 func (g *gateway) answers(url string, status int) {
 	g.t.Helper()
-	harness.Eventually(g.t, soon, func() error {
+	product.Eventually(g.t, func() error {
 		a, err := g.get(url)
 		if err == nil && a.status != status {
 			err = fmt.Errorf("GET %s: status %d, want %d", url, a.status, status)
@@ -169,7 +106,7 @@ func (g *gateway) answers(url string, status int) {
 // status asks the daemon and gives its exit code.
 func (g *gateway) status() (map[string]any, int) {
 	g.t.Helper()
-	out, err := exec.CommandContext(g.t.Context(), g.cmd.Path, "status", "-o", "json", "--config", g.config()).Output()
+	out, err := g.Command("status", "-o", "json").Output()
 	code := 0
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -180,37 +117,6 @@ func (g *gateway) status() (map[string]any, int) {
 		g.t.Fatalf("headgate status: %v in %q", err, out)
 	}
 	return s, code
-}
-
-// secret makes a TLS Secret for a host.
-func secret(t *testing.T, namespace, name, host string) string {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: host}, DNSNames: []string{host},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := func(kind string, der []byte) string {
-		return base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-	}
-	return fmt.Sprintf(`
-apiVersion: v1
-kind: Secret
-type: kubernetes.io/tls
-metadata: {name: %s, namespace: %s}
-data: {tls.crt: %s, tls.key: %s}
-`, name, namespace, text("CERTIFICATE", der), text("PRIVATE KEY", keyDER))
 }
 
 const site = `
@@ -262,26 +168,17 @@ spec:
 `, name, section, host)
 }
 
-func shippedRoles(t *testing.T, cluster *harness.Cluster) {
-	t.Helper()
-	rbac, err := os.ReadFile(filepath.Join("..", "..", "..", "packaging", "rbac.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	cluster.Apply(t, string(rbac))
-}
-
 func TestFromARealClusterToAServedRequest(t *testing.T) {
-	product.LookAt(t)
+	t.Parallel()
 	cluster := harness.Start(t, harness.WithPods())
-	shippedRoles(t, cluster)
+	cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	cluster.Apply(t, site+ingress("web", "shop.test", ""))
 	g := start(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
 
 	g.answers("http://shop.test/", http.StatusOK)
 	g.answers("http://other.test/", http.StatusNotFound)
 	pods := map[string]bool{}
-	harness.Eventually(t, soon, func() error {
+	product.Eventually(t, func() error {
 		a, err := g.get("http://shop.test/cart?x=1")
 		if err != nil {
 			return err
@@ -296,7 +193,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 	})
 
 	t.Run("the cluster is told the addresses", func(t *testing.T) {
-		harness.Eventually(t, soon, func() error {
+		product.Eventually(t, func() error {
 			o, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "web", metav1.GetOptions{})
 			if err != nil {
 				return err
@@ -308,7 +205,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		})
 	})
 	t.Run("new hosts and certificates need no reload", func(t *testing.T) {
-		cluster.Apply(t, secret(t, "shop", "tls", "tls.test"))
+		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", product.Issue(t, nil, "tls.test", "tls.test")))
 		cluster.Apply(t, ingress("tls", "tls.test", "tls"))
 		g.answers("https://tls.test/", http.StatusOK)
 		if a, err := g.get("https://tls.test/"); err != nil || a.leaf != "tls.test" {
@@ -326,7 +223,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		broken := strings.ReplaceAll(ingress("broken", "broken.test", ""), "service: {name: web,", "service: {name: nobody,")
 		cluster.Apply(t, broken)
 		g.answers("http://broken.test/", http.StatusServiceUnavailable)
-		harness.Eventually(t, soon, func() error {
+		product.Eventually(t, func() error {
 			list, err := cluster.Client.EventsV1().Events("shop").List(t.Context(), metav1.ListOptions{})
 			if err != nil {
 				return err
@@ -341,7 +238,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 	})
 	t.Run("an outage of the API changes nothing for traffic", func(t *testing.T) {
 		cluster.Kill(t)
-		harness.Eventually(t, soon, func() error {
+		product.Eventually(t, func() error {
 			s, code := g.status()
 			source, _ := s["source"].(map[string]any)
 			if code != 1 || source["healthy"] != false {
@@ -354,7 +251,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		cluster.Resume(t)
 		cluster.Apply(t, ingress("late", "late.test", ""))
 		g.answers("http://late.test/", http.StatusOK)
-		harness.Eventually(t, soon, func() error {
+		product.Eventually(t, func() error {
 			if s, code := g.status(); code != 0 {
 				return fmt.Errorf("exit code %d: %v, %v", code, s["error"], s["source"])
 			}

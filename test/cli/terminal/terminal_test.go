@@ -22,9 +22,7 @@ import (
 	"headgate/test/product"
 )
 
-var binary string
-
-func TestMain(m *testing.M) { product.Main(m, &binary) }
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // patience is far beyond what a question needs, also on a machine that is busy with other tests.
 const patience = 2 * time.Minute
@@ -49,23 +47,17 @@ type session struct {
 func openTerminal(t *testing.T) (master, slave *os.File) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() { _ = master.Close() })
 	conn, err := master.SyscallConn() // Fd would make it block
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	number := 0
 	var numberErr, unlockErr error
 	err = conn.Control(func(fd uintptr) {
 		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     //nolint:gosec // a descriptor
 		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) //nolint:gosec // likewise
 	})
-	if err := errors.Join(err, numberErr, unlockErr); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, errors.Join(err, numberErr, unlockErr))
 	if slave, err = os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|unix.O_NOCTTY, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -77,17 +69,13 @@ func start(t *testing.T, host *netns.Namespace, home string, args ...string) *se
 	t.Helper()
 	master, slave := openTerminal(t)
 	s := &session{t: t, master: master}
-	s.cmd = exec.CommandContext(t.Context(), binary, args...) //nolint:gosec // the product
+	s.cmd = exec.CommandContext(t.Context(), product.Binary(), args...) //nolint:gosec // the product
 	s.cmd.Env = append(os.Environ(), "HOME="+home)
 	s.cmd.Dir = home
 	s.cmd.Stdin, s.cmd.Stderr, s.cmd.Stdout = slave, slave, &s.roles
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	if err := host.Start(s.cmd); err != nil {
-		t.Fatal(err)
-	}
-	if err := slave.Close(); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, host.Start(s.cmd))
+	product.Must(t, slave.Close())
 	return s
 }
 
@@ -161,18 +149,14 @@ func edge(t *testing.T) (host *netns.Namespace, home string) {
 	netns.Require(t)
 	host, home = netns.New(t), t.TempDir()
 	netns.NewLAN(t).Join(t, host, "eth0", netip.MustParsePrefix("192.0.2.11/24"))
-	if err := os.WriteFile(filepath.Join(home, "edge.kubeconfig"), []byte(kubeconfig), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.WriteFile(filepath.Join(home, "edge.kubeconfig"), []byte(kubeconfig), 0o600))
 	return host, home
 }
 
 func contains(t *testing.T, path string, lines ...string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	for _, l := range lines {
 		if !strings.Contains(string(text), l+"\n") {
 			t.Errorf("%s has no line %q:\n%s", path, l, text)

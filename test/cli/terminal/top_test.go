@@ -5,7 +5,6 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -14,21 +13,15 @@ import (
 
 func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 	g := product.NewGateway(t, "")
-	g.Start(binary)
-	for deadline := time.Now().Add(patience); exec.Command(binary, "status", "--config", g.Config).Run() != nil; {
-		if <-time.After(50 * time.Millisecond); time.Now().After(deadline) {
-			t.Fatal("the daemon does not become ready")
-		}
-	}
+	g.Start()
+	g.Settle(t)
 	master, slave := openTerminal(t)
 	defer func() { _ = slave.Close() }()
-	s := &session{t: t, master: master, cmd: exec.CommandContext(t.Context(), binary, "top", "--interval", "100ms", "--config", g.Config)}
+	s := &session{t: t, master: master, cmd: exec.CommandContext(t.Context(), product.Binary(), "top", "--interval", "100ms", "--config", g.Config)}
 	s.cmd.Env = append(os.Environ(), "TERM=xterm")
 	s.cmd.Stdin, s.cmd.Stdout, s.cmd.Stderr = slave, slave, slave
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := s.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, s.cmd.Start())
 	press := func(key string) {
 		if _, err := master.WriteString(key); err != nil {
 			t.Fatal(err)
@@ -38,9 +31,7 @@ func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 	s.hears("No requests")
 	press("e")
 	s.hears("No errors")
-	if err := os.Remove(g.RuntimeDir + "/admin/admin.sock"); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, os.Remove(g.RuntimeDir+"/admin/admin.sock"))
 	s.hears("Waiting for the daemon")
 	press("q")
 	s.hears("\x1b[?1049l")

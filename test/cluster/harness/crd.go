@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
+	"headgate/test/product"
 )
 
 // CRD is the definition of a custom kind, with a schema that accepts everything.
@@ -57,7 +58,7 @@ func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 
 func (c *Cluster) awaitResource(t testing.TB, apiVersion, resource string) {
 	t.Helper()
-	Eventually(t, readyTimeout, func() error {
+	product.Within(t, readyTimeout, func() error {
 		_, lists, _ := c.Client.Discovery().ServerGroupsAndResources()
 		for _, list := range lists {
 			for _, r := range list.APIResources {

@@ -13,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
+
+	"headgate/test/product"
 )
 
 const gatewayGroup = "gateway.networking.k8s.io"
@@ -47,9 +49,7 @@ func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
 		// That admission policy would forbid a change of the channel.
 		for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_vap_safeupgrades.yaml") }) {
 			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			product.Must(t, err)
 			crds = append(crds, string(text))
 		}
 	}

@@ -18,11 +18,11 @@ package harness
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -31,9 +31,13 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/restmapper"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/test/product"
 )
 
 const (
@@ -50,6 +54,7 @@ type Cluster struct {
 	// URL is where the API server listens, on 127.0.0.1.
 	URL string
 
+	mapper   *restmapper.DeferredDiscoveryRESTMapper
 	dir      string
 	binary   string
 	flags    []string
@@ -98,23 +103,19 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	binary, err := Build(t.Context(), "testcluster")
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary, err := product.Program(t.Context(), "testcluster")
+	product.Must(t, err)
 	dir, err := os.MkdirTemp("", "testcluster-") //nolint:usetesting // the API server's unix paths must stay short, and a subtest's name is long
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &Cluster{binary: binary, dir: dir, flags: o.flags}
+	product.Must(t, err)
+	_, port, _ := net.SplitHostPort(product.FreeAddress(t)) // reserved while the server is stopped, too
+	c := &Cluster{binary: binary, dir: dir, flags: append(o.flags, "--port", port)}
 	t.Cleanup(func() { c.close(t) })
 	c.Resume(t)
 	c.Client = kubernetes.NewForConfigOrDie(c.Config())
+	c.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.Client.Discovery()))
 	if o.pods {
 		self, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
+		product.Must(t, err)
 		c.podFlags = append(o.podFlags, "--image", EchoImage+":*="+self)
 		c.startPods(t)
 	}
@@ -148,9 +149,7 @@ func (c *Cluster) halt(t testing.TB, sig syscall.Signal) {
 	if c.api == nil {
 		t.Fatal("the API server is not running")
 	}
-	if err := c.api.end(sig); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, c.api.end(sig))
 	c.api = nil
 }
 
@@ -280,38 +279,6 @@ func (p *process) end(sig syscall.Signal) error {
 		_ = p.cmd.Process.Kill()
 		<-p.done
 		return fmt.Errorf("testcluster did not end within %s and was killed", exitTimeout)
-	}
-}
-
-// Build brings a program of the tests, such as bin/testcluster, up to date and returns its path.
-func Build(ctx context.Context, name string) (string, error) {
-	root, err := repositoryRoot()
-	if err != nil {
-		return "", err
-	}
-	cmd := exec.CommandContext(ctx, filepath.Join(root, "test", name, "build.sh"))
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, io.MultiWriter(&out, os.Stderr)
-	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", name, err, out.String())
-	}
-	return filepath.Join(root, "bin", name), nil
-}
-
-// repositoryRoot walks up from the package under test to the folder of this module.
-func repositoryRoot() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for ; ; dir = filepath.Dir(dir) {
-		b, err := os.ReadFile(filepath.Join(dir, "go.mod"))
-		if err == nil && bytes.HasPrefix(b, []byte("module headgate\n")) {
-			return dir, nil
-		}
-		if dir == filepath.Dir(dir) {
-			return "", errors.New("no go.mod of module headgate above the working directory")
-		}
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
@@ -64,9 +65,7 @@ func TestObjects(t *testing.T) {
 	cluster := harness.Start(t)
 	client, ctx := cluster.Client, t.Context()
 	watch, err := client.NetworkingV1().Ingresses("default").Watch(ctx, metav1.ListOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	defer watch.Stop()
 
 	cluster.Apply(t, edgeObjects)
@@ -144,11 +143,9 @@ func TestServiceAccount(t *testing.T) {
 	cluster := harness.Start(t)
 	cluster.Apply(t, reader)
 	config, err := clientcmd.BuildConfigFromFlags("", cluster.ServiceAccountKubeconfig(t, "edge", "reader"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	client := kubernetes.NewForConfigOrDie(config)
-	harness.Eventually(t, 5*time.Second, func() error { // the authorizer learns of roles by a watch of its own
+	product.Within(t, 5*time.Second, func() error { // the authorizer learns of roles by a watch of its own
 		_, err := client.CoreV1().Services("").List(t.Context(), metav1.ListOptions{})
 		return err
 	})
@@ -162,7 +159,7 @@ func TestServiceAccount(t *testing.T) {
 	if _, err := cluster.Client.CoreV1().Secrets("edge").Create(t.Context(), secret, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, 5*time.Second, func() error {
+	product.Within(t, 5*time.Second, func() error {
 		s, err := cluster.Client.CoreV1().Secrets("edge").Get(t.Context(), "reader", metav1.GetOptions{})
 		if err == nil && len(s.Data[corev1.ServiceAccountTokenKey]) == 0 {
 			err = fmt.Errorf("the token secret is still empty")
@@ -221,7 +218,7 @@ func TestPods(t *testing.T) {
 	}
 
 	apply(1, "unknown.test/image:v1")
-	harness.Eventually(t, 5*time.Second, func() error {
+	product.Within(t, 5*time.Second, func() error {
 		pods, err := cluster.Client.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{LabelSelector: "app=web"})
 		if err != nil {
 			return err
@@ -243,7 +240,7 @@ const firstPodIP = "10.244.128.1"
 // waitImages waits until the Service has exactly n ready endpoints and each answers as a pod of image.
 func waitImages(t *testing.T, cluster *harness.Cluster, n int, image string) {
 	t.Helper()
-	harness.Eventually(t, 30*time.Second, func() error {
+	product.Within(t, 30*time.Second, func() error {
 		slices, err := cluster.Client.DiscoveryV1().EndpointSlices("default").List(t.Context(),
 			metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=web"})
 		if err != nil {
@@ -311,9 +308,7 @@ func TestNothingStays(t *testing.T) {
 func processesIn(t *testing.T, dir string) (found []string) {
 	t.Helper()
 	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	for _, f := range files {
 		if b, err := os.ReadFile(f); err == nil && strings.Contains(string(b), dir) {
 			found = append(found, strings.ReplaceAll(string(b), "\x00", " "))

@@ -18,11 +18,11 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/yaml"
-	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/restmapper"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"headgate/test/product"
 )
 
 const requestTimeout = time.Minute // the machine may be busy
@@ -59,17 +59,13 @@ func (c *Cluster) Namespace(t testing.TB, prefix string) string {
 	defer cancel()
 	ns, err := c.Client.CoreV1().Namespaces().Create(ctx,
 		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: prefix + "-"}}, metav1.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), requestTimeout)
 		defer cancel()
 		_ = c.Client.CoreV1().Namespaces().Delete(ctx, ns.Name, metav1.DeleteOptions{})
 	})
-	if err := c.waitServiceAccount(ctx, ns.Name); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, c.waitServiceAccount(ctx, ns.Name))
 	return ns.Name
 }
 
@@ -84,47 +80,17 @@ func (c *Cluster) ServiceAccountKubeconfig(t testing.TB, namespace, name string)
 		t.Fatalf("token for ServiceAccount %s/%s: %v", namespace, name, err)
 	}
 	cfg, err := clientcmd.LoadFromFile(c.KubeconfigPath)
-	if err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, err)
 	for user := range cfg.AuthInfos {
 		cfg.AuthInfos[user] = &clientcmdapi.AuthInfo{Token: token.Status.Token}
 	}
 	path := filepath.Join(t.TempDir(), "kubeconfig")
-	if err := clientcmd.WriteToFile(*cfg, path); err != nil {
-		t.Fatal(err)
-	}
+	product.Must(t, clientcmd.WriteToFile(*cfg, path))
 	return path
 }
 
-// Eventually calls f every 20 ms until it returns nil, and fails the test with f's last error after timeout.
-func Eventually(t testing.TB, timeout time.Duration, f func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	defer cancel()
-	if err := retry(ctx, f); err != nil {
-		t.Fatalf("not within %s: %v", timeout, err)
-	}
-}
-
-func retry(ctx context.Context, f func() error) error {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := f()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-tick.C:
-		}
-	}
-}
-
 func (c *Cluster) waitServiceAccount(ctx context.Context, namespace string) error {
-	return retry(ctx, func() error {
+	return product.Poll(requestTimeout, func() error {
 		_, err := c.Client.CoreV1().ServiceAccounts(namespace).Get(ctx, "default", metav1.GetOptions{})
 		return err
 	})
@@ -139,13 +105,10 @@ func (c *Cluster) each(t testing.TB, manifests string, f objectFunc) {
 		t.Fatalf("decode manifests: %v", err)
 	}
 	client, err := dynamic.NewForConfig(c.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
-	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.Client.Discovery()))
+	product.Must(t, err)
 	for _, o := range objects {
 		ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
-		err := c.one(ctx, client, mapper, o, f)
+		err := c.one(ctx, client, o, f)
 		cancel()
 		if err != nil {
 			t.Fatalf("%s %s/%s: %v", o.GetKind(), o.GetNamespace(), o.GetName(), err)
@@ -153,12 +116,14 @@ func (c *Cluster) each(t testing.TB, manifests string, f objectFunc) {
 	}
 }
 
-func (c *Cluster) one(ctx context.Context, client dynamic.Interface, mapper meta.RESTMapper, o *unstructured.Unstructured, f objectFunc) error {
+func (c *Cluster) one(ctx context.Context, client dynamic.Interface, o *unstructured.Unstructured, f objectFunc) error {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
-	// A kind defined by a CRD of the same manifests appears a moment after it; the mapper looks again on a miss.
-	if err := retry(ctx, func() (err error) {
-		mapping, err = mapper.RESTMapping(kind.GroupKind(), kind.Version)
+	// A kind defined by a CRD of the same manifests appears a moment after it.
+	if err := product.Poll(requestTimeout, func() (err error) {
+		if mapping, err = c.mapper.RESTMapping(kind.GroupKind(), kind.Version); err != nil {
+			c.mapper.Reset()
+		}
 		return err
 	}); err != nil {
 		return err

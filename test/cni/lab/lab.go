@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/test/cluster/harness"
 	"headgate/test/netns"
+	"headgate/test/product"
 )
 
 // Patience bounds every wait. It is long because the machine may be busy.
@@ -140,7 +141,7 @@ func (l *Lab) binary(name string) string {
 	if path, built := binaries.Load(name); built {
 		return path.(string)
 	}
-	path, err := harness.Build(l.t.Context(), name)
+	path, err := product.Program(l.t.Context(), name)
 	l.must(err)
 	binaries.Store(name, path)
 	return path

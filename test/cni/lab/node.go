@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/product"
 )
 
 const (
@@ -122,7 +122,7 @@ func (l *Lab) AwaitNodePorts() {
 	for _, n := range l.Nodes {
 		for _, address := range n.addresses() {
 			missing := l.Pods()
-			harness.Eventually(l.t, Patience, func() error {
+			product.Within(l.t, Patience, func() error {
 				answer, err := l.Router.get(netip.AddrPortFrom(address, nodePort), "web")
 				if err != nil {
 					return err

@@ -1,0 +1,77 @@
+package product
+
+import (
+	"cmp"
+	"crypto/tls"
+	"encoding/base64"
+	"fmt"
+	"net"
+	"strings"
+)
+
+// Class is the manifest of an IngressClass of headgate. Like all manifests of this file it begins with a separator, so that they
+// can be concatenated.
+func Class(name string) string {
+	return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: " + name + "}\nspec: {controller: headgate.io/ingress}\n"
+}
+
+// TLSSecret is the manifest of a Secret of type kubernetes.io/tls. More metadata may follow the name: "tls, namespace: shop".
+func TLSSecret(name string, c *tls.Certificate) string {
+	return RawTLSSecret(name, CertificatePEM(c), KeyPEM(c))
+}
+
+// RawTLSSecret is TLSSecret for any bytes.
+func RawTLSSecret(name string, chain, key []byte) string {
+	encode := base64.StdEncoding.EncodeToString
+	return fmt.Sprintf("---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: kubernetes.io/tls\ndata: {tls.crt: %s, tls.key: %s}\n",
+		name, encode(chain), encode(key))
+}
+
+// Service is a Service with one port and no selector. Only Name is required.
+type Service struct {
+	Name, Namespace string
+	Port            int    // 0 means 80
+	PortName        string // none by default
+	Protocol        string // "" means TCP
+	// These are entries of YAML flow mappings, such as "a: b, c: d".
+	Annotations, Spec, PortFields string
+}
+
+// At returns the manifests of the Service and of its EndpointSlice NAME-1. Each peer is "address:port", all with the same port.
+func (s Service) At(peers ...string) string {
+	metadata := s.named(s.Name)
+	if s.Annotations != "" {
+		metadata += ", annotations: {" + s.Annotations + "}"
+	}
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: Service
+metadata: {%s}
+spec: {ports: [{name: %q, port: %d, protocol: %s, %s}], %s}
+`, metadata, s.PortName, cmp.Or(s.Port, 80), cmp.Or(s.Protocol, "TCP"), s.PortFields, s.Spec) + s.Slice(s.Name+"-1", peers...)
+}
+
+// Slice returns the manifest of another EndpointSlice of the Service.
+func (s Service) Slice(name string, peers ...string) string {
+	var endpoints []string
+	address, port := "", "80"
+	for _, peer := range peers {
+		address, port, _ = net.SplitHostPort(peer)
+		endpoints = append(endpoints, fmt.Sprintf("{addresses: [%q]}", address))
+	}
+	return fmt.Sprintf(`---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {%s, labels: {kubernetes.io/service-name: %s}}
+addressType: IPv4
+ports: [{name: %q, port: %s, protocol: %s}]
+endpoints: [%s]
+`, s.named(name), s.Name, s.PortName, port, cmp.Or(s.Protocol, "TCP"), strings.Join(endpoints, ", "))
+}
+
+func (s Service) named(name string) string {
+	if s.Namespace == "" {
+		return "name: " + name
+	}
+	return "name: " + name + ", namespace: " + s.Namespace
+}

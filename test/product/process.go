@@ -1,0 +1,85 @@
+package product
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// Run starts a daemon or a proxy whose files lie below dir, and gives what it writes. At the end of the test it is stopped
+// as systemd does it; the test fails when it does not stop cleanly, or when it or its proxy logged what neither a request
+// nor an object may cause.
+func Run(tb testing.TB, cmd *exec.Cmd, dir string) *Log {
+	tb.Helper()
+	return RunWith(tb, (*exec.Cmd).Start, cmd, dir)
+}
+
+// RunWith is Run with another way to start the process, such as inside a network namespace.
+func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) *Log {
+	tb.Helper()
+	log := &Log{}
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := start(cmd); err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		end(tb, cmd)
+		judgeProxy(tb, dir)
+		judgeLog(tb, log.String())
+	})
+	return log
+}
+
+func end(tb testing.TB, cmd *exec.Cmd) {
+	tb.Helper()
+	_ = cmd.Process.Signal(syscall.SIGTERM)
+	tooLate := time.AfterFunc(Patience, func() { _ = cmd.Process.Kill() })
+	defer tooLate.Stop()
+	if err := cmd.Wait(); err != nil {
+		tb.Errorf("%s did not stop cleanly within %s: %v", filepath.Base(cmd.Path), Patience, err)
+	}
+}
+
+func judgeProxy(tb testing.TB, dir string) {
+	tb.Helper()
+	if lines := Complaints(dir); lines != "" {
+		tb.Errorf("the proxy's error log holds what no input may cause:\n%s", tail(lines))
+	}
+}
+
+func judgeLog(tb testing.TB, text string) {
+	tb.Helper()
+	for _, word := range []string{"panic:", "goroutine 1 [", "fatal error:", "DATA RACE"} {
+		if strings.Contains(text, word) {
+			tb.Errorf("the log holds %q", word)
+		}
+	}
+	if tb.Failed() {
+		tb.Logf("the log, its end:\n%s", tail(text))
+	}
+}
+
+// Children lists the processes that pid has started and that were not waited for (proc(5), children: the main thread's are
+// all there are, nginx has one thread that forks).
+func Children(tb testing.TB, pid int) []int {
+	tb.Helper()
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", pid))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	var pids []int
+	for field := range strings.FieldsSeq(string(text)) {
+		child, err := strconv.Atoi(field)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		pids = append(pids, child)
+	}
+	return pids
+}
