@@ -18,6 +18,18 @@ func TestPushedResponse(t *testing.T) {
 	filtertest.Pushes(t, filter.Encode(f), `{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]]}`)
 }
 
+// A rule may have 1,024 pairs of a match and a backend.
+func TestRoutesShareTheirEdits(t *testing.T) {
+	edits := NewEdits([]Edit{{Set, "A", "b"}})
+	request, response := Request{Edits: edits}.Behind(nil).(Request), Response{Edits: edits}.Behind(nil).(Response)
+	if &request.List[0] != &edits.List[0] || &response.List[0] != &edits.List[0] {
+		t.Error("edits are copied, although no others come before them")
+	}
+	if _, resolves := filter.Filter(response).(filter.Resolver); resolves {
+		t.Error("each route gets a copy of the filter")
+	}
+}
+
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"custom-headers":          filtertest.Ref,

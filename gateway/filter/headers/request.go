@@ -39,7 +39,10 @@ func (Request) Kind() string { return "request_headers" }
 func (f Request) Optional() bool { return len(f.List) == 0 }
 
 func (f Request) Behind(before []model.Filter) filter.Filter {
-	first, _ := model.FilterOf[Request](before)
+	first, found := model.FilterOf[Request](before)
+	if !found {
+		return f
+	}
 	return Request{Edits: NewEdits(slices.Concat(first.List, f.List))}
 }
 

@@ -28,7 +28,11 @@ type Response struct {
 	Edits
 	// Set holds names and literal values. An empty value removes the header.
 	Set [][2]string `json:"set" show:"headers"`
-	// ConfigMap holds the entries of Set.
+}
+
+// fromConfigMap becomes a Response with the entries of a ConfigMap. Any other needs no resolving, so routes share it.
+type fromConfigMap struct {
+	Response
 	ConfigMap claim.Ref     `json:"-"`
 	Setting   claim.Setting `json:"-"`
 }
@@ -39,14 +43,14 @@ func (Response) Optional() bool { return true }
 func (f Response) Describe() filter.Settings { return describe("response", f.Edits, f.Set) }
 
 func (f Response) Behind(before []model.Filter) filter.Filter {
-	first, _ := model.FilterOf[Response](before)
+	first, found := model.FilterOf[Response](before)
+	if !found {
+		return f
+	}
 	return Response{Edits: NewEdits(slices.Concat(first.List, f.List))}
 }
 
-func (f Response) Resolve(env *filter.Env) (filter.Filter, error) {
-	if f.ConfigMap.Name == "" {
-		return f, nil
-	}
+func (f fromConfigMap) Resolve(env *filter.Env) (filter.Filter, error) {
 	configMap, err := env.OptionalConfigMap(f.ConfigMap, f.Setting)
 	if configMap == nil || len(configMap.Data) == 0 {
 		return nil, err
@@ -55,7 +59,7 @@ func (f Response) Resolve(env *filter.Env) (filter.Filter, error) {
 	if err != nil {
 		return nil, env.RefuseConfigMap(configMap.Key, f.Setting, err.Error())
 	}
-	return f, nil
+	return f.Response, nil
 }
 
 func parseHeaders(data map[string]string, allowed []string) (set [][2]string, _ error) {
@@ -79,7 +83,7 @@ func responseFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 }
 
 func responseFromIngress(in *filter.Ingress) {
-	if f, asked := annotations.Lookup[Response](in.Values); asked {
+	if f, asked := annotations.Lookup[fromConfigMap](in.Values); asked {
 		f.Setting = in.Setting("custom-headers")
 		in.Add(f)
 		in.Filters.Bytes += claim.MaxConfigMapBytes
@@ -87,11 +91,11 @@ func responseFromIngress(in *filter.Ingress) {
 }
 
 func responseFamily() []annotations.Annotation {
-	return annotations.Family(Response{}, []annotations.Of[Response]{{
+	return annotations.Family(fromConfigMap{}, []annotations.Of[fromConfigMap]{{
 		Name: "custom-headers",
 		Doc: "Sets each entry of a ConfigMap as a header of all responses. Values are literal; an empty one removes the header. The paths " +
 			"answer 503 if the ConfigMap is missing, is larger than 8 KiB, or has a header that is not in allowedResponseHeaders.",
 		Values: annotations.ConfigMapValues, Default: "none", Example: "shop/headers", Risk: annotations.Medium,
-		Parse: annotations.Reference(func(v *Response) *claim.Ref { return &v.ConfigMap }),
+		Parse: annotations.Reference(func(v *fromConfigMap) *claim.Ref { return &v.ConfigMap }),
 	}})
 }
