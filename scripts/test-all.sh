@@ -34,7 +34,7 @@ background() { (trap - INT QUIT && "$@") & }
 
 compute() {
   stage lint "${low[@]}" make --keep-going lint
-  stage 'pure packages' "${low[@]}" "${plain[@]}" "${test[@]}" "${computing[@]}"
+  stage 'pure packages' "${low[@]}" "${plain[@]}" GOGC=400 "${test[@]}" "${computing[@]}"
   stage 'Lua, go.mod, vulnerabilities' "${low[@]}" make --keep-going lua-test tidy-check vulncheck
 }
 
