@@ -189,7 +189,7 @@ func TestTwoHostsThatAgree(t *testing.T) {
 	says(t, lines,
 		"ok the secret of the hosts can be read: key ",
 		"ok free, TCP and UDP: 0.0.0.0:7946, 0.0.0.0:7947",
-		"ok 10.9.0.12 is host h10-9-0-12 of the cluster headgate, with our key",
+		"ok 10.9.0.12 is host h10-9-0-12 of the group headgate, with our key",
 		"ok packets of 1500 bytes reach 10.9.0.12",
 		"ok 10.9.0.100 is in the network 10.9.0.0/24 of eth0", "ok nobody has 10.9.0.100",
 		"ok 2001:db8:9::100 is in the network 2001:db8:9::/64 of eth0", "ok nobody has 2001:db8:9::100",
