@@ -2,6 +2,7 @@ package arch
 
 import (
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -67,13 +68,52 @@ func TestTheTwoCommands(t *testing.T) {
 	}
 }
 
-// A path in a code span of the README is a path of this tree. Spans with a space are
-// commands, those that start with / lie on the host.
-func TestPathsOfTheReadme(t *testing.T) {
-	top := regexp.MustCompile(`^(cmd|gateway|sync|vip|lua|test|bench|packaging|systemd|ansible|docs|examples|scripts|tools|\.ci)/[\w./-]*$`)
-	for _, m := range codeSpan.FindAllStringSubmatch(withoutFences(read(t, "README.md")), -1) {
-		if top.MatchString(m[1]) && !exists(m[1]) {
-			t.Errorf("README.md names %s, which does not exist", m[1])
+// A code span that begins with a folder of this tree is a path of it, and one that ends in .go or .lua is the end of a path.
+// Spans with a space are commands, those that start with / lie on the host, and those with <name> or after "Write" are yet to be written.
+func TestPathsOfEveryPage(t *testing.T) {
+	top := regexp.MustCompile(`^(cmd|gateway|sync|vip|lua|web|test|bench|packaging|systemd|ansible|docs|examples|scripts|tools|\.ci)/[\w./*-]*$`)
+	code := regexp.MustCompile(`^\w[\w./-]*\.(go|lua)$`)
+	future := regexp.MustCompile("Write `[^`]+`")
+	sources := files(t, code.MatchString)
+	for _, page := range files(t, isPage) {
+		for _, m := range codeSpan.FindAllStringSubmatch(future.ReplaceAllString(withoutFences(page.text), ""), -1) {
+			for _, name := range expand(m[1]) {
+				found := true
+				if top.MatchString(name) {
+					matches, _ := filepath.Glob(filepath.Join("..", "..", name)) // top admits no bad pattern
+					found = len(matches) > 0
+				} else if code.MatchString(name) {
+					found = slices.ContainsFunc(sources, func(f file) bool { return strings.HasSuffix(f.path, "/"+name) })
+				}
+				if !found {
+					t.Errorf("%s names %s, which does not exist", page.path, name)
+				}
+			}
+		}
+	}
+}
+
+// expand makes "a/b.go" and "a/c.go" of "a/{b,c}.go", as a shell does.
+func expand(text string) []string {
+	before, rest, _ := strings.Cut(text, "{")
+	choices, after, closed := strings.Cut(rest, "}")
+	if !closed || strings.ContainsAny(text, `" `) {
+		return []string{text}
+	}
+	var all []string
+	for choice := range strings.SplitSeq(choices, ",") {
+		all = append(all, expand(before+choice+after)...)
+	}
+	return all
+}
+
+func TestPagesThatCodeNames(t *testing.T) {
+	page := regexp.MustCompile(`(?:docs|/usr/share/doc/headgate)/([\w/-]+\.md)`)
+	for _, f := range files(t, func(name string) bool { return !isPage(name) }) {
+		for _, m := range page.FindAllStringSubmatch(f.text, -1) {
+			if !exists("docs/" + m[1]) {
+				t.Errorf("%s names %s, which does not exist", f.path, m[0])
+			}
 		}
 	}
 }
