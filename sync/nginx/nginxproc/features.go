@@ -7,7 +7,7 @@ import (
 )
 
 // Features are the capabilities that only some builds of nginx have. Only this package looks at versions; all others ask for a feature.
-// docs/install.md has the same as a table.
+// docs/start/install.md has the same as a table.
 type Features struct {
 	// HTTP2Directive means that "http2 on" replaces the parameter of listen. Such an nginx serves HTTP/1.1 and HTTP/2 on one port without TLS;
 	// older ones serve only one of them.
