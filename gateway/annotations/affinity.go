@@ -3,8 +3,8 @@ package annotations
 func affinityFamily() []Annotation {
 	return []Annotation{{
 		Name: "affinity",
-		Doc: "Binds clients to peers by a cookie that headgate sets. The cookie is HttpOnly, and Secure if the request came over " +
-			"https. A peer that is terminating keeps its sessions until it is gone.",
+		Doc: "Binds clients to endpoints by a cookie that headgate sets. The cookie is HttpOnly, and Secure if the request came over " +
+			"https. An endpoint that is terminating keeps its sessions until it is gone.",
 		Values:  `"cookie"`,
 		Default: "clients are not bound; the Service may bind them by address (sessionAffinity: ClientIP)",
 		Example: "cookie",
@@ -14,8 +14,8 @@ func affinityFamily() []Annotation {
 		Parse:   Word([]string{"cookie"}, func(v *Values, _ string) { v.balancing().Affinity = true }),
 	}, {
 		Name: "affinity-mode",
-		Doc: "What happens to bound clients when peers are added: balanced moves some of them to the new peers, persistent moves none " +
-			"while their peer exists.",
+		Doc: "What happens to bound clients when endpoints are added: balanced moves some of them to the new endpoints, persistent moves none " +
+			"while their endpoint exists.",
 		Values:  `"balanced" or "persistent"`,
 		Default: "balanced",
 		Example: "persistent",

@@ -28,7 +28,7 @@ func backendProtocol() Annotation {
 	})
 	return Annotation{
 		Name: "backend-protocol",
-		Doc: "Protocol of the peers. GRPC is HTTP/2 without TLS, HTTPS and GRPCS use TLS (see proxy-ssl-secret), FCGI is FastCGI. " +
+		Doc: "Protocol of the endpoints. GRPC is HTTP/2 without TLS, HTTPS and GRPCS use TLS (see proxy-ssl-secret), FCGI is FastCGI. " +
 			"AUTO_HTTP is HTTPS for requests that came over TLS and HTTP for others, on the same port.",
 		Values:  WordValues(words),
 		Default: "HTTP",

@@ -23,8 +23,8 @@ const (
 func ejectFamily() []Annotation {
 	return []Annotation{{
 		Name: "eject",
-		Doc: "Passive health checks: a peer that fails several times in a row gets no requests for a while, and longer each time. If " +
-			"more than half of the peers are ejected, all are used.",
+		Doc: "Passive health checks: an endpoint that fails several times in a row gets no requests for a while, and longer each time. If " +
+			"more than half of the endpoints are ejected, all are used.",
 		Values:  OnOffValues,
 		Default: "the setting upstreams.eject (on)",
 		Example: "off",
@@ -33,7 +33,7 @@ func ejectFamily() []Annotation {
 		Parse:   OnOff(func(v *Values, on bool) { v.balancing().Eject = &on }),
 	}, {
 		Name: "eject-failures",
-		Doc: "Number of failures in a row after which a peer is ejected. Failed connections, time-outs and answers with one of " +
+		Doc: "Number of failures in a row after which an endpoint is ejected. Failed connections, time-outs and answers with one of " +
 			"eject-statuses are failures.",
 		Values:  NumberValues(1, maxEjectFailures),
 		Default: "the setting upstreams.ejectFailures (3)",
@@ -62,7 +62,7 @@ func ejectFamily() []Annotation {
 		Idle: ejectedNever,
 	}, {
 		Name:    "eject-time",
-		Doc:     "Length of the first ejection of a peer. Each further one is twice as long, up to eject-max-time.",
+		Doc:     "Length of the first ejection of an endpoint. Each further one is twice as long, up to eject-max-time.",
 		Values:  TimeValues(minEjectTime, maxEjectTime),
 		Default: "the setting upstreams.ejectTime (5s)",
 		Example: "10s",
@@ -72,7 +72,7 @@ func ejectFamily() []Annotation {
 		Idle:    ejectedNever,
 	}, {
 		Name:    "eject-max-time",
-		Doc:     "Longest ejection of a peer. Each ejection is extended by up to a fifth, so that peers that failed together do not return together.",
+		Doc:     "Longest ejection of an endpoint. Each ejection is extended by up to a fifth, so that endpoints that failed together do not return together.",
 		Values:  TimeValues(minEjectTime, maxEjectMaxTime),
 		Default: "the setting upstreams.ejectMaxTime (300s), or eject-time where that is longer",
 		Example: "120s",

@@ -52,8 +52,8 @@ func healthCheck() Annotation {
 	words := []string{string(model.ProtocolHTTP), string(model.ProtocolHTTPS), string(model.ProtocolTCP)}
 	return Annotation{
 		Name: "health-check",
-		Doc: "Active health checks of each peer of the Service. http and https send GET and check the status (certificates are not " +
-			"verified), tcp opens a connection. A peer that fails gets no requests while another one is healthy.",
+		Doc: "Active health checks of each endpoint of the Service. http and https send GET and check the status (certificates are not " +
+			"verified), tcp opens a connection. An endpoint that fails gets no requests while another one is healthy.",
 		Values:  WordValues(words),
 		Default: "none",
 		Example: "http",
@@ -84,7 +84,7 @@ func healthCheckFamily() []Annotation {
 		Name:    "health-check-host",
 		Doc:     "Host header of health-check, and server name for TLS.",
 		Values:  "a DNS name",
-		Default: "the address of the peer",
+		Default: "the address of the endpoint",
 		Example: "shop.example.com",
 		Risk:    Low,
 		Scope:   Service,
@@ -98,7 +98,7 @@ func healthCheckFamily() []Annotation {
 		Idle: withoutHTTP,
 	}, {
 		Name:    "health-check-interval",
-		Doc:     "Time between two health checks of a peer.",
+		Doc:     "Time between two health checks of an endpoint.",
 		Values:  TimeValues(minCheckInterval, maxCheckInterval),
 		Default: duration(defaultCheckInterval),
 		Example: "5s",
@@ -129,7 +129,7 @@ func healthCheckFamily() []Annotation {
 		Idle: withoutCheck,
 	}, {
 		Name:    "health-check-rise",
-		Doc:     "Number of successful health checks in a row after which a failed peer gets requests again.",
+		Doc:     "Number of successful health checks in a row after which a failed endpoint gets requests again.",
 		Values:  NumberValues(1, maxCheckCount),
 		Default: "2",
 		Example: "2",
@@ -141,7 +141,7 @@ func healthCheckFamily() []Annotation {
 		Idle: withoutCheck,
 	}, {
 		Name:    "health-check-fall",
-		Doc:     "Number of failed health checks in a row after which a peer gets no more requests.",
+		Doc:     "Number of failed health checks in a row after which an endpoint gets no more requests.",
 		Values:  NumberValues(1, maxCheckCount),
 		Default: "3",
 		Example: "3",

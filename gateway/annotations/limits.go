@@ -15,7 +15,7 @@ const (
 func limitFamily() []Annotation {
 	return []Annotation{{
 		Name: "max-requests-per-peer",
-		Doc: "Maximum number of requests in flight to one peer, from this host. A peer that has reached it is skipped. If all have " +
+		Doc: "Maximum number of requests in flight to one endpoint, from this host. An endpoint that has reached it is skipped. If all have " +
 			"reached it, requests wait (see queue) or get 503.",
 		Values:  NumberValues(1, mostRequestsPerPeer),
 		Default: "no limit",
@@ -27,7 +27,7 @@ func limitFamily() []Annotation {
 		}),
 	}, {
 		Name:    "queue",
-		Doc:     "Maximum number of requests, in each worker of nginx, that wait until a peer has fewer than max-requests-per-peer in flight.",
+		Doc:     "Maximum number of requests, in each worker of nginx, that wait until an endpoint has fewer than max-requests-per-peer in flight.",
 		Values:  NumberValues(0, mostQueued),
 		Default: "0: 503 at once",
 		Example: "200",
@@ -59,7 +59,7 @@ func limitFamily() []Annotation {
 		},
 	}, {
 		Name:    "max-requests",
-		Doc:     "Maximum number of requests in flight to all peers of the Service together, from this host (circuit breaker). Further ones get 503.",
+		Doc:     "Maximum number of requests in flight to all endpoints of the Service together, from this host (circuit breaker). Further ones get 503.",
 		Values:  NumberValues(1, mostRequests),
 		Default: "no limit",
 		Example: "1000",
@@ -70,7 +70,7 @@ func limitFamily() []Annotation {
 		}),
 	}, {
 		Name:    "slow-start",
-		Doc:     "Time in which the share of requests to a new or returning peer grows to its full size.",
+		Doc:     "Time in which the share of requests to a new or returning endpoint grows to its full size.",
 		Values:  TimeValues(0, maxSlowStart),
 		Default: "0: at once",
 		Example: "30s",

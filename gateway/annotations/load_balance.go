@@ -15,7 +15,7 @@ func algorithms() []string {
 func loadBalance() Annotation {
 	return Annotation{
 		Name: "load-balance",
-		Doc: "How a peer is picked. round_robin and ewma are those of ingress-nginx, the others are headgate's. upstream-hash-by takes " +
+		Doc: "How an endpoint is picked. round_robin and ewma are those of ingress-nginx, the others are headgate's. upstream-hash-by takes " +
 			"precedence, and affinity over both.",
 		Values:  algorithmValues,
 		Default: "headgate.io/load-balance of the Service, else the setting upstreams.loadBalance (round_robin)",
@@ -29,7 +29,7 @@ func loadBalance() Annotation {
 func serviceLoadBalance() Annotation {
 	return Annotation{
 		Name:    "load-balance",
-		Doc:     "How a peer is picked. The annotations load-balance, upstream-hash-by and affinity of an Ingress take precedence.",
+		Doc:     "How an endpoint is picked. The annotations load-balance, upstream-hash-by and affinity of an Ingress take precedence.",
 		Values:  algorithmValues,
 		Default: "the setting upstreams.loadBalance (round_robin)",
 		Example: "p2c",

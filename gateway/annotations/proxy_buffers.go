@@ -23,7 +23,7 @@ const (
 func bufferFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-buffering",
-		Doc: "Reads the answer of a peer as fast as it arrives, and buffers what the client has not yet received, in memory and then " +
+		Doc: "Reads the answer of an endpoint as fast as it arrives, and buffers what the client has not yet received, in memory and then " +
 			"in a temporary file. If off, the answer is passed on as it arrives.",
 		Values:  OnOffValues,
 		Default: "off",
@@ -34,8 +34,8 @@ func bufferFamily() []Annotation {
 		Parse:   OnOff(func(v *Values, on bool) { v.proxying().Buffering = &on }),
 	}, {
 		Name: "proxy-request-buffering",
-		Doc: "Reads the whole body of a request before a peer is contacted. If off, the body is passed on as it arrives, and the " +
-			"request cannot be sent to another peer once a part of it has been sent.",
+		Doc: "Reads the whole body of a request before an endpoint is contacted. If off, the body is passed on as it arrives, and the " +
+			"request cannot be sent to another endpoint once a part of it has been sent.",
 		Values:  OnOffValues,
 		Default: "on",
 		Example: "off",
@@ -120,7 +120,7 @@ func bufferFamily() []Annotation {
 		}),
 	}, {
 		Name:    "proxy-http-version",
-		Doc:     "HTTP version for requests to peers. With 1.0, neither WebSockets nor kept connections work.",
+		Doc:     "HTTP version for requests to endpoints. With 1.0, neither WebSockets nor kept connections work.",
 		Values:  `"1.0" or "1.1"`,
 		Default: "1.1",
 		Example: "1.0",

@@ -43,7 +43,7 @@ func proxyNextUpstream() Annotation {
 	}
 	return Annotation{
 		Name: "proxy-next-upstream",
-		Doc: "When a request is sent to another peer. This only happens before the first byte of an answer has gone to the client, and " +
+		Doc: "When a request is sent to another endpoint. This only happens before the first byte of an answer has gone to the client, and " +
 			"within the retry budget. POST, LOCK and PATCH are only sent again if no part of them was sent, unless non_idempotent is " +
 			"in the list.",
 		Values:  fmt.Sprintf("a list with spaces of %s and %s; or \"off\" alone", strings.Join(words, ", "), nonIdempotent),
@@ -123,7 +123,7 @@ func conditionOf(word string) model.RetryOn {
 func nextUpstreamFamily() []Annotation {
 	return []Annotation{{
 		Name:    "proxy-next-upstream-tries",
-		Doc:     "Maximum number of peers that a request is sent to, including the first; 0 means all.",
+		Doc:     "Maximum number of endpoints that a request is sent to, including the first; 0 means all.",
 		Values:  NumberValues(0, maxTries),
 		Default: "the setting upstreams.nextUpstreamTries (3)",
 		Example: "2",
@@ -139,7 +139,7 @@ func nextUpstreamFamily() []Annotation {
 		}),
 	}, {
 		Name:    "proxy-next-upstream-timeout",
-		Doc:     "How long after its start a request may still be sent to another peer; 0 means no limit.",
+		Doc:     "How long after its start a request may still be sent to another endpoint; 0 means no limit.",
 		Values:  TimeValues(0, maxRetryTotal),
 		Default: "the setting upstreams.nextUpstreamTimeout (0)",
 		Example: "10",

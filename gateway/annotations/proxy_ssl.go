@@ -33,8 +33,8 @@ func withoutTLS(v *Values) string {
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",
-		Doc: "Secret for TLS to peers, in the namespace of the Ingress. It contains a client certificate (tls.crt, tls.key), the " +
-			"authorities that verify the certificates of peers (ca.crt), or both. Without it the other proxy-ssl-… annotations have " +
+		Doc: "Secret for TLS to endpoints, in the namespace of the Ingress. It contains a client certificate (tls.crt, tls.key), the " +
+			"authorities that verify the certificates of endpoints (ca.crt), or both. Without it the other proxy-ssl-… annotations have " +
 			"no effect, as in ingress-nginx. If the Secret is missing or broken, its last good version is used; if there is none, the " +
 			"paths answer 503.",
 		Values:  "namespace/name or name of a Secret, of type kubernetes.io/tls or Opaque (as kubectl create secret generic makes it); at most 600 of the latter are read for all namespaces",
@@ -56,7 +56,7 @@ func proxySSLFamily() []Annotation {
 		Idle: withoutTLS,
 	}, {
 		Name: "proxy-ssl-verify",
-		Doc: "Verifies the certificate of peers against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
+		Doc: "Verifies the certificate of endpoints against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
 			"fails, the client gets 502.",
 		Values:  OnOffValues,
 		Default: "off",
@@ -67,7 +67,7 @@ func proxySSLFamily() []Annotation {
 		Idle:    withoutSecret,
 	}, {
 		Name:    "proxy-ssl-verify-depth",
-		Doc:     "Maximum number of intermediate authorities between the certificate of a peer and one in ca.crt, with proxy-ssl-verify.",
+		Doc:     "Maximum number of intermediate authorities between the certificate of an endpoint and one in ca.crt, with proxy-ssl-verify.",
 		Values:  NumberValues(1, MaxVerifyDepth),
 		Default: "1",
 		Example: "2",
@@ -80,7 +80,7 @@ func proxySSLFamily() []Annotation {
 		Idle: withoutSecret,
 	}, {
 		Name:    "proxy-ssl-name",
-		Doc:     "Name that the certificate of peers must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
+		Doc:     "Name that the certificate of endpoints must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
 		Values:  "a DNS name",
 		Default: "service.namespace.svc of the Service of the path",
 		Example: "pay.shop.svc",
@@ -96,7 +96,7 @@ func proxySSLFamily() []Annotation {
 		Idle: withoutSecret,
 	}, {
 		Name:    "proxy-ssl-server-name",
-		Doc:     "Sends proxy-ssl-name to peers as the TLS server name (SNI).",
+		Doc:     "Sends proxy-ssl-name to endpoints as the TLS server name (SNI).",
 		Values:  OnOffValues,
 		Default: "off",
 		Example: "on",
@@ -107,7 +107,7 @@ func proxySSLFamily() []Annotation {
 		Idle:    withoutSecret,
 	}, {
 		Name: "proxy-ssl-protocols",
-		Doc: "TLS versions for connections to peers. TLSv1 and TLSv1.1 also need ciphers that the system's OpenSSL refuses by default: " +
+		Doc: "TLS versions for connections to endpoints. TLSv1 and TLSv1.1 also need ciphers that the system's OpenSSL refuses by default: " +
 			"use proxy-ssl-ciphers with @SECLEVEL=0.",
 		Values:  "a list with spaces of " + strings.Join(tlsVersions(), ", "),
 		Default: "TLSv1.2 TLSv1.3",
@@ -124,7 +124,7 @@ func proxySSLFamily() []Annotation {
 		Idle: withoutSecret,
 	}, {
 		Name:    "proxy-ssl-ciphers",
-		Doc:     "Ciphers for connections to peers up to TLS 1.2, in OpenSSL's notation.",
+		Doc:     "Ciphers for connections to endpoints up to TLS 1.2, in OpenSSL's notation.",
 		Values:  "a cipher list of OpenSSL: names with \":\" between them",
 		Default: "DEFAULT",
 		Example: "ECDHE+AESGCM:ECDHE+CHACHA20",

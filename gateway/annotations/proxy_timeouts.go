@@ -12,7 +12,7 @@ const (
 func timeoutFamily() []Annotation {
 	return []Annotation{{
 		Name:    "proxy-connect-timeout",
-		Doc:     "Longest time to connect to a peer.",
+		Doc:     "Longest time to connect to an endpoint.",
 		Values:  TimeValues(minProxyTimeout, maxConnectTimeout),
 		Default: "the setting upstreams.connectTimeout (5s)",
 		Example: "5",
@@ -23,7 +23,7 @@ func timeoutFamily() []Annotation {
 		Parse:   Seconds(minProxyTimeout, maxConnectTimeout, func(v *Values, d time.Duration) { v.proxying().Connect = d }),
 	}, {
 		Name:    "proxy-send-timeout",
-		Doc:     "Longest pause between two writes of a request to a peer.",
+		Doc:     "Longest pause between two writes of a request to an endpoint.",
 		Values:  TimeValues(minProxyTimeout, maxProxyTimeout),
 		Default: "the setting upstreams.sendTimeout (60s)",
 		Example: "60",
@@ -34,7 +34,7 @@ func timeoutFamily() []Annotation {
 		Parse:   Seconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Send = d }),
 	}, {
 		Name:    "proxy-read-timeout",
-		Doc:     "Longest pause between two reads of an answer from a peer. A WebSocket that is idle for longer is closed.",
+		Doc:     "Longest pause between two reads of an answer from an endpoint. A WebSocket that is idle for longer is closed.",
 		Values:  TimeValues(minProxyTimeout, maxProxyTimeout),
 		Default: "the setting upstreams.readTimeout (60s)",
 		Example: "3600",

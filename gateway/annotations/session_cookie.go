@@ -126,9 +126,9 @@ func sessionCookieFamily() []Annotation {
 		Idle:    withoutAffinity,
 	}, {
 		Name:    "session-cookie-change-on-failure",
-		Doc:     "If the peer of a client fails, binds the client to the peer that answered instead.",
+		Doc:     "If the endpoint of a client fails, binds the client to the endpoint that answered instead.",
 		Values:  BooleanValues,
-		Default: "false: the client goes back to its own peer",
+		Default: "false: the client goes back to its own endpoint",
 		Example: "true",
 		Risk:    Low,
 		Scope:   Paths,

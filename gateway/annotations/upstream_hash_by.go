@@ -32,12 +32,12 @@ func hashVariables() []string {
 func hashFamily() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
-		Doc: "Picks the peer by a consistent hash of the request. Requests with the same value reach the same peer; when peers come or " +
+		Doc: "Picks the endpoint by a consistent hash of the request. Requests with the same value reach the same endpoint; when endpoints come or " +
 			"go, only their share moves. nginx variables, written $name or ${name}, can be combined with each other and with text. If " +
-			"all of them are empty, the request gets any peer.",
+			"all of them are empty, the request gets any endpoint.",
 		Values: fmt.Sprintf("text with at least one of $%s, $http_NAME, $cookie_NAME or $arg_NAME; at most %d bytes and %d parts",
 			strings.Join(hashVariables(), ", $"), maxHashBytes, maxHashParts),
-		Default: "load-balance picks the peer",
+		Default: "load-balance picks the endpoint",
 		Example: "$request_uri$host",
 		Risk:    High,
 		Scope:   Paths,
@@ -51,8 +51,8 @@ func hashFamily() []Annotation {
 		},
 	}, {
 		Name: "upstream-hash-by-subset",
-		Doc: "Makes upstream-hash-by select a group of upstream-hash-by-subset-size peers instead of one; each request gets a random " +
-			"peer of the group. This spreads uneven loads.",
+		Doc: "Makes upstream-hash-by select a group of upstream-hash-by-subset-size endpoints instead of one; each request gets a random " +
+			"endpoint of the group. This spreads uneven loads.",
 		Values:  BooleanValues,
 		Default: "false",
 		Example: "true",
@@ -63,7 +63,7 @@ func hashFamily() []Annotation {
 		Idle:    withoutHash,
 	}, {
 		Name:    "upstream-hash-by-subset-size",
-		Doc:     "Number of peers in a group of upstream-hash-by-subset.",
+		Doc:     "Number of endpoints in a group of upstream-hash-by-subset.",
 		Values:  NumberValues(minSubset, maxSubset),
 		Default: fmt.Sprint(claim.DefaultSubset),
 		Example: "3",

@@ -21,7 +21,7 @@ func upstreamVhost() Annotation {
 	}
 	return Annotation{
 		Name: "upstream-vhost",
-		Doc: "Host header for peers, instead of that of the request. X-Forwarded-Host keeps the original. $host is the host of the " +
+		Doc: "Host header for endpoints, instead of that of the request. X-Forwarded-Host keeps the original. $host is the host of the " +
 			"request without its port, $namespace and $ingress_name are those of the Ingress, $service_name and $service_port those " +
 			"of the Service of the path. $http_host alone is the default.",
 		Values: "a host, with or without a port, of letters, digits, \".\", \"-\" and \"_\", in which " + strings.Join(names, ", ") +

@@ -90,7 +90,7 @@ func fromIngress(in *filter.Ingress) {
 func family() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: statusesName,
-		Doc: "Replaces responses with these statuses, of peers or of the gateway, by the response of default-backend, or else of errorBackend " +
+		Doc: "Replaces responses with these statuses, of endpoints or of the gateway, by the response of default-backend, or else of errorBackend " +
 			"in headgate.yaml. That Service is asked for \"/\" over HTTP without a body, with X-Code, X-Format, X-Original-URI, X-Namespace, " +
 			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, the gateway sends a plain page with the original status.",
 		Values: "statuses from 400 to 599 except 499, separated by commas", Default: "none", Example: "404,503", Risk: annotations.Low, Lenient: true,
@@ -108,7 +108,7 @@ func family() []annotations.Annotation {
 			return nil
 		},
 	}, {
-		Name: "disable-proxy-intercept-errors", Doc: "Limits custom-http-errors to errors of the gateway: responses of peers pass unchanged.",
+		Name: "disable-proxy-intercept-errors", Doc: "Limits custom-http-errors to errors of the gateway: responses of endpoints pass unchanged.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Boolean(func(v *Filter, on bool) { v.OwnOnly = on }),
 	}})

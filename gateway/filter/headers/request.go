@@ -82,7 +82,7 @@ func requestFamily() []annotations.Annotation {
 		Values: "a path; $1 to $9 stand for the groups of the rule's path", Default: "none", Example: "/shop", Risk: annotations.Medium, Lenient: true,
 		Parse: annotations.Template(plainWord, "a path without spaces", func(v *Request, t model.Template) { v.Set = [][2]string{{"X-Forwarded-Prefix", string(t)}} }),
 	}, {
-		Name: "connection-proxy-header", Doc: "Connection header for peers that speak HTTP/1. WebSocket requests keep theirs.",
+		Name: "connection-proxy-header", Doc: "Connection header for endpoints that speak HTTP/1. WebSocket requests keep theirs.",
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})

@@ -64,15 +64,15 @@ func family() []annotations.Annotation {
 		return (v.Location[0] == "") != (v.Location[1] == "")
 	})
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
-		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that peers set. Case and a leading dot are ignored.",
+		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that endpoints set. Case and a leading dot are ignored.",
 		Values: pair, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
 		Parse: replacement(func(h *Filter) *Replacement { return &h.CookieDomain }),
 	}, {
-		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that peers set.",
+		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that endpoints set.",
 		Values: pair, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
 		Parse: replacement(func(h *Filter) *Replacement { return &h.CookiePath }),
 	}, {
-		Name: "proxy-redirect-from", Doc: "Beginning of the URL in a peer's Location or Refresh header that proxy-redirect-to replaces.",
+		Name: "proxy-redirect-from", Doc: "Beginning of the URL in an endpoint's Location or Refresh header that proxy-redirect-to replaces.",
 		Values:  `the beginning of a URL, in which variables such as $host are filled in; "off" and "default" replace nothing`,
 		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, Lenient: true, Idle: halfSet,
 		Parse: location(func(h *Filter) *model.Template { return &h.Location[0] }),
