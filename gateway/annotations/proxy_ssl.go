@@ -10,10 +10,10 @@ import (
 	"headgate/gateway/problem"
 )
 
-const (
-	maxSecretNameBytes = 253
-	MaxVerifyDepth     = 100
-)
+// MaxVerifyDepth bounds the intermediate authorities of a chain of certificates.
+const MaxVerifyDepth = 100
+
+const maxSecretNameBytes = 253
 
 // withoutSecret follows ingress-nginx, where proxy-ssl-secret turns on all the others.
 func withoutSecret(v *Values) string {
