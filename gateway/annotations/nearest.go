@@ -1,6 +1,7 @@
 package annotations
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -58,11 +59,11 @@ func (r *Reader) readers() []*Reader {
 // meantGuard names the annotation that restricts access of which full is a slip, in its prefix or by one letter of its name, unless
 // that is set as well.
 func (r *Reader) meantGuard(full string, in map[string]string) string {
-	cut := strings.LastIndexByte(full, '/') + 1
+	cut := cmp.Or(strings.LastIndexByte(full, '/')+1, strings.LastIndexAny(full, `.\`)+1)
 	if len(full) > 2*maxNameBytes || strings.TrimSpace(in[full]) == "" || !r.meantPrefix(strings.ToLower(full[:cut])) {
 		return ""
 	}
-	name := strings.ToLower(strings.ReplaceAll(full[cut:], "_", "-"))
+	name := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(full[cut:]), "_", "-"))
 	for _, reader := range r.readers() {
 		meant := reader.nearest(name)
 		if a := reader.known[meant]; a.Guards && a.Needs == "" && spelling.Distance(name, meant) <= 1 && in[reader.prefix+meant] == "" {
@@ -78,6 +79,7 @@ func (r *Reader) meantPrefix(prefix string) bool {
 	if prefix == r.prefix || r.typed == nil || prefix == DefaultPrefix+"/" {
 		return prefix == r.prefix
 	}
-	return prefix == "" || strings.Contains(prefix, "nginx") && strings.Contains(prefix, "ingress") ||
+	has := func(word string) bool { return strings.Contains(prefix, word) }
+	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) ||
 		spelling.Distance(prefix, r.prefix) <= 2 || spelling.Distance(prefix, r.typed.prefix) <= 2
 }

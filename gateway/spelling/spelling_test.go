@@ -8,7 +8,7 @@ func TestDistance(t *testing.T) {
 		want int
 	}{
 		{"", "", 0}, {"", "abc", 3}, {"abc", "", 3}, {"same", "same", 0},
-		{"kitten", "sitting", 3}, {"rewrite-taget", "rewrite-target", 1}, {"ab", "ba", 2},
+		{"kitten", "sitting", 3}, {"rewrite-taget", "rewrite-target", 1}, {"ab", "ba", 1}, {"auht-ulr", "auth-url", 2},
 	} {
 		if got := Distance(c.a, c.b); got != c.want {
 			t.Errorf("Distance(%q, %q) = %d, want %d", c.a, c.b, got, c.want)

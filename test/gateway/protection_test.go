@@ -119,6 +119,8 @@ func mistakesInFolders() []protection {
 		{"nginx.ingress.kubernetes.io/auth-type: basic", "headgate.io/deny-path: /admin", "nginx.ingress.kubernetes.io/auth-secret", "a"},
 		{"networking.k8s.io", "apps"}, {"  ", "\u00a0\u00a0"}, {"80}}}\n", "80}}}\n:wq\n"}, {"apiVersion", "\x1b[0mapiVersion"},
 		{"spec:\n", strings.Repeat("a: b: c\n", 40) + "spec:\n"},
+		{"kubernetes.io/", "kubernetes.io."}, {"nginx.ingress.", "nginx."}, {"auth-", "auht-"}, {"auth-type:", "auth-type\u00a0:", "auth-secret:", "auth-secret\u00a0:"},
+		{`"/admin"`, "/admin\u00a0"}, {"  rules:", "  {{- if .x }}\n  rules:"},
 		{"- path:", "- prefix:"}, {"auth-type", "Auth_Type", "auth-secret", "auth_secret"},
 		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`},
 		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "}, {"apiVersion", "- apiVersion", "\n", "\n  "},

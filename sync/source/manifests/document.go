@@ -190,8 +190,8 @@ func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 		return nil, nil
 	}
 	if bytes.Contains(p.text, []byte(noBreakSpace)) {
-		if key := indentedByNoBreakSpace(&tree); key != nil {
-			return nil, &syntaxError{p.before + key.Line, "this is not YAML: indent with spaces, not non-breaking spaces"}
+		if word := besideNoBreakSpace(&tree); word != nil {
+			return nil, &syntaxError{p.before + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one"}
 		}
 	}
 	if err := y.admitAliases(tree.Content[0], p); err != nil {
@@ -203,14 +203,15 @@ func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 // noBreakSpace comes with text that is copied from a web page.
 const noBreakSpace = "\u00a0"
 
-// indentedByNoBreakSpace finds a key that begins with one. To YAML it is a letter, so such a document may parse, with all nesting lost.
-func indentedByNoBreakSpace(node *yaml.Node) *yaml.Node {
-	for i, inner := range node.Content {
-		if node.Kind == yaml.MappingNode && i%2 == 0 && inner.Style == 0 && strings.HasPrefix(inner.Value, noBreakSpace) {
+// besideNoBreakSpace finds an unquoted key or value that begins or ends with one. To YAML it is a letter, so such a document may
+// parse, with all nesting lost or with another path than its author sees.
+func besideNoBreakSpace(node *yaml.Node) *yaml.Node {
+	for _, inner := range node.Content {
+		if inner.Style == 0 && strings.Trim(inner.Value, noBreakSpace) != inner.Value {
 			return inner
 		}
-		if key := indentedByNoBreakSpace(inner); key != nil {
-			return key
+		if word := besideNoBreakSpace(inner); word != nil {
+			return word
 		}
 	}
 	return nil

@@ -187,9 +187,10 @@ func (y *yamlReader) firstMistake(d attempt) int {
 	}
 }
 
-var colorCode = regexp.MustCompile(`\x1b\[[0-9;]*m`)
+// debris matches a terminal's colors, and lines that hold nothing but an action of a Helm template.
+var debris = regexp.MustCompile(`(?m)\x1b\[[0-9;]*m|^[ \t]*\{\{.*\}\}[ \t]*$`)
 
-// newAttempt removes a terminal's colors and the characters that YAML forbids, and indents with spaces.
+// newAttempt removes debris and the characters that YAML forbids, and indents with spaces.
 func newAttempt(text []byte) attempt {
 	printable := strings.Map(func(r rune) rune {
 		switch {
@@ -199,7 +200,7 @@ func newAttempt(text []byte) attempt {
 			return r
 		}
 		return -1
-	}, colorCode.ReplaceAllString(string(text), ""))
+	}, debris.ReplaceAllString(string(text), ""))
 	d := attempt(strings.Split(printable, "\n"))
 	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isEmpty(line) })
 	for i, line := range d {

@@ -57,6 +57,9 @@ func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 		{"command of vi in between", "spec:\n", ":w\nspec:\n"},
 		{"indented by non-breaking spaces", guarded, strings.ReplaceAll(guarded, "  ", "\u00a0\u00a0")},
 		{"rest of a template", "spec:\n", "{{- end }}\nspec:\n"},
+		{"rest of a template before a key", "  rules:\n", "  {{- if .x }}\n  rules:\n"},
+		{"non-breaking space after a key", "auth-type:", "auth-type\u00a0:"},
+		{"non-breaking space after a value", "Prefix\n", "Prefix\u00a0\n"},
 		{"rest of a merge", "spec:\n", "=======\nspec:\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
