@@ -3,8 +3,8 @@
 local _M = {}
 local mt = { __index = _M }
 
--- The maximum age of a report, which the timer renews each second. It has no TTL: setting the wall
--- clock forward would expire the reports of all workers at once.
+-- The timer renews a report each second. This is its maximum age, unless the worker is known to
+-- hang. It has no TTL: setting the wall clock forward would expire all reports at once.
 _M.KEEP_SECONDS = 10
 local MAX_ERRORS = 20
 

@@ -16,7 +16,8 @@ end
 
 --- Make the test. If /proc does not show this process, every worker counts as alive.
 -- @tparam function open io.open
--- @treturn function(pid) true unless that is not a living child of our own parent
+-- @treturn function(pid) true unless that is not a living child of our own parent; and a second
+--   true if that is certain
 function _M.new(open)
     local _, parent = read(open, "self")
     return function(pid)
@@ -24,7 +25,7 @@ function _M.new(open)
             return true
         end
         local state, its_parent = read(open, pid)
-        return its_parent == parent and state ~= "Z" and state ~= "X"
+        return its_parent == parent and state ~= "Z" and state ~= "X", true
     end
 end
 

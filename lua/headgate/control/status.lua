@@ -18,11 +18,17 @@ function _M.new(o, reply)
     local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
     local answer = reply.answer
 
+    --- A worker that hangs stays in the list, with the age of its last report.
+    local function is_listed(w, now, there)
+        local alive, certain = there(w.pid)
+        return alive and (certain and not w.leaving or now - w.at <= report.KEEP_SECONDS)
+    end
+
     local function workers()
         local list, now, there = {}, o.now(), o.siblings()
         for _, key in ipairs(meta:get_keys(0)) do
             local w = sub(key, 1, 2) == "w/" and o.decode(meta:get(key) or "")
-            if w and there(w.pid) and now - w.at <= report.KEEP_SECONDS then
+            if w and is_listed(w, now, there) then
                 list[#list + 1] = w
             elseif w then
                 meta:delete(key)

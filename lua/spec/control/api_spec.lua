@@ -99,7 +99,7 @@ describe("a control call", function()
             state = { refresh = function() return meta.values.revision or 0 end },
             master_pid = function() return 1 end, nginx_version = "1.22.1",
             retired = function() return o.retired end,
-            siblings = function() return function(pid) return pid ~= o.gone end end,
+            siblings = function() return function(pid) return pid ~= o.gone, o.has_proc end end,
             now = function() return o.now or 0 end,
             ngx = {
                 header = {}, now = function() return 0 end,
@@ -172,7 +172,12 @@ describe("a control call", function()
         assert.same({ 10, 100 }, { pauses, longest })
     end)
 
-    it("tells nobody whose report is not renewed, and forgets it", function()
+    it("lists a worker that hangs, with the age of its report", function()
+        local s = call({ reports = { [8] = "g2" }, now = 60, has_proc = true })
+        assert.same({ 8, 60000 }, { s.workers[1].pid, s.workers[1].seenMs })
+    end)
+
+    it("forgets a report that is not renewed, where /proc shows no workers", function()
         local meta = fixture.dict()
         local function workers(now)
             local s = call({ reports = { [8] = "g2" }, meta = meta, now = now })

@@ -143,6 +143,7 @@ func TestDegraded(t *testing.T) {
 		"too large": {func(s *Status) { s.TooLarge = []string{"host/a", "host/b"} }, "2 objects are too large for the proxy, such as host/a"},
 		"pass":      {func(s *Status) { s.Error = "x" }, "retried: x"},
 		"not ready": {func(s *Status) { s.Ready = false }, "a complete state yet"},
+		"hung":      {func(s *Status) { s.Proxy.Workers[0].SeenMs = 16_000 }, "worker 8 hangs"},
 		"worker":    {func(s *Status) { s.Proxy.Workers[0].Errors = []string{"a", "b"} }, "worker 8 reports 2 errors"},
 		"processes": {func(s *Status) {
 			s.BinaryVersion, s.VIPProcess, s.StreamProcess = s.Version, &Process{Version: s.Version}, &Process{Version: s.Version}

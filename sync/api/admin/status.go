@@ -132,6 +132,9 @@ type Worker struct {
 	Errors     []string `json:"errors,omitempty"`
 }
 
+// hungAfter is above the age at which the proxy drops the report of a worker that is leaving.
+const hungAfter = 15 * time.Second
+
 // StateLog is the pushed state on disk, from which the proxy starts without the daemon.
 type StateLog struct {
 	Revision  uint64 `json:"revision"`
@@ -278,6 +281,7 @@ func (s Status) Degraded() []string {
 	add(len(s.TooLarge) > 0, "%d objects are too large for the proxy, such as %s", len(s.TooLarge), first(s.TooLarge))
 	for _, w := range s.Proxy.Workers {
 		add(len(w.Errors) > 0, "worker %d reports %d errors", w.PID, len(w.Errors))
+		add(w.SeenMs > hungAfter.Milliseconds(), "worker %d hangs, and so do its connections: run `kill -KILL %[1]d`, and nginx replaces it", w.PID)
 	}
 	add(s.StateLog.Error != "", "the state log cannot be written: %s", s.StateLog.Error)
 	for _, fault := range s.processFaults() {
