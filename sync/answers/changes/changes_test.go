@@ -97,7 +97,7 @@ func TestPorts(t *testing.T) {
 	for _, retry := range []bool{false, false, true} {
 		h.Ports(time.Time{}, []*model.Stream{same, {Transport: model.TCP, Retry: retry}})
 	}
-	if all := h.List(Routing); len(all) != 1 || all[0].Objects != 1 || !strings.Contains(details(t, h, 1), "+ tries another peer") {
+	if all := h.List(Routing); len(all) != 1 || all[0].Objects != 1 || !strings.Contains(details(t, h, 1), "+ tries another endpoint") {
 		t.Errorf("%+v", all)
 	}
 }
