@@ -333,9 +333,7 @@ func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
 			if got := b.Members(); len(got) != 2 || got[0].Address != a.Address() {
 				t.Errorf("b knows %+v, want the old a", got)
 			}
-			if !strings.Contains(c.log.String(), a.Address().String()) {
-				t.Errorf("the newcomer's log does not say whose name it has:\n%s", c.log)
-			}
+			netns.Eventually(t, patience, "the newcomer logs whose name it has", func() bool { return strings.Contains(c.log.String(), a.Address().String()) })
 			c.stop() // it must not take the name of the old one away by leaving
 			if got := b.names(); got != "a b" {
 				t.Errorf("after the newcomer has stopped b knows %s", got)
