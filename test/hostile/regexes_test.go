@@ -56,7 +56,7 @@ func TestManySlowRegexes(t *testing.T) {
 	g.Write("slow.yaml", ingress("paths", "paths.test", paths...)+
 		ingress("snippet", "snippet.test", prefix("/", "good"), annotated("configuration-snippet", snippet.String())))
 	g.Settle(g.t)
-	long := "/" + strings.Repeat("a", 4000)
+	long := "/" + strings.Repeat("a", 4000) + "-0123456789" // PCRE2 would see at once that a digit is missing
 	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
 		g.wants(host, long, want)
 		g.wants(host, "/short", "200 good")
