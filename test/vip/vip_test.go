@@ -26,6 +26,8 @@ func TestVIP(t *testing.T) {
 	product.LookAt(t, "vip")
 	proxy := lab.Assemble(t, headgate)
 	t.Run("busy machine", func(t *testing.T) { busy(t, proxy) }) // alone: it takes all of the CPU
+	// Alone, too: the cleanup and the requests must fit into the two seconds for which connections are forwarded.
+	t.Run("connections under way when the speaker is killed", func(t *testing.T) { underWay(t, proxy) })
 	for _, c := range []struct {
 		name string
 		test func(t *testing.T, proxy *lab.Proxy)
@@ -36,7 +38,6 @@ func TestVIP(t *testing.T) {
 		{"three hosts start at once", startAtOnce},
 		{"five hosts", fiveHosts},
 		{"speaker killed", speakerKilled},
-		{"connections under way when the speaker is killed", underWay},
 		{"everything killed", everythingKilled},
 		{"alone", alone},
 		{"killed at random instants", killedAtRandom},
