@@ -243,7 +243,7 @@ func (g *gateway) messages() map[string]string {
 	return byName
 }
 
-// startPlainNginx pastes the snippets where ingress-nginx does, and returns the address.
+// startPlainNginx pastes the snippets where ingress-nginx does, and returns the address. It is Debian's, whichever proxy is under test.
 func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) string {
 	t, dir, address := g.t, g.t.TempDir(), product.FreeAddress(g.t)
 	conf := fmt.Sprintf(`daemon off; master_process off; pid pid; events {} http {
@@ -255,7 +255,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 			address, strings.Join(c.hosts, " "), c.snippets[snippet.Server], c.path, c.snippets[snippet.Configuration])
 	}
 	product.Must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600))
-	cmd, log := exec.CommandContext(t.Context(), product.Proxy(), "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;"), &product.Log{}
+	cmd, log := exec.CommandContext(t.Context(), "/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;"), &product.Log{}
 	cmd.Stderr = log
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
