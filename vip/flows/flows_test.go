@@ -609,9 +609,11 @@ func TestAllExpiresByItself(t *testing.T) {
 		}
 		l.old.keep(short)
 		l.fresh.forward(n.old.Addr(), short)
+		deadline := time.Now().Add(short)
 		l.old.flows.Close() // both processes are gone
 		l.fresh.flows.Close()
 		netns.Eventually(t, limit, "the loopback loses the VIP", func() bool { return len(l.old.Addresses(t, "lo")) == 2 })
+		time.Sleep(time.Until(deadline)) // on a busy machine, the forwarding began well after the keeping
 		sent := l.fresh.sentOn()
 		if got := alive(before, 300*time.Millisecond); got != 0 {
 			t.Errorf("%d flows live after the deadline", got)
