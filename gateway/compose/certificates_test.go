@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
 )
 
@@ -94,7 +95,7 @@ func TestParseCertificateRefuses(t *testing.T) {
 	ecKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	weak := tlsSecret("weak", must(rsa.GenerateKey(rand.Reader, 1024)), time.Hour, time.Hour, "a.example")
 	many := tlsSecret("many", ecKey, time.Hour, time.Hour, "a.example")
-	many.Data["tls.crt"] = []byte(strings.Repeat(string(many.Data["tls.crt"]), maxChain+1))
+	many.Data["tls.crt"] = []byte(strings.Repeat(string(many.Data["tls.crt"]), 17))
 	keyInChain := tlsSecret("key", ecKey, time.Hour, time.Hour, "a.example")
 	keyInChain.Data["tls.crt"] = append(keyInChain.Data["tls.crt"], keyInChain.Data["tls.key"]...)
 	torn := tlsSecret("torn", ecKey, time.Hour, time.Hour, "a.example")
@@ -165,10 +166,11 @@ func TestPEMAsPeopleSaveIt(t *testing.T) {
 			t.Errorf("%s: the CAs and revocation lists are not read whole: %v", name, a.err)
 		}
 	}
-	if got, err := parseCRLs(der); err != nil || got != crl {
+	if got, err := pki.RevocationLists(der); err != nil || got != crl {
 		t.Errorf("a revocation list in DER: %v", err)
 	}
-	if _, err := parseChain([]byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))); err == nil || !strings.Contains(err.Error(), "damaged") {
+	clean.Data["tls.crt"] = []byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))
+	if _, err := parseCertificate(clean); err == nil || !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("a damaged intermediate: %v", err)
 	}
 }

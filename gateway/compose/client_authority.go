@@ -2,11 +2,10 @@ package compose
 
 import (
 	"crypto/sha256"
-	"crypto/x509"
 	"encoding/hex"
-	"encoding/pem"
 	"fmt"
 
+	"headgate/gateway/pki"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -21,33 +20,12 @@ type authority struct {
 }
 
 func parseAuthority(s *snapshot.Secret) *authority {
-	ca, err := parseCAs(s.Data["ca.crt"])
+	ca, err := pki.Authorities(s.Data["ca.crt"])
 	if err != nil {
-		return &authority{src: s, err: fmt.Errorf("ca.crt %w", err)}
+		return &authority{src: s, err: err}
 	}
-	crl, err := parseCRLs(s.Data["ca.crl"])
+	crl, err := pki.RevocationLists(s.Data["ca.crl"])
 	return &authority{src: s, ca: string(ca), crl: crl, hash: hashOfTexts(string(ca), crl), err: err}
-}
-
-// parseCRLs reads revocation lists in PEM, or a single one in DER.
-func parseCRLs(data []byte) (string, error) {
-	const sequence = 0x30 // the first byte of DER
-	blocks, err := pemBlocks(data)
-	if err != nil && data[0] != sequence {
-		return "", fmt.Errorf("ca.crl %w", err)
-	}
-	if len(blocks) == 0 && len(data) > 0 {
-		blocks = []*pem.Block{{Bytes: data}}
-	}
-	var out []byte
-	for i, block := range blocks {
-		//nolint:staticcheck // ParseRevocationList refuses version 1, which "openssl ca -gencrl" writes without a crlnumber
-		if _, err := x509.ParseDERCRL(block.Bytes); err != nil {
-			return "", fmt.Errorf("list %d in ca.crl cannot be read; write revocation lists in PEM", i+1)
-		}
-		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: block.Bytes})...)
-	}
-	return string(out), nil
 }
 
 // authorityOf reads the Secret that a version names for client certificates, or reports why it cannot and returns nil.

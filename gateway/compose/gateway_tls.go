@@ -8,6 +8,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/pki"
 )
 
 // These keep a listener and its authorities within one pushed object each.
@@ -70,7 +71,7 @@ func (g *gatewayBuild) readAuthorities(l *placedListener, f *claim.ListenerFault
 	for _, bundle := range l.Clients.Bundles {
 		switch a := g.readBundle(bundle.PEM); {
 		case a.err != nil:
-			f.Authority = fmt.Sprintf("%s cannot verify clients: ca.crt %v", bundle.From, a.err)
+			f.Authority = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, a.err)
 		case size+len(a.ca) > maxAuthorityBytes:
 			f.Authority = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some", bundle.From, maxAuthorityBytes>>10)
 		default:
@@ -92,7 +93,7 @@ func (g *gatewayBuild) readAuthorities(l *placedListener, f *claim.ListenerFault
 func (g *gatewayBuild) readBundle(text string) *authority {
 	a := cmp.Or(g.bundles[text], g.gateways.bundles[text])
 	if a == nil {
-		ca, err := parseCAs([]byte(text))
+		ca, err := pki.Authorities([]byte(text))
 		a = &authority{ca: string(ca), hash: hashOfTexts(string(ca)), err: err}
 	}
 	g.bundles[text] = a

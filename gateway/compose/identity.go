@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,13 +13,10 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/pki"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
 )
-
-// maxCAs bounds ca.crt: a bundle of a whole operating system holds about 150.
-const maxCAs = 300
 
 // peerSecret is what a Secret of proxy-ssl-secret holds, written again in PEM.
 type peerSecret struct {
@@ -50,76 +45,22 @@ func parsePeerSecret(s *snapshot.Secret) (*peerSecret, error) {
 	out := &peerSecret{}
 	hasCertificate := len(s.Data["tls.crt"]) > 0 || len(s.Data["tls.key"]) > 0
 	if hasCertificate {
-		if err := out.readCertificate(s); err != nil {
+		pair, err := pki.ParsePair(s.Data)
+		if err != nil {
 			return nil, err
 		}
+		out.certificate, out.key = pki.CertificatesPEM(pair.Chain), pki.KeyPEM(pair.Key)
 	}
 	if len(s.Data["ca.crt"]) > 0 {
-		cas, err := parseCAs(s.Data["ca.crt"])
+		cas, err := pki.Authorities(s.Data["ca.crt"])
 		if err != nil {
-			return nil, fmt.Errorf("ca.crt %w", err)
+			return nil, err
 		}
 		out.ca = cas
 	} else if !hasCertificate {
 		return nil, errors.New("it holds neither tls.crt with tls.key nor ca.crt; write at least one of the two")
 	}
 	return out, nil
-}
-
-func (p *peerSecret) readCertificate(s *snapshot.Secret) error {
-	chain, err := parseChain(s.Data["tls.crt"])
-	if err != nil {
-		return fmt.Errorf("tls.crt %w", err)
-	}
-	key, err := parseKey(s.Data["tls.key"])
-	if err != nil {
-		return fmt.Errorf("tls.key %w", err)
-	}
-	if err := checkFit(chain, key); err != nil {
-		return err
-	}
-	der, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return errors.New("tls.key holds a kind of key that cannot be used; write an RSA, ECDSA or Ed25519 key")
-	}
-	p.certificate = encodeChain(chain)
-	p.key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
-	return nil
-}
-
-// parseCAs reads a bundle. Unlike a chain it may be long, and nobody checks the strength of what stands in it but
-// the peer's certificate itself.
-func parseCAs(data []byte) ([]byte, error) {
-	blocks, err := pemBlocks(data)
-	if err != nil {
-		return nil, err
-	}
-	var all []*x509.Certificate
-	for _, block := range blocks {
-		if block.Type != "CERTIFICATE" {
-			return nil, fmt.Errorf("holds a PEM block %s; write only certificates there", textfile.Label(block))
-		}
-		if len(all) == maxCAs {
-			return nil, fmt.Errorf("holds more than %d certificates; write only those that peers' certificates come from", maxCAs)
-		}
-		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fmt.Errorf("holds a certificate that cannot be read (number %d); %s", len(all)+1, rewriteCertificate)
-		}
-		all = append(all, c)
-	}
-	if len(all) == 0 {
-		return nil, errors.New("holds no PEM block CERTIFICATE; write the authorities in PEM")
-	}
-	return encodeChain(all), nil
-}
-
-func encodeChain(chain []*x509.Certificate) []byte {
-	var out []byte
-	for _, c := range chain {
-		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
-	}
-	return out
 }
 
 // peerState is what is known of one version of a Secret.

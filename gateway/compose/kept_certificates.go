@@ -1,10 +1,10 @@
 package compose
 
 import (
-	"encoding/pem"
 	"maps"
 	"slices"
 
+	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
 )
 
@@ -12,10 +12,7 @@ import (
 func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certificate) {
 	kept := g.gateways.kept[key]
 	if kept == nil {
-		kept = &KeptSecret{Key: key, PrivateKey: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: c.model.Key})}
-		for _, der := range c.model.Chain {
-			kept.Certificate = append(kept.Certificate, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
-		}
+		kept = &KeptSecret{Key: key, Certificate: pki.CertificatesPEM(c.model.Chain), PrivateKey: pki.KeyPEM(c.model.Key)}
 	}
 	g.kept[key] = kept
 }

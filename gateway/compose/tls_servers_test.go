@@ -45,14 +45,6 @@ func TestServersAreShared(t *testing.T) {
 	check(nil, 0, "")
 }
 
-func TestDamagedRevocationLists(t *testing.T) {
-	for _, text := range []string{"x", "-----BEGIN X509 CRL-----\n!\n", "-----BEGIN X509 CRL-----\neA==\n-----END X509 CRL-----\n"} {
-		if _, err := parseCRLs([]byte(text)); err == nil {
-			t.Errorf("%q is accepted", text)
-		}
-	}
-}
-
 func TestServersBoundProfiles(t *testing.T) {
 	wishes := map[string]map[model.Profile]int{}
 	ask := func(namespace string, first, count uint16) {

@@ -2,10 +2,7 @@ package textfile
 
 import (
 	"bytes"
-	"crypto/tls"
 	"encoding/pem"
-	"errors"
-	"fmt"
 	"regexp"
 )
 
@@ -68,22 +65,6 @@ func PEM(data []byte) ([]byte, error) {
 		text = append(text, pem.EncodeToMemory(block)...)
 	}
 	return text, err
-}
-
-// KeyPair is tls.X509KeyPair for files as people save them.
-func KeyPair(certificate, key []byte) (tls.Certificate, error) {
-	certificate, err := PEM(certificate)
-	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("the certificate, %w", err)
-	}
-	if key, err = PEM(key); err != nil {
-		return tls.Certificate{}, fmt.Errorf("the key, %w", err)
-	}
-	pair, err := tls.X509KeyPair(certificate, key)
-	if err != nil { // the parsers' errors may quote the key
-		return pair, errors.New("there is no certificate with its private key: write both in PEM, without a pass phrase")
-	}
-	return pair, nil
 }
 
 var knownLabel = regexp.MustCompile(`^((RSA |EC |DSA |OPENSSH |ENCRYPTED )?(PRIVATE|PUBLIC) KEY|(EC|DH) PARAMETERS|(TRUSTED )?CERTIFICATE|(NEW )?CERTIFICATE REQUEST|X509 CRL|PKCS7)$`)

@@ -2,15 +2,13 @@ package gatewayapi
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/model"
+	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
 )
 
 // Both are pushed in one record, and each worker parses them.
@@ -57,18 +55,9 @@ func (b policyBundle) authorities(room int) (all []byte, why string) {
 	if len(text) > room || len(text) == 0 && b.configMap != nil && b.configMap.TooLarge {
 		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes>>10)
 	}
-	blocks, err := textfile.Blocks(text)
+	all, err := pki.LenientAuthorities(text)
 	if err != nil {
-		return nil, "ca.crt is not PEM: " + err.Error()
-	}
-	for i, block := range blocks {
-		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-			return nil, fmt.Sprintf("PEM block %d of ca.crt is not a valid certificate; write only certificates there", i+1)
-		}
-		all = appendCertificate(all, block.Bytes)
-	}
-	if len(all) == 0 {
-		return nil, "it has no certificate in ca.crt; write the authorities there in PEM"
+		return nil, err.Error()
 	}
 	return all, ""
 }
@@ -89,23 +78,12 @@ func joinBundles(bundles []policyBundle) (all []byte, first *fault) {
 	return all, first
 }
 
-func appendCertificate(to, der []byte) []byte {
-	return append(to, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
-}
-
 // withClientCertificate returns nil if the Secret cannot be used.
 func withClientCertificate(t model.BackendTLS, secret *snapshot.Secret) *model.BackendTLS {
-	pair, err := textfile.KeyPair(secret.Data["tls.crt"], secret.Data["tls.key"])
+	pair, err := pki.ParseLenientPair(secret.Data)
 	if err != nil || len(secret.Data["tls.crt"]) > maxClientChainBytes {
 		return nil
 	}
-	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
-	if err != nil {
-		return nil
-	}
-	t.Key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
-	for _, der := range pair.Certificate {
-		t.Certificate = appendCertificate(t.Certificate, der)
-	}
+	t.Certificate, t.Key = pki.CertificatesPEM(pair.Chain), pki.KeyPEM(pair.Key)
 	return model.NewBackendTLS(t)
 }

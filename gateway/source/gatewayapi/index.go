@@ -14,7 +14,7 @@ type index struct {
 	grants   relation[string, *snapshot.ReferenceGrant]         // by namespace
 	targeted relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
 	sets     relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
-	keyPairs map[snapshot.Key]bool                              // by Secret: whether it holds a certificate and its key
+	keyPairs map[snapshot.Key]error                             // by Secret: why its certificate and key cannot be used, or nil
 
 	readPolicies map[*snapshot.BackendTLSPolicy]*readPolicy
 	foreign      foreignIndex
@@ -23,7 +23,7 @@ type index struct {
 func newIndex(s Source) *index {
 	return &index{
 		foreign:      foreignIndex{foreign.NewReader(s.AnnotationPrefix), s.IgnoreForeign, relation[snapshot.Key, *snapshot.ForeignPolicy]{}},
-		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairs: map[snapshot.Key]bool{},
+		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairs: map[snapshot.Key]error{},
 		readPolicies: map[*snapshot.BackendTLSPolicy]*readPolicy{},
 		grants:       relation[string, *snapshot.ReferenceGrant]{},
 		targeted:     relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},

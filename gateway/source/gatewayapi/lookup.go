@@ -9,9 +9,9 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/pki"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
 )
 
 // lookup reads other objects on behalf of one, which is evaluated again when they change. A missing object is nil.
@@ -135,12 +135,10 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 		return key, f
 	}
 	if _, known := l.index.keyPairs[key]; !known {
-		data := find(l.index.last.Secrets, key).Data
-		_, err := textfile.KeyPair(data["tls.crt"], data["tls.key"])
-		l.index.keyPairs[key] = err == nil
+		_, l.index.keyPairs[key] = pki.ParseLenientPair(find(l.index.last.Secrets, key).Data)
 	}
-	if !l.index.keyPairs[key] {
-		return key, newFault(field, invalid, fmt.Sprintf("Secret %s cannot be used; write a certificate into tls.crt and its key into tls.key, both in PEM", key))
+	if err := l.index.keyPairs[key]; err != nil {
+		return key, newFault(field, invalid, fmt.Sprintf("Secret %s cannot be used; %v", key, err))
 	}
 	return key, nil
 }

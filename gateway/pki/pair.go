@@ -1,0 +1,168 @@
+package pki
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"strings"
+
+	"headgate/gateway/textfile"
+)
+
+// The limits of a TLS Secret. The longest chains in use have four certificates of 2 KiB.
+const (
+	maxChainBytes = 128 << 10
+	maxKeyBytes   = 16 << 10 // an RSA key of 16384 bits, the most that OpenSSL takes
+	maxChain      = 16
+	minRSABits    = 2048 // OpenSSL at its usual security level 2 refuses less
+)
+
+var errKindOfKey = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
+
+// Pair is a chain of certificates and the private key of the first.
+type Pair struct {
+	Leaf  *x509.Certificate
+	Chain [][]byte // DER
+	Key   []byte   // PKCS #8
+}
+
+// ParsePair reads tls.crt and tls.key. It refuses what OpenSSL would refuse to load.
+func ParsePair(data map[string][]byte) (Pair, error) {
+	chain, err := parseChain(data["tls.crt"])
+	if err != nil {
+		return Pair{}, fmt.Errorf("tls.crt %w", err)
+	}
+	key, err := parseKey(data["tls.key"])
+	if err != nil {
+		return Pair{}, fmt.Errorf("tls.key %w", err)
+	}
+	if err := checkFit(chain, key); err != nil {
+		return Pair{}, err
+	}
+	return newPair(chain[0], rawOf(chain), key)
+}
+
+// ParseLenientPair reads tls.crt and tls.key as crypto/tls does: it skips other blocks in the chain, and accepts weak certificates.
+func ParseLenientPair(data map[string][]byte) (Pair, error) {
+	chain, chainErr := textfile.PEM(data["tls.crt"])
+	key, keyErr := textfile.PEM(data["tls.key"])
+	pair, err := tls.X509KeyPair(chain, key)
+	if chainErr != nil || keyErr != nil || err != nil { // the last may quote the key
+		return Pair{}, errors.New("write a certificate into tls.crt and its key into tls.key, both in PEM")
+	}
+	return newPair(pair.Leaf, pair.Certificate, pair.PrivateKey)
+}
+
+func newPair(leaf *x509.Certificate, chain [][]byte, key crypto.PrivateKey) (Pair, error) {
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return Pair{}, fmt.Errorf("tls.key %w", errKindOfKey)
+	}
+	return Pair{Leaf: leaf, Chain: chain, Key: der}, nil
+}
+
+func parseChain(data []byte) ([]*x509.Certificate, error) {
+	const wanted = "the certificate chain in PEM, the leaf first"
+	switch {
+	case len(data) == 0:
+		return nil, errors.New("is missing; write " + wanted)
+	case len(data) > maxChainBytes:
+		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
+	}
+	chain, err := listRules{most: maxChain, ifEmpty: wanted, ifLong: "the leaf and its intermediates only"}.parse(data)
+	for i, c := range chain {
+		if err := checkStrength(c); err != nil {
+			return nil, fmt.Errorf("holds a certificate (number %d) that OpenSSL refuses: %w", i+1, err)
+		}
+	}
+	return chain, err
+}
+
+// checkStrength refuses what OpenSSL would refuse when the proxy loads it (SSL_CTX_set_security_level(3),
+// level 2): the handshake would then fail instead of serving the default certificate.
+func checkStrength(c *x509.Certificate) error {
+	if key, ok := c.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < minRSABits {
+		return fmt.Errorf("its RSA key has %d bits; use at least %d", key.N.BitLen(), minRSABits)
+	}
+	if bytes.Equal(c.RawSubject, c.RawIssuer) {
+		return nil // nobody checks the signature of a root
+	}
+	//nolint:exhaustive // the weak ones are listed; what else there is, is accepted.
+	switch c.SignatureAlgorithm {
+	case x509.MD2WithRSA, x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1:
+		return fmt.Errorf("it is signed with %s; use SHA-256 or better", c.SignatureAlgorithm)
+	}
+	return nil
+}
+
+func parseKey(data []byte) (crypto.Signer, error) {
+	switch {
+	case len(data) == 0:
+		return nil, errors.New("is missing; write the private key in PEM")
+	case len(data) > maxKeyBytes:
+		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxKeyBytes)
+	}
+	blocks, err := pemBlocks(data)
+	if err != nil {
+		return nil, err
+	}
+	for _, block := range blocks {
+		switch {
+		case block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"):
+			return nil, errors.New("is encrypted; write it without a pass phrase")
+		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
+			return parseKeyBlock(block)
+		}
+	}
+	return nil, errors.New("holds no PEM block of a private key; write the private key in PEM")
+}
+
+func parseKeyBlock(block *pem.Block) (crypto.Signer, error) {
+	var key any
+	var err error
+	switch block.Type {
+	case "RSA PRIVATE KEY":
+		key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
+	case "EC PRIVATE KEY":
+		key, err = x509.ParseECPrivateKey(block.Bytes)
+	default:
+		key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
+	}
+	if err != nil {
+		// What the parser says could quote the key.
+		return nil, fmt.Errorf("holds a PEM block %s that cannot be read; write the key as openssl wrote it", textfile.Label(block))
+	}
+	switch key := key.(type) {
+	case *rsa.PrivateKey:
+		return key, nil
+	case *ecdsa.PrivateKey:
+		return key, nil
+	case ed25519.PrivateKey:
+		return key, nil
+	}
+	return nil, errKindOfKey
+}
+
+// checkFit makes sure that the key belongs to the first certificate.
+func checkFit(chain []*x509.Certificate, key crypto.Signer) error {
+	public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
+	if !ok {
+		return fmt.Errorf("tls.key %w", errKindOfKey)
+	}
+	if public.Equal(chain[0].PublicKey) {
+		return nil
+	}
+	for _, c := range chain[1:] {
+		if public.Equal(c.PublicKey) {
+			return errors.New("tls.crt holds the certificate of tls.key, but not at its beginning; write the leaf first, then its intermediates")
+		}
+	}
+	return errors.New("tls.key does not belong to the certificate in tls.crt; write the key that the certificate was made for")
+}

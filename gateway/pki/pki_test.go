@@ -1,0 +1,67 @@
+package pki
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"math/big"
+	"testing"
+)
+
+// selfSigned returns a certificate and its key in PEM.
+func selfSigned(t *testing.T) (certificate, key []byte) {
+	t.Helper()
+	private := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pair, err := newPair(nil, [][]byte{der}, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return CertificatesPEM(pair.Chain), KeyPEM(pair.Key)
+}
+
+func TestAuthorities(t *testing.T) {
+	one, key := selfSigned(t)
+	most, tooMany := bytes.Repeat(one, maxAuthorities), bytes.Repeat(one, maxAuthorities+1)
+	for name, c := range map[string]struct{ text, strict, lenient []byte }{
+		"with a comment": {append([]byte("# ours\n"), one...), one, one},
+		"the most":       {most, most, most},
+		"too many":       {tooMany, nil, tooMany},
+		"another label":  {bytes.ReplaceAll(one, []byte("CERTIFICATE"), []byte("TRUSTED CERTIFICATE")), nil, one},
+		"with a key":     {append(key, one...), nil, nil},
+		"damaged":        {CertificatesPEM([][]byte{{1}}), nil, nil},
+		"empty":          {nil, nil, nil},
+	} {
+		if got, err := Authorities(c.text); !bytes.Equal(got, c.strict) || (err == nil) != (got != nil) {
+			t.Errorf("%s: Authorities returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.strict))
+		}
+		if got, err := LenientAuthorities(c.text); !bytes.Equal(got, c.lenient) || (err == nil) != (got != nil) {
+			t.Errorf("%s: LenientAuthorities returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.lenient))
+		}
+	}
+}
+
+func TestKeyInTheChain(t *testing.T) {
+	certificate, key := selfSigned(t)
+	data := map[string][]byte{"tls.crt": append(certificate, key...), "tls.key": key}
+	if _, err := ParsePair(data); err == nil {
+		t.Error("ParsePair accepts it")
+	}
+	pair, err := ParseLenientPair(data)
+	if err != nil || !bytes.Equal(CertificatesPEM(pair.Chain), certificate) || !bytes.Equal(KeyPEM(pair.Key), key) {
+		t.Errorf("ParseLenientPair returns %d certificates and %v, want the certificate alone, and its key", len(pair.Chain), err)
+	}
+}
+
+func TestDamagedRevocationLists(t *testing.T) {
+	for _, text := range []string{"x", "-----BEGIN X509 CRL-----\n!\n", "-----BEGIN X509 CRL-----\neA==\n-----END X509 CRL-----\n"} {
+		if _, err := RevocationLists([]byte(text)); err == nil {
+			t.Errorf("%q is accepted", text)
+		}
+	}
+}
