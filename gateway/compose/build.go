@@ -138,7 +138,7 @@ type memory struct {
 	certificates map[snapshot.Key]*certificate // by Secret: the newest that was good
 	verdicts     map[string]string             // by regex: "" or the proxy's error
 	rejected     map[string]string             // by profile name: why
-	peers        map[snapshot.Key]*peerSecret  // by Secret: the newest that was good
+	peers        map[snapshot.Key]*KeptSecret  // by Secret: the newest that was good
 	// services are the last good annotations by Service.
 	services map[snapshot.Key]*servicePolicy
 	// leasedHere are the addresses of this host that come from leases, present or past. Neither list is changed in place.
@@ -156,7 +156,7 @@ func newMemory() memory {
 		certificates: map[snapshot.Key]*certificate{},
 		verdicts:     map[string]string{},
 		rejected:     map[string]string{},
-		peers:        map[snapshot.Key]*peerSecret{},
+		peers:        map[snapshot.Key]*KeptSecret{},
 		services:     map[snapshot.Key]*servicePolicy{},
 	}
 }

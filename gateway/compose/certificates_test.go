@@ -162,8 +162,8 @@ func TestPEMAsPeopleSaveIt(t *testing.T) {
 		if c, err := parseCertificate(s); err != nil || len(c.model.Chain) != 2 {
 			t.Errorf("%s: the chain is not read whole: %v", name, err)
 		}
-		if a := parseAuthority(s); a.err != nil || a.ca != leaf+leaf || a.crl != crl+crl {
-			t.Errorf("%s: the CAs and revocation lists are not read whole: %v", name, a.err)
+		if a, err := parseAuthority(s); err != nil || a.ca != leaf+leaf || a.crl != crl+crl {
+			t.Errorf("%s: the CAs and revocation lists are not read whole: %v", name, err)
 		}
 	}
 	if got, err := pki.RevocationLists(der); err != nil || got != crl {

@@ -16,16 +16,15 @@ type authority struct {
 	src     *snapshot.Secret
 	ca, crl string // PEM, written again
 	hash    string // of both
-	err     error
 }
 
-func parseAuthority(s *snapshot.Secret) *authority {
+func parseAuthority(s *snapshot.Secret) (*authority, error) {
 	ca, err := pki.Authorities(s.Data["ca.crt"])
 	if err != nil {
-		return &authority{src: s, err: err}
+		return nil, err
 	}
 	crl, err := pki.RevocationLists(s.Data["ca.crl"])
-	return &authority{src: s, ca: string(ca), crl: crl, hash: hashOfTexts(string(ca), crl), err: err}
+	return &authority{src: s, ca: string(ca), crl: crl, hash: hashOfTexts(string(ca), crl)}, err
 }
 
 // authorityOf reads the Secret that a version names for client certificates, or reports why it cannot and returns nil.
@@ -49,16 +48,12 @@ func (h *hostBuild) authorityOf(v *version) *authority {
 		h.refuseCertificates(v, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
 		return nil
 	}
-	a := h.servers.authorities[key]
-	if a == nil || a.src != src {
-		a = parseAuthority(src)
-		h.servers.authorities[key] = a
-	}
+	a := h.servers.authorities.of(src, parseAuthority)
 	if a.err != nil {
 		h.refuseCertificates(v, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, a.err))
 		return nil
 	}
-	return a
+	return a.value
 }
 
 func (h *hostBuild) refuseCertificates(v *version, reason problem.Reason, message string) {

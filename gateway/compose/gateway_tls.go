@@ -89,12 +89,18 @@ func (g *gatewayBuild) readAuthorities(l *placedListener, f *claim.ListenerFault
 	l.served.Clients = &model.ClientAuthorities{ID: id, PEM: g.joined[id], Optional: l.Clients.Optional}
 }
 
+// clientBundle is what one ca.crt of a listener comes to.
+type clientBundle struct {
+	ca, hash string
+	err      error
+}
+
 // readBundle parses a text once.
-func (g *gatewayBuild) readBundle(text string) *authority {
+func (g *gatewayBuild) readBundle(text string) *clientBundle {
 	a := cmp.Or(g.bundles[text], g.gateways.bundles[text])
 	if a == nil {
 		ca, err := pki.Authorities([]byte(text))
-		a = &authority{ca: string(ca), hash: hashOfTexts(string(ca)), err: err}
+		a = &clientBundle{ca: string(ca), hash: hashOfTexts(string(ca)), err: err}
 	}
 	g.bundles[text] = a
 	return a

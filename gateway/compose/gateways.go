@@ -33,7 +33,7 @@ type gatewayParts struct {
 	// seenSecrets were looked at, and the certificates of pushed are in the model.
 	seenSecrets, pushed map[snapshot.Key]struct{}
 	kept                map[snapshot.Key]*KeptSecret // see Kept.Certificates
-	bundles             map[string]*authority        // by their text
+	bundles             map[string]*clientBundle     // by their text
 	refused             map[netip.AddrPort]string
 	forwarded, udp      []netip.AddrPort
 }
@@ -75,7 +75,7 @@ func (b *Builder) placeListeners() {
 	}
 	g := &gatewayBuild{Builder: b, shares: listenerShares{}, gatewayParts: gatewayParts{
 		placements: map[snapshot.Key]*claim.Placement{}, placed: map[model.ListenerID]*placedListener{}, slots: slots{},
-		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*authority{},
+		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
 		refused: map[netip.AddrPort]string{}, kept: map[snapshot.Key]*KeptSecret{},
 	}}
 	g.leases, g.joined = map[claim.Key][]model.ServiceAddress{}, map[string]string{}

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
@@ -13,91 +12,9 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/pki"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
-
-// peerSecret is what a Secret of proxy-ssl-secret holds, written again in PEM.
-type peerSecret struct {
-	certificate, ca []byte
-	key             model.Secret
-	// verified is the newest version before that had authorities, for one that has none any more.
-	verified *peerSecret
-	kept     *KeptSecret // what keep gave
-}
-
-func (p *peerSecret) same(o *peerSecret) bool {
-	return bytes.Equal(p.certificate, o.certificate) && bytes.Equal(p.ca, o.ca) && bytes.Equal(p.key, o.key)
-}
-
-// withCA gives the newest version that has authorities, or nil.
-func (p *peerSecret) withCA() *peerSecret {
-	if p == nil || len(p.ca) > 0 {
-		return p
-	}
-	return p.verified
-}
-
-// parsePeerSecret reads tls.crt with tls.key, ca.crt, or all three. The error names the key of the Secret and what to
-// write, and never holds any of its bytes.
-func parsePeerSecret(s *snapshot.Secret) (*peerSecret, error) {
-	out := &peerSecret{}
-	hasCertificate := len(s.Data["tls.crt"]) > 0 || len(s.Data["tls.key"]) > 0
-	if hasCertificate {
-		pair, err := pki.ParsePair(s.Data)
-		if err != nil {
-			return nil, err
-		}
-		out.certificate, out.key = pki.CertificatesPEM(pair.Chain), pki.KeyPEM(pair.Key)
-	}
-	if len(s.Data["ca.crt"]) > 0 {
-		cas, err := pki.Authorities(s.Data["ca.crt"])
-		if err != nil {
-			return nil, err
-		}
-		out.ca = cas
-	} else if !hasCertificate {
-		return nil, errors.New("it holds neither tls.crt with tls.key nor ca.crt; write at least one of the two")
-	}
-	return out, nil
-}
-
-// peerState is what is known of one version of a Secret.
-type peerState struct {
-	src  *snapshot.Secret
-	good *peerSecret
-	err  error
-}
-
-// readPeerSecret gives the newest good version of a Secret, or nil, and what is wrong with the present one.
-func (b *Builder) readPeerSecret(key snapshot.Key) (*peerSecret, error) {
-	src := b.inputs.secrets[key]
-	if src == nil {
-		delete(b.peerSecrets, key)
-		return b.memory.peers[key], errNoSecret
-	}
-	state := b.peerSecrets[key]
-	if state == nil || state.src != src {
-		state = &peerState{src: src}
-		state.good, state.err = parsePeerSecret(src)
-		b.peerSecrets[key] = state
-	}
-	last := b.memory.peers[key]
-	if state.err != nil {
-		return last, state.err
-	}
-	if last != nil && last.same(state.good) {
-		return last, nil
-	}
-	if len(state.good.ca) == 0 {
-		state.good.verified = last.withCA()
-	}
-	b.memory.peers[key] = state.good
-	return state.good, nil
-}
-
-var errNoSecret = errors.New("there is no such Secret")
 
 // identify sets the identity of a route that speaks TLS to its peers, or says why that cannot be.
 func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) string {
@@ -109,7 +26,7 @@ func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) stri
 	if t.Secret == "" {
 		unverified := *t
 		unverified.Verify = false
-		r.Profile.Identity = h.identity(&unverified, &peerSecret{}, ref).ID
+		r.Profile.Identity = h.identity(&unverified, &KeptSecret{}, ref).ID
 		return ""
 	}
 	key := snapshot.Key{Namespace: c.version.Meta.Namespace, Name: t.Secret}
@@ -133,7 +50,7 @@ func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) stri
 	return ""
 }
 
-func (h *hostBuild) notePeerSecret(c *candidate, key snapshot.Key, last *peerSecret, err error) {
+func (h *hostBuild) notePeerSecret(c *candidate, key snapshot.Key, last *KeptSecret, err error) {
 	field := c.version.Object.Setting("proxy-ssl-secret").Field
 	reason, message := problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err)
 	if errors.Is(err, errNoSecret) {
@@ -149,13 +66,13 @@ func (h *hostBuild) notePeerSecret(c *candidate, key snapshot.Key, last *peerSec
 }
 
 // identity makes the identity of a route, once for each host.
-func (h *hostBuild) identity(t *claim.PeerTLS, secret *peerSecret, ref upstreamRef) *model.Identity {
+func (h *hostBuild) identity(t *claim.PeerTLS, secret *KeptSecret, ref upstreamRef) *model.Identity {
 	i := &model.Identity{
-		Certificate: secret.certificate, Key: secret.key, Verify: t.Verify, Depth: usualAsZero(t.Depth, 1),
+		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey), Verify: t.Verify, Depth: usualAsZero(t.Depth, 1),
 		Name: t.Name, ServerName: t.ServerName, Protocols: t.Protocols, Ciphers: t.Ciphers,
 	}
 	if t.Verify {
-		i.CA = secret.ca
+		i.CA = secret.CA
 	} else {
 		i.Depth = 0
 	}
@@ -247,10 +164,4 @@ func (c *catalogue[K, T]) sorted() []*T {
 		}
 	}
 	return c.list
-}
-
-// forgetPeers drops the last good versions of Secrets that no host names any more.
-func (b *Builder) forgetPeers() {
-	maps.DeleteFunc(b.memory.peers, func(key snapshot.Key, _ *peerSecret) bool { return b.peerSecretUsers[key] == 0 })
-	maps.DeleteFunc(b.peerSecrets, func(key snapshot.Key, _ *peerState) bool { return b.peerSecretUsers[key] == 0 })
 }

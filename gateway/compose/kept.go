@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"headgate/gateway/claim"
@@ -31,7 +32,7 @@ type KeptService struct {
 	Annotations map[string]string
 }
 
-// KeptSecret is the last good version of a Secret for TLS, in PEM.
+// KeptSecret is the last good version of a Secret for TLS, in PEM. It is never changed once it is made.
 type KeptSecret struct {
 	snapshot.Key
 	Certificate []byte   `json:",omitempty"`
@@ -39,6 +40,16 @@ type KeptSecret struct {
 	CA          []byte   `json:",omitempty"`
 	// Verified is the newest version before that had authorities, for one that has none any more.
 	Verified *KeptSecret `json:",omitempty"`
+}
+
+// secret returns a Secret that holds the parts, so that they can be read again.
+func (k *KeptSecret) secret() *snapshot.Secret {
+	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
+	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: tlsSecretType, Data: data}
+}
+
+func sortedSecrets(secrets map[snapshot.Key]*KeptSecret) []*KeptSecret {
+	return slices.SortedFunc(maps.Values(secrets), func(a, b *KeptSecret) int { return a.Compare(b.Key) })
 }
 
 // KeptData is a private key. It is written in the clear by JSON, and by nothing else.
@@ -65,17 +76,13 @@ func (b *Builder) LastGood() Kept {
 			versions = append(versions, v)
 		}
 	}
-	k := Kept{Kept: b.keepVersions(versions), Certificates: b.keptCertificates(), Leases: b.memory.leases}
+	k := Kept{Kept: b.keepVersions(versions), PeerSecrets: sortedSecrets(b.memory.peers), Certificates: sortedSecrets(b.gateways.kept), Leases: b.memory.leases}
 	for key, last := range b.memory.services {
 		if last.of != b.inputs.services[key] {
 			k.Services = append(k.Services, last.kept)
 		}
 	}
-	for key, secret := range b.memory.peers {
-		k.PeerSecrets = append(k.PeerSecrets, secret.keep(key))
-	}
 	slices.SortFunc(k.Services, func(a, b *KeptService) int { return a.Compare(b.Key) })
-	slices.SortFunc(k.PeerSecrets, func(a, b *KeptSecret) int { return a.Compare(b.Key) })
 	return k
 }
 
@@ -96,7 +103,7 @@ func (b *Builder) Remember(k Kept) {
 		}
 	}
 	for _, v := range k.PeerSecrets {
-		if secret := v.restore(); secret != nil {
+		if secret := restorePeerSecret(v); secret != nil {
 			b.memory.peers[v.Key] = secret
 		}
 	}
@@ -127,30 +134,6 @@ func (b *Builder) restoreVersions(kept snapshot.Kept) []*version {
 		}
 	}
 	return versions
-}
-
-// keep gives the same for the same version.
-func (p *peerSecret) keep(key snapshot.Key) *KeptSecret {
-	if p.kept == nil {
-		p.kept = &KeptSecret{Key: key, Certificate: p.certificate, PrivateKey: KeptData(p.key), CA: p.ca}
-		if p.verified != nil {
-			p.kept.Verified = p.verified.keep(key)
-		}
-	}
-	return p.kept
-}
-
-// restore reads the parts again as if they stood in a Secret; nil when they are invalid.
-func (k *KeptSecret) restore() *peerSecret {
-	secret, err := parsePeerSecret(&snapshot.Secret{Data: snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}})
-	if err != nil {
-		return nil
-	}
-	secret.kept = k
-	if k.Verified != nil && len(k.CA) == 0 && len(k.Verified.CA) > 0 {
-		secret.verified = k.Verified.restore()
-	}
-	return secret
 }
 
 // standsFor reports whether a remembered version may stand for the present Service: not for another one of its name.

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"maps"
-	"slices"
 
 	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
@@ -17,14 +16,9 @@ func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certificate) {
 	g.kept[key] = kept
 }
 
-func (b *Builder) keptCertificates() []*KeptSecret {
-	return slices.SortedFunc(maps.Values(b.gateways.kept), func(x, y *KeptSecret) int { return x.Compare(y.Key) })
-}
-
 func (b *Builder) rememberCertificates(kept []*KeptSecret) {
 	for _, k := range kept {
-		data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey}
-		if c, err := parseCertificate(&snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: tlsSecretType, Data: data}); err == nil {
+		if c, err := parseCertificate(k.secret()); err == nil {
 			b.memory.certificates[k.Key] = c
 		}
 	}

@@ -41,7 +41,7 @@ type outputs struct {
 	upstreamsOfName    index[string, model.UpstreamID]
 
 	servicePolicies map[snapshot.Key]*claim.Balancing // of Services that have annotations
-	peerSecrets     map[snapshot.Key]*peerState
+	peerSecrets     parsedSecrets[*KeptSecret]
 	peerSecretUsers map[snapshot.Key]int // hosts
 	identities      catalogue[model.IdentityID, model.Identity]
 	fastcgis        catalogue[model.FastCGIID, model.FastCGI]
@@ -54,7 +54,7 @@ type outputs struct {
 	passthroughs    map[model.HostName]*passthrough
 	peerShares      peerShares
 
-	secrets             map[snapshot.Key]*secretState
+	secrets             parsedSecrets[*certificate]
 	certificateUsers    map[snapshot.Key]int // hosts, and the setting of the default certificate
 	kept                map[snapshot.Key]*model.Certificate
 	certificates        []*model.Certificate
@@ -84,7 +84,7 @@ func newOutputs() outputs {
 		changedBackends:     map[model.UpstreamID]*reach.Backend{},
 		upstreamsOfName:     index[string, model.UpstreamID]{},
 		servicePolicies:     map[snapshot.Key]*claim.Balancing{},
-		peerSecrets:         map[snapshot.Key]*peerState{},
+		peerSecrets:         parsedSecrets[*KeptSecret]{},
 		peerSecretUsers:     map[snapshot.Key]int{},
 		identities:          newCatalogue[model.IdentityID, model.Identity](),
 		fastcgis:            newCatalogue[model.FastCGIID, model.FastCGI](),
@@ -95,7 +95,7 @@ func newOutputs() outputs {
 		wishes:              newProfileWishes(),
 		passthroughs:        map[model.HostName]*passthrough{},
 		servers:             newTLSServers(),
-		secrets:             map[snapshot.Key]*secretState{},
+		secrets:             parsedSecrets[*certificate]{},
 		certificateUsers:    map[snapshot.Key]int{},
 		kept:                map[snapshot.Key]*model.Certificate{},
 		certificatesChanged: true,

@@ -156,34 +156,21 @@ func (h *hostBuild) lookUp(key snapshot.Key) (*certificate, error) {
 	return h.readSecret(key)
 }
 
-// secretState is what is known of one Secret.
-type secretState struct {
-	src  *snapshot.Secret
-	good *certificate // of src
-	err  error
-}
-
 // readSecret parses a Secret once per version.
 func (b *Builder) readSecret(key snapshot.Key) (*certificate, error) {
 	src := b.inputs.secrets[key]
 	if src == nil {
 		return nil, nil
 	}
-	state := b.secrets[key]
-	if state == nil || state.src != src {
-		state = &secretState{src: src}
-		state.good, state.err = parseCertificate(src)
-		b.secrets[key] = state
+	parsed, last := b.secrets.of(src, parseCertificate), b.memory.certificates[key]
+	if parsed.err != nil {
+		return last, parsed.err
 	}
-	last := b.memory.certificates[key]
-	if state.err != nil {
-		return last, state.err
+	if last != nil && reflect.DeepEqual(last.model, parsed.value.model) {
+		parsed.value = last // the pointer stays when only metadata changed
 	}
-	if last != nil && reflect.DeepEqual(last.model, state.good.model) {
-		state.good = last // the pointer stays when only metadata changed
-	}
-	b.memory.certificates[key] = state.good
-	return state.good, nil
+	b.memory.certificates[key] = parsed.value
+	return parsed.value, nil
 }
 
 // checkCertificates collects the certificates that hosts use, and reports which are broken or out of time.

@@ -9,7 +9,6 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/fairshare"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 )
 
 // nginx.conf repeats every profile in every server, so servers are bounded, and many of them leave less room for profiles.
@@ -27,13 +26,13 @@ const (
 type tlsServers struct {
 	wanted      map[model.HostName]*serverWish
 	denied      map[model.HostName]bool
-	authorities map[snapshot.Key]*authority
+	authorities parsedSecrets[*authority]
 	changed     bool
 	list        model.HostTLS
 }
 
 func newTLSServers() tlsServers {
-	return tlsServers{wanted: map[model.HostName]*serverWish{}, authorities: map[snapshot.Key]*authority{}}
+	return tlsServers{wanted: map[model.HostName]*serverWish{}, authorities: parsedSecrets[*authority]{}}
 }
 
 // set notes what a host asks for after it was built; out is nil if it was removed.
@@ -54,7 +53,7 @@ func wildcardAbove(name model.HostName) model.HostName {
 // limitServers decides which hosts get their server, and builds those again for which that has changed.
 func (b *Builder) limitServers() {
 	s := &b.servers
-	maps.DeleteFunc(s.authorities, func(key snapshot.Key, _ *authority) bool { return b.peerSecretUsers[key] == 0 })
+	s.authorities.forgetUnused(b.peerSecretUsers)
 	if !s.changed {
 		return
 	}
