@@ -36,7 +36,7 @@ type Claim struct {
 	Newest *Claim
 
 	Listener Listener
-	// Hosts are sorted by name and hold each name once.
+	// Hosts are sorted and hold each key once. Either all of them have a listener, or none.
 	Hosts []Host
 	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
 	Root    *Path
@@ -77,8 +77,8 @@ type Pattern struct {
 func (c *Claim) Key() Key { return Key{c.Kind, c.Meta.Key} }
 
 // Host returns what the claim asks for a host, or nil.
-func (c *Claim) Host(name model.HostName) *Host {
-	at, found := FindHost(c.Hosts, name)
+func (c *Claim) Host(key model.HostKey) *Host {
+	at, found := FindHost(c.Hosts, key)
 	if !found {
 		return nil
 	}
@@ -86,8 +86,8 @@ func (c *Claim) Host(name model.HostName) *Host {
 }
 
 // FindHost returns the index at which a sorted list has the host, or would have it.
-func FindHost(hosts []Host, name model.HostName) (at int, found bool) {
-	return slices.BinarySearchFunc(hosts, name, func(h Host, n model.HostName) int { return cmp.Compare(h.Name, n) })
+func FindHost(hosts []Host, key model.HostKey) (at int, found bool) {
+	return slices.BinarySearchFunc(hosts, key, func(h Host, k model.HostKey) int { return h.Compare(k) })
 }
 
 // Problem makes a problem about a field of the object that is not served as written.

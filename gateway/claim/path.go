@@ -9,7 +9,7 @@ import (
 
 // Host holds the paths that one claim has for a host name.
 type Host struct {
-	Name  model.HostName
+	model.HostKey
 	Paths []Path
 	// Fallback serves what no path of the host matches, in any claim; may be nil.
 	Fallback *Path

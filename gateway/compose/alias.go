@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/filter/redirect"
@@ -51,11 +50,8 @@ func (in *inputs) dirtyAliases() {
 	}
 	var names []model.HostName
 	for name := range in.dirtyHosts {
-		if name.Scoped() {
-			continue // routes have no aliases
-		}
 		for _, e := range in.byHost[name] {
-			for _, alias := range e.served.Host(name).Aliases {
+			for _, alias := range e.served.Host(model.HostKey{Name: name}).Aliases {
 				names = append(names, alias.Name)
 			}
 		}
@@ -90,7 +86,7 @@ func (b *Builder) chooseAlias(name model.HostName, rules []*entry) *aliasClaim {
 			problems = append(problems, a.conflict(why))
 		}
 		if why != "" && !a.Redirect && !a.Withdrawn && a.entry.checks != "" {
-			rivals = append(rivals, rivalry{winner: name, loser: a.of, by: a.entry.served.Key()})
+			rivals = append(rivals, rivalry{winner: model.HostKey{Name: name}, loser: model.HostKey{Name: a.of}, by: a.entry.served.Key()})
 		}
 	}
 	b.gaps.setRivals(noteKey{"alias", string(name)}, rivals)
@@ -119,7 +115,7 @@ func (b *Builder) refuseAlias(a aliasClaim) string {
 	var others int64
 	for _, e := range entries {
 		if e != a.entry {
-			others += hostSize(e.served, e.served.Host(a.of)).served - hostBytes
+			others += hostSize(e.served, e.served.Host(model.HostKey{Name: a.of})).served - hostBytes
 		}
 	}
 	if others > aliasAllowance {
@@ -131,15 +127,14 @@ func (b *Builder) refuseAlias(a aliasClaim) string {
 // servedName is the name that clients ask for. Routes that depend on it cannot be shared between hosts.
 func (h *hostBuild) servedName() model.HostName {
 	h.named = true
-	name, _ := cmp.Or(h.alias, h.name).Split()
-	return name
+	return cmp.Or(h.alias, h.name)
 }
 
 // hasName compares with servedName. The answer is the same for all hosts of a route that has no such host.
 func (h *hostBuild) hasName(name model.HostName) bool {
-	if h.name.Scoped() {
-		hosts, scope := h.entries[0].served.Hosts, name.On("")
-		if at, _ := claim.FindHost(hosts, scope); at == len(hosts) || !strings.HasPrefix(string(hosts[at].Name), string(scope)) {
+	if h.listener != "" {
+		hosts := h.entries[0].served.Hosts
+		if at, _ := claim.FindHost(hosts, name.BeforeListeners()); at == len(hosts) || hosts[at].Name != name {
 			return false
 		}
 	}

@@ -203,7 +203,10 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.shareState()
 	b.preparseSecrets()
 	b.allocate()
-	touched := slices.DeleteFunc(slices.Collect(maps.Keys(b.inputs.dirtyHosts)), model.HostName.Scoped)
+	touched := make([]model.HostKey, 0, len(b.inputs.dirtyHosts))
+	for name := range b.inputs.dirtyHosts {
+		touched = append(touched, model.HostKey{Name: name})
+	}
 	b.markHosts()
 	touched = slices.AppendSeq(touched, b.buildHosts())
 	b.limitServers()
@@ -257,8 +260,8 @@ func (b *Builder) RejectProfile(profileName, why string) {
 		return
 	}
 	b.memory.rejected[profileName] = why
-	for name := range b.inputs.byHost {
-		b.inputs.dirtyHosts[name] = struct{}{}
+	for u := range b.units {
+		b.inputs.markUnit(u)
 	}
 }
 

@@ -62,7 +62,7 @@ func (h *hostBuild) matchCanaries(served []candidate) {
 		if e.closed != "" || !h.accepted(e.served) {
 			continue
 		}
-		host := e.served.Host(h.name)
+		host := e.served.Host(h.key())
 		for i := range host.Paths {
 			h.listCanary(h.candidate(e, &host.Paths[i]))
 		}

@@ -41,10 +41,10 @@ func (c *candidate) key() pathKey {
 // assignPaths lets the oldest object win each path; what a fallback serves comes after every
 // path that somebody wrote.
 func (h *hostBuild) assignPaths() []candidate {
-	candidates := make([]candidate, 0, len(h.entries[0].served.Host(h.name).Paths)) // most hosts have one claim
+	candidates := make([]candidate, 0, len(h.entries[0].served.Host(h.key()).Paths)) // most hosts have one claim
 	owners := map[pathKey]candidate{}
 	for _, e := range h.entries {
-		paths := e.served.Host(h.name).Paths
+		paths := e.served.Host(h.key()).Paths
 		for i := range paths {
 			c := h.candidate(e, &paths[i])
 			key := c.key()
@@ -71,7 +71,7 @@ func (h *hostBuild) candidate(e *entry, p *claim.Path) candidate {
 func (h *hostBuild) assignRest(candidates []candidate, owners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range h.entries {
-		fallback := e.served.Host(h.name).Fallback
+		fallback := e.served.Host(h.key()).Fallback
 		if fallback == nil {
 			continue
 		}

@@ -29,10 +29,7 @@ func (u *upstreamBuild) fromDashboard() {
 
 // refuses reports whether v, which may be nil, asks for the reserved host from another namespace.
 func (d Dashboard) refuses(v *version) bool {
-	return v != nil && d.excludes(v) && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool {
-		name, _ := h.Name.Split()
-		return name == d.Host
-	})
+	return v != nil && d.excludes(v) && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool { return h.Name == d.Host })
 }
 
 func (d Dashboard) excludes(v *version) bool {

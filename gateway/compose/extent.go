@@ -19,7 +19,7 @@ type rule struct {
 	literal bool
 }
 
-func rulesOf(host model.HostName, routes []*model.Route) []rule {
+func rulesOf(host model.HostKey, routes []*model.Route) []rule {
 	rules := make([]rule, 0, len(routes))
 	for i, r := range routes {
 		one := rule{Route: r, place: i, match: r.Match, text: model.Lower(r.Match.Path.Value), literal: true}
@@ -28,7 +28,7 @@ func rulesOf(host model.HostName, routes []*model.Route) []rule {
 		case model.PathPrefix:
 			one.text = strings.TrimRight(one.text, "/")
 		case model.PathRegex:
-			if host.Scoped() {
+			if host.Listener != "" {
 				path.Value = model.WholeRegex(path.Value)
 			}
 			var length int

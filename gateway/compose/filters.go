@@ -38,7 +38,7 @@ func (h *hostBuild) addFilters(c *candidate, r *model.Route) string {
 	h.addCanaries(c, r)
 	h.addDelivery(c, r)
 	r.Profile.Steps = len(r.Filters) > 0
-	if r.Profile.Steps && h.name.Scoped() {
+	if r.Profile.Steps && h.listener != "" {
 		r.Profile = forFilters(r.Profile)
 	}
 	return ""

@@ -16,23 +16,23 @@ import (
 // gapOutputs are the hosts whose routes may hide protected rules. Nearly every installation has none.
 type gapOutputs struct {
 	// suspects have withdrawn routes, or protected rules whose match another rule has won.
-	suspects map[model.HostName]struct{}
+	suspects map[model.HostKey]struct{}
 	// rivals are by the name that was contested, and by whom: "names" or "alias".
 	rivals map[noteKey][]rivalry
 	moved  bool // rivals have changed
-	done   map[model.HostName]*closedHost
+	done   map[model.HostKey]*closedHost
 }
 
 // rivalry says that one host gets requests that another has asked for, too.
 type rivalry struct {
-	winner, loser model.HostName
+	winner, loser model.HostKey
 	// name and port are set if only some requests of the winner are meant.
 	name model.HostName
 	port uint16
 	// by is set if only the rules of one object have lost.
 	by claim.Key
-	// verified is the one of both whose listener admits only clients with a certificate, or "".
-	verified model.HostName
+	// verified is the listener of one of both that admits only clients with a certificate, or "".
+	verified model.ListenerID
 }
 
 // closedHost is a host with its gaps closed, and what it was made from.
@@ -52,15 +52,15 @@ func (g *gapOutputs) setRivals(key noteKey, rivals []rivalry) {
 
 // closeGaps is the last step for hosts. It compares what each is about to serve with the protected rules that it hides, and closes the
 // difference.
-func (b *Builder) closeGaps(touched []model.HostName) {
+func (b *Builder) closeGaps(touched []model.HostKey) {
 	g := &b.gaps
 	if !g.moved && len(touched)+len(b.changedHosts) == 0 {
 		return
 	}
 	g.moved = false
-	watched := map[model.HostName][]rivalry{}
-	for name := range g.suspects {
-		watched[name] = nil
+	watched := map[model.HostKey][]rivalry{}
+	for key := range g.suspects {
+		watched[key] = nil
 	}
 	for _, rivals := range g.rivals {
 		for _, r := range rivals {
@@ -69,59 +69,61 @@ func (b *Builder) closeGaps(touched []model.HostName) {
 			}
 			watched[r.winner] = append(watched[r.winner], r)
 			for _, wider := range b.widerHosts(r.winner) {
-				if r.winner.Scoped() { // the other requests of a rule's host go on to wider ones
-					r.name, _ = r.winner.Split()
-					watched[wider.Name] = append(watched[wider.Name], r)
+				if r.winner.Listener != "" { // the other requests of a rule's host go on to wider ones
+					r.name = r.winner.Name
+					watched[wider.Key()] = append(watched[wider.Key()], r)
 				}
 			}
 		}
 	}
-	for name := range g.done {
-		if _, still := watched[name]; !still || b.builtHost(name) == nil {
-			delete(g.done, name)
-			b.changedHosts[name] = b.builtHost(name)
-			b.notes.set("gaps", string(name), nil)
+	for key := range g.done {
+		if _, still := watched[key]; !still || b.builtHost(key) == nil {
+			delete(g.done, key)
+			b.changedHosts[key] = b.builtHost(key)
+			b.notes.set("gaps", key.Text(), nil)
 		}
 	}
-	for name, rivals := range watched {
-		if host := b.builtHost(name); host != nil {
+	for key, rivals := range watched {
+		if host := b.builtHost(key); host != nil {
 			b.closeHost(host, rivals)
 		}
 	}
 }
 
 // hasOwnChecks reports whether a route of a host has more checks than those of the configuration.
-func (b *Builder) hasOwnChecks(name model.HostName) bool {
-	if r := b.ruleHosts[name]; r != nil {
+func (b *Builder) hasOwnChecks(key model.HostKey) bool {
+	if r := b.ruleHosts[key]; r != nil {
 		return r.protected > 0
 	}
-	return b.hosts[name] != nil && b.hosts[name].protected
+	return b.ingressHost(key).protected
 }
 
 // builtHost returns a host as it is before closeGaps, or nil.
-func (b *Builder) builtHost(name model.HostName) *model.Host {
-	if r := b.ruleHosts[name]; r != nil {
+func (b *Builder) builtHost(key model.HostKey) *model.Host {
+	if r := b.ruleHosts[key]; r != nil {
 		return r.host
 	}
-	if out := b.hosts[name]; out != nil {
-		return out.host
+	return b.ingressHost(key).host
+}
+
+// ingressHost returns what was built for a host of Ingresses, and the zero value for any other.
+func (b *Builder) ingressHost(key model.HostKey) hostOutput {
+	if out := b.hosts[key.Name]; out != nil && key.Listener == "" {
+		return *out
 	}
-	return nil
+	return hostOutput{}
 }
 
 // widerHosts lists the hosts that would get the requests for a name without it, in that order.
-func (b *Builder) widerHosts(scoped model.HostName) (hosts []*model.Host) {
-	name, listener := scoped.Split()
+func (b *Builder) widerHosts(key model.HostKey) (hosts []*model.Host) {
+	name, listener := key.Name, key.Listener
 	_, parent, _ := strings.Cut(string(name), ".")
 	for pattern := range model.ServerNamePatterns(string(name)) {
 		wider := hostOfServerName(pattern)
 		if wider == name || listener == "" && wider != model.AnyHost && (name.Wildcard() || string(wider) != "*."+parent) {
 			continue
 		}
-		if listener != "" {
-			wider = wider.On(listener)
-		}
-		if host := b.builtHost(wider); host != nil {
+		if host := b.builtHost(wider.On(listener)); host != nil {
 			hosts = append(hosts, host)
 		}
 	}
@@ -130,18 +132,19 @@ func (b *Builder) widerHosts(scoped model.HostName) (hosts []*model.Host) {
 
 func (b *Builder) closeHost(host *model.Host, rivals []rivalry) {
 	slices.SortFunc(rivals, func(x, y rivalry) int {
-		return cmp.Or(cmp.Compare(x.winner, y.winner), cmp.Compare(x.loser, y.loser), cmp.Compare(x.port, y.port), cmp.Compare(x.by.String(), y.by.String()))
+		return cmp.Or(x.winner.Compare(y.winner), x.loser.Compare(y.loser), cmp.Compare(x.port, y.port), cmp.Compare(x.by.String(), y.by.String()))
 	})
-	next := &closedHost{from: append(b.widerHosts(host.Name), host, b.lostOf(host.Name)), rivals: slices.Compact(rivals), host: host}
+	key := host.Key()
+	next := &closedHost{from: append(b.widerHosts(key), host, b.ingressHost(key).lost), rivals: slices.Compact(rivals), host: host}
 	for _, r := range next.rivals {
 		next.from = append(next.from, b.builtHost(r.winner), b.builtHost(r.loser))
 	}
-	last := b.gaps.done[host.Name]
+	last := b.gaps.done[key]
 	if last != nil && slices.Equal(last.from, next.from) && slices.Equal(last.rivals, next.rivals) {
 		next = last
 	} else {
 		c := comparison{
-			common: b.commonChecks, listeners: b.options.Listeners, served: rulesOf(host.Name, host.Routes),
+			common: b.commonChecks, listeners: b.options.Listeners, served: rulesOf(key, host.Routes),
 			closings: map[*model.Route][]model.Closing{}, whole: map[*model.Route]model.Source{}, skipped: map[string]*rule{},
 		}
 		for _, h := range b.hiddenBy(host, c.served, next.rivals) {
@@ -150,40 +153,32 @@ func (b *Builder) closeHost(host *model.Host, rivals []rivalry) {
 		c.closeForSkipped()
 		next.host, next.gaps = b.withClosings(host, &c), c.gaps
 	}
-	if _, rebuilt := b.changedHosts[host.Name]; rebuilt || last == nil && next.host != host || last != nil && last.host != next.host {
-		b.changedHosts[host.Name] = next.host
+	if _, rebuilt := b.changedHosts[key]; rebuilt || last == nil && next.host != host || last != nil && last.host != next.host {
+		b.changedHosts[key] = next.host
 	}
-	b.gaps.done[host.Name] = next
-	b.notes.set("gaps", string(host.Name), b.gapProblems(host.Name, next.gaps))
-}
-
-// lostOf returns the protected paths of a host that an older Ingress has, or nil.
-func (b *Builder) lostOf(name model.HostName) *model.Host {
-	if out := b.hosts[name]; out != nil {
-		return out.lost
-	}
-	return nil
+	b.gaps.done[key] = next
+	b.notes.set("gaps", key.Text(), b.gapProblems(host.Name, next.gaps))
 }
 
 // hiddenBy lists all that a host may hide.
 func (b *Builder) hiddenBy(host *model.Host, served []rule, rivals []rivalry) (all []hidden) {
-	lost := rulesOf(host.Name, cmp.Or(b.lostOf(host.Name), &model.Host{}).Routes)
+	lost := rulesOf(host.Key(), cmp.Or(b.ingressHost(host.Key()).lost, &model.Host{}).Routes)
 	for i := range lost { // each by itself, for they may have one path
 		all = append(all, hidden{rules: lost[i : i+1], why: byConflict, sameMatch: true})
 	}
 	withdrawn := func(r rule) bool { return r.Withdrawn }
 	if slices.ContainsFunc(served, withdrawn) {
-		rules, wider := slices.DeleteFunc(slices.Clone(served), withdrawn), b.widerHosts(host.Name)
+		rules, wider := slices.DeleteFunc(slices.Clone(served), withdrawn), b.widerHosts(host.Key())
 		// A request tries all wider hosts of a listener, but only one host of Ingresses.
-		for ; len(wider) > 0 && (host.Name.Scoped() || len(rules) == 0); wider = wider[1:] {
-			for _, r := range slices.DeleteFunc(rulesOf(wider[0].Name, wider[0].Routes), withdrawn) {
+		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
+			for _, r := range slices.DeleteFunc(rulesOf(wider[0].Key(), wider[0].Routes), withdrawn) {
 				r.place = len(served)
 				rules = append(rules, r)
 			}
 		}
 		all = append(all, hidden{rules: rules, why: byWithdrawn})
 	}
-	if host.Name.Scoped() {
+	if host.Listener != "" {
 		for _, i := range duplicates(host.Routes, b.commonChecks) {
 			all = append(all, hidden{rules: served[i : i+1], why: byRight, sameMatch: true})
 		}
@@ -194,10 +189,10 @@ func (b *Builder) hiddenBy(host *model.Host, served []rule, rivals []rivalry) (a
 			continue
 		}
 		h := hidden{rules: rulesOf(r.loser, loser.Routes), name: r.name, port: r.port, why: byConflict}
-		if r.verified != "" && r.verified == r.winner {
+		if r.verified != "" && r.verified == r.winner.Listener {
 			h.why = byRight
 		}
-		for i := 0; r.verified != "" && r.verified == r.loser && i < len(h.rules); i++ {
+		for i := 0; r.verified != "" && r.verified == r.loser.Listener && i < len(h.rules); i++ {
 			h.rules[i].Route = new(*h.rules[i].Route)
 			h.rules[i].Checks += "client certificate"
 		}
@@ -251,7 +246,7 @@ func (b *Builder) withClosings(host *model.Host, c *comparison) *model.Host {
 		}
 	}
 	// The host of a listener is pushed in pages, that of Ingresses in one record.
-	if len(c.closings) > 0 && !host.Name.Scoped() && bytesOf(closed.Routes, b.profile) > b.hostRoom {
+	if len(c.closings) > 0 && host.Listener == "" && bytesOf(closed.Routes, b.profile) > b.hostRoom {
 		for r, closings := range c.closings {
 			c.whole[r] = closings[0].For
 		}
@@ -266,7 +261,7 @@ func keyOfSource(s model.Source) claim.Key {
 }
 
 // gapProblems reports to both authors, once for each pair of objects.
-func (b *Builder) gapProblems(host model.HostName, gaps []gap) []problem.Problem {
+func (b *Builder) gapProblems(name model.HostName, gaps []gap) []problem.Problem {
 	type pair struct {
 		served, protected claim.Key
 		closed            bool
@@ -275,7 +270,6 @@ func (b *Builder) gapProblems(host model.HostName, gaps []gap) []problem.Problem
 	for _, g := range slices.Backward(gaps) {
 		first[pair{keyOfSource(g.served.Source), keyOfSource(g.protected.Source), g.closed}] = g
 	}
-	name, _ := host.Split()
 	problems := map[problem.Problem]struct{}{}
 	for p, g := range first {
 		served, protected := b.inputs.entries[p.served].parsed, b.inputs.entries[p.protected].parsed

@@ -56,7 +56,7 @@ func putRoute(w *composetest.World, name, filters, host, path string) {
 func closed(r *compose.Result) (list []string) {
 	for _, host := range r.Model.Hosts {
 		for _, route := range host.Routes {
-			if route.Unavailable != "" && !host.Name.Scoped() {
+			if route.Unavailable != "" && host.Listener == "" {
 				list = append(list, route.Source.Name+" "+route.Match.Path.Value)
 			}
 			for _, c := range route.Closings {

@@ -81,23 +81,26 @@ func (n *hostNames) notePlaces(places map[routePlace]*entry) {
 }
 
 // settleNames looks at the hosts whose objects have changed, and at all if that can affect others.
-func (b *Builder) settleNames(touched []model.HostName) {
+func (b *Builder) settleNames(touched []model.HostKey) {
 	n := &b.gateways.names
 	if len(n.contested) == 0 && !n.stale {
 		return
 	}
 	touched = slices.AppendSeq(touched, maps.Keys(b.changedHosts))
-	if n.stale || slices.ContainsFunc(touched, func(h model.HostName) bool { return h == model.AnyHost || h.Wildcard() && !h.Scoped() }) {
-		touched = slices.AppendSeq(slices.AppendSeq(touched, maps.Keys(n.kept)), maps.Keys(b.ruleHosts))
+	if n.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && (k.Name == model.AnyHost || k.Name.Wildcard()) }) {
+		touched = slices.AppendSeq(touched, maps.Keys(b.ruleHosts))
+		for name := range n.kept {
+			touched = append(touched, model.HostKey{Name: name})
+		}
 		for at := range n.places {
-			touched = append(touched, hostOfServerName(at.name))
+			touched = append(touched, model.HostKey{Name: hostOfServerName(at.name)})
 		}
 	}
 	done := map[model.HostName]bool{}
-	for _, scoped := range touched {
-		if name, _ := scoped.Split(); !done[name] {
-			done[name] = true
-			b.settleName(name)
+	for _, key := range touched {
+		if !done[key.Name] {
+			done[key.Name] = true
+			b.settleName(key.Name)
 		}
 	}
 	if n.stale {
@@ -148,14 +151,14 @@ func (c *nameContest) decide(port *model.Port) {
 		return
 	case ingress != nil && !route.Meta.Created.Before(ingress.Meta.Created):
 		c.tellRoutes(port, id, ingress)
-		r := rivalry{winner: written, loser: c.name.On(id), port: port.Address.Port(), verified: c.verifiedOn(id)}
+		r := rivalry{winner: model.HostKey{Name: written}, loser: c.name.On(id), port: port.Address.Port(), verified: c.verifiedOn(id)}
 		if written != c.name {
 			r.name = c.name
 		}
 		c.rivals = append(c.rivals, r)
 		return
 	case ingress != nil && written == c.name:
-		c.rivals = append(c.rivals, rivalry{winner: c.name.On(id), loser: written, verified: c.verifiedOn(id)})
+		c.rivals = append(c.rivals, rivalry{winner: c.name.On(id), loser: model.HostKey{Name: written}, verified: c.verifiedOn(id)})
 		c.problems = append(c.problems, ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.belongsTo(route, port)))
 		c.tellPassedThrough(port, id, ingress)
 	}
@@ -166,7 +169,7 @@ func (c *nameContest) decide(port *model.Port) {
 // cannot close only those that the Ingress protects.
 func (c *nameContest) tellPassedThrough(port *model.Port, id model.ListenerID, ingress *version) {
 	route := c.tlsRoute(id)
-	if route == nil || !c.hasOwnChecks(c.name) {
+	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
 		return
 	}
 	what := fmt.Sprintf("an Ingress restricts access to host %q, but %s gets its connections on port %d, so that check is not in force; "+
@@ -176,10 +179,10 @@ func (c *nameContest) tellPassedThrough(port *model.Port, id model.ListenerID, i
 	}
 }
 
-// verifiedOn returns the host of the name on a listener that admits only clients with a certificate, and else "".
-func (c *nameContest) verifiedOn(id model.ListenerID) model.HostName {
+// verifiedOn returns the listener if it admits only clients with a certificate, and else "".
+func (c *nameContest) verifiedOn(id model.ListenerID) model.ListenerID {
 	if l := c.gateways.placed[id]; l != nil && l.Clients != nil && !l.Clients.Optional {
-		return c.name.On(id)
+		return id
 	}
 	return ""
 }

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"reflect"
@@ -11,6 +12,39 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
+
+// unit is what is built at once: a host with the paths of all its Ingresses, or, if object is set, one route with all its hosts.
+type unit struct {
+	host   model.HostName
+	object objectName
+}
+
+func (u unit) Compare(o unit) int {
+	return cmp.Or(cmp.Compare(u.host, o.host), cmp.Compare(u.object, o.object))
+}
+
+// markUnit has a unit built again.
+func (in *inputs) markUnit(u unit) {
+	if u.object != "" {
+		in.dirtyObjects[u.object] = struct{}{}
+	} else {
+		in.dirtyHosts[u.host] = struct{}{}
+	}
+}
+
+// units yields all that have been built.
+func (b *Builder) units(yield func(unit, *hostOutput) bool) {
+	for name, out := range b.hosts {
+		if !yield(unit{host: name}, out) {
+			return
+		}
+	}
+	for name, out := range b.ruleObjects {
+		if !yield(unit{object: name}, out) {
+			return
+		}
+	}
+}
 
 // hostOutput is one host of the model, and what it was made from.
 type hostOutput struct {
@@ -45,6 +79,7 @@ type hostOutput struct {
 type hostBuild struct {
 	*Builder
 	name      model.HostName
+	listener  model.ListenerID
 	alias     model.HostName // the name under which the host is served, if that is another
 	withdrawn bool           // only a last good version asks for that name
 	losses    []loss
@@ -80,28 +115,23 @@ type hostBuild struct {
 // markHosts marks the hosts that changed Services and Secrets reach.
 func (b *Builder) markHosts() {
 	for key := range b.inputs.dirtyServices {
-		b.hostsOfService.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })
+		b.hostsOfService.each(key, b.inputs.markUnit)
 	}
 	for key := range b.inputs.dirtySecrets {
-		b.hostsOfSecret.each(key, func(name model.HostName) { b.inputs.dirtyHosts[name] = struct{}{} })
+		b.hostsOfSecret.each(key, b.inputs.markUnit)
 	}
 }
 
 // buildHosts builds the marked hosts. It returns the hosts of listeners whose objects were built.
-func (b *Builder) buildHosts() iter.Seq[model.HostName] {
+func (b *Builder) buildHosts() iter.Seq[model.HostKey] {
 	shares := map[upstreamRef]shared{}
 	newBuild := func(name model.HostName) *hostBuild {
 		return &hostBuild{Builder: b, name: name, entries: b.inputs.byHost[name], shares: shares}
 	}
 	b.inputs.dirtyAliases()
 	copies := aliasRoutes{}
-	toJoin := map[model.HostName]struct{}{}
 	for name := range b.inputs.dirtyHosts {
 		h := newBuild(name)
-		if name.Scoped() {
-			b.buildParts(h, toJoin)
-			continue
-		}
 		switch alias := b.chooseAlias(name, h.entries); {
 		case alias != nil:
 			h = newBuild(alias.of)
@@ -117,18 +147,24 @@ func (b *Builder) buildHosts() iter.Seq[model.HostName] {
 		}
 		b.notes.set("host", string(name), h.problems)
 	}
-	for name := range toJoin {
-		b.joinParts(name)
+	toJoin := map[model.HostKey]struct{}{}
+	for name := range b.inputs.dirtyObjects {
+		b.buildParts(name, shares, toJoin)
+	}
+	for key := range toJoin {
+		b.joinParts(key)
 	}
 	empty(&b.inputs.dirtyHosts)
+	empty(&b.inputs.dirtyObjects)
 	return maps.Keys(toJoin)
 }
 
 // replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.
 func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
+	key := model.HostKey{Name: name}
 	b.servers.set(name, next)
 	b.notePassthrough(name, next)
-	mark(b.gaps.suspects, name, next != nil && (next.lost != nil || slices.ContainsFunc(next.host.Routes, func(r *model.Route) bool { return r.Withdrawn })))
+	mark(b.gaps.suspects, key, next != nil && (next.lost != nil || slices.ContainsFunc(next.host.Routes, func(r *model.Route) bool { return r.Withdrawn })))
 	last := b.hosts[name]
 	if next != nil {
 		if last != nil && reflect.DeepEqual(last.host, next.host) {
@@ -138,18 +174,18 @@ func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
 			next.lost = last.lost
 		}
 		b.hosts[name] = next
-		b.use(name, next)
+		b.use(unit{host: name}, next)
 	} else {
 		delete(b.hosts, name)
 	}
 	if last != nil {
-		b.unuse(name, last, next)
+		b.unuse(unit{host: name}, last, next)
 	}
 	switch {
 	case next == nil:
-		b.changedHosts[name] = nil
+		b.changedHosts[key] = nil
 	case last == nil || last.host != next.host:
-		b.changedHosts[name] = next.host
+		b.changedHosts[key] = next.host
 	}
 }
 
@@ -177,6 +213,8 @@ func (h *hostBuild) build() hostOutput {
 	out.protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != h.commonChecks })
 	return out
 }
+
+func (h *hostBuild) key() model.HostKey { return h.name.On(h.listener) }
 
 // output adds to a host what it was made from.
 func (h *hostBuild) output(host *model.Host) hostOutput {

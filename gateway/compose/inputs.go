@@ -24,6 +24,8 @@ type inputs struct {
 	byHost map[model.HostName][]*entry
 	// canariesByHost does the same for canaries, which claim neither a host nor a path.
 	canariesByHost map[model.HostName][]*entry
+	// byObject has the served objects whose hosts are those of listeners. They are in no other index.
+	byObject map[objectName]*entry
 	// byAlias lists who asks for a name as an alias, the oldest first.
 	byAlias map[model.HostName][]aliasClaim
 	// configMaps holds at least those that hosts name.
@@ -41,6 +43,7 @@ type inputs struct {
 
 	unsettled      map[*entry]struct{}
 	dirtyHosts     map[model.HostName]struct{}
+	dirtyObjects   map[objectName]struct{}
 	dirtyServices  map[snapshot.Key]struct{}
 	dirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
 	dirtyNames     map[string]struct{}       // external names
@@ -78,6 +81,7 @@ func newInputs() inputs {
 		answers:        map[string]*snapshot.Resolution{},
 		ill:            map[model.UpstreamID][]netip.AddrPort{},
 		byHost:         map[model.HostName][]*entry{},
+		byObject:       map[objectName]*entry{},
 		byAlias:        map[model.HostName][]aliasClaim{},
 		configMaps:     map[snapshot.Key]*snapshot.ConfigMap{},
 		protected:      map[snapshot.Key]int{},
@@ -87,6 +91,7 @@ func newInputs() inputs {
 		standIns:       map[*entry]struct{}{},
 		unsettled:      map[*entry]struct{}{},
 		dirtyHosts:     map[model.HostName]struct{}{},
+		dirtyObjects:   map[objectName]struct{}{},
 		dirtyEndpoints: map[snapshot.Key]struct{}{},
 		dirtyServices:  map[snapshot.Key]struct{}{},
 		dirtyNames:     map[string]struct{}{},
@@ -121,7 +126,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 	b.forgetDeletedCertificates()
 	snapshot.EachChange(in.last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
 		put(in.configMaps, key, configMap)
-		b.hostsOfConfigMap.each(key, func(name model.HostName) { in.dirtyHosts[name] = struct{}{} })
+		b.hostsOfConfigMap.each(key, in.markUnit)
 	})
 	snapshot.EachChange(in.last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, answer *snapshot.Resolution) {
 		put(in.answers, key.Name, answer)
@@ -248,27 +253,18 @@ func (in *inputs) link(e *entry) {
 	if e.served == nil || e.share == fairshare.Left {
 		return
 	}
-	for name := range e.served.indexNames {
+	if e.served.hasRules() {
+		name := objectNameOf(e.served)
+		in.byObject[name], in.dirtyObjects[name] = e, struct{}{}
+		return
+	}
+	for i := range e.served.Hosts {
+		name := e.served.Hosts[i].Name
 		list := in.indexOf(e)[name]
 		at, _ := slices.BinarySearchFunc(list, e, compareAge)
 		in.indexOf(e)[name] = slices.Insert(list, at, e)
 		in.dirtyHosts[name] = struct{}{}
-	}
-	for i := range e.served.Hosts {
 		in.linkAliases(e, &e.served.Hosts[i])
-	}
-}
-
-// indexNames yields the names under which an object is built.
-func (v *version) indexNames(yield func(model.HostName) bool) {
-	if v.hasRules() {
-		yield(ruleObjectName(v))
-		return
-	}
-	for i := range v.Hosts {
-		if !yield(v.Hosts[i].Name) {
-			return
-		}
 	}
 }
 
@@ -280,10 +276,15 @@ func (in *inputs) unlink(e *entry) {
 	if e.served == nil {
 		return
 	}
+	if e.served.hasRules() {
+		name := objectNameOf(e.served)
+		delete(in.byObject, name)
+		in.dirtyObjects[name] = struct{}{}
+		return
+	}
 	for i := range e.served.Hosts {
 		in.unlinkAliases(e, &e.served.Hosts[i])
-	}
-	for name := range e.served.indexNames {
+		name := e.served.Hosts[i].Name
 		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {
 			delete(in.indexOf(e), name)

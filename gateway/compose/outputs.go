@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -23,13 +22,14 @@ type outputs struct {
 	gaps     gapOutputs
 
 	hosts            map[model.HostName]*hostOutput
-	ruleHosts        map[model.HostName]*ruleHost
-	ruleParts        map[model.HostName][]*rulePart // by object
+	ruleHosts        map[model.HostKey]*ruleHost
+	ruleParts        map[objectName][]*rulePart
+	ruleObjects      map[objectName]*hostOutput
 	hostList         []*model.Host
-	changedHosts     map[model.HostName]*model.Host // nil: gone
-	hostsOfService   index[snapshot.Key, model.HostName]
-	hostsOfConfigMap index[snapshot.Key, model.HostName]
-	hostsOfSecret    index[snapshot.Key, model.HostName]
+	changedHosts     map[model.HostKey]*model.Host // nil: gone
+	hostsOfService   index[snapshot.Key, unit]
+	hostsOfConfigMap index[snapshot.Key, unit]
+	hostsOfSecret    index[snapshot.Key, unit]
 
 	upstreams          map[model.UpstreamID]*upstreamOutput
 	upstreamList       []*model.Upstream
@@ -69,14 +69,15 @@ type outputs struct {
 func newOutputs() outputs {
 	return outputs{
 		notes:               newNotes(),
-		gaps:                gapOutputs{suspects: map[model.HostName]struct{}{}, rivals: map[noteKey][]rivalry{}, done: map[model.HostName]*closedHost{}},
+		gaps:                gapOutputs{suspects: map[model.HostKey]struct{}{}, rivals: map[noteKey][]rivalry{}, done: map[model.HostKey]*closedHost{}},
 		hosts:               map[model.HostName]*hostOutput{},
-		ruleHosts:           map[model.HostName]*ruleHost{},
-		ruleParts:           map[model.HostName][]*rulePart{},
-		changedHosts:        map[model.HostName]*model.Host{},
-		hostsOfService:      index[snapshot.Key, model.HostName]{},
-		hostsOfConfigMap:    index[snapshot.Key, model.HostName]{},
-		hostsOfSecret:       index[snapshot.Key, model.HostName]{},
+		ruleHosts:           map[model.HostKey]*ruleHost{},
+		ruleParts:           map[objectName][]*rulePart{},
+		ruleObjects:         map[objectName]*hostOutput{},
+		changedHosts:        map[model.HostKey]*model.Host{},
+		hostsOfService:      index[snapshot.Key, unit]{},
+		hostsOfConfigMap:    index[snapshot.Key, unit]{},
+		hostsOfSecret:       index[snapshot.Key, unit]{},
 		upstreams:           map[model.UpstreamID]*upstreamOutput{},
 		dirtyUpstreams:      map[model.UpstreamID]struct{}{},
 		changedUpstreams:    map[model.UpstreamID]*model.Upstream{},
@@ -105,7 +106,7 @@ func newOutputs() outputs {
 // result assembles the parts.
 func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	b.notes.set("faults", "", faultProblems(s.Faults))
-	b.hostList = merge(b.hostList, b.changedHosts, func(h *model.Host) model.HostName { return h.Name })
+	b.hostList = merge(b.hostList, b.changedHosts, (*model.Host).Key)
 	b.upstreamList = merge(b.upstreamList, b.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
 	b.backendList = merge(b.backendList, b.changedBackends, func(b *reach.Backend) model.UpstreamID { return b.Upstream })
 	empty(&b.changedBackends)
@@ -148,16 +149,16 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	}
 }
 
-// use notes what a host was made from.
-func (b *Builder) use(name model.HostName, out *hostOutput) {
+// use notes what a unit was made from.
+func (b *Builder) use(u unit, out *hostOutput) {
 	for _, key := range out.services {
-		b.hostsOfService.add(key, name)
+		b.hostsOfService.add(key, u)
 	}
 	for _, key := range out.secrets {
-		b.hostsOfSecret.add(key, name)
+		b.hostsOfSecret.add(key, u)
 	}
 	for _, key := range out.configMaps {
-		b.hostsOfConfigMap.add(key, name)
+		b.hostsOfConfigMap.add(key, u)
 	}
 	for _, ref := range out.upstreams {
 		b.useUpstream(ref, out.overlays[ref.policy])
@@ -176,15 +177,15 @@ func (b *Builder) use(name model.HostName, out *hostOutput) {
 	}
 }
 
-// unuse takes back what use noted for a host; next is what has been noted in its place, or nil.
-func (b *Builder) unuse(name model.HostName, out, next *hostOutput) {
+// unuse takes back what use noted for a unit; next is what has been noted in its place, or nil.
+func (b *Builder) unuse(u unit, out, next *hostOutput) {
 	if next == nil {
 		next = &hostOutput{}
 	}
-	release := func(hosts index[snapshot.Key, model.HostName], before, after []snapshot.Key) {
+	release := func(hosts index[snapshot.Key, unit], before, after []snapshot.Key) {
 		for _, key := range before {
 			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {
-				hosts.remove(key, name)
+				hosts.remove(key, u)
 			}
 		}
 	}
@@ -253,20 +254,25 @@ func keyOfCertificate(id model.CertificateID) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
+type ordered[T any] interface {
+	comparable
+	Compare(T) int
+}
+
 // index leads from an input to the outputs that were made from it. Nearly all lead to one output, so a
 // short sorted slice is a quarter of what a set would take.
-type index[From comparable, To cmp.Ordered] map[From][]To
+type index[From comparable, To ordered[To]] map[From][]To
 
 func (x index[From, To]) add(from From, to To) {
 	list := x[from]
-	if at, known := slices.BinarySearch(list, to); !known {
+	if at, known := slices.BinarySearchFunc(list, to, To.Compare); !known {
 		x[from] = slices.Insert(list, at, to)
 	}
 }
 
 func (x index[From, To]) remove(from From, to To) {
 	list := x[from]
-	at, known := slices.BinarySearch(list, to)
+	at, known := slices.BinarySearchFunc(list, to, To.Compare)
 	switch {
 	case !known:
 	case len(list) == 1:
@@ -284,12 +290,12 @@ func (x index[From, To]) each(from From, visit func(To)) {
 
 // merge gives the sorted list with changes applied: nil takes a value out. The list itself, which an
 // earlier model may hold, stays as it is.
-func merge[K cmp.Ordered, T any](list []*T, changes map[K]*T, key func(*T) K) []*T {
+func merge[K ordered[K], T any](list []*T, changes map[K]*T, key func(*T) K) []*T {
 	if len(changes) == 0 {
 		return list
 	}
-	return mergeSorted(list, slices.Sorted(maps.Keys(changes)),
-		func(v *T, k K) int { return cmp.Compare(key(v), k) },
+	return mergeSorted(list, slices.SortedFunc(maps.Keys(changes), K.Compare),
+		func(v *T, k K) int { return key(v).Compare(k) },
 		func(k K) (*T, bool) { return changes[k], changes[k] != nil })
 }
 

@@ -138,7 +138,7 @@ func (b *Builder) profileShare() int {
 // oldestWishes lists the profiles of a namespace, those of the oldest objects first.
 func (b *Builder) oldestWishes(namespace string) []model.Profile {
 	oldest := map[model.Profile]*claim.Claim{}
-	for _, out := range b.hosts {
+	for _, out := range b.units {
 		for _, w := range out.wanted {
 			if w.by.Meta.Namespace != namespace {
 				continue
@@ -180,12 +180,12 @@ func (b *Builder) deny(namespace string, list []model.Profile) {
 	if len(changed) == 0 {
 		return
 	}
-	for name, out := range b.hosts {
+	for u, out := range b.units {
 		if slices.ContainsFunc(out.wanted, func(w wanted) bool {
 			_, is := changed[w.profile]
 			return is && w.by.Meta.Namespace == namespace
 		}) {
-			b.inputs.dirtyHosts[name] = struct{}{}
+			b.inputs.markUnit(u)
 		}
 	}
 }

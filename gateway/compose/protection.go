@@ -104,11 +104,11 @@ func (v *version) covering(newest *version) (*version, []claim.Path) {
 	both := *v.Claim
 	both.Newest, both.Hosts = nil, make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
-		both.Hosts = append(both.Hosts, c.host(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].Name), &claim.Host{})))
+		both.Hosts = append(both.Hosts, c.host(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
 	}
 	for i := range c.newest.Hosts {
-		if now := &c.newest.Hosts[i]; v.Host(now.Name) == nil {
-			if host := c.host(&claim.Host{Name: now.Name}, now); host.Paths != nil || host.Fallback != nil {
+		if now := &c.newest.Hosts[i]; v.Host(now.HostKey) == nil {
+			if host := c.host(&claim.Host{HostKey: now.HostKey}, now); host.Paths != nil || host.Fallback != nil {
 				both.Hosts = append(both.Hosts, host)
 			}
 		}
@@ -116,7 +116,7 @@ func (v *version) covering(newest *version) (*version, []claim.Path) {
 	if !c.changed {
 		return v, nil
 	}
-	slices.SortFunc(both.Hosts, func(a, b claim.Host) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(both.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 	return newVersion(&both), c.closed
 }
 
@@ -146,7 +146,7 @@ func (c *cover) host(was, now *claim.Host) claim.Host {
 	if _, known := c.lists[key]; !known {
 		c.lists[key] = c.paths(was.Paths, now.Paths)
 	}
-	host := claim.Host{Name: was.Name, Paths: c.lists[key], Fallback: first(c.paths(list(was.Fallback), list(now.Fallback)))}
+	host := claim.Host{HostKey: was.HostKey, Paths: c.lists[key], Fallback: first(c.paths(list(was.Fallback), list(now.Fallback)))}
 	for _, alias := range was.Aliases {
 		alias.Withdrawn = !slices.Contains(now.Aliases, alias)
 		host.Aliases, c.changed = append(host.Aliases, alias), c.changed || alias.Withdrawn
@@ -217,9 +217,9 @@ func (v *version) withPathsOf(before *version, wanted func(*claim.Path) bool) *v
 	both := *v.Claim
 	both.Hosts = slices.Clone(v.Hosts)
 	for _, was := range before.Hosts {
-		at, known := claim.FindHost(both.Hosts, was.Name)
+		at, known := claim.FindHost(both.Hosts, was.HostKey)
 		if !known {
-			both.Hosts = slices.Insert(both.Hosts, at, claim.Host{Name: was.Name})
+			both.Hosts = slices.Insert(both.Hosts, at, claim.Host{HostKey: was.HostKey})
 		}
 		host := &both.Hosts[at]
 		present := v.ByMatch(host.Paths)

@@ -22,10 +22,10 @@ func (b *Builder) regexProblems(v *version) []problem.Problem {
 		return b.canaryPatternProblems(v)
 	}
 	problems := b.rulePatternProblems(v)
+	if v.hasRules() {
+		return problems // see judgeRegex
+	}
 	for i := range v.Hosts {
-		if v.Hosts[i].Name.Scoped() {
-			continue // see judgeRegex
-		}
 		for j := range v.Hosts[i].Paths {
 			p := &v.Hosts[i].Paths[j]
 			if verdict := b.memory.verdicts[p.Value]; p.Regex && verdict != "" {

@@ -9,29 +9,30 @@ import (
 )
 
 // rulePart is what one object has for one host of a Gateway's listener. Unlike Ingresses, such objects never change each other's
-// routes, and thousands may share a host. So each object is built alone, and stands in all indexes like a host, under ruleObjectName.
+// routes, and thousands may share a host. So each object is a unit of its own.
 type rulePart struct {
-	object, host model.HostName
-	version      *version
-	routes       []rankedRoute // in the order of the object
-	cost         int64
+	object  objectName
+	host    model.HostKey
+	version *version
+	routes  []rankedRoute // in the order of the object
+	cost    int64
 	// protected counts its routes that have checks of their own.
 	protected, withdrawn int
 	gone                 bool
 }
 
-// ruleObjectName is scoped, and is the name of no host.
-func ruleObjectName(v *version) model.HostName {
-	return model.HostName("/\x00" + v.Meta.String() + "\x00" + v.Kind)
-}
+// objectName identifies an object with such parts. It sorts by "namespace/name".
+type objectName string
+
+func objectNameOf(v *version) objectName { return objectName(v.Meta.String() + "\x00" + v.Kind) }
 
 // hasRules reports whether the hosts are those of listeners. No claim has both kinds.
-func (v *version) hasRules() bool { return len(v.Hosts) > 0 && v.Hosts[0].Name.Scoped() }
+func (v *version) hasRules() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
 
 // ruleList is a list of paths and the hosts that have it. A route may have 1,024 hosts, and mostly has one list for all.
 type ruleList struct {
 	paths []claim.Path
-	hosts []model.HostName
+	hosts []model.HostKey
 }
 
 // ruleLists groups hosts whose paths are the same in memory.
@@ -43,7 +44,7 @@ func ruleLists(hosts []claim.Host) []ruleList {
 		if at < 0 {
 			at, lists = len(lists), append(lists, ruleList{paths: paths})
 		}
-		lists[at].hosts = append(lists[at].hosts, hosts[i].Name)
+		lists[at].hosts = append(lists[at].hosts, hosts[i].HostKey)
 	}
 	return lists
 }
@@ -52,7 +53,7 @@ func sharesPaths(a, b []claim.Path) bool { return len(a) == len(b) && (len(a) ==
 
 // ruleHost joins the parts of one host.
 type ruleHost struct {
-	parts map[model.HostName]*rulePart // by object
+	parts map[objectName]*rulePart
 	// The sums of those of the parts.
 	cost                 int64
 	protected, withdrawn int
@@ -63,25 +64,26 @@ type ruleHost struct {
 }
 
 // buildParts builds or removes the parts of an object. It notes their hosts, which must be joined again.
-func (b *Builder) buildParts(h *hostBuild, toJoin map[model.HostName]struct{}) {
-	name := h.name
+func (b *Builder) buildParts(name objectName, shares map[upstreamRef]shared, toJoin map[model.HostKey]struct{}) {
+	h := &hostBuild{Builder: b, shares: shares}
 	var parts []*rulePart
 	var next *hostOutput
-	if len(h.entries) > 0 {
-		parts, next = h.parts(h.entries[0])
-		b.use(name, next)
+	if e := b.inputs.byObject[name]; e != nil {
+		h.entries = []*entry{e}
+		parts, next = h.parts(name, e)
+		b.use(unit{object: name}, next)
 	}
-	if last := b.hosts[name]; last != nil {
-		b.unuse(name, last, next)
+	if last := b.ruleObjects[name]; last != nil {
+		b.unuse(unit{object: name}, last, next)
 	}
-	put(b.hosts, name, next)
+	put(b.ruleObjects, name, next)
 	for _, part := range b.ruleParts[name] {
 		b.ruleHosts[part.host].remove(part)
 		toJoin[part.host] = struct{}{}
 	}
 	for _, part := range parts {
 		if b.ruleHosts[part.host] == nil {
-			b.ruleHosts[part.host] = &ruleHost{parts: map[model.HostName]*rulePart{}}
+			b.ruleHosts[part.host] = &ruleHost{parts: map[objectName]*rulePart{}}
 		}
 		b.ruleHosts[part.host].add(part)
 		toJoin[part.host] = struct{}{}
@@ -89,12 +91,12 @@ func (b *Builder) buildParts(h *hostBuild, toJoin map[model.HostName]struct{}) {
 	if b.ruleParts[name] = parts; parts == nil {
 		delete(b.ruleParts, name)
 	}
-	b.notes.set("host", string(name), h.problems)
+	b.notes.set("object", string(name), h.problems)
 }
 
 // parts builds each list of paths once, and its hosts share the routes, unless those depend on the name of the host.
-func (h *hostBuild) parts(e *entry) ([]*rulePart, *hostOutput) {
-	object, all := h.name, &model.Host{}
+func (h *hostBuild) parts(object objectName, e *entry) ([]*rulePart, *hostOutput) {
+	all := &model.Host{}
 	parts := make([]*rulePart, 0, len(e.served.Hosts))
 	for _, list := range ruleLists(e.served.Hosts) {
 		for i, host := range list.hosts {
@@ -102,7 +104,7 @@ func (h *hostBuild) parts(e *entry) ([]*rulePart, *hostOutput) {
 				parts = append(parts, parts[len(parts)-1].on(host))
 				continue
 			}
-			h.name, h.named = host, false
+			h.name, h.listener, h.named = host.Name, host.Listener, false
 			part := h.part(object, e, list.paths)
 			for k := range part.routes {
 				all.Routes = append(all.Routes, part.routes[k].route)
@@ -115,8 +117,8 @@ func (h *hostBuild) parts(e *entry) ([]*rulePart, *hostOutput) {
 	return parts, &out
 }
 
-func (h *hostBuild) part(object model.HostName, e *entry, paths []claim.Path) *rulePart {
-	part := &rulePart{object: object, host: h.name, version: e.served, routes: make([]rankedRoute, 0, len(paths))}
+func (h *hostBuild) part(object objectName, e *entry, paths []claim.Path) *rulePart {
+	part := &rulePart{object: object, host: h.key(), version: e.served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
 		n := 1
 		for n < len(paths) && paths[n].Variant.Follows() {
@@ -136,7 +138,7 @@ func (h *hostBuild) part(object model.HostName, e *entry, paths []claim.Path) *r
 		part.cost += ruleCost(routes, filterBytes)
 		paths = paths[n:]
 	}
-	if host := h.ruleHosts[h.name]; host != nil && host.parts[object] != nil {
+	if host := h.ruleHosts[part.host]; host != nil && host.parts[object] != nil {
 		part.keepUnchanged(host.parts[object])
 	}
 	return part
@@ -152,7 +154,7 @@ func (p *rulePart) keepUnchanged(last *rulePart) {
 }
 
 // on returns a part with the same routes for another host.
-func (p *rulePart) on(host model.HostName) *rulePart {
+func (p *rulePart) on(host model.HostKey) *rulePart {
 	other := *p
 	other.host, other.routes = host, slices.Clone(p.routes)
 	for i := range other.routes {
@@ -206,16 +208,16 @@ func (r *ruleHost) reorder() {
 }
 
 // joinParts brings the changed parts of a host into the model.
-func (b *Builder) joinParts(name model.HostName) {
-	r := b.ruleHosts[name]
+func (b *Builder) joinParts(key model.HostKey) {
+	r := b.ruleHosts[key]
 	r.reorder()
-	mark(b.gaps.suspects, name, r.withdrawn > 0 || r.protected > 0 && duplicates(r.routes, b.commonChecks) != nil)
-	switch routes := b.shareRules(name, r); {
+	mark(b.gaps.suspects, key, r.withdrawn > 0 || r.protected > 0 && duplicates(r.routes, b.commonChecks) != nil)
+	switch routes := b.shareRules(key, r); {
 	case len(r.parts) == 0:
-		delete(b.ruleHosts, name)
-		b.changedHosts[name] = nil
+		delete(b.ruleHosts, key)
+		b.changedHosts[key] = nil
 	case r.host == nil || !slices.Equal(r.host.Routes, routes):
-		r.host = &model.Host{Name: name, Routes: routes}
-		b.changedHosts[name] = r.host
+		r.host = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
+		b.changedHosts[key] = r.host
 	}
 }

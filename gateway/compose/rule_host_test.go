@@ -135,7 +135,7 @@ func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) 
 	}) {
 		t.Error("the outline of the pages differs from the host")
 	}
-	body, pointer := func(pointer string) []byte { return bodies[pointers[pointer]] }, "host/"+string(want.Name)
+	body, pointer := func(pointer string) []byte { return bodies[pointers[pointer]] }, luastate.HostPointer(want)
 	if parts := luastate.Describe(pointer, body(pointer), luastate.References{Clients: body}); len(parts) != len(want.Routes) {
 		t.Errorf("%d of %d routes are described", len(parts), len(want.Routes))
 	}

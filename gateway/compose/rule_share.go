@@ -37,9 +37,9 @@ func ruleCost(variants []*model.Route, filterBytes int) int64 {
 
 // shareRules gives the routes of a host. Of a namespace that asks for more than its share, each of the youngest objects becomes
 // one route that answers 503.
-func (b *Builder) shareRules(name model.HostName, r *ruleHost) []*model.Route {
-	short, problems := b.shortParts(name, r)
-	b.notes.set("rules", string(name), problems)
+func (b *Builder) shareRules(key model.HostKey, r *ruleHost) []*model.Route {
+	short, problems := b.shortParts(key, r)
+	b.notes.set("rules", key.Text(), problems)
 	if short == nil {
 		return r.routes
 	}
@@ -61,7 +61,7 @@ func (b *Builder) shareRules(name model.HostName, r *ruleHost) []*model.Route {
 }
 
 // shortParts finds the parts that are not served.
-func (b *Builder) shortParts(name model.HostName, r *ruleHost) (map[*rulePart]fairshare.Verdict, []problem.Problem) {
+func (b *Builder) shortParts(key model.HostKey, r *ruleHost) (map[*rulePart]fairshare.Verdict, []problem.Problem) {
 	if r.cost <= fairshare.Most(maxRuleCost) {
 		return nil, nil
 	}
@@ -77,7 +77,7 @@ func (b *Builder) shortParts(name model.HostName, r *ruleHost) (map[*rulePart]fa
 			short[parts[i]] = verdict
 			problems = append(problems, v.Problem(v.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
 				"namespace %s has more matches or regular expressions on host %q than its share: write fewer, or use another host name; "+
-					"the oldest routes are served, and the requests of this one get 503", v.Meta.Namespace, name)))
+					"the oldest routes are served, and the requests of this one get 503", v.Meta.Namespace, key)))
 		}
 	}
 	return short, problems

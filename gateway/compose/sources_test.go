@@ -9,6 +9,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -38,7 +39,7 @@ func (routeObject) PathFields(at claim.Position) claim.PathFields {
 }
 
 func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
-	host := claim.Host{Name: "h.example"}
+	host := claim.Host{HostKey: model.HostKey{Name: "h.example"}}
 	for i, path := range paths {
 		host.Paths = append(host.Paths, claim.Path{
 			Position: claim.Position{Index: i}, Match: claim.Match{Value: path},

@@ -84,10 +84,10 @@ func (e *Encoder) Encode(m *model.Model) State {
 	changed := e.certificates.encode(m.Certificates, nameOfCertificate, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
 	changed = e.hosts.encode(m.Hosts, nameOfHost, func(h *model.Host) *Object {
-		if h.Name.Scoped() {
+		if h.Listener != "" {
 			return rules.host(h)
 		}
-		return newObject("host/"+string(h.Name), hostBody(h, e.profiles))
+		return newObject(HostPointer(h), hostBody(h, e.profiles))
 	}) || changed
 	e.pages.forget(m.Hosts)
 	changed = e.snis.encode(m.Hosts, nameOfHost, sniObject) || changed
@@ -147,7 +147,10 @@ func rising(all, sorted []*Object) bool {
 	return true
 }
 
-func nameOfHost(h *model.Host) string               { return string(h.Name) }
+// HostPointer is the pointer of the object of a host.
+func HostPointer(h *model.Host) string { return "host/" + nameOfHost(h) }
+
+func nameOfHost(h *model.Host) string               { return h.Key().Text() }
 func nameOfUpstream(u *model.Upstream) string       { return string(u.ID) }
 func nameOfCertificate(c *model.Certificate) string { return string(c.ID) }
 

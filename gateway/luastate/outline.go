@@ -31,9 +31,9 @@ func Outline(pointers map[string]string, body func(hash string) ([]byte, error))
 		switch kind, name, _ := strings.Cut(pointer, "/"); kind {
 		case "host":
 			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
-			host := load(pointer)
+			host, key := load(pointer), model.ParseHostKey(name)
 			m.Hosts = append(m.Hosts, &model.Host{
-				Name: model.HostName(name), TLS: certificate != "", Certificate: certificate, Routes: append(outlineRoutes(host), outlineRules(host, load)...),
+				Name: key.Name, Listener: key.Listener, TLS: certificate != "", Certificate: certificate, Routes: append(outlineRoutes(host), outlineRules(host, load)...),
 			})
 		case "upstream":
 			m.Upstreams = append(m.Upstreams, &model.Upstream{ID: model.UpstreamID(name), Peers: outlinePeers(load(pointer))})

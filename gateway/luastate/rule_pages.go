@@ -31,7 +31,7 @@ type page struct {
 }
 
 // pagedHosts remembers the pages of each large host by their first routes.
-type pagedHosts map[model.HostName]map[*model.Route]*page
+type pagedHosts map[model.HostKey]map[*model.Route]*page
 
 // ruleEncoding is the work on the changed hosts of listeners of one model. The hosts of one HTTPRoute have the same routes in memory,
 // which are encoded once.
@@ -48,14 +48,14 @@ func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
 
 // host encodes a host as rulesBody does, or as {"routes": [], "pages": [hash]}.
 func (e ruleEncoding) host(h *model.Host) *Object {
-	pointer := "host/" + string(h.Name)
+	pointer := HostPointer(h)
 	if len(h.Routes) <= mostUnpaged {
 		if o := e.whole(h.Routes); len(o.Body) <= MaxValueBytes {
-			delete(e.paged, h.Name)
+			delete(e.paged, h.Key())
 			return &Object{Pointer: pointer, Hash: o.Hash, Body: o.Body}
 		}
 	}
-	known := e.paged[h.Name]
+	known := e.paged[h.Key()]
 	pages := make(map[*model.Route]*page, len(known))
 	var objects []*Object
 	for rest := h.Routes; len(rest) > 0; {
@@ -66,7 +66,7 @@ func (e ruleEncoding) host(h *model.Host) *Object {
 		pages[rest[0]] = next
 		objects, rest = append(objects, next.objects...), rest[len(next.routes):]
 	}
-	e.paged[h.Name] = pages
+	e.paged[h.Key()] = pages
 	var j jsonWriter
 	j.object(func() {
 		j.field(fieldPages).array(len(objects), func(i int) { j.text(objects[i].Hash) })
@@ -133,9 +133,9 @@ func pageObjects(routes []*model.Route, names *profileNames) []*Object {
 
 // forget drops the pages of hosts that are not in the sorted list.
 func (p pagedHosts) forget(hosts []*model.Host) {
-	for name := range p {
-		if _, found := slices.BinarySearchFunc(hosts, string(name), func(h *model.Host, n string) int { return strings.Compare(string(h.Name), n) }); !found {
-			delete(p, name)
+	for key := range p {
+		if _, found := model.FindHost(hosts, key); !found {
+			delete(p, key)
 		}
 	}
 }

@@ -35,18 +35,6 @@ func (id ListenerID) Describe() string {
 	return "listener " + listener + " of " + owner.Kind + " " + owner.Namespace + "/" + owner.Name
 }
 
-// On scopes a name to a listener: "name/listener". No request can ask for that, because nginx refuses a Host with a slash.
-func (h HostName) On(listener ListenerID) HostName { return h + "/" + HostName(listener) }
-
-// Split undoes On. The listener is "" for a name that is not scoped.
-func (h HostName) Split() (HostName, ListenerID) {
-	name, listener, _ := strings.Cut(string(h), "/")
-	return HostName(name), ListenerID(listener)
-}
-
-// Scoped reports whether the name belongs to a listener of a Gateway.
-func (h HostName) Scoped() bool { return strings.Contains(string(h), "/") }
-
 // Gateways is where the proxy serves the listeners of Gateways. Those of the protocols TCP and UDP are Streams.
 type Gateways struct {
 	// Addresses belong to Gateways alone: nothing but Ports is served on them. Sorted.

@@ -104,9 +104,6 @@ func (h HostName) Covers(name string) bool {
 
 // String gives the name for people: "(any host)" for AnyHost.
 func (h HostName) String() string {
-	if name, listener := h.Split(); listener != "" {
-		return name.String() + " on " + string(listener)
-	}
 	if h == AnyHost {
 		return "(any host)"
 	}

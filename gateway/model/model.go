@@ -129,12 +129,14 @@ type HostName string
 // Host is everything served for one host name.
 type Host struct {
 	Name HostName
+	// Listener is set for a host of routes. They are matched as Gateway API specifies; other hosts as ingress-nginx does it.
+	Listener ListenerID `json:",omitempty"`
+	// Certificate serves the host's SNI; "" means the default certificate.
+	Certificate CertificateID
 	// TLS is true where TLS is configured for the host (spec.tls names it).
 	TLS bool
 	// HSTS is true where TLS covers every path of the host, so that clients may be told to use nothing else.
 	HSTS bool
-	// Certificate serves the host's SNI; "" means the default certificate.
-	Certificate CertificateID
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
 	// Regex is true when paths of the host are matched as regular expressions, as ingress-nginx does with

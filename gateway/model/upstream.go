@@ -2,12 +2,16 @@ package model
 
 import (
 	"net/netip"
+	"strings"
 	"time"
 )
 
 // UpstreamID names an upstream: "namespace/service/port", followed by "#" and a hash of its policy where
 // that is not the default one: two Ingresses may balance the same Service in different ways.
 type UpstreamID string
+
+// Compare orders IDs as texts.
+func (id UpstreamID) Compare(o UpstreamID) int { return strings.Compare(string(id), string(o)) }
 
 // Upstream is a set of peers that serve the same thing, and how requests are shared among them. The zero
 // value of each policy means the default that its type documents.

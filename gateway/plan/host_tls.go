@@ -39,7 +39,7 @@ func WaitingHandshakes(applied, desired model.HostTLS) []Waiting {
 	}
 	var waiting []Waiting
 	for _, h := range ChangedHandshakes(applied, desired) {
-		waiting = append(waiting, Waiting{Source: h.Source, Host: h.Name, Served: h.Authority == "" || h.Authority == authorities[h.Name]})
+		waiting = append(waiting, Waiting{Source: h.Source, Host: model.HostKey{Name: h.Name}, Served: h.Authority == "" || h.Authority == authorities[h.Name]})
 	}
 	return waiting
 }

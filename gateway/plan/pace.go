@@ -70,7 +70,7 @@ func Asking(m *model.Model, lacks func(model.Profile) bool) []string {
 // Waiting is a route whose settings wait for a reload.
 type Waiting struct {
 	Source model.Source
-	Host   model.HostName
+	Host   model.HostKey
 	// Served is set if it is served with its previous settings. Otherwise it answers 503.
 	Served bool
 }
@@ -92,7 +92,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			h = &changed
 			next.Hosts[host] = h
 		}
-		previous := previousRoute(before, h.Name, r)
+		previous := previousRoute(before, h.Key(), r)
 		changed := *r
 		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Filters))
 		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
@@ -118,18 +118,18 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			changed.Filters = nil
 		}
 		h.Routes[route] = &changed
-		waiting = append(waiting, Waiting{Source: r.Source, Host: h.Name, Served: served})
+		waiting = append(waiting, Waiting{Source: r.Source, Host: h.Key(), Served: served})
 	})
 	return &next, waiting
 }
 
 // previousRoute returns the route of the previous model for the same path of the same Ingress, or nil if that was not served.
-func previousRoute(before *model.Model, host model.HostName, r *model.Route) *model.Route {
+func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *model.Route {
 	if before == nil {
 		return nil
 	}
 	for _, h := range before.Hosts {
-		if h.Name != host {
+		if h.Key() != host {
 			continue
 		}
 		for _, old := range h.Routes {

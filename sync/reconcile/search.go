@@ -256,7 +256,7 @@ func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 	}
 	next, _ := plan.Postpone(m, l.pace.last, func(p model.Profile) bool { return l.lacks(m, p) })
 	for i, h := range m.Hosts {
-		if !h.Name.Scoped() && !slices.ContainsFunc(h.Routes, refuses) {
+		if h.Listener == "" && !slices.ContainsFunc(h.Routes, refuses) {
 			next.Hosts[i] = h
 		}
 	}
@@ -271,7 +271,7 @@ func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 	held := map[string]bool{}
 	for _, h := range m.Hosts {
 		if slices.ContainsFunc(h.Routes, func(r *model.Route) bool { return l.lacks(m, r.Profile) }) {
-			held["host/"+string(h.Name)] = true
+			held[luastate.HostPointer(h)] = true
 		}
 	}
 	if len(held) == 0 {

@@ -58,9 +58,13 @@ func hostileModel(s string) *model.Model {
 	}
 	closed := route(model.PathExact, "/closed")
 	closed.Unavailable = s
+	key := model.ParseHostKey(s)
+	if key.Listener == "" {
+		key.Name = model.HostName(s) // it may end with a slash
+	}
 	return &model.Model{
 		Hosts: []*model.Host{{
-			Name: model.HostName(s), TLS: true, Certificate: model.CertificateID("default/" + s),
+			Name: key.Name, Listener: key.Listener, TLS: true, Certificate: model.CertificateID("default/" + s),
 			Routes: []*model.Route{
 				route(model.PathExact, "/"+s), closed, route(model.PathPrefix, "/p/"+s),
 				route(model.PathPrefix, "/r", model.RedirectHTTPS{Status: 308}, model.RewritePath{Parts: []model.RewritePart{{Literal: "/" + s}, {Group: 1}}}),

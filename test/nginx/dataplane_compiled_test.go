@@ -96,12 +96,15 @@ func (p *dpProxy) addHTTPRoutes() []string {
 		r.MaxBodyBytes, r.Profile.BodyClass = 0, model.BodyUnlimited
 		return r
 	}
+	host := func(name model.HostName, routes ...*model.Route) *model.Host {
+		return &model.Host{Name: name, Listener: id, Routes: routes}
+	}
 	q := []model.ValueMatch{{Name: "q", Type: model.ValueExact, Value: "1"}}
 	p.model.Hosts = append(p.model.Hosts,
-		dpHost(model.AnyHost.On(id), rule("/", nil, 0)),
-		dpHost(model.HostName("prefix.test").On(id), rule("/b", nil, 0)),
-		dpHost(model.HostName("weights.test").On(id), rule("/", nil, 1), rule("/", nil, 2)),
-		dpHost(model.HostName("when.test").On(id), rule("/b", &model.Conditions{Method: "GET", Headers: q}, 0), rule("/b", &model.Conditions{Query: q}, 0)))
+		host(model.AnyHost, rule("/", nil, 0)),
+		host("prefix.test", rule("/b", nil, 0)),
+		host("weights.test", rule("/", nil, 1), rule("/", nil, 2)),
+		host("when.test", rule("/b", &model.Conditions{Method: "GET", Headers: q}, 0), rule("/b", &model.Conditions{Query: q}, 0)))
 	p.writeConf()
 	return []string{"any.test", "prefix.test", "weights.test", "when.test"}
 }

@@ -82,7 +82,7 @@ func Problems(r *compose.Result) []byte {
 }
 
 func dumpHost(w io.Writer, h *model.Host) {
-	fmt.Fprintf(w, "host %q", string(h.Name))
+	fmt.Fprintf(w, "host %q", h.Key().Text())
 	if h.Regex {
 		fmt.Fprint(w, " regex")
 	}

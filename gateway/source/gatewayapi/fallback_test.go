@@ -28,9 +28,8 @@ func rules(list ...string) string { return "rules: [" + strings.Join(list, ", ")
 func servedPaths(r *compose.Result) string {
 	var paths []string
 	for _, h := range r.Model.Hosts {
-		name, _ := h.Name.Split()
 		for _, route := range h.Routes {
-			paths = append(paths, string(name)+route.Match.Path.Value+strings.Repeat("!", min(1, len(route.Unavailable))))
+			paths = append(paths, string(h.Name)+route.Match.Path.Value+strings.Repeat("!", min(1, len(route.Unavailable))))
 		}
 	}
 	slices.Sort(paths)

@@ -92,7 +92,7 @@ func (t *route) guardVerifiedHosts(c *claim.Claim) {
 	guarded := map[*claim.Path][]claim.Path{} // by the first path, for hosts share their lists
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
-		if _, listener := host.Name.Split(); !verified[listener] || len(host.Paths) == 0 {
+		if !verified[host.Listener] || len(host.Paths) == 0 {
 			continue
 		}
 		first := &host.Paths[0]

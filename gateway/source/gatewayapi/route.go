@@ -176,7 +176,7 @@ func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 			paths = last.paths
 		}
 	}
-	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 	return c, paths
 }
 
@@ -237,7 +237,7 @@ func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim
 		for _, a := range on {
 			paths := pathsOn(a.listener, rules.paths)
 			for _, name := range a.hosts {
-				c.Hosts = append(c.Hosts, claim.Host{Name: name.On(a.listener.id), Paths: paths})
+				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths})
 			}
 		}
 	}

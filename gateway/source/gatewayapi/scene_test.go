@@ -110,9 +110,8 @@ func (s scene) expect(lines ...string) {
 		}
 	}
 	for _, h := range r.Model.Hosts {
-		name, id := h.Name.Split()
-		_, listener := id.Owner()
-		add("hosts", string(name), "@", listener)
+		_, listener := h.Listener.Owner()
+		add("hosts", string(h.Name), "@", listener)
 	}
 	for _, u := range r.Model.Upstreams {
 		add("upstreams", u.ID)

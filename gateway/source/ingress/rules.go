@@ -33,7 +33,7 @@ func (in *parser) readRules() {
 		if !known {
 			place = len(in.Hosts)
 			places[name] = place
-			in.Hosts = append(in.Hosts, claim.Host{Name: name})
+			in.Hosts = append(in.Hosts, claim.Host{HostKey: model.HostKey{Name: name}})
 		}
 		host := &in.Hosts[place]
 		first := len(host.Paths)
@@ -42,7 +42,7 @@ func (in *parser) readRules() {
 			host.Paths[k].Backend.Invalid = "the host of its rule is invalid"
 		}
 	}
-	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 }
 
 func (in *parser) restricted() bool { return in.Withheld != "" || in.Clients != nil || in.Guards != "" }
@@ -149,7 +149,7 @@ func (in *parser) readDefaultBackend() {
 			in.note(in.Problem("spec", problem.NoRules, "the Ingress serves nothing; write spec.rules or spec.defaultBackend"))
 			return
 		}
-		in.Hosts = append(in.Hosts, claim.Host{Name: model.AnyHost})
+		in.Hosts = append(in.Hosts, claim.Host{HostKey: model.HostKey{Name: model.AnyHost}})
 	}
 	if src == nil {
 		return

@@ -61,7 +61,7 @@ func words(pointer string) (kind, name string) {
 	if address, is := strings.CutPrefix(pointer, luastate.PortPointer); is {
 		return portKind, address
 	}
-	if host := model.HostName(name); kind == hostKind && host.Scoped() {
+	if host := model.ParseHostKey(name); kind == hostKind && host.Listener != "" {
 		name = host.String()
 	}
 	if name == "" {

@@ -401,7 +401,7 @@ func notRead() map[string]string { return map[string]string{} }
 // readers are what lua/headgate calls the objects in bodies, by the field that holds them ("" is the body itself).
 func readers() map[string]string {
 	return map[string]string{
-		"host": "decoded|host|paths", "host elder": "elder", "host routes": "pushed|decoded", "host routes guarded": "pushed|decoded",
+		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded", "host routes guarded": "pushed|decoded",
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
 		"host routes closings": "closing|rule", "host routes closings except": "rule",
 		"upstream": "decoded", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed", "upstream budget": "pushed",

@@ -304,8 +304,7 @@ func (e *explainer) route() {
 	e.Revision, e.Request.Host, e.Request.Path = r.Revision, r.Name, r.Path
 	e.nameListener(model.ListenerID(r.Listener))
 	if r.Host != nil {
-		name, _ := model.HostName(*r.Host).Split()
-		e.Host = &Host{Name: string(name)}
+		e.Host = &Host{Name: string(model.ParseHostKey(*r.Host).Name)}
 		if h := e.modelHost(); h != nil {
 			e.Host.TLS = h.TLS || e.Gateway != nil && e.asked.scheme == model.HTTPS
 		}
@@ -352,15 +351,19 @@ func (e *explainer) modelHost() *model.Host {
 	if e.Result == nil || r == nil || r.Host == nil {
 		return nil
 	}
-	return hostNamed(e.Result.Model.Hosts, *r.Host)
+	return hostOf(e.Result.Model.Hosts, model.ParseHostKey(*r.Host))
 }
 
+// hostNamed returns a host of Ingresses, or nil.
 func hostNamed(hosts []*model.Host, name string) *model.Host {
-	at, ok := slices.BinarySearchFunc(hosts, name, func(h *model.Host, n string) int { return strings.Compare(string(h.Name), n) })
-	if !ok {
-		return nil
+	return hostOf(hosts, model.HostKey{Name: model.HostName(name)})
+}
+
+func hostOf(hosts []*model.Host, key model.HostKey) *model.Host {
+	if at, found := model.FindHost(hosts, key); found {
+		return hosts[at]
 	}
-	return hosts[at]
+	return nil
 }
 
 // modelRoute is the route as the daemon has it, unless that has changed meanwhile.

@@ -64,7 +64,7 @@ func (e *explainer) listenerOf(port *model.Port, name string) (id model.Listener
 func (e *explainer) hostsOn(id model.ListenerID, name string) []*model.Host {
 	var hosts []*model.Host
 	for pattern := range covering(name) {
-		if h := hostNamed(e.Result.Model.Hosts, string(pattern.On(id))); h != nil {
+		if h := hostOf(e.Result.Model.Hosts, pattern.On(id)); h != nil {
 			hosts = append(hosts, h)
 		}
 	}
@@ -88,7 +88,7 @@ func (e *explainer) interestOf(port *model.Port, name string) interest {
 		return noListenerFits
 	}
 	switch hosts := e.hostsOn(id, name); {
-	case len(hosts) > 0 && hosts[0].Name != model.AnyHost.On(id), e.streamOn(port, id, name) != nil:
+	case len(hosts) > 0 && hosts[0].Name != model.AnyHost, e.streamOn(port, id, name) != nil:
 		return routeNamesHost
 	case host != model.AnyHost:
 		return listenerNamesHost

@@ -70,10 +70,9 @@ type Table struct {
 func (t Table) Describe(hit Hit) Route {
 	h, r := hit.host, hit.route
 	out := Route{
-		TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: conditions(r), Rule: r.RuleField(),
+		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: conditions(r), Rule: r.RuleField(),
 		Kind: r.Source.Kind, Object: objectOf(r), Traffic: t.figures(hit),
 	}
-	out.Host, out.Listener = h.Name.Split()
 	if port := t.portOf(out.Listener); port != nil {
 		out.Port, out.TLS = port.Address.Port(), port.Scheme == model.HTTPS
 	}
@@ -120,7 +119,7 @@ func (t Table) unavailable(r *model.Route) string {
 // Closed says why the gateway itself refuses some of the requests that are counted under key; "" if it refuses none.
 func (t Table) Closed(key traffic.RouteKey) string {
 	for _, h := range t.Model.Hosts {
-		if name, _ := h.Name.Split(); string(name) != key.Host {
+		if string(h.Name) != key.Host {
 			continue
 		}
 		for _, r := range h.Routes {

@@ -92,11 +92,10 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		return true
 	}
 	m.text, m.filters = m.text[:0], appendFilters(m.filters[:0], h, r)
-	name, listener := h.Name.Split()
-	if listener != "" {
-		m.add(string(listener), " ", strings.ToLower(r.Source.Kind+" "+redact.Hider(redact.Blank).Conditions(r.Match.When).String()))
+	if h.Listener != "" {
+		m.add(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+redact.Hider(redact.Blank).Conditions(r.Match.When).String()))
 	}
-	m.add(string(name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
+	m.add(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
 	m.add(r.Source.Namespace, "/", r.Source.Name)
 	if len(r.Backends) == 0 {
 		m.add(r.Source.Namespace, "/", r.Source.Service)

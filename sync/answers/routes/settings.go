@@ -25,10 +25,7 @@ type Setting struct {
 
 // Find returns the first route with the same host, listener and match, and with the same object if one is named.
 func (t Table) Find(like Route) (hit Hit, found bool) {
-	if like.Listener != "" {
-		like.Host = like.Host.On(like.Listener)
-	}
-	if at := slices.IndexFunc(t.Model.Hosts, func(h *model.Host) bool { return h.Name == like.Host }); at >= 0 {
+	if at, known := model.FindHost(t.Model.Hosts, like.Host.On(like.Listener)); known {
 		h := t.Model.Hosts[at]
 		for i, r := range h.Routes {
 			if r.Match.Path.Type == like.Type && r.Match.Path.Value == like.Path && (like.Object == "" || like.Object == objectOf(r)) &&
@@ -50,8 +47,8 @@ func (t Table) Detail(hit Hit) Detail {
 func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	alone := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
 	host := alone.Hosts[0]
-	if hit.host.Name.Scoped() {
-		host.Name, host.Routes = hit.host.Name, hit.variants
+	if hit.host.Listener != "" {
+		host.Name, host.Listener, host.Routes = hit.host.Name, hit.host.Listener, hit.variants
 	}
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.Clients) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		alone.Clients = t.Model.Clients[at : at+1]
@@ -68,7 +65,7 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 		glossary.Profiles = append(glossary.Profiles, r.Profile)
 	}
 	var settings []Setting
-	pointer := "host/" + string(host.Name)
+	pointer := luastate.HostPointer(host)
 	for i, part := range luastate.Describe(pointer, bodies[pointer], glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
 		for _, s := range part.Settings {
 			if !s.Default && !s.Secret && s.Name != "backend" && s.Name != "from" { // those two are in the Route

@@ -35,14 +35,13 @@ func appendNew[T comparable](list, more []T) []T {
 
 // figures are those of all backends. The proxy counts by host name, whatever the listener is.
 func (t Table) figures(hit Hit) traffic.Figures {
-	name, _ := hit.host.Name.Split()
 	var sources []model.Source
 	for _, r := range hit.variants {
 		if !slices.Contains(sources, r.Source) {
 			sources = append(sources, r.Source)
 		}
 	}
-	return t.Traffic(name, sources...)
+	return t.Traffic(hit.host.Name, sources...)
 }
 
 func (t Table) portOf(id model.ListenerID) *model.Port {

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"path"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -202,10 +201,10 @@ func (r *record) rule(m *model.Model) string {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
-	for _, first := range []model.HostName{name, name.On("")} { // that of Ingresses, then those on listeners of Gateways
-		at, _ := slices.BinarySearchFunc(m.Hosts, first, func(h *model.Host, n model.HostName) int { return cmp.Compare(h.Name, n) })
+	for _, first := range []model.HostKey{{Name: name}, name.BeforeListeners()} { // that of Ingresses, then those on listeners of Gateways
+		at, _ := model.FindHost(m.Hosts, first)
 		for _, h := range m.Hosts[at:] {
-			if plain, _ := h.Name.Split(); plain != name {
+			if h.Name != name {
 				break
 			}
 			if rule := r.ruleOf(h); rule != "" {

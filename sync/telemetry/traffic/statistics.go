@@ -70,9 +70,8 @@ func ParseLabel(label string) RouteKey {
 	return k
 }
 
-// AppendLabel appends the label of a route.
+// AppendLabel appends the label of a route. All listeners count together.
 func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
-	host, _ = host.Split() // all listeners count together
 	b = append(append(b, host...), '\n')
 	if s.Name != "" {
 		b = append(append(append(b, s.Namespace...), '/'), s.Name...)

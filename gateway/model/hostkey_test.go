@@ -1,0 +1,26 @@
+package model
+
+import (
+	"strings"
+	"testing"
+)
+
+// The proxy and the stored state know hosts by these texts, and lists of routes are in their order.
+func TestHostKeysKeepTheirTextsAndOrder(t *testing.T) {
+	texts := []string{"", "*.a", "*.a/n/g/l", "/n/g/l", "a", "a-b", "a.b", "a.b/n/g/l", "a/n/g/l", "a/n/g/l/set", "a/n/h/l", "a0", "ab/n/g/l"}
+	for _, x := range texts {
+		key := ParseHostKey(x)
+		if key.Text() != x || strings.Contains(string(key.Name), "/") {
+			t.Errorf("%q is read as %#v, and written as %q", x, key, key.Text())
+		}
+		for _, y := range texts {
+			if got, want := key.Compare(ParseHostKey(y)), strings.Compare(x, y); got != want {
+				t.Errorf("%q compared with %q: got %d, want %d", x, y, got, want)
+			}
+		}
+	}
+	hosts := []*Host{{Name: "a"}, {Name: "a.b"}, {Name: "a", Listener: "n/g/l"}}
+	if at, _ := FindHost(hosts, HostName("a").BeforeListeners()); at != 2 {
+		t.Errorf("the hosts of listeners begin at %d, want 2", at)
+	}
+}
