@@ -267,6 +267,7 @@ func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
 		t.Helper()
 		for i, s := range outer {
 			connect(t, router, netip.AddrPortFrom([]netip.Addr{far4, far6}[i/2], 0), s)
+			connect(t, router, anyPort, s) // from the rule's network: the rule must not lead the request away from the pod
 		}
 		connectAll(t, e.Client, inner) // the same pod, but no rule
 	}

@@ -131,7 +131,7 @@ func (t *table) writeExemption() {
 func (t *table) writeMarks() {
 	rule := t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.LatePriority+1)
 	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), keptSet), mark(0))
-	t.markReplies(rule)
+	t.markForRouting(rule)
 }
 
 const markBits = flows.Exempt | flows.Foreign
@@ -224,7 +224,7 @@ func (t *table) writeSource(returns []Return) {
 func (t *table) writeForward(g guard) {
 	rule := t.hook(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, -1000)
 	rule(state(expr.CtStateBitNEW), ours(), count(offeredCounter))
-	t.unmarkReplies(rule)
+	t.unmarkRouted(rule)
 	rule(ours(), accept())
 	rule(bridged(), accept())
 	for _, index := range g.Interfaces {

@@ -14,12 +14,15 @@ import (
 
 // The kernel routes a reply while its source is still the pod, so a rule such as "from 203.0.113.0/24 lookup 100" misses it. Replies from
 // such a network therefore carry a packet mark while they are routed, and each of these rules gets a twin that matches the mark.
+// It routes a request while its source is still the client, so the rule would lead a request from that network away from the pod. Such
+// requests carry another mark, with which they jump over the rule.
 const (
 	// twinProtocol is the number that headgate's routes have, too.
 	twinProtocol = 171
 	// A mark is markBits and the number of a network, above the bits that other programs commonly match.
-	networkShift, maxNetworks = 20, 256
-	networkBits               = (maxNetworks - 1) << networkShift
+	networkShift, maxNetworks = 20, 255
+	networkBits               = maxNetworks << networkShift
+	requestMark               = markBits | networkBits
 )
 
 func networkMark(number int) uint32 { return markBits | uint32(number)<<networkShift }
@@ -28,7 +31,7 @@ func networkMark(number int) uint32 { return markBits | uint32(number)<<networkS
 type sourceRouting struct {
 	// networks hold a shared address and are named by a rule; the smallest come first.
 	networks       []netip.Prefix
-	missing, stale []netlink.Rule // twins
+	missing, stale []netlink.Rule // twins and jumps
 }
 
 func (f family) sourceRouting(n *Network) (sourceRouting, error) {
@@ -56,7 +59,26 @@ func (f family) sourceRouting(n *Network) (sourceRouting, error) {
 			}
 		}
 	}
+	plan.wantJumps(slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == twinProtocol }))
 	return plan, nil
+}
+
+// wantJumps puts a jump before each run of rules for the networks. It leads to the first rule behind them. The rules are in their order.
+func (s *sourceRouting) wantJumps(rules []netlink.Rule) {
+	var jump *netlink.Rule
+	for _, r := range rules {
+		switch from := sourceOf(r); {
+		case slices.ContainsFunc(s.networks, from.Overlaps):
+			if jump == nil && r.Priority > 0 {
+				jump = netlink.NewRule()
+				jump.Family, jump.Priority = r.Family, r.Priority-1
+			}
+		case jump != nil && r.Priority > jump.Priority+1:
+			jump.Goto = r.Priority
+			s.want(*jump, requestMark)
+			jump = nil
+		}
+	}
 }
 
 // sourceOf returns the network of a rule that chooses a table by the source, and perhaps the destination. Others have the zero value.
@@ -73,7 +95,8 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 func (s *sourceRouting) want(twin netlink.Rule, mark uint32) {
 	twin.Src, twin.Mark, twin.Protocol = nil, mark, twinProtocol
 	at := slices.IndexFunc(s.stale, func(r netlink.Rule) bool {
-		return r.Mark == mark && r.Priority == twin.Priority && r.Table == twin.Table && r.Dst.String() == twin.Dst.String() && r.SuppressPrefixlen == twin.SuppressPrefixlen
+		return r.Mark == mark && r.Priority == twin.Priority && r.Table == twin.Table && r.Goto == twin.Goto &&
+			r.Dst.String() == twin.Dst.String() && r.SuppressPrefixlen == twin.SuppressPrefixlen
 	})
 	if at < 0 {
 		s.missing = append(s.missing, twin)
@@ -95,24 +118,31 @@ func (s *sourceRouting) apply() error {
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("change the routing rules for replies: %w", err)
+		return fmt.Errorf("change the routing rules for services: %w", err)
 	}
 	return nil
 }
 
-// markReplies leaves a packet alone that somebody else has marked.
-func (t *table) markReplies(rule func(...part)) {
+func setMark(value uint32) part {
+	return part{&expr.Immediate{Register: first, Data: native(value)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}}
+}
+
+// markForRouting leaves a packet alone that somebody else has marked. It runs before the first packet of a connection is known as ours.
+func (t *table) markForRouting(rule func(...part)) {
+	unmarked := compare(meta(expr.MetaKeyMARK, first), expr.CmpOpEq, native(0)...)
+	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 0)
 	for number, network := range t.sourceRouted {
-		rule(reply(), ours(), compare(meta(expr.MetaKeyMARK, first), expr.CmpOpEq, native(0)...), within(ct(expr.CtKeyDST), network),
-			part{&expr.Immediate{Register: first, Data: native(networkMark(number))}, &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}})
+		rule(reply(), ours(), unmarked, within(ct(expr.CtKeyDST), network), setMark(networkMark(number)))
+		for _, toService := range []part{ours(), in(t.key(destination), kernelSet), in(portKey(destination, first), kernelSet+anyAddress)} {
+			rule(request, unmarked, within(t.ip(source, first), network), toService, local(destination, expr.CmpOpEq), setMark(requestMark))
+		}
 	}
 }
 
-// unmarkReplies follows the routing decision. A tunnel would route its own packets by the mark, too.
-func (t *table) unmarkReplies(rule func(...part)) {
+// unmarkRouted follows the routing decision. A tunnel would route its own packets by the mark, too.
+func (t *table) unmarkRouted(rule func(...part)) {
 	if len(t.sourceRouted) > 0 {
-		rule(compare(masked(meta(expr.MetaKeyMARK, first), native(^uint32(networkBits)), native(0)), expr.CmpOpEq, native(markBits)...), ours(),
-			part{&expr.Immediate{Register: first, Data: native(0)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}})
+		rule(compare(masked(meta(expr.MetaKeyMARK, first), native(^uint32(networkBits)), native(0)), expr.CmpOpEq, native(markBits)...), ours(), setMark(0))
 	}
 }
 

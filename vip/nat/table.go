@@ -48,7 +48,7 @@ type table struct {
 	kept    map[string]bool
 	guard   guard
 	returns []Return
-	// sourceRouted are the networks whose replies are marked.
+	// sourceRouted are the networks whose packets are marked.
 	sourceRouted []netip.Prefix
 	passage      passage
 }
