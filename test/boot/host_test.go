@@ -289,17 +289,17 @@ func (h *host) cut() {
 	}
 }
 
-// stopped demands that nobody takes requests any more, and waits until no process has one of the names. A worker that has closed
-// its listeners may still be ending, or wait as a zombie for systemd.
+// stopped demands that nobody answers requests any more, and waits until the port is closed and no process has one of the names. A worker
+// may still be ending, or wait as a zombie for systemd, and the daemon's nginx -t listens for a moment.
 func (h *host) stopped(t *testing.T, names string) {
 	t.Helper()
-	if err := refuses(h.address, "80"); err != nil {
-		t.Errorf("port 80 after a stop: %v", err)
+	if get(newClient(h.address)) == nil {
+		t.Error("a request is answered after a stop")
 	}
 	product.Within(t, bootLimit, func() error {
 		if left := h.must(t, "pgrep -a '"+names+"' || true"); left != "" {
 			return fmt.Errorf("processes after a stop:\n%s", left)
 		}
-		return nil
+		return refuses(h.address, "80")
 	})
 }
