@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"k8s.io/client-go/tools/clientcmd"
@@ -161,6 +162,8 @@ func (c *control) try(t *testing.T, arguments ...string) (string, error) {
 	cmd.Dir = c.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir, "ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.programs+":"+os.Getenv("PATH"),
 		"ANSIBLE_SSH_ARGS=-F none -i "+filepath.Join(c.dir, "id")+" -o UserKnownHostsFile="+filepath.Join(c.dir, "known")+" -o ControlMaster=auto -o ControlPersist=20s")
+	// Where the kernel divides the CPU by session, all tests together get the share of one service of a booted host.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
