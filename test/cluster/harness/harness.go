@@ -222,6 +222,7 @@ func startProcess(binary, logPath string, args ...string) (*process, []string, e
 	}
 	defer func() { _ = log.Close() }()
 	cmd := exec.CommandContext(context.Background(), binary, args...)
+	cmd.Env = append(os.Environ(), "GOGC=400") // a third less CPU time for 80 MB more
 	cmd.Stderr = log
 	// Its own group: Ctrl-C is for the test, whose end then ends the child.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
