@@ -48,10 +48,10 @@ package() {
     echo "$1" >>"$times/failed"
 }
 
-three_at_a_time() (
+two_at_a_time() (
   background race_units
   for name in "${waiting[@]}"; do
-    while [ "$(jobs -rp | wc -l)" -ge 3 ]; do wait -n; done
+    while [ "$(jobs -rp | wc -l)" -ge 2 ]; do wait -n; done
     background package "$name"
   done
   wait
@@ -62,13 +62,13 @@ stage 'generated files' make generate-check # alone: it rewrites files that the 
 stage 'build with the race detector' go list -race -export -f '{{""}}' "${units[@]}" ./test/cluster/harness || exit
 
 if [ "$(dpkg --print-architecture)" = amd64 ]; then
-  background stage kernel "${low[@]}" make test-kernel
+  background stage kernel make test-kernel
 else
   echo "skipped: the tests under Debian's kernel run only on amd64"
 fi
 background compute
 compilers=$!
-three_at_a_time
+two_at_a_time
 wait "$compilers"
 
 (background package ./test/detect && package ./test/vip && wait)
