@@ -25,7 +25,7 @@ func withoutSecret(v *Values) string {
 
 func withoutTLS(v *Values) string {
 	if v.Proxying == nil || (v.Proxying.Protocol != model.ProtocolHTTPS && v.Proxying.Protocol != model.ProtocolGRPCS) {
-		return `peers are not spoken to over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
+		return `the backend is not reached over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
 	}
 	return ""
 }
@@ -39,7 +39,7 @@ func proxySSLFamily() []Annotation {
 			"paths answer 503.",
 		Values:  "namespace/name or name of a Secret, of type kubernetes.io/tls or Opaque (as kubectl create secret generic makes it); at most 600 of the latter are read for all namespaces",
 		Default: "no client certificate, no verification",
-		Example: "shop/peers",
+		Example: "shop/backend-tls",
 		Risk:    Medium,
 		Scope:   Paths,
 		Parse: func(value string, into *Values) error {

@@ -120,7 +120,7 @@ func ParseHashBy(s string) ([]model.HashPart, error) {
 		s = after
 	}
 	if !slices.ContainsFunc(parts, func(p model.HashPart) bool { return p.Kind != model.HashLiteral }) {
-		return nil, errors.New("the value holds no variable, so every request would get the same peer; write one such as $request_uri")
+		return nil, errors.New("the value holds no variable, so every request would get the same endpoint; write one such as $request_uri")
 	}
 	if len(parts) > maxHashParts {
 		return nil, fmt.Errorf("the value has %d parts; write at most %d", len(parts), maxHashParts)

@@ -32,7 +32,7 @@ func (h *hostBuild) namePeerHost(c *candidate, r *model.Route) string {
 		setting := c.version.Object.Setting("upstream-vhost")
 		h.problems = append(h.problems, c.version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
 			"%s: for %s it gives what is %v; until then the path answers 503", setting.Title, c.fields().Whole, err)))
-		return "the Host for its peers is invalid"
+		return "the Host for its backend is invalid"
 	}
 	if manyNames {
 		fields[claim.RequestHost] = model.HostOfRequest

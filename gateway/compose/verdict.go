@@ -72,6 +72,6 @@ func (u *upstreamBuild) setDown(out *model.Upstream) {
 	}
 	u.problems = append(u.problems, problem.Problem{
 		Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.AllPeersDown, Warning: true,
-		Message: fmt.Sprintf("the health check of %s fails for all of its peers, so all of them are used; fix the pods or the check", out.ID),
+		Message: fmt.Sprintf("the health check of %s fails for all of its endpoints, so all of them are used; fix the pods or the check", out.ID),
 	})
 }

@@ -43,7 +43,7 @@ func describeUpstream(f fields) []Part {
 	w = w.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](f, fieldSlowStartMs)), "0s")
 	w = w.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](f, fieldReconnectMs)))
 	w = w.Derived("endpoints in reserve", strconv.FormatBool(read[bool](f, fieldReserve)))
-	w = w.Derived("peers that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
+	w = w.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
 	return append([]Part{{Settings: w}}, describePeers(f)...)
 }
 
@@ -129,7 +129,7 @@ func describePeers(f fields) []Part {
 		settings := filter.Settings{}.Add("weight", strconv.FormatInt(weight, 10), "1")
 		settings = settings.Add("draining", strconv.FormatBool(i >= len(ready)), "false")
 		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false))
-		parts = append(parts, Part{Name: "peer " + address, Settings: settings})
+		parts = append(parts, Part{Name: "endpoint " + address, Settings: settings})
 	}
 	return parts
 }

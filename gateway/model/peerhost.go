@@ -8,7 +8,7 @@ import (
 )
 
 // ErrPeerHost is what every error of ParsePeerHost wraps.
-var ErrPeerHost = errors.New("not a host for peers")
+var ErrPeerHost = errors.New("not a valid Host header")
 
 // ParsePeerHost reads a Host header that the proxy sends (RFC 9110 section 7.2): a name of letters, digits, "-", "_" and ".",
 // or an IPv4 address, with or without ":" and a port from 1 to 65535. It gives it as it was: peers may compare it byte by

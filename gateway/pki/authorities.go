@@ -11,7 +11,7 @@ const maxAuthorities = 300
 
 // Authorities reads ca.crt, and returns PEM. Unlike in a chain, the strength of the certificates is not checked.
 func Authorities(data []byte) ([]byte, error) {
-	return authorities(data, listRules{most: maxAuthorities, ifLong: "only those that peers' certificates come from"})
+	return authorities(data, listRules{most: maxAuthorities, ifLong: "only those that the backend's certificates come from"})
 }
 
 // LenientAuthorities is Authorities for any number of certificates, under any label. The caller bounds the size.

@@ -63,7 +63,7 @@ const (
 	InvalidExternalName Reason = "InvalidExternalName"
 	// UnresolvedExternalName: spec.externalName of a service does not resolve.
 	UnresolvedExternalName Reason = "UnresolvedExternalName"
-	// AllPeersDown: the health check of an upstream fails for all of its peers; they are used anyway.
+	// AllPeersDown: the health check of an upstream fails for all of its endpoints; they are used anyway.
 	AllPeersDown Reason = "AllPeersDown"
 	// AddressRefused: an upstream address is on the deny-list.
 	AddressRefused Reason = "AddressRefused"

@@ -127,12 +127,12 @@ func splitPeer(text string, port uint16) (string, uint16, error) {
 	if name, digits, err := net.SplitHostPort(text); err == nil {
 		n, err := strconv.ParseUint(digits, 10, 16)
 		if err != nil || n == 0 {
-			return "", 0, fmt.Errorf("peer %q: write a port from 1 to 65535", text)
+			return "", 0, fmt.Errorf("member %q: write a port from 1 to 65535", text)
 		}
 		host, port = name, uint16(n)
 	}
 	if host == "" || len(host) > 253 || strings.ContainsAny(host, " /:[]\t\n") {
-		return "", 0, fmt.Errorf("peer %q: write an address or a DNS name, with or without a port", text)
+		return "", 0, fmt.Errorf("member %q: write an address or a DNS name, with or without a port", text)
 	}
 	return host, port, nil
 }
@@ -272,7 +272,7 @@ func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, 
 		_ = conn.Close()                                                // nothing was sent
 		return netip.AddrPortFrom(ip, port), nil
 	}
-	return netip.AddrPort{}, fmt.Errorf("bind %s: no peer shows which address of this host the others reach: write the address instead", g.cfg.Bind)
+	return netip.AddrPort{}, fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead", g.cfg.Bind)
 }
 
 // Address is what is advertised to the others.

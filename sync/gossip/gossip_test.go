@@ -210,15 +210,15 @@ func TestAPortThatIsTakenIsNamed(t *testing.T) {
 func TestConfigurationsThatAreRefused(t *testing.T) {
 	good := Config{Cluster: "c", Host: "a", Bind: netip.MustParseAddrPort("127.0.0.1:0"), Secrets: []Secret{NewSecret()}}
 	for want, spoil := range map[string]func(*Config){
-		`group "": write`:                     func(c *Config) { c.Cluster = "" },
-		`host "a/b": write`:                   func(c *Config) { c.Host = "a/b" },
-		"bind: write an address and a port":   func(c *Config) { c.Bind = netip.AddrPort{} },
-		"no secret: write one with 'headgate": func(c *Config) { c.Secrets = nil },
-		"join interval 1ms: write 100ms":      func(c *Config) { c.JoinInterval = time.Millisecond },
-		"MTU 100: write 1280 to 9216":         func(c *Config) { c.MTU = 100 },
-		`peer "a:b:c:d"`:                      func(c *Config) { c.Peers = []string{"a:b:c:d"} },
-		"this host does not have the address": func(c *Config) { c.Bind = netip.MustParseAddrPort("192.0.2.9:0") },
-		"no peer shows which address of this": func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0") },
+		`group "": write`:                       func(c *Config) { c.Cluster = "" },
+		`host "a/b": write`:                     func(c *Config) { c.Host = "a/b" },
+		"bind: write an address and a port":     func(c *Config) { c.Bind = netip.AddrPort{} },
+		"no secret: write one with 'headgate":   func(c *Config) { c.Secrets = nil },
+		"join interval 1ms: write 100ms":        func(c *Config) { c.JoinInterval = time.Millisecond },
+		"MTU 100: write 1280 to 9216":           func(c *Config) { c.MTU = 100 },
+		`member "a:b:c:d"`:                      func(c *Config) { c.Peers = []string{"a:b:c:d"} },
+		"this host does not have the address":   func(c *Config) { c.Bind = netip.MustParseAddrPort("192.0.2.9:0") },
+		"no member shows which address of this": func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0") },
 	} {
 		cfg := good
 		spoil(&cfg)

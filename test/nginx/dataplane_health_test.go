@@ -52,7 +52,7 @@ func TestEjectionIsShared(t *testing.T) {
 	if s := p.peers(); s.ejected() != 1 || s.Panic {
 		t.Errorf("%+v", s)
 	}
-	line := fmt.Sprintf("peer %s of %s failed 3 times in a row: ejected for ", bad.address, dpUpstreamID)
+	line := fmt.Sprintf("endpoint %s of %s failed 3 times in a row: ejected for ", bad.address, dpUpstreamID)
 	if n := strings.Count(p.errorLog(), line); n != 1 {
 		t.Errorf("%q stands %d times in the log", line, n)
 	}
@@ -69,7 +69,7 @@ func TestEjectedPeerReturns(t *testing.T) {
 		p.do(dpGet())
 	}
 	bad.is(dpAnswers)
-	line := fmt.Sprintf("peer %s of %s is back after its ejection", bad.address, dpUpstreamID)
+	line := fmt.Sprintf("endpoint %s of %s is back after its ejection", bad.address, dpUpstreamID)
 	// No request wakes it: the workers look by themselves.
 	p.eventually("the log tells of the return", func() error {
 		if !strings.Contains(p.errorLog(), line) {

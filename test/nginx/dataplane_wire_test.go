@@ -305,7 +305,7 @@ func TestStrictAnswers(t *testing.T) {
 					return nil
 				})
 			}
-			if want := fmt.Sprintf("peer %s of d/%s/80 answers with status", peers[name].Address, hosts[name]); !strings.Contains(p.errorLog(), want) {
+			if want := fmt.Sprintf("endpoint %s of d/%s/80 answers with status", peers[name].Address, hosts[name]); !strings.Contains(p.errorLog(), want) {
 				t.Errorf("the error log does not tell: %s", want)
 			}
 		})

@@ -17,7 +17,7 @@ func TestDifference(t *testing.T) {
 	r.Pushes = []difference.Change{
 		{Action: difference.Add, Kind: "host", Name: "store.test"},
 		{Action: difference.Remove, Kind: "host", Name: "shop.test"},
-		{Action: difference.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ peer 192.0.2.11:8080", "- peer 192.0.2.10:8080"}},
+		{Action: difference.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"}},
 	}
 	r.Problems.New = []admin.Problem{{Origin: "site.yaml:1", Reason: "Unreadable", Message: "not YAML"}}
 	r.Problems.Gone = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: "web", Reason: "BackendNotFound", Message: "no Service"}}

@@ -320,7 +320,7 @@ function _M.new(o)
             if runtime.tracked then
                 runtime:leave(peer)
             end
-            ngx.log(ngx.ERR, "peer ", peer.address, " of ", handed(), ": ", err)
+            ngx.log(ngx.ERR, "endpoint ", peer.address, " of ", handed(), ": ", err)
             return
         end
         if runtime.tracked then

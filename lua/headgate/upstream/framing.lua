@@ -23,7 +23,7 @@ function _M.new(o)
         if status == SWITCHING_PROTOCOLS and (get("headgate_upgrade") or "") ~= "" then
             return
         end
-        ngx.log(ngx.ERR, "peer ", get("upstream_addr"), " of ", o.handover.upstream(),
+        ngx.log(ngx.ERR, "endpoint ", get("upstream_addr"), " of ", o.handover.upstream(),
             " answers with status ", status, ", which is invalid: refused")
         if status == NO_HTTP then
             -- nginx sends no head any more, not even that of an error: the connection is closed.

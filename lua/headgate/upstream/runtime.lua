@@ -157,7 +157,7 @@ local function come_back(self, p)
     end
     if registry.ejections:returned(key_of(self, p), when) then
         self:note("returns")
-        registry.log("peer ", p.address, " of ", self.id, " is back after its ejection")
+        registry.log("endpoint ", p.address, " of ", self.id, " is back after its ejection")
     end
 end
 

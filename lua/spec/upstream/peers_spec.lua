@@ -62,7 +62,7 @@ describe("peers", function()
         -- One that looks at the upstream for the first time knows it, too.
         assert.same({ "a:1", "c:1", "d:1" }, open(worker():runtime("u", FOUR)))
         assert.equal(1, #proxy.logged)
-        assert.matches("peer b:1 of u failed 3 times in a row: ejected for 5000 ms",
+        assert.matches("endpoint b:1 of u failed 3 times in a row: ejected for 5000 ms",
             proxy.logged[1], 1, true)
     end)
 

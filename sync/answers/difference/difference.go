@@ -179,7 +179,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	}
 	for _, name := range result.ExternalNames {
 		if !known(name) {
-			c.note("the external name %s is not resolved: its peers are not compared", name)
+			c.note("the external name %s is not resolved: its endpoints are not compared", name)
 		}
 	}
 	return assemble.WithProblems(result, ofConfigMap)

@@ -178,7 +178,7 @@ func TestWords(t *testing.T) {
 	}{
 		"peer": {
 			func(s string) string { return strings.Replace(s, "192.0.2.10", "192.0.2.11", 1) },
-			"~ upstream shop/web/80\n    + peer 192.0.2.11:8080\n    - peer 192.0.2.10:8080\n",
+			"~ upstream shop/web/80\n    + endpoint 192.0.2.11:8080\n    - endpoint 192.0.2.10:8080\n",
 		},
 		"path": {
 			func(s string) string { return strings.Replace(s, "path: /gone", "path: /away", 1) },
@@ -237,8 +237,8 @@ func TestWordsOfAuthors(t *testing.T) {
 		`proxy-next-upstream: error http_502`:        "    ~ path prefix /: proxy-next-upstream error timeout -> error http_502\n",
 		`denylist-source-range: 192.0.2.7`:           "    ~ path prefix /: denylist-source-range (none) -> 192.0.2.7\n",
 		`rewrite-target: "https://shop.example/new"`: "rewrite-target https://shop.example/new, from Ingress shop/web\n",
-		`affinity: cookie`:                           "    + affinity: cookie\n    + peer 192.0.2.10:8080\n",
-		`load-balance: ewma`:                         "    + load-balance: ewma\n    + peer 192.0.2.10:8080\n",
+		`affinity: cookie`:                           "    + affinity: cookie\n    + endpoint 192.0.2.10:8080\n",
+		`load-balance: ewma`:                         "    + load-balance: ewma\n    + endpoint 192.0.2.10:8080\n",
 		`upstream-hash-by: $request_uri$http_x_user`: "    + upstream-hash-by: $request_uri$http_x_user\n",
 		`headgate.io/eject: "off"`:                   "~ upstream shop/web/80\n    ~ headgate.io/eject: on -> off\n",
 		`headgate.io/max-requests-per-peer: "9"`:     "~ upstream shop/web/80\n    + headgate.io/max-requests-per-peer: 9\n",

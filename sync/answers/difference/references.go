@@ -106,7 +106,7 @@ func (p profiles) words(of model.Profile) filter.Settings {
 	size := cmp.Or(of.BufferSize, 4)
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
-		{Name: "errors of peers are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
+		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
 		{Name: "enable-modsecurity", Value: strconv.FormatBool(of.Firewall.Enabled)},
 		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(of.Firewall.CoreRules)},
 		{Name: "modsecurity.block", Value: strconv.FormatBool(of.Firewall.Block)},

@@ -351,7 +351,7 @@ func (w *scheduler) adoptOne(check compose.Check) {
 	} else {
 		var err error
 		if next.policy, err = newPolicy(check.Check); err != nil {
-			w.log.Warn("the peers of an upstream are not checked", "upstream", check.Upstream, "err", err)
+			w.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
 		}
 	}
 	if next.policy != nil {

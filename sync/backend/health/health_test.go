@@ -122,8 +122,8 @@ func TestFallAndRise(t *testing.T) {
 		}
 	})
 	for _, want := range []string{
-		`level=INFO msg="peer is down: its health check fails" upstream=n/s/80 peer=10.0.0.1:80 reason="status 503, expected 200-399" failures=3`,
-		`level=INFO msg="peer is up again" upstream=n/s/80 peer=10.0.0.1:80 successes=2`,
+		`level=INFO msg="endpoint is down: its health check fails" upstream=n/s/80 peer=10.0.0.1:80 reason="status 503, expected 200-399" failures=3`,
+		`level=INFO msg="endpoint is up again" upstream=n/s/80 peer=10.0.0.1:80 successes=2`,
 	} {
 		if strings.Count(logged.String(), want) != 1 {
 			t.Errorf("want once %q in\n%s", want, logged.String())
@@ -360,10 +360,10 @@ func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
 			t.Errorf("%d are down", got)
 		}
 	})
-	if n := strings.Count(logged.String(), "peer is down"); n < linesPerWindow || n > 2*linesPerWindow {
+	if n := strings.Count(logged.String(), "endpoint is down"); n < linesPerWindow || n > 2*linesPerWindow {
 		t.Errorf("%d lines", n)
 	}
-	if !strings.Contains(logged.String(), "more peers changed than are logged one by one") {
+	if !strings.Contains(logged.String(), "more endpoints changed than are logged one by one") {
 		t.Error("the rest is not told")
 	}
 }

@@ -41,10 +41,10 @@ func (t *changeLog) record(p *probe) {
 		about = append(about, "upstreams", len(users))
 	}
 	if p.state == down {
-		t.log.Info("peer is down: its health check fails", append(about, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
+		t.log.Info("endpoint is down: its health check fails", append(about, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
 		return
 	}
-	t.log.Info("peer is up again", append(about, "successes", p.policy.Rise)...)
+	t.log.Info("endpoint is up again", append(about, "successes", p.policy.Rise)...)
 }
 
 // beat ends an expired window.
@@ -53,7 +53,7 @@ func (t *changeLog) beat(now time.Time) {
 		return
 	}
 	if t.downs+t.backUp > 0 {
-		t.log.Info("more peers changed than are logged one by one", "down", t.downs, "upAgain", t.backUp)
+		t.log.Info("more endpoints changed than are logged one by one", "down", t.downs, "upAgain", t.backUp)
 	}
 	t.lines, t.downs, t.backUp = 0, 0, 0
 }

@@ -240,7 +240,7 @@ func (s *Sighting) read(h http.Header) error {
 	}
 	var sent struct{ Request, Host string }
 	if err := json.Unmarshal([]byte(text), &sent); err != nil {
-		return fmt.Errorf("decode what the peer was sent: %w", err)
+		return fmt.Errorf("decode what the backend was sent: %w", err)
 	}
 	method, rest, _ := strings.Cut(sent.Request, " ")
 	if end := strings.LastIndex(rest, " HTTP/"); end >= 0 {
@@ -261,11 +261,11 @@ type Peer struct {
 func ParsePeers(raw json.RawMessage) ([]Peer, error) {
 	var answer struct{ Peers json.RawMessage }
 	if err := json.Unmarshal(raw, &answer); err != nil {
-		return nil, fmt.Errorf("decode the peers: %w", err)
+		return nil, fmt.Errorf("decode the endpoints: %w", err)
 	}
 	peers, err := lenientList[Peer](answer.Peers)
 	if err != nil {
-		return nil, fmt.Errorf("decode the peers: %w", err)
+		return nil, fmt.Errorf("decode the endpoints: %w", err)
 	}
 	return peers, nil
 }

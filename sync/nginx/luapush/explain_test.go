@@ -93,7 +93,7 @@ func TestExplain(t *testing.T) {
 		},
 		{"no HTTP", "hello\r\n\r\n", Sighting{}, "read the answer"},
 		{"bad account", "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n", Sighting{}, "decode the router's account"},
-		{"bad echo", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", Sighting{}, "decode what the peer was sent"},
+		{"bad echo", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", Sighting{}, "decode what the backend was sent"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			socket, got := answerOnce(t, c.answer)

@@ -114,7 +114,7 @@ func (c *Client) askPeers(ctx context.Context, path string, v any) error {
 		return err
 	}
 	if err := decode(a, "GET /v1/peers", v); err != nil {
-		return fmt.Errorf("ask for the peers: %w", err)
+		return fmt.Errorf("ask for the endpoints: %w", err)
 	}
 	return nil
 }

@@ -188,5 +188,5 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	}
 	kept := *s
 	kept.Peers = slices.DeleteFunc(slices.Clone(s.Peers), barred)
-	return &kept, fmt.Errorf("the peer %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
+	return &kept, fmt.Errorf("the endpoint %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
 }

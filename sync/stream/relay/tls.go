@@ -96,7 +96,7 @@ func (c *connection) failHandshake(l *loop, why string) {
 		c.end(l, badHandshake)
 		return
 	}
-	c.complain(l, "peer "+c.peer().String()+": "+why)
+	c.complain(l, "endpoint "+c.peer().String()+": "+why)
 	c.Handshake = nil
 	c.connect(l)
 }

@@ -304,7 +304,7 @@ func (t *translator) gossip(c *config.Config) {
 		if t.told {
 			break
 		}
-		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: give --member for each host, or write gossip.members; a host without peers is alone")
+		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: give --member for each host, or write gossip.members; a host without other members is alone")
 	}
 }
 

@@ -128,7 +128,7 @@ local function eject(self, p)
     local until_when, times = registry.ejections:eject(key_of(self, p), self.ejection, now)
     if times then
         self:note("ejections")
-        registry.log("peer ", p.address, " of ", self.id, " failed ", self.ejection.failures,
+        registry.log("endpoint ", p.address, " of ", self.id, " failed ", self.ejection.failures,
             " times in a row: ejected for ", ceil((until_when - now) * 1000), " ms (", times,
             " of late)")
     end
