@@ -5,7 +5,6 @@ package setup
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -132,11 +131,11 @@ func Text(c config.Config) []byte {
 
 `)
 	if c.Kubeconfig != "" {
-		fmt.Fprintf(&b, "# The cluster to read. A renewed file is used without a restart.\nkubeconfig: %s\n", quote(c.Kubeconfig))
+		fmt.Fprintf(&b, "# The cluster to read. A renewed file is used without a restart.\nkubeconfig: %s\n", config.Quote(c.Kubeconfig))
 	} else if c.Standalone {
 		b.WriteString("# No cluster and no folder: 'headgate apply -f FILE' says what is served.\nstandalone: true\n")
 	} else {
-		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", list(c.Manifests))
+		fmt.Fprintf(&b, "# The folders of manifests to serve. They are watched.\nmanifests: %s\n", config.QuoteList(c.Manifests))
 	}
 	b.WriteString(`
 # An Ingress is served if its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
@@ -148,13 +147,13 @@ func Text(c config.Config) []byte {
 `)
 		return b.Bytes()
 	}
-	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n", list(c.Publish.Addresses))
+	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n", config.QuoteList(c.Publish.Addresses))
 	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
 	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
-	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", quote(c.Gossip.Cluster), list(c.Gossip.Peers))
-	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n", quote(c.Gossip.KeyFile))
+	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", config.Quote(c.Gossip.Cluster), config.QuoteList(c.Gossip.Peers))
+	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n", config.Quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != usual.Gossip.Listen {
-		fmt.Fprintf(&b, "  listen: %s\n", quote(c.Gossip.Listen.String()))
+		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))
 	}
 	if c.Gossip.MTU != usual.Gossip.MTU {
 		fmt.Fprintf(&b, "  mtu: %d\n", c.Gossip.MTU)
@@ -165,35 +164,18 @@ func Text(c config.Config) []byte {
 
 func writeVIP(b *bytes.Buffer, v, usual config.VIP) {
 	b.WriteString("\n# The addresses: each has one owner, and the next ready host takes it over.\nvip:\n")
-	fmt.Fprintf(b, "  interface: %s\n", quote(v.Interface))
+	fmt.Fprintf(b, "  interface: %s\n", config.Quote(v.Interface))
 	if len(v.Addresses) > 0 {
-		fmt.Fprintf(b, "  addresses: %s\n", list(v.Addresses))
+		fmt.Fprintf(b, "  addresses: %s\n", config.QuoteList(v.Addresses))
 	}
 	if len(v.Groups) > 0 {
 		b.WriteString("  groups:\n")
 		for _, g := range v.Groups {
-			fmt.Fprintf(b, "    - {name: %s, addresses: %s}\n", quote(g.Name), list(g.Addresses))
+			fmt.Fprintf(b, "    - {name: %s, addresses: %s}\n", config.Quote(g.Name), config.QuoteList(g.Addresses))
 		}
 	}
 	if v.Listen != usual.Listen {
-		fmt.Fprintf(b, "  listen: %s\n", quote(v.Listen.String()))
+		fmt.Fprintf(b, "  listen: %s\n", config.Quote(v.Listen.String()))
 	}
 	b.WriteString("  # The ready host with the highest priority owns an address (1–254); addresses are spread over hosts of equal priority.\n  # priority: 100\n")
-}
-
-// quote writes text as YAML reads it back: JSON is a part of YAML.
-func quote(text string) string {
-	out, err := json.Marshal(text)
-	if err != nil {
-		panic(err) // text can be written
-	}
-	return string(out)
-}
-
-func list(texts []string) string {
-	quoted := make([]string, len(texts))
-	for i, t := range texts {
-		quoted[i] = quote(t)
-	}
-	return "[" + strings.Join(quoted, ", ") + "]"
 }

@@ -2,10 +2,7 @@ package keepalived
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"headgate/sync/config"
@@ -21,15 +18,15 @@ func text(c config.Config, origins []string) []byte {
 	} else {
 		b.WriteString("  # The hosts, this one among them, so that the list is the same everywhere.\n")
 	}
-	fmt.Fprintf(&b, "  # peers is the former name of members, which release 0.2 can read, too.\n  peers: %s\n", list(c.Gossip.Peers))
-	fmt.Fprintf(&b, "  # In place of auth_pass: 'headgate gossip genkey --out %s', the same file on all hosts.\n  keyFile: %s\n", c.Gossip.KeyFile, quote(c.Gossip.KeyFile))
+	fmt.Fprintf(&b, "  # peers is the former name of members, which release 0.2 can read, too.\n  peers: %s\n", config.QuoteList(c.Gossip.Peers))
+	fmt.Fprintf(&b, "  # In place of auth_pass: 'headgate gossip genkey --out %s', the same file on all hosts.\n  keyFile: %s\n", c.Gossip.KeyFile, config.Quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != usual.Gossip.Listen {
-		fmt.Fprintf(&b, "  listen: %s\n", quote(c.Gossip.Listen.String()))
+		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))
 	}
 	v := c.VIP
 	b.WriteString("\nvip:\n")
 	if v.Interface != "" {
-		fmt.Fprintf(&b, "  interface: %s\n", quote(v.Interface))
+		fmt.Fprintf(&b, "  interface: %s\n", config.Quote(v.Interface))
 	}
 	if v.Priority != usual.VIP.Priority {
 		fmt.Fprintf(&b, "  priority: %d\n", v.Priority)
@@ -38,17 +35,17 @@ func text(c config.Config, origins []string) []byte {
 		b.WriteString("  nopreempt: true\n")
 	}
 	if v.PreemptDelay != usual.VIP.PreemptDelay {
-		fmt.Fprintf(&b, "  preemptDelay: %s\n", quote(time.Duration(v.PreemptDelay).String()))
+		fmt.Fprintf(&b, "  preemptDelay: %s\n", config.Quote(time.Duration(v.PreemptDelay).String()))
 	}
 	if v.Listen != usual.VIP.Listen {
-		fmt.Fprintf(&b, "  listen: %s\n", quote(v.Listen.String()))
+		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(v.Listen.String()))
 	}
 	if len(v.Notify) > 0 {
-		fmt.Fprintf(&b, "  notify: %s\n", list(v.Notify))
+		fmt.Fprintf(&b, "  notify: %s\n", config.QuoteList(v.Notify))
 	}
 	b.WriteString("  groups:\n")
 	for i, g := range v.Groups {
-		fmt.Fprintf(&b, "    # %s\n    - name: %s\n", origins[i], quote(g.Name))
+		fmt.Fprintf(&b, "    # %s\n    - name: %s\n", origins[i], config.Quote(g.Name))
 		writeGroup(&b, g)
 	}
 	return b.Bytes()
@@ -56,7 +53,7 @@ func text(c config.Config, origins []string) []byte {
 
 func writeGroup(b *bytes.Buffer, g config.VIPGroup) {
 	if g.Interface != "" {
-		fmt.Fprintf(b, "      interface: %s\n", quote(g.Interface))
+		fmt.Fprintf(b, "      interface: %s\n", config.Quote(g.Interface))
 	}
 	if g.Priority != 0 {
 		fmt.Fprintf(b, "      priority: %d\n", g.Priority)
@@ -65,31 +62,14 @@ func writeGroup(b *bytes.Buffer, g config.VIPGroup) {
 		b.WriteString("      nopreempt: true\n")
 	}
 	if g.PreemptDelay != 0 {
-		fmt.Fprintf(b, "      preemptDelay: %s\n", quote(time.Duration(g.PreemptDelay).String()))
+		fmt.Fprintf(b, "      preemptDelay: %s\n", config.Quote(time.Duration(g.PreemptDelay).String()))
 	}
 	if len(g.Addresses) == 1 {
-		fmt.Fprintf(b, "      addresses: %s\n", list(g.Addresses))
+		fmt.Fprintf(b, "      addresses: %s\n", config.QuoteList(g.Addresses))
 		return
 	}
 	b.WriteString("      addresses:\n")
 	for _, a := range g.Addresses {
-		fmt.Fprintf(b, "        - %s\n", quote(a))
+		fmt.Fprintf(b, "        - %s\n", config.Quote(a))
 	}
-}
-
-// quote writes text as YAML reads it back: JSON is a part of YAML.
-func quote(text string) string {
-	out, err := json.Marshal(text)
-	if err != nil {
-		panic(err) // text can be written
-	}
-	return string(out)
-}
-
-func list(texts []string) string {
-	quoted := slices.Clone(texts)
-	for i, t := range quoted {
-		quoted[i] = quote(t)
-	}
-	return "[" + strings.Join(quoted, ", ") + "]"
 }
