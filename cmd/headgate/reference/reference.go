@@ -5,9 +5,11 @@ package reference
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/annotations"
@@ -37,28 +39,39 @@ func Pages(root *cobra.Command) map[string]string {
 
 func commandLine(root *cobra.Command) string {
 	var b strings.Builder
-	b.WriteString("# Command line\n\n" + strings.TrimSpace(root.Long) + "\n")
-	for _, cmd := range root.Commands() {
-		if !cmd.IsAvailableCommand() {
-			continue
-		}
-		command(&b, cmd)
-		for _, sub := range cmd.Commands() {
-			if sub.IsAvailableCommand() {
-				command(&b, sub)
+	common := &pflag.FlagSet{SortFlags: true}
+	for _, top := range root.Commands() {
+		for _, cmd := range append([]*cobra.Command{top}, top.Commands()...) {
+			if top.IsAvailableCommand() && cmd.IsAvailableCommand() {
+				command(&b, cmd, common)
 			}
 		}
 	}
-	return b.String()
+	return "# Command line\n\n" + strings.TrimSpace(root.Long) + "\n\n## Common flags\n\n```text\n" + common.FlagUsages() + "```\n" + b.String()
 }
 
-func command(b *strings.Builder, cmd *cobra.Command) {
+// command writes the section of a command. It only names the flags that many commands take, and adds them to common.
+func command(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet) {
 	fmt.Fprintf(b, "\n## %s\n\n%s.\n\n```text\n%s\n```\n", cmd.CommandPath(), cmd.Short, strings.TrimSpace(cmd.Long))
 	if cmd.Example != "" {
 		fmt.Fprintf(b, "\nExamples:\n\n```sh\n%s\n```\n", unindent(cmd.Example))
 	}
-	if usages := strings.TrimRight(cmd.LocalFlags().FlagUsages(), "\n"); usages != "" {
-		fmt.Fprintf(b, "\nFlags:\n\n```text\n%s\n```\n", usages)
+	own, names := &pflag.FlagSet{}, []string{}
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if common.Lookup(f.Name) == nil && slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
+			common.AddFlag(f)
+		}
+		if same := common.Lookup(f.Name); same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue {
+			names = append(names, "`--"+f.Name+"`")
+		} else {
+			own.AddFlag(f)
+		}
+	})
+	if own.HasAvailableFlags() {
+		fmt.Fprintf(b, "\nFlags:\n\n```text\n%s```\n", own.FlagUsages())
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(b, "\n[Common flags](#common-flags): %s.\n", strings.Join(names, ", "))
 	}
 }
 

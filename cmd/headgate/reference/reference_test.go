@@ -52,6 +52,21 @@ func TestPagesHoldEveryEntryOfTheirList(t *testing.T) {
 	}
 }
 
+func TestCommonFlagsAreDescribedOnce(t *testing.T) {
+	root := tree()
+	for _, name := range strings.Fields("a b") {
+		cmd := &cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}}
+		cmd.Flags().String("config", "", "the usual meaning")
+		root.AddCommand(cmd)
+	}
+	cli := commandLine(root)
+	for text, want := range map[string]int{"the usual meaning": 1, "`--config`": 2, "configuration file": 1} {
+		if got := strings.Count(cli, text); got != want {
+			t.Errorf("%q stands %d times, want %d:\n%s", text, got, want, cli)
+		}
+	}
+}
+
 func TestDefaults(t *testing.T) {
 	for key, want := range map[string]string{
 		"proxy.stateMemory": "32MiB", "hsts.maxAge": "31536000s", "kubeconfig": `""`, "manifests": "[]",
