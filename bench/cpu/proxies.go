@@ -19,6 +19,7 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
+	"headgate/test/netns"
 )
 
 const startTimeout = 30 * time.Second
@@ -80,7 +81,7 @@ func startNginx(ctx context.Context, s *stage.Stage, name, conf, address string)
 		return nil, err
 	}
 	return func(context.Context) (int, error) {
-		return only(stage.Children(p.PID()))
+		return only(netns.Children(p.PID()))
 	}, nil
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
+	"headgate/test/netns"
 )
 
 const (
@@ -245,7 +246,7 @@ func (g *Gateway) Workers(ctx context.Context) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	return stage.Children(status.Proxy.MasterPID)
+	return netns.Children(status.Proxy.MasterPID)
 }
 
 // Reloads sums the reloads so far over their reasons.
@@ -263,7 +264,7 @@ func (g *Gateway) proxyProcesses(ctx context.Context) []int {
 	if master == 0 {
 		return nil
 	}
-	workers, err := stage.Children(master)
+	workers, err := netns.Children(master)
 	if err != nil {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"headgate/bench/load"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
+	"headgate/test/netns"
 )
 
 const (
@@ -150,7 +151,7 @@ func (b *bed) processes(ctx context.Context) (int, []int, error) {
 	if status.Proxy.MasterPID == 0 {
 		return 0, nil, errors.New("the daemon names no master")
 	}
-	workers, err := stage.Children(status.Proxy.MasterPID)
+	workers, err := netns.Children(status.Proxy.MasterPID)
 	return status.Proxy.MasterPID, workers, err //nolint:wrapcheck // it says what it did
 }
 

@@ -18,6 +18,7 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
+	"headgate/test/netns"
 )
 
 const (
@@ -259,7 +260,7 @@ func memory(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) er
 	if err != nil {
 		return err //nolint:wrapcheck // it says what it did
 	}
-	workers, err := stage.Children(status.Proxy.MasterPID)
+	workers, err := netns.Children(status.Proxy.MasterPID)
 	if err != nil || len(workers) != 1 {
 		return fmt.Errorf("the workers are %v: %w", workers, err)
 	}

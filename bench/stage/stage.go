@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -190,23 +189,6 @@ func (p *Process) end() error {
 	}
 	<-p.done
 	return err
-}
-
-// Children gives the child processes of a process.
-func Children(pid int) ([]int, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-	if err != nil {
-		return nil, fmt.Errorf("read the children of process %d: %w", pid, err)
-	}
-	var children []int
-	for field := range strings.FieldsSeq(string(b)) {
-		child, err := strconv.Atoi(field)
-		if err != nil {
-			return nil, fmt.Errorf("read the children of process %d: %w", pid, err)
-		}
-		children = append(children, child)
-	}
-	return children, nil
 }
 
 // Wait waits, and gives the error of ctx when it ends first.

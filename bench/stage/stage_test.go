@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/bench/stage"
+	"headgate/test/netns"
 )
 
 func TestProcessesEndWithTheStage(t *testing.T) {
@@ -78,7 +79,7 @@ func TestChildrenAndTheirTime(t *testing.T) {
 	}
 	child := 0
 	if err := p.Await(t.Context(), 10*time.Second, func(context.Context) error {
-		children, err := stage.Children(p.PID())
+		children, err := netns.Children(p.PID())
 		if err != nil || len(children) != 1 {
 			return errors.New("no child yet")
 		}

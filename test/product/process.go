@@ -1,15 +1,14 @@
 package product
 
 import (
-	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"headgate/test/netns"
 )
 
 // Run starts a daemon or a proxy whose files lie below dir, and gives what it writes. At the end of the test it is stopped
@@ -65,21 +64,10 @@ func judgeLog(tb testing.TB, text string) {
 	}
 }
 
-// Children lists the processes that pid has started and that were not waited for (proc(5), children: the main thread's are
-// all there are, nginx has one thread that forks).
+// Children is [netns.Children] for a process that must be running.
 func Children(tb testing.TB, pid int) []int {
 	tb.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", pid))
-	if err != nil {
-		tb.Fatal(err)
-	}
-	var pids []int
-	for field := range strings.FieldsSeq(string(text)) {
-		child, err := strconv.Atoi(field)
-		if err != nil {
-			tb.Fatal(err)
-		}
-		pids = append(pids, child)
-	}
-	return pids
+	children, err := netns.Children(pid)
+	Must(tb, err)
+	return children
 }

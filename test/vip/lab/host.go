@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -338,19 +337,10 @@ func state(pid int) byte {
 	return text[at+2]
 }
 
-// Children lists those of a process.
+// Children is [netns.Children] for a process that may have ended.
 func Children(pid int) []int {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-	if err != nil {
-		return nil // it has ended
-	}
-	var list []int
-	for _, field := range strings.Fields(string(text)) {
-		if child, err := strconv.Atoi(field); err == nil {
-			list = append(list, child)
-		}
-	}
-	return list
+	children, _ := netns.Children(pid) // an ended process has none
+	return children
 }
 
 // PID is that of the process, which leads the group.
