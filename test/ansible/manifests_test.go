@@ -4,10 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"headgate/sync/api/admin"
-	"headgate/test/netns"
 	"headgate/test/product"
 )
 
@@ -49,7 +47,7 @@ func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
 // awaitReady waits until the proxy serves. The status stays degraded where VIPs are configured and no VIP process runs.
 func awaitReady(t *testing.T, runtimeDir string) {
 	t.Helper()
-	netns.Eventually(t, 2*time.Minute, "the daemon is ready", func() bool {
+	product.Until(t, "the daemon is ready", func() bool {
 		s, err := admin.Ask(t.Context(), runtimeDir)
 		return err == nil && s.Ready
 	})

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"headgate/test/netns"
+	"headgate/test/product"
 	"headgate/test/vip/lab"
 )
 
@@ -59,7 +60,7 @@ func (h *walledHost) startFirewalld(t *testing.T) {
 	h.sh(t, "sed -i 's/^StrictForwardPorts=no/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf; grep -q ^StrictForwardPorts=yes /etc/firewalld/firewalld.conf")
 	h.sh(t, "firewall-offline-cmd --zone=dmz --add-interface="+lab.Interface)
 	daemon := h.Run(t, "firewalld", append(h.enter, "firewalld", "--nofork", "--nopid", "--log-target=console")...)
-	netns.Eventually(t, patience, "firewalld runs", func() bool {
+	product.Until(t, "firewalld runs", func() bool {
 		if !daemon.Running() {
 			t.Fatal(daemon.Tail())
 		}

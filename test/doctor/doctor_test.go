@@ -107,7 +107,7 @@ func (e *edge) shares(t *testing.T) {
 			t.Logf("the VIP process of %s:\n%s", e.address, out.String())
 		}
 	})
-	netns.Eventually(t, 2*time.Minute, "the VIP process of "+e.address+" answers", func() bool {
+	product.Until(t, "the VIP process of "+e.address+" answers", func() bool {
 		_, err := gossip.Ask(t.Context(), filepath.Join(e.dir, "run", "vip", "vip.sock"))
 		return err == nil
 	})
@@ -198,7 +198,7 @@ func TestTwoHostsThatAgree(t *testing.T) {
 	// Its own process knows the members; nobody has a proxy, so nobody takes the VIP.
 	edge1.shares(t)
 	var own []check.Line
-	netns.Eventually(t, 2*time.Minute, "the hosts are members", func() bool {
+	product.Until(t, "the hosts are members", func() bool {
 		own = edge1.doctor(t, "gossip", "vip", "privileges")
 		return strings.Contains(fmt.Sprint(own), "h10-9-0-12 (10.9.0.12:7946) is a member, with our key")
 	})

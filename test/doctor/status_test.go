@@ -114,7 +114,7 @@ func (h host) says(t *testing.T, command string, code int, patterns ...string) s
 // degrades waits until status fails with the words.
 func (h host) degrades(t *testing.T, words string) {
 	t.Helper()
-	netns.Eventually(t, patience, "status fails and says "+words, func() bool {
+	product.Until(t, "status fails and says "+words, func() bool {
 		out, err := exec.CommandContext(t.Context(), binary, "status", "--config", h.Config).Output()
 		return err != nil && bytes.Contains(out, []byte(words))
 	})
@@ -129,7 +129,7 @@ func (h host) ownTable(t *testing.T) (release func()) {
 	must(t, h.Namespace.Start(nft))
 	_, err = io.WriteString(in, "add table ip "+nat.TableName+" { flags owner; }\n")
 	must(t, err)
-	netns.Eventually(t, patience, "the table is taken", func() bool {
+	product.Until(t, "the table is taken", func() bool {
 		return h.Do(exec.CommandContext(t.Context(), "nft", "list", "table", "ip", nat.TableName).Run) == nil
 	})
 	return func() {

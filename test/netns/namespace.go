@@ -262,7 +262,8 @@ func (n *Namespace) AddRoute(t testing.TB, iface string, dst netip.Prefix, gatew
 }
 
 // Eventually waits until the condition holds and fails the test after the limit. The kernel notifies nobody
-// when a neighbour entry changes or an address expires, so it asks each millisecond.
+// when a neighbour entry changes or an address expires, so it asks each millisecond. A condition that runs a command
+// belongs in product.Until, whose pauses grow.
 func Eventually(t testing.TB, limit time.Duration, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(limit); !condition(); {
