@@ -1,8 +1,6 @@
 package compose
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 
 	"headgate/gateway/pki"
@@ -59,10 +57,4 @@ func (h *hostBuild) authorityOf(v *version) *authority {
 func (h *hostBuild) refuseCertificates(v *version, reason problem.Reason, message string) {
 	field := v.Object.Setting("auth-tls-secret").Field
 	h.problems = append(h.problems, v.Problem(field, reason, message+"; until then the paths answer 503"))
-}
-
-// hashOfTexts returns the first 128 bits of a SHA-256 in hexadecimal.
-func hashOfTexts(texts ...string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", texts))
-	return hex.EncodeToString(sum[:16])
 }

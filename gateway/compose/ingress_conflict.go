@@ -2,30 +2,11 @@ package compose
 
 import (
 	"fmt"
-	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
-
-// candidate is one path of one claim that competes for a place in the host.
-type candidate struct {
-	entry   *entry
-	version *version
-	path    *claim.Path
-	value   string // path of the route; without the slash at the end for a prefix
-	// matching says how path is compared: see arrange, which also sets pattern and text in a host of regexes.
-	matching matching
-	pattern  string // the regex that is run
-	text     string // what its place in matching order is measured by
-	twin     bool   // it also stands among the elders
-	// onStandby is set if the backend does not exist and the standby backend takes its place.
-	onStandby bool
-}
-
-// fields names the fields behind the path, for a problem.
-func (c *candidate) fields() claim.PathFields { return c.version.Object.PathFields(c.path.Position) }
 
 // pathKey is what may exist once in a host.
 type pathKey struct {
@@ -146,14 +127,6 @@ func (h *hostBuild) lose(c, winner candidate) {
 		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", what, c.version.Kind, winner.fields().Whole)
 	}
 	h.problems = append(h.problems, c.version.Problem(c.fields().Match, problem.PathConflict, message))
-}
-
-// withoutSlash cuts slashes off the end: Kubernetes ignores them in a prefix.
-func withoutSlash(p string) string {
-	if cut := strings.TrimRight(p, "/"); cut != "" {
-		return cut
-	}
-	return "/"
 }
 
 func typeName(p *claim.Path) string {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
@@ -52,6 +53,35 @@ func (b *Builder) heldBack(p *claim.Path) string {
 		return "the regular expression of the path is not accepted: " + verdict
 	}
 	return ""
+}
+
+// literalBeginning is the text before the first character of a regular expression that could mean something else than
+// itself; at least "/".
+func literalBeginning(pattern string) string {
+	var text []byte
+scan:
+	for i := 0; i < len(pattern); i++ {
+		c := pattern[i]
+		switch {
+		case c == '\\' && i+1 < len(pattern) && !isWordByte(pattern[i+1]):
+			i++
+			c = pattern[i]
+		case c == '?' || c == '*' || c == '{': // the character before may be missing
+			text = text[:max(0, len(text)-1)]
+			break scan
+		case strings.IndexByte(`\.+()[]|^$`, c) >= 0:
+			break scan
+		}
+		text = append(text, c)
+	}
+	if len(text) == 0 {
+		return "/"
+	}
+	return string(text)
+}
+
+func isWordByte(c byte) bool {
+	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c >= 0x80
 }
 
 // rememberRegexes keeps a version whose regexes the proxy has accepted.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -18,6 +19,24 @@ const (
 )
 
 func (o *Options) redirectStatus() int { return cmp.Or(o.RedirectStatus, redirectToHTTPS) }
+
+// candidate is one path of one claim that competes for a place in the host.
+type candidate struct {
+	entry   *entry
+	version *version
+	path    *claim.Path
+	value   string // path of the route; without the slash at the end for a prefix
+	// matching says how path is compared: see arrange, which also sets pattern and text in a host of regexes.
+	matching matching
+	pattern  string // the regex that is run
+	text     string // what its place in matching order is measured by
+	twin     bool   // it also stands among the elders
+	// onStandby is set if the backend does not exist and the standby backend takes its place.
+	onStandby bool
+}
+
+// fields names the fields behind the path, for a problem.
+func (c *candidate) fields() claim.PathFields { return c.version.Object.PathFields(c.path.Position) }
 
 func (h *hostBuild) route(c *candidate) *model.Route {
 	r := &model.Route{
@@ -104,23 +123,6 @@ func (h *hostBuild) backendShare(ref upstreamRef) shared {
 	return s
 }
 
-func (h *hostBuild) inline(c *candidate) []model.Inline {
-	var filters []model.Inline
-	asked := c.path.Filters
-	target := &asked.Rewrite
-	rewrites := c.matching == byPattern && c.entry.closed == "" && target.Text != ""
-	if rewrites && target.Origin != "" {
-		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
-	}
-	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.entry)) {
-		filters = append(filters, model.RedirectHTTPS{Status: h.options.redirectStatus(), KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort})
-	}
-	if rewrites {
-		filters = append(filters, model.RewritePath{Parts: target.Parts})
-	}
-	return filters
-}
-
 // resolve finds the upstream of a path, or says why there is none, and notes the problem. The second value reports
 // whether the upstream sets a sticky cookie for the path.
 func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
@@ -173,4 +175,12 @@ func bodyClass(maxBytes int64) model.BodyClass {
 		return model.Body16M
 	}
 	return model.Body1M
+}
+
+// withoutSlash cuts slashes off the end: Kubernetes ignores them in a prefix.
+func withoutSlash(p string) string {
+	if cut := strings.TrimRight(p, "/"); cut != "" {
+		return cut
+	}
+	return "/"
 }

@@ -1,0 +1,153 @@
+package compose
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// maxGuesses is how many sections of an object are tried for a certificate that fits a host which no section
+// names. Without a limit one object of thousands of hosts and sections could cost seconds.
+const maxGuesses = 64
+
+// tlsClaim is what one object says about TLS of a host.
+type tlsClaim struct {
+	version *version
+	section *claim.TLS
+	named   bool // the section names the host, or every host of its object
+}
+
+// chooseCertificate finds the oldest object that configures TLS for the host. The second value reports
+// whether there is one; the certificate is "" when the default one is to be served.
+func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
+	if h.name == model.AnyHost {
+		h.refuseForAny()
+		return "", false // no certificate can be made for every name
+	}
+	var winner tlsClaim
+	for _, e := range h.entries {
+		c, ok := h.tlsClaimOf(e.served)
+		if ok {
+			h.tls.add(e)
+		}
+		switch {
+		case !ok:
+		case winner.version == nil:
+			winner = c
+		case c.named && c.secret() != winner.secret():
+			h.problems = append(h.problems, c.version.Warning(c.version.Object.TLSFields(c.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
+				h.name, winner.version.Key())))
+		}
+	}
+	if winner.version == nil {
+		return "", false
+	}
+	if oldest := h.entries[0]; winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
+		h.problems = append(h.problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
+			"%s is older and serves host %q with the default certificate, which is valid for it, so Secret %s is not used; remove the name of the Secret here",
+			oldest.served.Key(), h.name, winner.secret())))
+		return "", true
+	}
+	return h.certificateOf(winner), true
+}
+
+// reliesOnDefault reports whether the oldest object of the host has working https without configuring TLS, and c would replace its
+// certificate from another namespace.
+func (h *hostBuild) reliesOnDefault(oldest *entry, c tlsClaim) bool {
+	id := h.options.Settings.DefaultCertificate
+	if id == "" || id == certificateID(c.secret()) || oldest.parsed.Meta.Namespace == c.version.Meta.Namespace {
+		return false
+	}
+	cert, _ := h.lookUp(keyOfCertificate(id)) // a broken Secret is reported where it is served
+	return cert != nil && cert.covers(h.name)
+}
+
+// refuseForAny notifies those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that
+// nobody has, is the administrator's to say.
+func (h *hostBuild) refuseForAny() {
+	for _, e := range h.entries {
+		for i := range e.served.Listener.TLS {
+			section := &e.served.Listener.TLS[i]
+			if len(section.Hosts) > 0 || section.Secret == "" {
+				continue
+			}
+			h.problems = append(h.problems, e.served.Warning(e.served.Object.TLSFields(section.Index).Whole, problem.TLSHostUnused, fmt.Sprintf(
+				"the entry names no host: for the rule without a host, clients get the default certificate, not that in Secret %[1]s/%[2]s; "+
+					"write the names into hosts here and into the rules, or make it the default one (defaultCertificate: %[1]s/%[2]s in headgate.yaml)",
+				e.parsed.Meta.Namespace, section.Secret)))
+		}
+	}
+}
+
+func (c tlsClaim) secret() snapshot.Key {
+	if c.section.Secret == "" {
+		return snapshot.Key{}
+	}
+	return snapshot.Key{Namespace: c.version.Meta.Namespace, Name: c.section.Secret}
+}
+
+// tlsClaimOf looks for the section that names the host, else for one whose certificate fits it (as
+// ingress-nginx does), else for one that means the host with others.
+func (h *hostBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
+	if section := v.Listener.TLSNaming(h.name); section != nil {
+		return tlsClaim{v, section, true}, true
+	}
+	for i := range v.Listener.TLS[:min(len(v.Listener.TLS), maxGuesses)] {
+		c := tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}
+		if c.section.Secret == "" {
+			continue
+		}
+		if cert, _ := h.lookUp(c.secret()); cert != nil && cert.covers(h.name) {
+			return c, true
+		}
+	}
+	for i := range v.Listener.TLS {
+		if len(v.Listener.TLS[i].Hosts) == 0 {
+			return tlsClaim{v, &v.Listener.TLS[i], true}, true
+		}
+	}
+	if _, rest, found := strings.Cut(string(h.name), "."); found && !h.name.Wildcard() {
+		if section := v.Listener.TLSNaming(model.HostName("*." + rest)); section != nil {
+			return tlsClaim{v, section, false}, true
+		}
+	}
+	return tlsClaim{}, false
+}
+
+// certificateOf gives the certificate of a section, or "" for the default one.
+func (h *hostBuild) certificateOf(c tlsClaim) model.CertificateID {
+	if c.section.Secret == "" {
+		return ""
+	}
+	field := c.version.Object.TLSFields(c.section.Index).Secret
+	key := c.secret()
+	cert, err := h.lookUp(key)
+	switch {
+	case cert == nil && err == nil:
+		h.problems = append(h.problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
+			"there is no Secret %s; host %q is served with the default certificate; create the Secret with type %s",
+			key, h.name, tlsSecretType)))
+		return ""
+	case cert != nil && !cert.covers(h.name):
+		h.problems = append(h.problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
+			"the certificate in Secret %s is made for %s, not for host %q, which is served with the default certificate; write a certificate for the host",
+			key, cert.shownNames(), h.name)))
+		return ""
+	case err != nil:
+		h.problems = append(h.problems, c.version.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
+			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
+	}
+	return certificateID(key)
+}
+
+// lookUp reads the certificate of a Secret. Both results are nil when there is no Secret. With an error the
+// certificate is the last good one, if there was any.
+func (h *hostBuild) lookUp(key snapshot.Key) (*certificate, error) {
+	h.seenSecrets = append(h.seenSecrets, key)
+	return h.readSecret(key)
+}
