@@ -7,6 +7,9 @@
 //
 // What did not change from one build to the next is not computed again: inputs are compared by pointer,
 // and only the hosts, upstreams and certificates that a changed input reaches are built again.
+//
+// The files ingress_*.go hold what only ingress-nginx does, and rule_*.go what only the rules of Gateway API need.
+// Both make their routes in route.go, which knows them only as a dialect.
 package compose
 
 import (

@@ -30,18 +30,11 @@ func (h *hostBuild) addFilters(c *candidate, r *model.Route) string {
 			}
 		}
 	}
-	// These depend on the other objects of the host, or on the backend.
 	h.completeSnippet(c, r)
-	if why := h.requireCertificate(c, r); why != "" {
-		return why
-	}
-	h.addCanaries(c, r)
 	h.addDelivery(c, r)
+	why := h.dialect.finish(c, r)
 	r.Profile.Steps = len(r.Filters) > 0
-	if r.Profile.Steps && h.listener != "" {
-		r.Profile = forFilters(r.Profile)
-	}
-	return ""
+	return why
 }
 
 // openTo notes the only clients of a route, once for each host.

@@ -77,23 +77,24 @@ type hostOutput struct {
 	protected bool
 }
 
-// hostBuild is the work on one host.
+// dialect is the one seam in the making of a route. Behind it stands what only ingress-nginx does (ingressBuild, in ingress_*.go), or only
+// Gateway API (ruleBuild, in rule_*.go). Both choose the paths and their matches, and call hostBuild.route for each.
+type dialect interface {
+	// finish changes a route that has all its own filters. It returns why the route must be closed, or "".
+	finish(c *candidate, r *model.Route) string
+	// servedName is the name that clients ask for. Routes that depend on it cannot be shared between hosts.
+	servedName() model.HostName
+	// hasName compares with servedName.
+	hasName(name model.HostName) bool
+}
+
+// hostBuild makes the routes of one unit, whatever the kind of object.
 type hostBuild struct {
 	*Builder
-	name      model.HostName
-	listener  model.ListenerID
-	alias     model.HostName // the name under which the host is served, if that is another
-	withdrawn bool           // only a last good version asks for that name
-	losses    []loss
-	named     bool     // servedName was asked for
-	entries   []*entry // the oldest first
-	problems  []problem.Problem
-	regex     bool      // some paths are regexes
-	elders    bool      // and some are older ones that stay as they are
-	tls       influence // of those that configure TLS
-	handshake handshake
-	canaries  map[canaryKey][]candidate // the oldest first
-	shares    map[upstreamRef]shared
+	dialect  dialect
+	name     model.HostName
+	problems []problem.Problem
+	shares   map[upstreamRef]shared
 
 	// What was looked at so far, in any order.
 	usedUpstreams  []upstreamRef
@@ -127,28 +128,7 @@ func (b *Builder) markHosts() {
 // buildHosts builds the marked hosts. It returns the hosts of listeners whose objects were built.
 func (b *Builder) buildHosts() iter.Seq[model.HostKey] {
 	shares := map[upstreamRef]shared{}
-	newBuild := func(name model.HostName) *hostBuild {
-		return &hostBuild{Builder: b, name: name, entries: b.inputs.byHost[name], shares: shares}
-	}
-	b.inputs.dirtyAliases()
-	copies := aliasRoutes{}
-	for name := range b.inputs.dirtyHosts {
-		h := newBuild(name)
-		switch alias := b.chooseAlias(name, h.entries); {
-		case alias != nil:
-			h = newBuild(alias.of)
-			out := h.buildAlias(alias, copies)
-			h.problems = append(h.problems, b.canariesWithoutHost(name)...)
-			b.replaceHost(name, &out)
-		case len(h.entries) > 0:
-			out := h.build()
-			b.replaceHost(name, &out)
-		default:
-			b.replaceHost(name, nil)
-			h.problems = b.canariesWithoutHost(name)
-		}
-		b.notes.set("host", string(name), h.problems)
-	}
+	b.buildIngressHosts(shares)
 	toJoin := map[model.HostKey]struct{}{}
 	for name := range b.inputs.dirtyObjects {
 		b.buildParts(name, shares, toJoin)
@@ -161,15 +141,12 @@ func (b *Builder) buildHosts() iter.Seq[model.HostKey] {
 	return maps.Keys(toJoin)
 }
 
-func (h *hostBuild) key() model.HostKey { return h.name.On(h.listener) }
-
 // output adds to a host what it was made from.
 func (h *hostBuild) output(host *model.Host) hostOutput {
 	profiles := profilesOf(host, h.profile)
 	h.dropUnused(profiles)
 	return hostOutput{
 		host:        host,
-		server:      h.handshake.wish,
 		services:    sortedUnique(h.seenServices, snapshot.Key.Compare),
 		configMaps:  sortedUnique(h.seenConfigMaps, snapshot.Key.Compare),
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -124,23 +123,6 @@ func (b *Builder) refuseAlias(a aliasClaim) string {
 	return ""
 }
 
-// servedName is the name that clients ask for. Routes that depend on it cannot be shared between hosts.
-func (h *hostBuild) servedName() model.HostName {
-	h.named = true
-	return cmp.Or(h.alias, h.name)
-}
-
-// hasName compares with servedName. The answer is the same for all hosts of a route that has no such host.
-func (h *hostBuild) hasName(name model.HostName) bool {
-	if h.listener != "" {
-		hosts := h.entries[0].served.Hosts
-		if at, _ := claim.FindHost(hosts, name.BeforeListeners()); at == len(hosts) || hosts[at].Name != name {
-			return false
-		}
-	}
-	return name == h.servedName()
-}
-
 // aliasRoutes holds the routes of one alias of each host.
 type aliasRoutes map[model.HostName][]*model.Route
 
@@ -160,7 +142,7 @@ func (c aliasRoutes) share(of model.HostName, routes []*model.Route) []*model.Ro
 }
 
 // buildAlias builds the host of h under another name.
-func (h *hostBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput {
+func (h *ingressBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput {
 	var out hostOutput
 	if a.Redirect {
 		out = h.buildRedirectHost(a.entry.served)
@@ -171,7 +153,7 @@ func (h *hostBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput {
 	}
 	out.host.Name = a.Name
 	namespace := a.entry.served.Meta.Namespace
-	own := &hostBuild{Builder: h.Builder, name: a.Name}
+	own := h.newIngressBuild(a.Name, nil)
 	own.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *entry) bool { return e.served.Meta.Namespace != namespace })
 	if certificate, _ := own.chooseCertificate(); certificate != "" {
 		out.host.Certificate, out.host.TLS = certificate, true
@@ -182,7 +164,7 @@ func (h *hostBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput {
 }
 
 // buildRedirectHost makes a host that redirects everything to the host of h.
-func (h *hostBuild) buildRedirectHost(by *version) hostOutput {
+func (h *ingressBuild) buildRedirectHost(by *version) hostOutput {
 	route := &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
 		Filters:  []model.Filter{redirect.Filter{Status: h.options.redirectStatus(), Host: h.name}},

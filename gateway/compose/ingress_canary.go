@@ -44,15 +44,8 @@ func (in *inputs) indexOf(e *entry) map[model.HostName][]*entry {
 	return in.byHost
 }
 
-// canariesWithoutHost reports the canaries of a host that nobody serves.
-func (b *Builder) canariesWithoutHost(name model.HostName) []problem.Problem {
-	h := &hostBuild{Builder: b, name: name}
-	h.matchCanaries(nil)
-	return h.problems
-}
-
-// matchCanaries indexes the canaries of the host by their paths.
-func (h *hostBuild) matchCanaries(served []candidate) {
+// matchCanaries indexes the canaries of the host by their paths, and reports those that have none of the served ones.
+func (h *ingressBuild) matchCanaries(served []candidate) {
 	entries := h.inputs.canariesByHost[h.name]
 	if len(entries) == 0 {
 		return
@@ -62,7 +55,7 @@ func (h *hostBuild) matchCanaries(served []candidate) {
 		if e.closed != "" || !h.accepted(e.served) {
 			continue
 		}
-		host := e.served.Host(h.key())
+		host := e.served.Host(model.HostKey{Name: h.name})
 		for i := range host.Paths {
 			h.listCanary(h.candidate(e, &host.Paths[i]))
 		}
@@ -73,7 +66,7 @@ func (h *hostBuild) matchCanaries(served []candidate) {
 	h.reportLoneCanaries(served)
 }
 
-func (h *hostBuild) listCanary(c candidate) {
+func (h *ingressBuild) listCanary(c candidate) {
 	key := c.canaryKey()
 	switch list := h.canaries[key]; {
 	case len(list) > 0 && list[len(list)-1].entry == c.entry: // it names the path twice
@@ -86,7 +79,7 @@ func (h *hostBuild) listCanary(c candidate) {
 }
 
 // reportLoneCanaries reports the canaries that belong to none of the paths that are served.
-func (h *hostBuild) reportLoneCanaries(served []candidate) {
+func (h *ingressBuild) reportLoneCanaries(served []candidate) {
 	mains := map[canaryKey]bool{}
 	for i := range served {
 		mains[served[i].canaryKey()] = true
@@ -108,7 +101,7 @@ func (h *hostBuild) reportLoneCanaries(served []candidate) {
 }
 
 // addCanaries never closes the route: a canary that cannot be used is left out.
-func (h *hostBuild) addCanaries(main *candidate, r *model.Route) {
+func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 	if len(h.canaries) == 0 || r.Elsewhere() {
 		return
 	}
@@ -135,7 +128,7 @@ func (h *hostBuild) addCanaries(main *candidate, r *model.Route) {
 	}
 }
 
-func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
+func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
 	if c.version.Canary.Restricted && main.version.Guards == "" && main.entry.clients == nil {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there; until then the canary gets no requests", main.version.Key())))
@@ -161,7 +154,7 @@ func (h *hostBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary,
 }
 
 // canaryService finds the backend of a canary, or reports why there is none and returns nil.
-func (h *hostBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
+func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 	const meanwhile = "; until then the canary gets no requests"
 	if c.path.Backend.Invalid != "" {
 		return nil, 0

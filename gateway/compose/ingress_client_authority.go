@@ -26,7 +26,7 @@ func parseAuthority(s *snapshot.Secret) (*authority, error) {
 }
 
 // authorityOf reads the Secret that a version names for client certificates, or reports why it cannot and returns nil.
-func (h *hostBuild) authorityOf(v *version) *authority {
+func (h *ingressBuild) authorityOf(v *version) *authority {
 	key := v.Listener.ClientCertificates.Secret.In(v.Meta.Namespace)
 	if key.Name == "" {
 		return nil // reported by the source
@@ -54,7 +54,7 @@ func (h *hostBuild) authorityOf(v *version) *authority {
 	return a.value
 }
 
-func (h *hostBuild) refuseCertificates(v *version, reason problem.Reason, message string) {
+func (h *ingressBuild) refuseCertificates(v *version, reason problem.Reason, message string) {
 	field := v.Object.Setting("auth-tls-secret").Field
 	h.problems = append(h.problems, v.Problem(field, reason, message+"; until then the paths answer 503"))
 }

@@ -14,7 +14,7 @@ import (
 const noAuthority = "none"
 
 // requireCertificate gives a route the checks of its own object, and those of the oldest object that asks for the whole host.
-func (h *hostBuild) requireCertificate(c *candidate, r *model.Route) string {
+func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 	if len(h.handshake.askers) == 0 {
 		return ""
 	}
@@ -45,7 +45,7 @@ func (h *hostBuild) requireCertificate(c *candidate, r *model.Route) string {
 
 // askerFor returns the oldest object whose request for certificates applies to the paths of e, or nil. A younger object of
 // another namespace changes nothing for them. A broken request counts only if it would keep clients out.
-func (h *hostBuild) askerFor(e *entry) *entry {
+func (h *ingressBuild) askerFor(e *entry) *entry {
 	for _, asker := range h.handshake.askers {
 		reaches := asker.served.Meta.Namespace == e.served.Meta.Namespace || compareAge(asker, e) <= 0
 		if reaches && (h.handshake.verified[asker] || asker.served.Listener.ClientCertificates.Required()) {
@@ -57,7 +57,7 @@ func (h *hostBuild) askerFor(e *entry) *entry {
 
 // servedInCleartext reports whether the author of a path means it to be open over http: it is a path for ACME challenges, or its
 // object neither requires certificates nor redirects to https.
-func (h *hostBuild) servedInCleartext(c *candidate, r *model.Route) bool {
+func (h *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	exempt := func(prefix string) bool { return strings.HasPrefix(c.path.Value, prefix) }
 	if slices.ContainsFunc(h.options.Settings.NoTLSRedirectPrefixes, exempt) {
 		return true
@@ -68,7 +68,7 @@ func (h *hostBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	return !slices.ContainsFunc(r.Inline, func(f model.Inline) bool { _, ok := f.(model.RedirectHTTPS); return ok })
 }
 
-func (h *hostBuild) closeForNeighbour(c *candidate, asker *version) string {
+func (h *ingressBuild) closeForNeighbour(c *candidate, asker *version) string {
 	why := fmt.Sprintf("%s has host %q ask all clients for a certificate (%s), and these cannot be verified",
 		asker.Key(), h.name, asker.Object.Setting("auth-tls-secret").Name)
 	h.problems = append(h.problems, c.version.Problem(c.version.Object.RulesField(), problem.HostConflict,

@@ -21,11 +21,11 @@ func (c *candidate) key() pathKey {
 
 // assignPaths lets the oldest object win each path; what a fallback serves comes after every
 // path that somebody wrote.
-func (h *hostBuild) assignPaths() []candidate {
-	candidates := make([]candidate, 0, len(h.entries[0].served.Host(h.key()).Paths)) // most hosts have one claim
+func (h *ingressBuild) assignPaths() []candidate {
+	candidates := make([]candidate, 0, len(h.entries[0].served.Host(model.HostKey{Name: h.name}).Paths)) // most hosts have one claim
 	owners := map[pathKey]candidate{}
 	for _, e := range h.entries {
-		paths := e.served.Host(h.key()).Paths
+		paths := e.served.Host(model.HostKey{Name: h.name}).Paths
 		for i := range paths {
 			c := h.candidate(e, &paths[i])
 			key := c.key()
@@ -40,7 +40,7 @@ func (h *hostBuild) assignPaths() []candidate {
 	return h.assignRest(candidates, owners)
 }
 
-func (h *hostBuild) candidate(e *entry, p *claim.Path) candidate {
+func (h *ingressBuild) candidate(e *entry, p *claim.Path) candidate {
 	c := candidate{entry: e, version: e.served, path: p, value: p.Value}
 	if !p.Exact && !p.Regex {
 		c.value = withoutSlash(p.Value)
@@ -49,10 +49,10 @@ func (h *hostBuild) candidate(e *entry, p *claim.Path) candidate {
 }
 
 // assignRest gives the rest of the host to the oldest default backend, unless a path "/" has it.
-func (h *hostBuild) assignRest(candidates []candidate, owners map[pathKey]candidate) []candidate {
+func (h *ingressBuild) assignRest(candidates []candidate, owners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range h.entries {
-		fallback := e.served.Host(h.key()).Fallback
+		fallback := e.served.Host(model.HostKey{Name: h.name}).Fallback
 		if fallback == nil {
 			continue
 		}
@@ -79,7 +79,7 @@ type loss struct {
 }
 
 // lostPaths gives the protected paths that have lost as routes, each with the matches of its winner.
-func (h *hostBuild) lostPaths(served []candidate) *model.Host {
+func (h *ingressBuild) lostPaths(served []candidate) *model.Host {
 	var routes []*model.Route
 	var matches map[*claim.Path][]model.PathMatch
 	for i, l := range h.losses {
@@ -112,7 +112,7 @@ func (h *hostBuild) lostPaths(served []candidate) *model.Host {
 	return &model.Host{Routes: routes}
 }
 
-func (h *hostBuild) lose(c, winner candidate) {
+func (h *ingressBuild) lose(c, winner candidate) {
 	h.losses = append(h.losses, loss{c, winner.path})
 	if c.path.Broken != "" {
 		return // the version that has the path is not the one that is served

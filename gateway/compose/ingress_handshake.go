@@ -26,7 +26,7 @@ type serverWish struct {
 }
 
 // chooseHandshake settles what the objects of a host ask of its handshake.
-func (h *hostBuild) chooseHandshake() {
+func (h *ingressBuild) chooseHandshake() {
 	trusted, verifier := h.chooseAuthority()
 	ciphers, author := h.chooseCiphers()
 	if verifier == nil && author == nil {
@@ -56,7 +56,7 @@ func (h *hostBuild) chooseHandshake() {
 	}
 }
 
-func (h *hostBuild) newServer(trusted *authority, verifier *version, ciphers model.Ciphers) *model.TLSServer {
+func (h *ingressBuild) newServer(trusted *authority, verifier *version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
 	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
 	if verifier != nil {
@@ -71,7 +71,7 @@ func (h *hostBuild) newServer(trusted *authority, verifier *version, ciphers mod
 }
 
 // mayNotChange says why a version may not change the handshake, or "".
-func (h *hostBuild) mayNotChange(v *version) string {
+func (h *ingressBuild) mayNotChange(v *version) string {
 	switch oldest := h.entries[0].served; {
 	case h.name == model.AnyHost:
 		return "TLS settings need a host name; write one into each rule"
@@ -83,7 +83,7 @@ func (h *hostBuild) mayNotChange(v *version) string {
 }
 
 // chooseAuthority picks the oldest usable authority of those that may set one. Others are served if they name the same.
-func (h *hostBuild) chooseAuthority() (trusted *authority, verifier *version) {
+func (h *ingressBuild) chooseAuthority() (trusted *authority, verifier *version) {
 	var named []*authority
 	for _, e := range h.entries {
 		if e.served.Listener.ClientCertificates == nil {
@@ -111,7 +111,7 @@ func (h *hostBuild) chooseAuthority() (trusted *authority, verifier *version) {
 	return trusted, verifier
 }
 
-func (h *hostBuild) verifyNobody(reason problem.Reason, message string) {
+func (h *ingressBuild) verifyNobody(reason problem.Reason, message string) {
 	for _, e := range h.handshake.askers {
 		if h.handshake.verified[e] {
 			h.refuseCertificates(e.served, reason, message)
@@ -121,7 +121,7 @@ func (h *hostBuild) verifyNobody(reason problem.Reason, message string) {
 }
 
 // chooseCiphers picks the oldest ciphers of those that may set them.
-func (h *hostBuild) chooseCiphers() (ciphers model.Ciphers, author *version) {
+func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, author *version) {
 	for _, e := range h.entries {
 		v := e.served
 		if v.Listener.Ciphers == (model.Ciphers{}) || v.Listener.Ciphers == ciphers {
@@ -139,7 +139,7 @@ func (h *hostBuild) chooseCiphers() (ciphers model.Ciphers, author *version) {
 	return ciphers, author
 }
 
-func (h *hostBuild) ignoreCiphers(v *version, reason problem.Reason, message string) {
+func (h *ingressBuild) ignoreCiphers(v *version, reason problem.Reason, message string) {
 	setting := "ssl-ciphers"
 	if v.Listener.Ciphers.List == "" {
 		setting = "ssl-prefer-server-ciphers"

@@ -21,7 +21,7 @@ const maxSlowRegexes = 256
 
 // hostShare divides the room of a host among namespaces.
 type hostShare struct {
-	*hostBuild
+	*ingressBuild
 	candidates []candidate
 	routes     []*model.Route // of the candidates
 	order      []int          // places of the candidates, those of the oldest object first
@@ -33,8 +33,8 @@ type hostShare struct {
 
 // shareHost has the routes of a host fit into one record of the proxy, which would else take no change of the host any more, whoever
 // makes it. Of a namespace that asks for more than its share, the paths of the youngest objects answer 503.
-func (h *hostBuild) shareHost(host *model.Host, candidates []candidate) {
-	s := &hostShare{hostBuild: h, candidates: candidates, routes: host.Routes, level: fairshare.Unlimited}
+func (h *ingressBuild) shareHost(host *model.Host, candidates []candidate) {
+	s := &hostShare{ingressBuild: h, candidates: candidates, routes: host.Routes, level: fairshare.Unlimited}
 	s.dropSlow()
 	if len(s.slow) == 0 && atMost(host) <= fairshare.Most(h.hostRoom) {
 		return
@@ -229,7 +229,7 @@ func (s *hostShare) reportDropped(dropped []bool) {
 }
 
 // keepUpstreams forgets those that no route of the host has in the end.
-func (h *hostBuild) keepUpstreams(host *model.Host) {
+func (h *ingressBuild) keepUpstreams(host *model.Host) {
 	kept := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {
 		if pages, ok := model.FilterOf[errorpages.Filter](r.Filters); ok {

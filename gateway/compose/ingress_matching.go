@@ -33,7 +33,7 @@ const (
 // arrange puts the candidates of a host into matching order and says how each is compared. Without regular expressions that is
 // what Kubernetes says. With them ingress-nginx compares all paths of the host as such; here the older paths of namespaces
 // that did not ask for it stay as they are (elders).
-func (h *hostBuild) arrange(candidates []candidate) []candidate {
+func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 	var regexes influence
 	for i := range candidates {
 		if candidates[i].path.Regex {
@@ -87,7 +87,7 @@ func (h *hostBuild) arrange(candidates []candidate) []candidate {
 
 // turnsHost reports whether a candidate makes the host one of regular expressions for its neighbours: it is served as one, or is closed
 // for an access control that ingress-nginx serves.
-func (h *hostBuild) turnsHost(c candidate) bool {
+func (h *ingressBuild) turnsHost(c candidate) bool {
 	return c.path.Regex && (c.entry.closed == "" || c.guarded()) && h.heldBack(c.path) == ""
 }
 
@@ -96,7 +96,7 @@ func (c *candidate) guarded() bool { return c.version.Withheld != "" || c.versio
 
 // compareAsRegex says how a path is compared beside regular expressions. Where none of them is served (turned is false), its
 // neighbours match what they match without them.
-func (h *hostBuild) compareAsRegex(c *candidate, turned bool) {
+func (h *ingressBuild) compareAsRegex(c *candidate, turned bool) {
 	c.text = c.path.Value
 	text := regexp.QuoteMeta(c.text)
 	trimmed := regexp.QuoteMeta(withoutSlash(c.text))
@@ -122,7 +122,7 @@ func (h *hostBuild) compareAsRegex(c *candidate, turned bool) {
 
 // lookalike gives the regular expression that ingress-nginx makes of a path with special characters once the host has another one. The
 // path also stays what it is letter by letter. One that is not open to everybody is closed until the proxy has judged it.
-func (h *hostBuild) lookalike(c candidate, turned bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
+func (h *ingressBuild) lookalike(c candidate, turned bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
 	keepsOut := c.entry.closed != "" || c.entry.clients != nil || c.guarded()
 	verdict, known := h.memory.verdicts[c.path.Value]
 	if c.path.Regex || c.path.Plain() || verdict != "" || (!keepsOut && (!turned || !known)) {
@@ -136,7 +136,7 @@ func (h *hostBuild) lookalike(c candidate, turned bool) (candidate, bool) { //no
 }
 
 // dropCovered leaves out regular expressions that could never match: what they begin with belongs to an elder.
-func (h *hostBuild) dropCovered(elders, others []candidate) []candidate {
+func (h *ingressBuild) dropCovered(elders, others []candidate) []candidate {
 	prefixes := map[string]candidate{}
 	for _, c := range elders {
 		if !c.path.Exact {
@@ -218,7 +218,7 @@ func yieldToOlder(candidates []candidate) {
 
 // dropEqualPatterns keeps the first of the paths that become the same regular expression: the others
 // could never match. One that cannot be run keeps nobody's place.
-func (h *hostBuild) dropEqualPatterns(candidates []candidate) []candidate {
+func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	owners := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
 		if owner, taken := owners[c.pattern]; !taken || (owner.matching == byBeginning && c.matching != byBeginning) {
@@ -270,7 +270,7 @@ func comparePaths(a, b candidate) int {
 	return cmp.Or(cmp.Compare(len(b.value), len(a.value)), cmp.Compare(a.value, b.value))
 }
 
-func (h *hostBuild) match(c *candidate) model.PathMatch {
+func (h *ingressBuild) match(c *candidate) model.PathMatch {
 	switch {
 	case c.matching != byElement && h.elders:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.under()}

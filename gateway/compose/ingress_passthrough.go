@@ -27,7 +27,7 @@ type passthrough struct {
 }
 
 // choosePassthrough returns nil if TLS ends at the gateway. routes are those of the candidates.
-func (h *hostBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *passthrough {
+func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *passthrough {
 	var chosen *passthrough
 	for _, e := range h.entries {
 		v := e.served
@@ -63,7 +63,7 @@ func (h *hostBuild) choosePassthrough(candidates []candidate, routes []*model.Ro
 }
 
 // mayNotPassThrough says whom e would take the host from, or "".
-func (h *hostBuild) mayNotPassThrough(e *entry) string {
+func (h *ingressBuild) mayNotPassThrough(e *entry) string {
 	for _, older := range h.entries[:slices.Index(h.entries, e)] {
 		if h.name != model.AnyHost && older.served.Meta.Namespace != e.served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two", older.served.Key(), h.name)
@@ -74,7 +74,7 @@ func (h *hostBuild) mayNotPassThrough(e *entry) string {
 
 // bypassed says which access control the passthrough of e would skip, or "". Other namespaces have no say: they have other
 // backends, and could else turn it off.
-func (h *hostBuild) bypassed(e *entry, candidates []candidate) string {
+func (h *ingressBuild) bypassed(e *entry, candidates []candidate) string {
 	for _, c := range candidates {
 		switch other := c.entry; {
 		case c.version.Meta.Namespace != e.served.Meta.Namespace || strings.HasPrefix(c.path.Value, acmeChallenges):
@@ -90,7 +90,7 @@ func (h *hostBuild) bypassed(e *entry, candidates []candidate) string {
 }
 
 // warnOfUnseenRequests tells the authors of what needs to see requests that it applies to plain HTTP only.
-func (h *hostBuild) warnOfUnseenRequests(root *candidate, candidates []candidate) {
+func (h *ingressBuild) warnOfUnseenRequests(root *candidate, candidates []candidate) {
 	v := root.version
 	unseen := func(f model.Filter) bool {
 		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())

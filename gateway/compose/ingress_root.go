@@ -9,7 +9,7 @@ import (
 )
 
 // withRoot puts the Claim.Root of the oldest object that has one in front of the arranged candidates.
-func (h *hostBuild) withRoot(candidates []candidate) []candidate {
+func (h *ingressBuild) withRoot(candidates []candidate) []candidate {
 	var winner *entry
 	for _, e := range h.entries {
 		if e.served.Root == nil || e.closed != "" {

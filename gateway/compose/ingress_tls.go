@@ -23,7 +23,7 @@ type tlsClaim struct {
 
 // chooseCertificate finds the oldest object that configures TLS for the host. The second value reports
 // whether there is one; the certificate is "" when the default one is to be served.
-func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
+func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	if h.name == model.AnyHost {
 		h.refuseForAny()
 		return "", false // no certificate can be made for every name
@@ -58,7 +58,7 @@ func (h *hostBuild) chooseCertificate() (model.CertificateID, bool) {
 
 // reliesOnDefault reports whether the oldest object of the host has working https without configuring TLS, and c would replace its
 // certificate from another namespace.
-func (h *hostBuild) reliesOnDefault(oldest *entry, c tlsClaim) bool {
+func (h *ingressBuild) reliesOnDefault(oldest *entry, c tlsClaim) bool {
 	id := h.options.Settings.DefaultCertificate
 	if id == "" || id == certificateID(c.secret()) || oldest.parsed.Meta.Namespace == c.version.Meta.Namespace {
 		return false
@@ -69,7 +69,7 @@ func (h *hostBuild) reliesOnDefault(oldest *entry, c tlsClaim) bool {
 
 // refuseForAny notifies those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that
 // nobody has, is the administrator's to say.
-func (h *hostBuild) refuseForAny() {
+func (h *ingressBuild) refuseForAny() {
 	for _, e := range h.entries {
 		for i := range e.served.Listener.TLS {
 			section := &e.served.Listener.TLS[i]
@@ -93,7 +93,7 @@ func (c tlsClaim) secret() snapshot.Key {
 
 // tlsClaimOf looks for the section that names the host, else for one whose certificate fits it (as
 // ingress-nginx does), else for one that means the host with others.
-func (h *hostBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
+func (h *ingressBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
 	if section := v.Listener.TLSNaming(h.name); section != nil {
 		return tlsClaim{v, section, true}, true
 	}
@@ -120,7 +120,7 @@ func (h *hostBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
 }
 
 // certificateOf gives the certificate of a section, or "" for the default one.
-func (h *hostBuild) certificateOf(c tlsClaim) model.CertificateID {
+func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	if c.section.Secret == "" {
 		return ""
 	}
@@ -147,7 +147,7 @@ func (h *hostBuild) certificateOf(c tlsClaim) model.CertificateID {
 
 // lookUp reads the certificate of a Secret. Both results are nil when there is no Secret. With an error the
 // certificate is the last good one, if there was any.
-func (h *hostBuild) lookUp(key snapshot.Key) (*certificate, error) {
+func (h *ingressBuild) lookUp(key snapshot.Key) (*certificate, error) {
 	h.seenSecrets = append(h.seenSecrets, key)
 	return h.readSecret(key)
 }

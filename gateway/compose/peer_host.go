@@ -16,7 +16,7 @@ func (h *hostBuild) namePeerHost(c *candidate, r *model.Route) string {
 	}
 	var name model.HostName
 	if slices.ContainsFunc(c.path.Settings.PeerHost, func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }) {
-		name = h.servedName()
+		name = h.dialect.servedName()
 	}
 	fields := map[claim.PeerHostField]string{
 		claim.RequestHost: string(name), claim.RouteNamespace: r.Source.Namespace, claim.RouteName: r.Source.Name,

@@ -32,7 +32,7 @@ func (b *remoteBuild) find() (to model.Remote, why string) {
 	}
 	host := url.Host
 	if strings.Contains(host, model.HostOfRequest) {
-		name := b.servedName()
+		name := b.dialect.servedName()
 		if name == model.AnyHost || name.Wildcard() {
 			return to, b.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
 		}
@@ -41,7 +41,7 @@ func (b *remoteBuild) find() (to model.Remote, why string) {
 	to.Host = host
 	if service, inCluster := serviceOfName(to.Host); inCluster {
 		to.Upstream, why = b.inCluster(service)
-	} else if !b.atGatewayPort() || !b.hasName(model.HostName(to.Host)) {
+	} else if !b.atGatewayPort() || !b.dialect.hasName(model.HostName(to.Host)) {
 		to.Upstream, why = b.outside(to.Host)
 	}
 	if strings.Contains(to.Host, ":") {

@@ -26,29 +26,31 @@ type candidate struct {
 	version *version
 	path    *claim.Path
 	value   string // path of the route; without the slash at the end for a prefix
-	// matching says how path is compared: see arrange, which also sets pattern and text in a host of regexes.
+	// onStandby is set if the backend does not exist and the standby backend takes its place.
+	onStandby bool
+
+	// The rest is for Ingresses. matching says how path is compared: see arrange, which also sets pattern and text in a host of regexes.
 	matching matching
 	pattern  string // the regex that is run
 	text     string // what its place in matching order is measured by
 	twin     bool   // it also stands among the elders
-	// onStandby is set if the backend does not exist and the standby backend takes its place.
-	onStandby bool
 }
 
 // fields names the fields behind the path, for a problem.
 func (c *candidate) fields() claim.PathFields { return c.version.Object.PathFields(c.path.Position) }
 
-func (h *hostBuild) route(c *candidate) *model.Route {
+// route makes the route of a path, of an Ingress or of a rule.
+func (h *hostBuild) route(c *candidate, match model.Match, inline []model.Inline) *model.Route {
 	r := &model.Route{
-		Match:        model.Match{Path: h.match(c)},
-		Inline:       h.inline(c),
+		Match:        match,
+		Inline:       inline,
 		Filters:      readyFilters(c.path.Filters.List),
 		Timeouts:     h.options.Defaults.Timeouts,
 		Retry:        h.options.Defaults.Retry,
 		MaxBodyBytes: h.options.DefaultMaxBodyBytes,
 		Profile:      h.profile,
 		Checks:       h.checks(c.entry, c.path),
-		Withdrawn:    c.path.Withdrawn || h.withdrawn,
+		Withdrawn:    c.path.Withdrawn,
 		Source: model.Source{
 			Kind: c.version.Kind, Namespace: c.version.Meta.Namespace, Name: c.version.Meta.Name,
 			Service: c.path.Backend.Service,
@@ -82,7 +84,7 @@ func (h *hostBuild) route(c *candidate) *model.Route {
 	}
 	r.Backends = share.backends
 	h.usedUpstreams = appendChanged(h.usedUpstreams, ref)
-	if cookie && c.matching != byPattern {
+	if cookie && !c.path.Regex {
 		r.CookiePath = cookiePath(c.value)
 	}
 	return r

@@ -65,11 +65,12 @@ type ruleHost struct {
 
 // buildParts builds or removes the parts of an object. It notes their hosts, which must be joined again.
 func (b *Builder) buildParts(name objectName, shares map[upstreamRef]shared, toJoin map[model.HostKey]struct{}) {
-	h := &hostBuild{Builder: b, shares: shares}
+	h := &ruleBuild{}
+	h.hostBuild = hostBuild{Builder: b, dialect: h, shares: shares}
 	var parts []*rulePart
 	var next *hostOutput
 	if e := b.inputs.byObject[name]; e != nil {
-		h.entries = []*entry{e}
+		h.hosts = e.served.Hosts
 		parts, next = h.parts(name, e)
 		b.use(unit{object: name}, next)
 	}
@@ -95,7 +96,7 @@ func (b *Builder) buildParts(name objectName, shares map[upstreamRef]shared, toJ
 }
 
 // parts builds each list of paths once, and its hosts share the routes, unless those depend on the name of the host.
-func (h *hostBuild) parts(object objectName, e *entry) ([]*rulePart, *hostOutput) {
+func (h *ruleBuild) parts(object objectName, e *entry) ([]*rulePart, *hostOutput) {
 	all := &model.Host{}
 	parts := make([]*rulePart, 0, len(e.served.Hosts))
 	for _, list := range ruleLists(e.served.Hosts) {
@@ -104,8 +105,8 @@ func (h *hostBuild) parts(object objectName, e *entry) ([]*rulePart, *hostOutput
 				parts = append(parts, parts[len(parts)-1].on(host))
 				continue
 			}
-			h.name, h.listener, h.named = host.Name, host.Listener, false
-			part := h.part(object, e, list.paths)
+			h.name, h.named = host.Name, false
+			part := h.part(object, host, e, list.paths)
 			for k := range part.routes {
 				all.Routes = append(all.Routes, part.routes[k].route)
 			}
@@ -117,8 +118,8 @@ func (h *hostBuild) parts(object objectName, e *entry) ([]*rulePart, *hostOutput
 	return parts, &out
 }
 
-func (h *hostBuild) part(object objectName, e *entry, paths []claim.Path) *rulePart {
-	part := &rulePart{object: object, host: h.key(), version: e.served, routes: make([]rankedRoute, 0, len(paths))}
+func (h *ruleBuild) part(object objectName, host model.HostKey, e *entry, paths []claim.Path) *rulePart {
+	part := &rulePart{object: object, host: host, version: e.served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
 		n := 1
 		for n < len(paths) && paths[n].Variant.Follows() {
@@ -138,8 +139,8 @@ func (h *hostBuild) part(object objectName, e *entry, paths []claim.Path) *ruleP
 		part.cost += ruleCost(routes, filterBytes)
 		paths = paths[n:]
 	}
-	if host := h.ruleHosts[part.host]; host != nil && host.parts[object] != nil {
-		part.keepUnchanged(host.parts[object])
+	if last := h.ruleHosts[host]; last != nil && last.parts[object] != nil {
+		part.keepUnchanged(last.parts[object])
 	}
 	return part
 }

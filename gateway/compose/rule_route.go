@@ -16,8 +16,34 @@ import (
 // maxRuleBytes bounds the filters of all backends of a rule, which must fit into one record of the proxy beside the match.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
+// ruleBuild is the work on one object with rules, for one of its hosts after the other.
+type ruleBuild struct {
+	hostBuild
+	hosts []claim.Host
+	named bool // servedName was asked for
+}
+
+func (h *ruleBuild) servedName() model.HostName {
+	h.named = true
+	return h.name
+}
+
+// hasName gives the same answer for all hosts of an object that has no such host, so they still share their routes.
+func (h *ruleBuild) hasName(name model.HostName) bool {
+	at, _ := claim.FindHost(h.hosts, name.BeforeListeners())
+	return at < len(h.hosts) && h.hosts[at].Name == name && name == h.servedName()
+}
+
+// finish gives a route with filters one of the standingProfiles.
+func (h *ruleBuild) finish(_ *candidate, r *model.Route) string {
+	if len(r.Filters) > 0 {
+		r.Profile = forFilters(r.Profile)
+	}
+	return ""
+}
+
 // ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size of their filters.
-func (h *hostBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
+func (h *ruleBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
 	p := &variants[0]
 	match, why := h.ruleMatch(e.served, p)
 	if why != "" {
@@ -42,17 +68,12 @@ func (b *Builder) closedRule(v *version, p *claim.Path, match model.Match, why s
 	return &model.Route{Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: b.profile, Source: v.source()}
 }
 
-func (h *hostBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.Route {
+func (h *ruleBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.Route {
 	if why := cmp.Or(p.Broken, p.Filters.Invalid, h.restrictions.Withheld); why != "" {
 		return h.closedRule(e.served, &p, match, why)
 	}
 	p.Settings, p.Filters = h.ruleDefaults(&p), h.restricted(p.Filters)
-	c := candidate{entry: e, version: e.served, path: &p, value: p.Value}
-	if p.Regex {
-		c.matching, c.pattern = byPattern, p.Value
-	}
-	r := h.route(&c)
-	r.Match = match
+	r := h.route(&candidate{entry: e, version: e.served, path: &p, value: p.Value}, match, nil)
 	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
 		r.Source.Service = namespace + "/" + r.Source.Service
 	}
@@ -65,7 +86,7 @@ func (h *hostBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.
 }
 
 // ruleMatch gives the match of a path. If a part of it cannot be run, it says why, and gives a vague match that does without that part.
-func (h *hostBuild) ruleMatch(v *version, p *claim.Path) (m model.Match, why string) {
+func (h *ruleBuild) ruleMatch(v *version, p *claim.Path) (m model.Match, why string) {
 	m, why = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}, p.Unreadable
 	refused := func(pattern string) bool {
 		verdict := h.judgeRegex(v, p, pattern)
@@ -123,7 +144,7 @@ func certainBeginning(pattern string) string {
 }
 
 // judgeRegex says why a pattern of a match cannot be run, or returns "".
-func (h *hostBuild) judgeRegex(v *version, p *claim.Path, pattern string) string {
+func (h *ruleBuild) judgeRegex(v *version, p *claim.Path, pattern string) string {
 	why, known := h.regexVerdict(pattern)
 	if known && why != "" {
 		h.problems = append(h.problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex,

@@ -48,14 +48,6 @@ func (h *hostBuild) completeSnippet(c *candidate, r *model.Route) {
 	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && p.InterceptErrors {
 		r.Filters = append(r.Filters, errorpages.Filter{}) // it tells a time-out from a 502
 	}
-	if f.HostWide != "" && len(h.entries) > 1 {
-		warning := c.version.Warning(f.HostWide, problem.HostConflict, fmt.Sprintf(
-			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; check that each has those that it needs",
-			c.version.Kind, h.name))
-		if !slices.Contains(h.problems, warning) {
-			h.problems = append(h.problems, warning)
-		}
-	}
 }
 
 // rulesHeldBack says why a regular expression of the rules cannot be run, or returns "".
