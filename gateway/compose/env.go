@@ -134,10 +134,8 @@ func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remot
 }
 
 func (w *filterWorld) Share(name string, value func() any) {
-	if w.shared == nil {
-		w.shared = map[string]*model.Shared{}
-	}
-	if w.shared[name] = cmp.Or(w.shared[name], w.sharedValues.parts[name]); w.shared[name] == nil {
+	store(&w.shared, name, cmp.Or(w.shared[name], w.sharedValues.parts[name]))
+	if w.shared[name] == nil {
 		w.shared[name] = &model.Shared{Name: name, Value: value()}
 	}
 }

@@ -37,9 +37,6 @@ func (h *hostBuild) fastCGI(c *candidate, r *model.Route) string {
 	}
 	f.ID = model.FastCGIID(filter.Hash(content))
 	r.Profile.FastCGI = f.ID
-	if h.fastcgis == nil {
-		h.fastcgis = map[model.FastCGIID]*model.FastCGI{}
-	}
-	h.fastcgis[f.ID] = f
+	store(&h.fastcgis, f.ID, f)
 	return ""
 }

@@ -42,11 +42,8 @@ func (h *hostBuild) openTo(c *model.Clients) model.ClientsID {
 	if c == nil {
 		return ""
 	}
-	if h.clients == nil {
-		h.clients = map[model.ClientsID]*model.Clients{}
-	}
 	if h.clients[c.ID] == nil {
-		h.clients[c.ID] = c
+		store(&h.clients, c.ID, c)
 	}
 	return c.ID
 }

@@ -55,26 +55,30 @@ type hostOutput struct {
 	services   []snapshot.Key // looked at, existing or not
 	secrets    []snapshot.Key // likewise
 	configMaps []snapshot.Key // likewise
-	// What its profiles name, and the policies of its upstreams. Nil for nearly all hosts.
-	identities map[model.IdentityID]*model.Identity
-	fastcgis   map[model.FastCGIID]*model.FastCGI
-	overlays   map[string]*claim.Balancing // by name of the policy
-	clients    map[model.ClientsID]*model.Clients
-	shared     map[string]*model.Shared
+	needs
 	// profiles are those of its routes but the default one, each once. Nil for nearly all hosts.
 	profiles []model.Profile
 	// server is nil for the default TLS handshake.
 	server *serverWish
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *passthrough
-	// wanted are those that its routes ask for, whether they get them or not: each once for each namespace.
-	wanted []wanted
 	// peerSecrets are those of secrets that are for TLS to peers.
 	peerSecrets []snapshot.Key
 	// lost holds the protected paths that an older object has; nil for nearly all hosts.
 	lost *model.Host
 	// protected is set if a route has checks of its own.
 	protected bool
+}
+
+// needs are what the routes of a unit name beside their upstreams. Nearly all are nil.
+type needs struct {
+	identities map[model.IdentityID]*model.Identity
+	fastcgis   map[model.FastCGIID]*model.FastCGI
+	overlays   map[string]*claim.Balancing // by name of the policy
+	clients    map[model.ClientsID]*model.Clients
+	shared     map[string]*model.Shared
+	// wanted are the profiles that the routes ask for, whether they get them or not: each once for each namespace.
+	wanted []wanted
 }
 
 // dialect is the one seam in the making of a route. Behind it stands what only ingress-nginx does (ingressBuild, in ingress_*.go), or only
@@ -106,13 +110,8 @@ type hostBuild struct {
 	// peerSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
 	peerSecretKeys []snapshot.Key
 	choices        map[choiceKey]choice
-	identities     map[model.IdentityID]*model.Identity
-	fastcgis       map[model.FastCGIID]*model.FastCGI
-	overlays       map[string]*claim.Balancing
-	clients        map[model.ClientsID]*model.Clients
-	shared         map[string]*model.Shared
-	wanted         []wanted
-	wantedAt       map[wish]int // places in wanted
+	needs
+	wantedAt map[wish]int // places in wanted
 }
 
 // markHosts marks the hosts that changed Services and Secrets reach.
@@ -152,9 +151,8 @@ func (h *hostBuild) output(host *model.Host) hostOutput {
 		secrets:     sortedUnique(h.seenSecrets, snapshot.Key.Compare),
 		peerSecrets: sortedUnique(h.peerSecretKeys, snapshot.Key.Compare),
 		upstreams:   sortedUnique(append(h.usedUpstreams, h.remoteUpstreams...), compareUpstreamRefs),
-		shared:      h.shared,
-
-		identities: h.identities, fastcgis: h.fastcgis, overlays: h.overlays, clients: h.clients, profiles: profiles, wanted: h.wanted,
+		profiles:    profiles,
+		needs:       h.needs,
 	}
 }
 
@@ -185,6 +183,14 @@ func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 func sortedUnique[T comparable](list []T, compare func(a, b T) int) []T {
 	slices.SortFunc(list, compare)
 	return slices.Clone(slices.Compact(list)) // comparable values that compare as equal are equal
+}
+
+// store makes a map when it gets its first value: most of those of a host stay empty.
+func store[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[key] = value
 }
 
 // appendChanged appends a value unless the list ends with it: neighbouring paths mostly have the same backend.

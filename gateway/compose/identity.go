@@ -92,10 +92,7 @@ func (h *hostBuild) identity(t *claim.PeerTLS, secret *KeptSecret, ref upstreamR
 	if known := h.identities[i.ID]; known != nil {
 		return known
 	}
-	if h.identities == nil {
-		h.identities = map[model.IdentityID]*model.Identity{}
-	}
-	h.identities[i.ID] = i
+	store(&h.identities, i.ID, i)
 	return i
 }
 

@@ -10,7 +10,6 @@ import (
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/redact"
 	"headgate/gateway/snapshot"
 )
 
@@ -196,14 +195,4 @@ func sessionName(b *claim.Balancing) string {
 		return ""
 	}
 	return cmp.Or(b.Cookie.Name, defaultCookieName)
-}
-
-// canaryPatternProblems reports a header pattern that the proxy has rejected.
-func (b *Builder) canaryPatternProblems(v *version) []problem.Problem {
-	verdict := b.memory.verdicts[v.Canary.Pattern]
-	if verdict == "" {
-		return nil
-	}
-	return []problem.Problem{v.Problem(v.Object.Setting("canary-by-header-pattern").Field, problem.InvalidRegex, fmt.Sprintf(
-		"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(redact.Pattern(v.Canary.Pattern)), redact.Verdict(v.Canary.Pattern, verdict)))}
 }

@@ -220,16 +220,10 @@ func (h *hostBuild) choosePolicy(over *claim.Balancing, service *snapshot.Servic
 	own := h.policyOf(service, over)
 	if !reflect.DeepEqual(own, h.policyOf(service, nil)) {
 		c.policy = policyName(over)
-		if h.overlays == nil {
-			h.overlays = map[string]*claim.Balancing{}
-		}
-		h.overlays[c.policy] = over
+		store(&h.overlays, c.policy, over)
 	}
 	c.cookie = own.upstream.Cookie != nil && own.upstream.Cookie.Path == ""
-	if h.choices == nil {
-		h.choices = map[choiceKey]choice{}
-	}
-	h.choices[key] = c
+	store(&h.choices, key, c)
 	return c
 }
 

@@ -82,10 +82,7 @@ func (h *hostBuild) wish(c *candidate, p model.Profile) string {
 	at, known := h.wantedAt[key]
 	switch {
 	case !known:
-		if h.wantedAt == nil {
-			h.wantedAt = map[wish]int{}
-		}
-		h.wantedAt[key] = len(h.wanted)
+		store(&h.wantedAt, key, len(h.wanted))
 		h.wanted = append(h.wanted, wanted{p, c.version.Claim})
 	case claim.CompareAge(c.version.Claim, h.wanted[at].by) < 0:
 		h.wanted[at].by = c.version.Claim

@@ -20,9 +20,9 @@ func (b *Builder) regexProblems(v *version) []problem.Problem {
 		return nil
 	}
 	if v.Canary != nil {
-		return b.canaryPatternProblems(v)
+		return b.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: v.Object.Setting("canary-by-header-pattern").Field})
 	}
-	problems := b.rulePatternProblems(v)
+	problems := b.patternProblems(v, v.Patterns...)
 	if v.hasRules() {
 		return problems // see judgeRegex
 	}

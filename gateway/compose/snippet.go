@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/filter/errorpages"
 	"headgate/gateway/filter/snippet"
 	"headgate/gateway/model"
@@ -63,9 +64,9 @@ func (b *Builder) rulesHeldBack(v *version) string {
 	return ""
 }
 
-func (b *Builder) rulePatternProblems(v *version) []problem.Problem {
+func (b *Builder) patternProblems(v *version, patterns ...claim.Pattern) []problem.Problem {
 	var problems []problem.Problem
-	for _, pattern := range v.Patterns {
+	for _, pattern := range patterns {
 		if verdict := b.memory.verdicts[pattern.Text]; verdict != "" {
 			problems = append(problems, v.Problem(pattern.Field, problem.InvalidRegex, fmt.Sprintf(
 				"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(redact.Pattern(pattern.Text)), redact.Verdict(pattern.Text, verdict))))

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -46,8 +45,7 @@ func (b *Builder) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 func (r *Result) Services() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, len(r.Backends))
 	for i, b := range r.Backends {
-		at, _ := slices.BinarySearchFunc(r.Model.Upstreams, b.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
-		reports[i] = r.Ways.Describe(b, r.Model.Upstreams[at])
+		reports[i] = r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream))
 	}
 	return reports
 }

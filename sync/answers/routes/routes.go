@@ -4,7 +4,6 @@
 package routes
 
 import (
-	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -100,13 +99,7 @@ func canaries(r *model.Route) []canary.Canary {
 	return f.List
 }
 
-func (t Table) peers(id model.UpstreamID) int {
-	at, found := slices.BinarySearchFunc(t.Model.Upstreams, id, func(u *model.Upstream, id model.UpstreamID) int { return cmp.Compare(u.ID, id) })
-	if !found {
-		return 0
-	}
-	return len(t.Model.Upstreams[at].Peers)
-}
+func (t Table) peers(id model.UpstreamID) int { return len(t.Model.UpstreamNamed(id).Peers) }
 
 func (t Table) unavailable(r *model.Route) string {
 	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.peers(b.Upstream) > 0 })
