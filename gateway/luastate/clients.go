@@ -21,7 +21,7 @@ func ClientsName(id model.ClientsID) string {
 	return filter.Either(id == "", "", clientsName+string(id))
 }
 
-func nameOfClients(c *model.Clients) string { return string(c.ID) }
+func clientsBefore(a, b *model.Clients) bool { return a.ID < b.ID }
 
 // clientsObject writes the bounds of the ranges, rising:
 //

@@ -44,7 +44,7 @@ func describeAs(zero filter.Describer, body []byte) filter.Settings {
 // sharedPointer begins the pointers of model.Shared. They are settings for the same reason as lists of clients.
 const sharedPointer = "setting/"
 
-func nameOfShared(s *model.Shared) string { return s.Name }
+func sharedBefore(a, b *model.Shared) bool { return a.Name < b.Name }
 
 func sharedObject(s *model.Shared) *Object {
 	return newObject(sharedPointer+s.Name, filter.Encode(s.Value))

@@ -81,19 +81,19 @@ func (e *Encoder) Encode(m *model.Model) State {
 	if len(e.profiles.names) > maxProfileNames {
 		clear(e.profiles.names)
 	}
-	changed := e.certificates.encode(m.Certificates, nameOfCertificate, certificateObject)
+	changed := e.certificates.encode(m.Certificates, certificateBefore, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
-	changed = e.hosts.encode(m.Hosts, nameOfHost, func(h *model.Host) *Object {
+	changed = e.hosts.encode(m.Hosts, hostBefore, func(h *model.Host) *Object {
 		if h.Listener != "" {
 			return rules.host(h)
 		}
 		return newObject(HostPointer(h), hostBody(h, e.profiles))
 	}) || changed
 	e.pages.forget(m.Hosts)
-	changed = e.snis.encode(m.Hosts, nameOfHost, sniObject) || changed
-	changed = e.upstreams.encode(m.Upstreams, nameOfUpstream, upstreamObject) || changed
-	changed = e.clients.encode(m.Clients, nameOfClients, clientsObject) || changed
-	changed = e.shared.encode(m.Shared, nameOfShared, sharedObject) || changed
+	changed = e.snis.encode(m.Hosts, hostBefore, sniObject) || changed
+	changed = e.upstreams.encode(m.Upstreams, upstreamBefore, upstreamObject) || changed
+	changed = e.clients.encode(m.Clients, clientsBefore, clientsObject) || changed
+	changed = e.shared.encode(m.Shared, sharedBefore, sharedObject) || changed
 	changed = e.gateways.encode(m.Gateways) || changed
 	settings := newObject(settingsPointer, encodeSettings(m.Settings))
 	if changed || e.settings() != settings.Hash {
@@ -148,11 +148,11 @@ func rising(all, sorted []*Object) bool {
 }
 
 // HostPointer is the pointer of the object of a host.
-func HostPointer(h *model.Host) string { return "host/" + nameOfHost(h) }
+func HostPointer(h *model.Host) string { return "host/" + h.Key().Text() }
 
-func nameOfHost(h *model.Host) string               { return h.Key().Text() }
-func nameOfUpstream(u *model.Upstream) string       { return string(u.ID) }
-func nameOfCertificate(c *model.Certificate) string { return string(c.ID) }
+func hostBefore(a, b *model.Host) bool               { return a.Key().Compare(b.Key()) < 0 }
+func upstreamBefore(a, b *model.Upstream) bool       { return a.ID < b.ID }
+func certificateBefore(a, b *model.Certificate) bool { return a.ID < b.ID }
 
 func certificateObject(c *model.Certificate) *Object {
 	if c.Keep {

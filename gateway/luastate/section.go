@@ -14,7 +14,7 @@ const inPlace = 64
 
 // encode brings the section to a list, and reports whether anything changed. A part that is known by its pointer is not encoded
 // again, unless the list is not sorted by name.
-func (s *section[T]) encode(parts []*T, name func(*T) string, encode func(*T) *Object) (changed bool) {
+func (s *section[T]) encode(parts []*T, before func(a, b *T) bool, encode func(*T) *Object) (changed bool) {
 	if len(parts) == len(s.parts) {
 		if places := s.differing(parts); len(places) <= inPlace {
 			for _, i := range places {
@@ -26,7 +26,7 @@ func (s *section[T]) encode(parts []*T, name func(*T) string, encode func(*T) *O
 	objects := make([]*Object, len(parts))
 	at := 0
 	for i, p := range parts {
-		for at < len(s.parts) && s.parts[at] != p && name(s.parts[at]) < name(p) {
+		for at < len(s.parts) && s.parts[at] != p && before(s.parts[at], p) {
 			at++
 		}
 		if at < len(s.parts) && s.parts[at] == p {
