@@ -19,6 +19,7 @@ mapfile -t waiting < <({ printf '%s\n' "${longest[@]}"; grep '^\./test/' <<<"$al
 
 times=$(mktemp -d)
 trap 'rm -rf "$times"' EXIT
+exec > >(tee --ignore-interrupts "$times/output") 2>&1
 export HEADGATE_TEST_BINARY=$PWD/bin/headgate
 export GORACE=atexit_sleep_ms=0 # a second for each process otherwise
 seed=${HEADGATE_TEST_SEED:-1}
@@ -81,5 +82,7 @@ printf '\n  wall      CPU    slowest packages\n' && sort -rn "$times/packages" |
 printf '\n%d min %d s in all\n' $((SECONDS / 60)) $((SECONDS % 60))
 awk '$3 != 0' "$times/stages" | cut -d' ' -f4- >>"$times/failed"
 [ -s "$times/failed" ] || exit 0
+# The logs of a failed test are long, and CI may show only the end.
+grep -aE '^ *(--- FAIL|[a-z0-9_]+_test\.go:[0-9]+: )' "$times/output" | grep -av ': 0 of [0-9]* requests failed' | cut -c1-250 | sed -n 1,60p
 sed 's/^/FAILED: /' "$times/failed"
 exit 1
