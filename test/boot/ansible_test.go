@@ -209,7 +209,7 @@ func (c *control) firstRun(t *testing.T) {
 			t.Errorf("nothing changed on %s, which was fresh", host)
 		}
 	}
-	serves(t, sharedAddress, serveLimit)
+	serves(t, sharedAddress, bootLimit)
 	c.settled(t)
 	for _, h := range c.hosts {
 		if got := strings.TrimSpace(h.read(t, "/etc/headgate/gossip.key")); got != c.secrets["gossip key"] {

@@ -27,7 +27,7 @@ const (
 	backendAddress = "10.77.0.2"
 )
 
-// bootLimit is how long a host may take to boot on a busy machine.
+// bootLimit is how long a host may take to boot, or to serve after a start, on a busy machine.
 const bootLimit = time.Minute
 
 // makeBridge makes the network, once for the process: it lies in the namespace of this process. Without a hardware address

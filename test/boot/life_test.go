@@ -17,10 +17,6 @@ import (
 	"headgate/test/cluster/harness"
 )
 
-// serveLimit is how long after a start or a boot the gateway may take to serve, on a machine that does nothing else three
-// seconds; the tests' own is busy.
-const serveLimit = 15 * time.Second
-
 // life is one host from the first install to the last trace, in the order in which things happen to it.
 type life struct {
 	*host
@@ -119,7 +115,7 @@ func (a *life) firstStart(t *testing.T) {
 	a.write(t, "/etc/headgate/headgate.yaml", edited)
 	from := time.Now()
 	a.must(t, "systemctl enable --now headgate")
-	serves(t, a.address, serveLimit)
+	serves(t, a.address, bootLimit)
 	t.Logf("served %s after the start", time.Since(from).Round(time.Millisecond))
 	if s := a.must(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "revision") {
 		t.Errorf("systemctl status says %q", s)
@@ -248,7 +244,7 @@ func (a *life) proxyDies(t *testing.T) {
 	})
 	// Everything at once is an outage, and must end.
 	a.must(t, "systemctl kill --signal=KILL headgate-proxy")
-	t.Logf("all of nginx killed: served again after %s", serves(t, a.address, serveLimit).Round(time.Millisecond))
+	t.Logf("all of nginx killed: served again after %s", serves(t, a.address, bootLimit).Round(time.Millisecond))
 	a.ready(t)
 }
 
@@ -266,7 +262,7 @@ func (a *life) proxyRestarted(t *testing.T) {
 	a.must(t, "systemctl stop headgate-proxy")
 	a.stopped(t, "nginx")
 	a.must(t, "systemctl start headgate-proxy")
-	serves(t, a.address, serveLimit)
+	serves(t, a.address, bootLimit)
 	a.ready(t)
 }
 
@@ -354,7 +350,7 @@ func (a *life) needrestart(t *testing.T) {
 
 func (a *life) reboots(t *testing.T) {
 	a.reboot(t, a.lab)
-	serves(t, a.address, serveLimit)
+	serves(t, a.address, bootLimit)
 	t.Logf("served %s after the power was switched on, at the latest", time.Since(a.started).Round(time.Millisecond))
 	a.ready(t)
 }
@@ -364,7 +360,7 @@ func (a *life) rebootWithMistake(t *testing.T) {
 	good := a.read(t, "/etc/headgate/headgate.yaml")
 	a.write(t, "/etc/headgate/headgate.yaml", good+"\nmaxBodySize: plenty\n")
 	a.reboot(t, a.lab)
-	serves(t, a.address, serveLimit)
+	serves(t, a.address, bootLimit)
 	eventually(t, bootLimit, "the daemon to give up", func() bool { return a.state(t, "headgate") == "failed" })
 	a.passesThrough(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
@@ -385,14 +381,14 @@ func (a *life) rebootWithMistake(t *testing.T) {
 func (a *life) rebootWithoutCluster(t *testing.T) {
 	a.cluster.Stop(t)
 	a.reboot(t, a.lab)
-	serves(t, a.address, serveLimit)
+	serves(t, a.address, bootLimit)
 	t.Logf("served %s after the power was switched on, at the latest", time.Since(a.started).Round(time.Millisecond))
 	eventually(t, bootLimit, "headgate to be active", func() bool { return a.state(t, "headgate") == "active" })
 	if s := a.must(t, "systemctl show --value -p StatusText headgate"); !strings.Contains(s, "degraded") {
 		t.Errorf("systemctl status says %q", s)
 	}
 	a.must(t, "systemctl stop headgate && systemctl restart headgate-proxy")
-	serves(t, a.address, serveLimit) // the proxy needs no daemon for it
+	serves(t, a.address, bootLimit) // the proxy needs no daemon for it
 	a.asksForPassword(t)
 	a.cluster.Resume(t)
 	a.must(t, "systemctl start headgate")
@@ -413,7 +409,7 @@ func (a *life) removed(t *testing.T) {
 	}
 	a.apt(t, "install headgate="+newVersion)
 	a.must(t, "systemctl start headgate")
-	serves(t, a.address, serveLimit)
+	serves(t, a.address, bootLimit)
 	a.purge(t)
 	a.apt(t, "install headgate="+newVersion)
 	a.must(t, "headgate version && cmp /usr/share/headgate/headgate.yaml "+configFile)

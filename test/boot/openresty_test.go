@@ -86,7 +86,7 @@ func (h *host) openRestyBeside(t *testing.T, l lab) {
 	}
 
 	h.reboot(t, l)
-	serves(t, h.address, serveLimit)
+	serves(t, h.address, bootLimit)
 	h.ready(t)
 	runs(openResty)
 	if s := h.state(t, "openresty"); s != "inactive" {

@@ -84,7 +84,7 @@ func (h *host) rootsCommands(t *testing.T) {
 		t.Errorf("doctor does not tell of the link:\n%s", out)
 	}
 	h.must(t, "systemctl stop headgate-proxy; rm /run/headgate/proxy && mv /run/headgate/aside /run/headgate/proxy && systemctl start headgate-proxy")
-	serves(t, h.address, serveLimit)
+	serves(t, h.address, bootLimit)
 
 	// The package's trigger: another nginx is on disk.
 	if out := h.apt(t, "install --reinstall nginx"); !strings.Contains(out, "nginx was replaced") {

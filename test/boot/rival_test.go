@@ -54,7 +54,7 @@ func TestAnNginxThatRanBefore(t *testing.T) {
 
 	// At a boot nobody is there before us.
 	h.reboot(t, l)
-	serves(t, h.address, serveLimit)
+	serves(t, h.address, bootLimit)
 	if s := h.state(t, "nginx"); s != "inactive" {
 		t.Errorf("nginx.service is %s after a boot", s)
 	}

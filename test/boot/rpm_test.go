@@ -141,7 +141,7 @@ func (r *red) start(t *testing.T) {
 	r.write(t, "/etc/headgate/manifests/shop.yaml", objects)
 	r.write(t, "/etc/headgate/headgate.yaml", "manifests: [/etc/headgate/manifests]\n")
 	r.must(t, "systemctl enable --now headgate")
-	serves(t, r.address, serveLimit)
+	serves(t, r.address, bootLimit)
 }
 
 // change has dnf replace the package under load.

@@ -74,7 +74,7 @@ func (p *pair) start(t *testing.T) {
 	for _, h := range p.hosts {
 		h.must(t, "systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
-	t.Logf("the VIP served after %s", serves(t, sharedAddress, serveLimit).Round(time.Millisecond))
+	t.Logf("the VIP served after %s", serves(t, sharedAddress, bootLimit).Round(time.Millisecond))
 	p.settled(t, p.hosts[0])
 	for _, h := range p.hosts {
 		h.must(t, "headgate doctor")

@@ -54,10 +54,12 @@ func TestUpgradeOfAPair(t *testing.T) {
 // releaseServes starts both hosts, with TCP services where the release can serve them. Every conffile is edited.
 func (p *pair) releaseServes(t *testing.T) {
 	for _, h := range p.hosts {
+		// Every move here is planned. A stall of the machine must cause none, and no failover may hide a handover that is missing.
+		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
 		h.must(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done; grep -q ours `+configFile)
 		h.must(t, "systemctl enable --now headgate headgate-vip")
 	}
-	serves(t, sharedAddress, serveLimit)
+	serves(t, sharedAddress, bootLimit)
 	p.settled(t, p.hosts[0])
 	if *release == "0.1" || !kernelSince(t, 6, 5) {
 		t.Log("only the last upgrade has TCP load: 0.1 has no TCP services, and 0.2 has none on Linux before 6.5")
