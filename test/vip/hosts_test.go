@@ -265,6 +265,9 @@ func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	served := func() {
 		t.Helper()
+		netns.Eventually(t, lab.Patience, "a twin and a jump in each family", func() bool {
+			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
+		})
 		for i, s := range outer {
 			connect(t, router, netip.AddrPortFrom([]netip.Addr{far4, far6}[i/2], 0), s)
 			connect(t, router, anyPort, s) // from the rule's network: the rule must not lead the request away from the pod
@@ -273,7 +276,7 @@ func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
 	}
 	served()
 	saved := filepath.Join(t.TempDir(), "rules")
-	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule del protocol 171") // as systemd-networkd does
+	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171") // as systemd-networkd does
 	served()
 
 	h.Namespace.Sysctl(t, "net/ipv4/conf/pub0/rp_filter", "1")

@@ -131,7 +131,7 @@ func (t *table) writeExemption() {
 func (t *table) writeMarks() {
 	rule := t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.LatePriority+1)
 	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), keptSet), mark(0))
-	t.markForRouting(rule)
+	t.writeRoutingMarks()
 }
 
 const markBits = flows.Exempt | flows.Foreign

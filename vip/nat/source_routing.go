@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -63,17 +64,22 @@ func (f family) sourceRouting(n *Network) (sourceRouting, error) {
 	return plan, nil
 }
 
-// wantJumps puts a jump before each run of rules for the networks. It leads to the first rule behind them. The rules are in their order.
+// wantJumps puts a jump before each run of rules that match nothing but the networks. A jump leads to a priority, so one that other
+// rules have, too, is not skipped. The rules are in their order.
 func (s *sourceRouting) wantJumps(rules []netlink.Rule) {
+	needed := map[int]bool{0: true} // no jump fits before 0
+	for _, r := range rules {
+		if r.Dst != nil || !slices.ContainsFunc(s.networks, sourceOf(r).Overlaps) {
+			needed[r.Priority] = true
+		}
+	}
 	var jump *netlink.Rule
 	for _, r := range rules {
-		switch from := sourceOf(r); {
-		case slices.ContainsFunc(s.networks, from.Overlaps):
-			if jump == nil && r.Priority > 0 {
-				jump = netlink.NewRule()
-				jump.Family, jump.Priority = r.Family, r.Priority-1
-			}
-		case jump != nil && r.Priority > jump.Priority+1:
+		switch {
+		case jump == nil && !needed[r.Priority]:
+			jump = netlink.NewRule()
+			jump.Family, jump.Priority = r.Family, r.Priority-1
+		case jump != nil && needed[r.Priority]:
 			jump.Goto = r.Priority
 			s.want(*jump, requestMark)
 			jump = nil
@@ -127,15 +133,19 @@ func setMark(value uint32) part {
 	return part{&expr.Immediate{Register: first, Data: native(value)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}}
 }
 
-// markForRouting leaves a packet alone that somebody else has marked. It runs before the first packet of a connection is known as ours.
-func (t *table) markForRouting(rule func(...part)) {
+// writeRoutingMarks leaves a packet alone that somebody else has marked. The chain follows the translation, which makes a connection ours.
+// A host without source routing does without it, because each packet would pass it.
+func (t *table) writeRoutingMarks() {
+	const name = "routing"
+	rule := t.hook(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+30)
 	unmarked := compare(meta(expr.MetaKeyMARK, first), expr.CmpOpEq, native(0)...)
 	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 0)
 	for number, network := range t.sourceRouted {
 		rule(reply(), ours(), unmarked, within(ct(expr.CtKeyDST), network), setMark(networkMark(number)))
-		for _, toService := range []part{ours(), in(t.key(destination), kernelSet), in(portKey(destination, first), kernelSet+anyAddress)} {
-			rule(request, unmarked, within(t.ip(source, first), network), toService, local(destination, expr.CmpOpEq), setMark(requestMark))
-		}
+		rule(request, ours(), unmarked, within(t.ip(source, first), network), setMark(requestMark))
+	}
+	if len(t.sourceRouted) == 0 {
+		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: name})
 	}
 }
 

@@ -1,0 +1,43 @@
+package nat
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+)
+
+func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
+	const public, pods = "203.0.113.0/24", "10.244.0.0/16"
+	rule := func(priority int, from, to string) netlink.Rule {
+		r := netlink.Rule{Priority: priority, Table: 100}
+		_, r.Src, _ = net.ParseCIDR(from) // nil for ""
+		_, r.Dst, _ = net.ParseCIDR(to)   // likewise
+		return r
+	}
+	for name, c := range map[string]struct {
+		rules []netlink.Rule
+		want  []string
+	}{
+		"one rule":                   {[]netlink.Rule{rule(100, public, "")}, []string{"99 to 32766"}},
+		"two in a row":               {[]netlink.Rule{rule(100, public, ""), rule(101, public, "")}, []string{"99 to 32766"}},
+		"another between two":        {[]netlink.Rule{rule(100, public, ""), rule(200, "", pods), rule(300, public, "")}, []string{"99 to 200", "299 to 32766"}},
+		"a rule towards the pods":    {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
+		"the priority of another":    {[]netlink.Rule{rule(100, "", pods), rule(100, public, "")}, nil},
+		"the priority of table main": {[]netlink.Rule{rule(32766, public, "")}, nil},
+		"another network":            {[]netlink.Rule{rule(100, "192.0.2.0/24", "")}, nil},
+	} {
+		plan := sourceRouting{networks: []netip.Prefix{netip.MustParsePrefix(public)}}
+		plan.wantJumps(slices.Concat([]netlink.Rule{rule(0, "", "")}, c.rules, []netlink.Rule{rule(32766, "", ""), rule(32767, "", "")}))
+		var got []string
+		for _, r := range plan.missing {
+			got = append(got, fmt.Sprintf("%d to %d", r.Priority, r.Goto))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: jumps from %q, want %q", name, got, c.want)
+		}
+	}
+}
