@@ -64,6 +64,7 @@ stage 'build with the race detector' go list -race -export -f '{{""}}' "${units[
 
 if [ "$(dpkg --print-architecture)" = amd64 ]; then
   background stage kernel make test-kernel
+  kernel=$!
 else
   echo "skipped: the tests under Debian's kernel run only on amd64"
 fi
@@ -74,7 +75,7 @@ wait "$compilers"
 
 (background package ./test/detect && package ./test/vip && wait)
 stage conformance make test-conformance TESTS="$([ "${CI:-}" = true ] && echo all || echo quick)"
-wait
+[ -z "${kernel:-}" ] || wait "$kernel" # a plain wait would wait for tee, too
 
 table() { awk '{ printf "%6d s %6d s  ", $1, $2; $1 = $2 = $3 = ""; print substr($0, 4) }'; }
 printf '\n  wall      CPU    stage\n' && table <"$times/stages"
