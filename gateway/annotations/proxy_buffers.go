@@ -15,7 +15,6 @@ const (
 	maxHeldBytes    = 16 * mib // all buffers of a connection
 	maxTempBytes    = 1024 * gib
 	maxBodyBytes    = 1024 * gib
-	defaultBuffer   = 4 // KiB
 	defaultBuffers  = 4
 	noTemporaryFile = -1
 )
@@ -46,10 +45,10 @@ func bufferFamily() []Annotation {
 	}, {
 		Name: "proxy-buffer-size",
 		Doc: "Memory for the header of an answer, and size of each buffer of proxy-buffers-number. An answer with a larger header " +
-			"gives 502. Rounded up to whole KiB.",
+			"gives 502. Rounded up to whole KiB, and to at least 32k.",
 		Values:  sizeValues(kib, maxBufferBytes),
-		Default: "4k",
-		Example: "8k",
+		Default: "32k",
+		Example: "64k",
 		Risk:    Low,
 		Scope:   Paths,
 		Lenient: true,
@@ -81,10 +80,10 @@ func bufferFamily() []Annotation {
 	}, {
 		Name: "proxy-busy-buffers-size",
 		Doc: "Maximum size of buffers that are being sent to the client while the rest of the answer is read, if proxy-buffering is " +
-			"on. At least proxy-buffer-size, and at most one buffer less than there are. Rounded up to whole KiB.",
+			"on. At most one buffer less than there are. Less than one buffer means the default. Rounded up to whole KiB.",
 		Values:  sizeValues(kib, maxHeldBytes),
 		Default: "twice proxy-buffer-size",
-		Example: "8k",
+		Example: "64k",
 		Risk:    Low,
 		Scope:   Paths,
 		Lenient: true,
@@ -97,7 +96,7 @@ func bufferFamily() []Annotation {
 			}
 			size, number := buffersOf(v.Proxying)
 			busy, most := int(v.Proxying.BusyBuffers), int(size)*(int(number)-1)
-			if busy < int(size) || busy > most {
+			if busy > most {
 				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, size, size, most)
 			}
 			return nil
@@ -159,11 +158,8 @@ func buffersOf(p *claim.Proxying) (size, number uint16) {
 	if p != nil {
 		size, number = p.BufferSize, p.Buffers
 	}
-	if size == 0 {
-		size = defaultBuffer
-	}
 	if number == 0 {
 		number = defaultBuffers
 	}
-	return size, number
+	return max(size, model.MinBufferKiB), number
 }

@@ -239,8 +239,8 @@ func TestTogether(t *testing.T) {
 		hint   string
 	}{
 		"busy buffers of the default":       {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
-		"busy buffers above all but one":    {set{"proxy-busy-buffers-size": "13k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 4k to 12k"},
-		"busy buffers below one":            {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 8k to 24k"},
+		"busy buffers above all but one":    {set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 32k to 96k"},
+		"busy buffers below one":            {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, nil, ""},
 		"too much memory":                   {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"}, map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256"},
 		"as much memory as there may be":    {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
 		"cookie without affinity":           {set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.Idle}, "affinity"},

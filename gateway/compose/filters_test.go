@@ -40,7 +40,7 @@ func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 			{"affinity", "cookie"}, {"proxy-read-timeout", own},
 		}
 		tunings := [][]string{
-			nil, nil, nil, {"proxy-body-size", strconv.Itoa(i%500) + "m"}, {"proxy-buffer-size", "16k"}, {"backend-protocol", "HTTPS"},
+			nil, nil, nil, {"proxy-body-size", strconv.Itoa(i%500) + "m"}, {"proxy-buffer-size", "64k"}, {"backend-protocol", "HTTPS"},
 			{"upstream-vhost", own + ".internal"},
 		}
 		pairs := tunings[random.IntN(len(tunings))]

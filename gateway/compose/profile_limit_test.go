@@ -69,10 +69,10 @@ func servedAndTold(r *Result) (served, told string) {
 // lost gets it when there is room again.
 func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	const size = "proxy-buffer-size"
-	a, b, c := tuned("n", "a", 2020, size, "8k"), tuned("n", "b", 2021, size, "16k"), tuned("n", "c", 2022, size, "32k")
-	same, other := tuned("n", "d", 2023, size, "8k"), tuned("m", "e", 2023, size, "32k")
-	free, usual := tuned("n", "f", 2023, "proxy-body-size", "8m"), tuned("n", "g", 2023, "proxy-read-timeout", "9", size, "4k")
-	old := tuned("n", "z", 2010, size, "64k")
+	a, b, c := tuned("n", "a", 2020, size, "64k"), tuned("n", "b", 2021, size, "96k"), tuned("n", "c", 2022, size, "128k")
+	same, other := tuned("n", "d", 2023, size, "64k"), tuned("m", "e", 2023, size, "128k")
+	free, usual := tuned("n", "f", 2023, "proxy-body-size", "8m"), tuned("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
+	old := tuned("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
 	builder.mostProfiles = 2
 	for _, step := range []struct {
@@ -97,9 +97,9 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 func TestProfilesOfAllAreShared(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.profileRoom = 4
-	all := []*snapshot.Ingress{tuned("m", "shop", 2026, "proxy-buffer-size", "8k")}
+	all := []*snapshot.Ingress{tuned("m", "shop", 2026, "proxy-buffer-size", "64k")}
 	for i := range 5 {
-		all = append(all, tuned("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 16+i)))
+		all = append(all, tuned("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
 	}
 	if served, told := servedAndTold(builder.Build(tunedWorld(all...), testNow)); served != "i0 i1 i2 shop" || told != "i3 i4" {
 		t.Errorf("served %q, told %q", served, told)
@@ -141,7 +141,7 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 func TestManyProfilesCostLittle(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 3000 {
-		all = append(all, tuned("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 5+i%1000), "proxy-buffers-number", fmt.Sprint(2+i/1000)))
+		all = append(all, tuned("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 33+i%900), "proxy-buffers-number", fmt.Sprint(2+i/900)))
 	}
 	good := tuned("m", "good", 2026, "proxy-buffering", "on")
 	builder := New(Options{Sources: ourIngresses()})

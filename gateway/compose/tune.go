@@ -85,9 +85,8 @@ func TuneProfile(to *model.Profile, p *claim.Proxying) {
 	tuneBuffers(to, p)
 }
 
-// What nginx does where a profile says nothing: KiB of a buffer, number of buffers, MiB of a temporary file, KiB of a body.
+// What nginx does where a profile says nothing: number of buffers, MiB of a temporary file, KiB of a body.
 const (
-	usualBuffer     = 4
 	usualBuffers    = 4
 	usualTempFile   = 1024
 	usualBodyBuffer = 8
@@ -95,16 +94,15 @@ const (
 
 func tuneBuffers(to *model.Profile, p *claim.Proxying) {
 	if p.BufferSize > 0 {
-		to.BufferSize = usualAsZero(p.BufferSize, usualBuffer)
+		to.BufferSize = usualAsZero(max(p.BufferSize, model.MinBufferKiB), model.MinBufferKiB)
 	}
 	if p.Buffers > 0 {
 		to.Buffers = usualAsZero(p.Buffers, usualBuffers)
 	}
-	size := to.BufferSize
-	if size == 0 {
-		size = usualBuffer
+	size, busy := to.BufferKiB(), p.BusyBuffers
+	if busy < size {
+		busy = 0 // written for smaller buffers
 	}
-	busy := p.BusyBuffers
 	if busy == 0 && to.Buffers == 2 {
 		busy = size // nginx's own default, twice the size, is more than it allows with two buffers
 	}

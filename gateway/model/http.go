@@ -66,7 +66,7 @@ func DefaultHTTP() *HTTPSettings {
 			Protocols: []string{"TLSv1.2", "TLSv1.3"},
 			Ciphers: "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384:" +
 				"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384",
-			Curves: "auto", SessionCacheBytes: 10 << 20, BufferBytes: 4 << 10, SessionTimeout: 10 * time.Minute,
+			Curves: "auto", SessionCacheBytes: 10 << 20, BufferBytes: 16 << 10, SessionTimeout: 10 * time.Minute,
 		},
 		Pool: PoolSettings{Connections: 320, Requests: 10000, Time: time.Hour, Timeout: time.Minute},
 	}

@@ -25,7 +25,7 @@ type Profile struct {
 	// PeerHost sends Route.PeerHost to peers in place of the Host of the request.
 	PeerHost bool
 	RetryOn  RetryOn // proxy_next_upstream; 0 means RetryError|RetryTimeout
-	// BufferSize is proxy_buffer_size, and the size of each of Buffers, in KiB; 0 means 4.
+	// BufferSize is proxy_buffer_size, and the size of each of Buffers, in KiB. Read it with BufferKiB.
 	BufferSize uint16
 	Buffers    uint16 // number of proxy_buffers, ≥ 2; 0 means 4
 	// BusyBuffers is proxy_busy_buffers_size in KiB; 0 means nginx's twice BufferSize.
@@ -54,6 +54,13 @@ type Profile struct {
 	// Filters marks a profile whose filters are those of Gateway API. None of them hashes passwords.
 	Filters bool `json:",omitzero"`
 }
+
+// MinBufferKiB is the default size of a buffer for answers, and the smallest one. With 4 KiB, an answer of 128 KiB costs 70 system
+// calls and 2.5 times the CPU. An Ingress that asks for 8 or 16 KiB was written to raise the 4 KiB of ingress-nginx, and gets this size too.
+const MinBufferKiB = 32
+
+// BufferKiB is the size of the buffer for the header of an answer, and of each of Buffers. Older releases stored smaller sizes.
+func (p Profile) BufferKiB() uint16 { return max(p.BufferSize, MinBufferKiB) }
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.
 func (p Profile) Streams() bool {

@@ -145,7 +145,7 @@ func protocolModel(s model.Settings) model.Model {
 		{Protocol: model.ProtocolHTTPS, Identity: "0123456789ab"},
 		{Protocol: model.ProtocolHTTPS, Identity: "0123456789ab", Buffering: true}, // the same pool
 		{Protocol: model.ProtocolHTTPS, Identity: "bcdef0123456"},
-		{Protocol: model.ProtocolGRPC, BufferSize: 8, RetryOn: model.RetryError | model.Retry502 | model.Retry504},
+		{Protocol: model.ProtocolGRPC, BufferSize: 64, RetryOn: model.RetryError | model.Retry502 | model.Retry504},
 		{Protocol: model.ProtocolGRPCS},
 		{Protocol: model.ProtocolGRPCS, Identity: "abcdef012345"},
 		{Protocol: model.ProtocolHTTPS, Identity: "abcdef012345"},

@@ -196,9 +196,7 @@ func (p profile) pool() value {
 
 // grpc speaks HTTP/2 to the peer. There is no Upgrade in it, and nginx passes bodies on as they come.
 func (c conf) grpc(w *writer, p profile) {
-	if size := kib(p.BufferSize); size != defaultBufferKiB {
-		w.directive("grpc_buffer_size", join{size, literal("k")})
-	}
+	w.directive("grpc_buffer_size", join{number(p.BufferKiB()), literal("k")})
 	w.lines("grpc_ignore_headers X-Accel-Redirect;")
 	timeouts(w, "grpc")
 	c.requestBody(w, p)
@@ -221,21 +219,19 @@ func timeouts(w *writer, module literal) {
 
 // The defaults of nginx.conf: what a profile need not repeat.
 const (
-	defaultBufferKiB = number(4)
+	defaultBufferKiB = number(model.MinBufferKiB)
 	defaultBuffers   = number(4)
 	defaultTempMiB   = number(1024)
 	defaultBodyKiB   = number(8)
 	kibPerMiB        = 1024
 )
 
-func kib(size uint16) number { return cmp.Or(number(size), defaultBufferKiB) }
-
 // buffering writes the response buffers. nginx refuses the whole file if their sizes are inconsistent, so they are clamped: at
 // least two buffers, a busy size between one buffer and all but one, and a temporary file of at least one buffer
 // (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
 func buffering(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
-	size, count := kib(p.BufferSize), max(2, cmp.Or(number(p.Buffers), defaultBuffers))
+	size, count := number(p.BufferKiB()), max(2, cmp.Or(number(p.Buffers), defaultBuffers))
 	if size != defaultBufferKiB || count != defaultBuffers || module != "proxy" {
 		w.directive(module+"_buffer_size", join{size, literal("k")})
 		w.directive(module+"_buffers", count, join{size, literal("k")})

@@ -30,7 +30,7 @@ func httpKeys() []Key {
 		{"tls.sessionCacheSize", "1MiB–1GiB", "Size of that cache; 1MiB holds about 4,000 sessions.", "", ByReload},
 		{"tls.sessionTimeout", "1s–168h", "How long a session can be resumed.", "", ByReload},
 		{"tls.sessionTickets", "true or false", "Let clients resume sessions with tickets, whose key changes at each reload. They stay off while any host asks for client certificates.", "", ByReload},
-		{"tls.bufferSize", "1KiB–1MiB", "Buffer for sending; a small one shortens the time to the first byte.", "", ByReload},
+		{"tls.bufferSize", "1KiB–1MiB", "Buffer for sending. A smaller one costs more CPU, and shortens the time to the first byte on slow links.", "", ByReload},
 		{"tls.rejectUnknownNames", "true or false", "End handshakes without a name, or for a name that no rule has, instead of showing the default certificate.", "", ByReload},
 		{"gzip.enabled", "true or false", "Compress responses with gzip for clients that accept it.", "", ByReload},
 		{"gzip.level", "1–9", "Higher levels save bytes and cost CPU.", "", ByReload},

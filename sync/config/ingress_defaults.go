@@ -45,7 +45,7 @@ type IngressDefaults struct {
 
 func usualIngress() IngressDefaults {
 	return IngressDefaults{
-		ClientBodyBufferSize: 8 * KiB, ProxyRequestBuffering: true, ProxyBufferSize: 4 * KiB, ProxyBuffersNumber: 4,
+		ClientBodyBufferSize: 8 * KiB, ProxyRequestBuffering: true, ProxyBufferSize: 32 * KiB, ProxyBuffersNumber: 4,
 		ProxyMaxTempFileSize: GiB, ProxyHTTPVersion: "1.1", UpstreamHashBySubsetSize: 3,
 	}
 }

@@ -29,7 +29,7 @@ func TestClientCertificates(t *testing.T) {
 	long := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
 	hosts := join(g.service("echo"), authoritySecret(t, "other", otherCA, nil), tlsIngress("open.test"),
 		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(long), tlsIngress("other.test", "auth-tls-secret", "other"),
-		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "8k", "auth-tls-verify-client", "off")),
+		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "64k", "auth-tls-verify-client", "off")),
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
 		verifyingIngress("pass.test", "auth-tls-pass-certificate-to-upstream", "true", "ssl-redirect", "false"),

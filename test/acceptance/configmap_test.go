@@ -253,13 +253,13 @@ func TestConfigMapTLS(t *testing.T) {
 
 func TestConfigMapDefaults(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap+"errorBackend: default/echo\n")
+	g := start(t, readsConfigMap+"errorBackend: default/echo\nhttp: {largeHeaderBufferSize: 64KiB}\n")
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(ingress("a", "a.test", "/", "Prefix", "auth"),
 		ingress("own", "own.test", "/", "Prefix", "auth", annotations("proxy-buffer-size", "4k", "custom-http-errors", "418", "proxy-body-size", "1m")))
-	data := entries{"proxy-body-size": "1k", "proxy-buffer-size": "16k", "proxy-cookie-path": "/in /out", "app-root": "/app", "custom-http-errors": "404, 503"}
+	data := entries{"proxy-body-size": "1k", "proxy-buffer-size": "64k", "proxy-cookie-path": "/in /out", "app-root": "/app", "custom-http-errors": "404, 503"}
 	g.setConfigMap(data)
-	large := "Reply: X-Large: " + strings.Repeat("a", 6000)
+	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
 	post := func(host string) string {
 		return fmt.Sprint(g.ask(request{url: "http://" + host + "/x", method: http.MethodPost, body: strings.Repeat("a", 2000)}).status)
 	}
@@ -272,7 +272,7 @@ func TestConfigMapDefaults(t *testing.T) {
 
 	g.scene("commands see the same settings", func(t *testing.T) {
 		g.mentions(g.Output("status"), "default/nginx changes maxBodySize")
-		g.mentions(g.Output("render"), "proxy_buffer_size 16k;")
+		g.mentions(g.Output("render"), "proxy_buffer_size 64k;")
 		g.mentions(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
 		g.mentions(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
 		other := t.TempDir()
@@ -335,11 +335,11 @@ func TestConfigMapDirectives(t *testing.T) {
 		{"ssl-session-cache-size", "2m", "shared:headgate_tls:2m"},
 		{"ssl-session-timeout", "1d", "ssl_session_timeout 24h"},
 		{"ssl-session-tickets", "true", "ssl_session_tickets on"},
-		{"ssl-buffer-size", "16k", "ssl_buffer_size 16k"},
+		{"ssl-buffer-size", "4k", "ssl_buffer_size 4k"},
 		{"proxy-buffering", "on", "proxy_buffering on"},
 		{"proxy-request-buffering", "off", "proxy_buffering on;\n            proxy_request_buffering off"},
-		{"proxy-buffers-number", "8", "proxy_buffers 8 4k"},
-		{"proxy-busy-buffers-size", "16k", "proxy_busy_buffers_size 16k"},
+		{"proxy-buffers-number", "8", "proxy_buffers 8 32k"},
+		{"proxy-busy-buffers-size", "96k", "proxy_busy_buffers_size 96k"},
 		{"proxy-max-temp-file-size", "0", "proxy_max_temp_file_size 0"},
 		{"proxy-http-version", "1.0", "proxy_http_version 1.0"},
 		{"proxy-next-upstream", "error http_502", "proxy_next_upstream error http_502 non_idempotent"},

@@ -159,7 +159,7 @@ func authProducts(g *gateway, s *authServer) {
 	g.applyAuth(
 		protected("oauth2", "auth-url", "https://$host/oauth2/auth", "auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri",
 			"auth-response-headers", "X-Auth-Request-User,Authorization"),
-		ingress("oauth2-proxy", "oauth2.test", "/oauth2", "Prefix", "auth", annotations("proxy-buffer-size", "16k", "limit-rpm", "1")),
+		ingress("oauth2-proxy", "oauth2.test", "/oauth2", "Prefix", "auth", annotations("proxy-buffer-size", "64k", "limit-rpm", "1")),
 		protected("authelia", "auth-method", "GET", "auth-url", "http://auth.default.svc.cluster.local/api/authz/auth-request",
 			"auth-signin", "https://login.test?rm=$request_method", "auth-response-headers", "Remote-User,Remote-Name,Remote-Groups,Remote-Email"),
 		protected("authentik", "auth-url", "http://auth.default.svc.cluster.local:80/outpost.goauthentik.io/auth/nginx\n",

@@ -56,7 +56,7 @@ func TestModSecurityBlocks(t *testing.T) {
 			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.status, c.want)
 		}
 	}
-	for _, size := range []string{"8k", "16k"} { // the second reload unloads the module
+	for _, size := range []string{"48k", "64k"} { // the second reload unloads the module
 		g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", size))))
 		g.wants("http://crs.test/?"+scriptArgument, "200 echo")
 	}

@@ -30,7 +30,7 @@ func (f *folder) identity(n int) []string {
 	}
 }
 
-func bufferKiB(n int) int { return 16 + n }
+func bufferKiB(n int) int { return 48 + n }
 
 // moment is one in which the daemon is killed.
 type moment struct {

@@ -85,7 +85,7 @@ func TestStoppedWorkers(t *testing.T) {
 		g.Write("pushed.yaml", ingress("pushed", "pushed.test", prefix("/", "one")))
 		// The stopped worker reports no revision, so nothing counts as settled.
 		product.Until(g.t, "the push is served", func() bool { return g.get("pushed.test", "/") == "200 one" })
-		g.Write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "13k")))
+		g.Write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "45k")))
 		product.Until(g.t, "the reload is served", func() bool { return g.get("loaded.test", "/") == "200 one" })
 		ask()
 		scrape()

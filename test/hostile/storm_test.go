@@ -67,7 +67,7 @@ func TestStormOfProfiles(t *testing.T) {
 	before := reloads()
 	var burst strings.Builder
 	for n := range many {
-		burst.WriteString(stormy(n, 5+n))
+		burst.WriteString(stormy(n, 33+n))
 	}
 	g.Write("burst.yaml", burst.String())
 	g.Settle(g.t)

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/fcgi"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -453,21 +454,36 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 	}
 }
 
-// TestBuffersHoldLargeHeaders: an answer's head is as large as the profile's buffer.
+// TestBuffersHoldLargeHeaders: 16 KiB of response headers pass with every protocol, also with the small buffers that older releases
+// stored. Much more needs a larger buffer.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
-	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("X-Large", strings.Repeat("x", 20_000))
+	const cookie = 4 << 10
+	cookies := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		n, _ := strconv.Atoi(r.Header.Get("Cookies"))
+		for i := range n {
+			w.Header().Add("Set-Cookie", fmt.Sprintf("c%d=%s", i, strings.Repeat("X", cookie)))
+		}
 	})
 	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: []*model.Upstream{dpAddressed("d/a/80", peer.address)},
+		Upstreams: []*model.Upstream{dpAddressed("d/a/80", dpNewPeer(t, nil, cookies).address), dpAddressed("d/php/80", dpNewFastCGI(t, cookies))},
 		Hosts: []*model.Host{dpHost("b.test",
-			dpProtocolRoute("/large", "d/a/80", model.Profile{BufferSize: 32, Buffers: 4}), dpProtocolRoute("/small", "d/a/80", model.Profile{}))},
+			dpProtocolRoute("/default", "d/a/80", model.Profile{}),
+			dpProtocolRoute("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),
+			dpProtocolRoute("/grpc", "d/a/80", model.Profile{Protocol: model.ProtocolGRPC}),
+			dpProtocolRoute("/fastcgi", "d/php/80", model.Profile{Protocol: model.ProtocolFastCGI}),
+			dpProtocolRoute("/large", "d/a/80", model.Profile{BufferSize: 64}),
+		)},
 	})
-	if got := p.get("b.test", "/large"); got.status != 200 || len(got.header.Get("X-Large")) != 20_000 {
-		t.Errorf("32 KiB: %d", got.status)
-	}
-	if got := p.get("b.test", "/small"); got.status != 502 {
-		t.Errorf("4 KiB: %d", got.status)
+	for _, c := range []struct {
+		path          string
+		cookies, want int
+	}{{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502}, {"/large", 10, 200}} {
+		for _, http2 := range []bool{false, true} {
+			got := p.do(dpRequest{host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2})
+			if n := len(got.header.Values("Set-Cookie")); got.status != c.want || c.want == 200 && n != c.cookies {
+				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d with %d cookies, want %d", c.path, c.cookies, http2, got.status, n, c.want)
+			}
+		}
 	}
 }

@@ -91,10 +91,10 @@ test("a small site", async ({ page, gateway }) => {
       });
     };
     await apply(blog("31"), /push/);
-    await apply(blog("31", { "proxy-buffer-size": "16k" }), /reload.*nginx\.conf/);
+    await apply(blog("31", { "proxy-buffer-size": "64k" }), /reload.*nginx\.conf/);
     await look(page, "changes");
     await row(page, "change host blog").getByRole("link").first().click();
-    await expect(main).toContainText("proxy-buffer-size 4k -> 16k");
+    await expect(main).toContainText("proxy-buffer-size 32k -> 64k");
     await look(page, "change");
   });
 

@@ -98,7 +98,7 @@ func everything(certificate []byte) *model.Model {
 			MaxBodyBytes: 5 << 20, CookiePath: "/shop", NoAccessLog: true,
 			Profile: model.Profile{
 				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true, BodyClass: model.Body16M,
-				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 8, Buffers: 8, BusyBuffers: 16, MaxTempFile: 5,
+				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 64, Buffers: 8, BusyBuffers: 192, MaxTempFile: 5,
 				Identity: identity.ID, BodyMinutes: 10,
 			},
 			Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"},

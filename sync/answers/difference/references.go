@@ -103,7 +103,7 @@ func (p profiles) words(of model.Profile) filter.Settings {
 		protocol = "AUTO_HTTP"
 	}
 	version := map[bool]string{true: "1.0", false: "1.1"}[of.HTTP10]
-	size := cmp.Or(of.BufferSize, 4)
+	size := of.BufferKiB()
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
 		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
