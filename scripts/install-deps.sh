@@ -18,7 +18,7 @@ luajit=luajit2
 if grep -qsx 'VERSION_CODENAME=trixie' /etc/os-release; then luajit=luajit; fi
 test_packages=(
   gcc libc6-dev util-linux shellcheck
-  "$luajit" lua-check lua-busted wrk
+  "$luajit" lua-check lua-busted wrk valgrind
   haproxy libnginx-mod-stream keepalived nftables iptables
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
   ansible-core ansible-lint openssh-client

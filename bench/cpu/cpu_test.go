@@ -15,14 +15,14 @@ import (
 func TestParseDone(t *testing.T) {
 	for _, c := range []struct {
 		name, out string
-		want      load
+		want      served
 		fault     string // in the error
 	}{
-		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", load{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
-		{"failed requests", "DONE 10 3 1 1\n", load{}, "3 of 10"},
-		{"nothing", "unable to connect\n", load{}, "unable to connect"},
-		{"too little", "DONE 1 0\n", load{}, "said nothing"},
-		{"no number", "DONE 1 0 x 2\n", load{}, "invalid syntax"},
+		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", served{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
+		{"failed requests", "DONE 10 3 1 1\n", served{}, "3 of 10"},
+		{"nothing", "unable to connect\n", served{}, "unable to connect"},
+		{"too little", "DONE 1 0\n", served{}, "said nothing"},
+		{"no number", "DONE 1 0 x 2\n", served{}, "invalid syntax"},
 	} {
 		got, err := parseDone(c.out)
 		if got != c.want || (err == nil) != (c.fault == "") || err != nil && !strings.Contains(err.Error(), c.fault) {
@@ -81,45 +81,79 @@ func TestSite(t *testing.T) {
 
 // The keys of RESULT are read by others.
 func TestResultKeys(t *testing.T) {
-	var b strings.Builder
-	if err := figure.Result(&b, result{Static1: &figure.Spread{Min: 1, Median: 2, Max: 3}}); err != nil {
-		t.Fatal(err)
-	}
-	const want = `RESULT {"static_1":{"min":1,"median":2,"max":3},"static_1000":null,"static_10000":null,"haproxy_1":null,"metrics_1":null,"upstreams_250":null,"tls_handshake":null,"tls_keepalive":null,"http2":null,"latency_1":null}` + "\n"
-	if b.String() != want {
-		t.Errorf("got %swant %s", b.String(), want)
+	timed := outcome{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
+	counted := outcome{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
+	for _, c := range []struct {
+		name    string
+		plan    plan
+		outcome outcome
+		want    []string
+	}{
+		{"CPU time", plan{}, timed, []string{
+			`"static_1":{"min":1,"median":2,"max":3}`, `"static_1000":null`, `"static_10000":null`, `"haproxy_1":null`, `"metrics_1":null`, `"upstreams_250":null`,
+			`"tls_handshake":null`, `"tls_keepalive":null`, `"http2":null`, `"latency_1":null`,
+			`"answer_16k_haproxy":null`, `"answer_128k_haproxy":null`, `"long_path":null`, `"site_haproxy":null`, `"site_nginx":null`,
+		}},
+		{"features", plan{features: true}, timed, []string{`"static_1":null`, `"features":{"static_1":{"min":1,"median":2,"max":3}}`}},
+		{"instructions", plan{instructions: true}, counted, []string{`"static_1":null`, `"instructions":{"static_1":{"base":200,"candidate":300,"ratio":1.5}}`}},
+	} {
+		var b strings.Builder
+		if err := figure.Result(&b, result(c.plan, []outcome{c.outcome})); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range c.want {
+			if !strings.Contains(b.String(), want) {
+				t.Errorf("%s: %s is missing in %s", c.name, want, b.String())
+			}
+		}
 	}
 }
 
-func TestScenariosHaveTheirKeys(t *testing.T) {
-	list, err := scenarios()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var keys []string
-	for _, s := range list {
-		keys = append(keys, s.key)
-	}
-	if want := []string{"", "static_1", "metrics_1", "haproxy_1", "static_1000", "static_10000", "upstreams_250", "tls_keepalive", "http2", "tls_handshake"}; !slices.Equal(keys, want) {
-		t.Errorf("scenarios %q, want %q", keys, want)
-	}
-}
-
-func TestOptionalScenariosNeedTheirProgram(t *testing.T) {
+func TestChoiceOfRows(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	if err := os.WriteFile(filepath.Join(dir, "traefik"), nil, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for only, want := range map[string][]string{"": {"traefik_1", "traefik_1000"}, "caddy_1,traefik_1": {"traefik_1"}} {
-		var keys []string
-		for _, s := range optionalScenarios() {
-			if (plan{only: only}).includes(s) {
-				keys = append(keys, s.key)
-			}
+	for _, c := range []struct {
+		plan       plan
+		has, lacks string
+	}{
+		{plan{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
+		{plan{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
+		{plan{quick: true, only: "long_cookie,cors_nginx"}, "short_cookie long_cookie cors_nginx", "static_1"},
+		{plan{instructions: true}, "haproxy_1", "traefik_1"},
+		{plan{features: true, only: "tracing"}, "tracing", "cors"},
+	} {
+		rows, err := c.plan.rows()
+		keys := keysOf(rows)
+		if missing := without(strings.Fields(c.has), keys); err != nil || len(missing) > 0 || len(without(keys, strings.Fields(c.lacks))) != len(keys) {
+			t.Errorf("%+v runs %q (%v), want %s and not %s", c.plan, keys, err, c.has, c.lacks)
 		}
-		if !slices.Equal(keys, want) {
-			t.Errorf("-only %q runs %q, want %q", only, keys, want)
+		if len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(keys) {
+			t.Errorf("a key appears twice in %q", keys)
 		}
+	}
+	if _, err := (plan{only: "static_1,caddy_1"}).rows(); err == nil || !strings.Contains(err.Error(), `"caddy_1"`) {
+		t.Errorf("a row whose program is missing gives the error %v", err)
+	}
+}
+
+func TestBudgetOfATwin(t *testing.T) {
+	of := func(r row, cpu time.Duration) outcome {
+		return outcome{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
+	}
+	short, long := of(row{key: "short"}, 110), row{key: "long", twin: "short", budget: 0.05}
+	for cpu, want := range map[time.Duration]string{115: "1.150", 116: "1.150 MISSED"} {
+		if got := of(long, cpu).verdict(plan{}, []outcome{short}); got != want {
+			t.Errorf("%d against 110: %q, want %q", cpu, got, want)
+		}
+	}
+}
+
+func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
+	a, b := numbered(longValue(), 1), numbered(longValue(), 987654)
+	if len(a) != 200 || len(b) != 200 || a == b || a[:150] != b[:150] {
+		t.Errorf("the values are\n%s\n%s", a, b)
 	}
 }

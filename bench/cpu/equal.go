@@ -1,92 +1,95 @@
 package main
 
 import (
-	"bufio"
 	"context"
-	"crypto/tls"
 	"fmt"
-	"io"
-	"net"
+	"maps"
 	"net/http"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"headgate/bench/stage"
 )
 
-// equal proves that both sides do the same work: for the same request the backend sees the same request from
-// both, and the client the same headers from both. Traefik and Caddy set only their default headers, which is less work.
-func equal(ctx context.Context, m *match) error {
-	sides := m.sides
-	var seen [2]exchange
-	for i, a := range sides {
-		var err error
-		if seen[i], err = ask(ctx, a); err != nil {
-			return fmt.Errorf("ask %s: %w", a.name, err)
-		}
-		if _, optional := m.optional(); optional {
-			seen[i] = seen[i].essentials()
+// equal proves that both sides do the same work. For each request of the site, the same upstreams see the same request from both, and
+// the client gets the same answer from both. Traefik and Caddy set only their default headers, which is less work.
+func equal(ctx context.Context, r row, sides [2]side) error {
+	protocols := []protocol{http1}
+	if r.site.tls != nil {
+		protocols = append(protocols, http2)
+	}
+	for _, p := range protocols {
+		clients := [2]client{newClient(sides[0], p, nil), newClient(sides[1], p, nil)}
+		defer clients[0].close()
+		defer clients[1].close()
+		for _, request := range r.site.asked() {
+			var seen [2][]string
+			for i, c := range clients {
+				var err error
+				if seen[i], err = observe(ctx, c, request); err != nil {
+					return fmt.Errorf("ask the %s: %w", sides[i].name, err)
+				}
+				if r.program != "" {
+					seen[i] = essentials(seen[i])
+				}
+			}
+			if !slices.Equal(seen[0], seen[1]) {
+				return fmt.Errorf("not the same work for %s over HTTP/%d: only the base has %q, and only the candidate %q",
+					request.path, p, without(seen[0], seen[1]), without(seen[1], seen[0]))
+			}
 		}
 	}
-	if !slices.Equal(seen[0].request, seen[1].request) {
-		return fmt.Errorf("not the same work: the backend sees from %s\n%s\nand from %s\n%s",
-			sides[0].name, strings.Join(seen[0].request, "\n"), sides[1].name, strings.Join(seen[1].request, "\n"))
-	}
-	if !slices.Equal(seen[0].answer, seen[1].answer) {
-		return fmt.Errorf("not the same work: %s answers with the headers %q, %s with %q", sides[0].name, seen[0].answer, sides[1].name, seen[1].answer)
+	for _, a := range sides {
+		if err := logs(ctx, a); err != nil {
+			return fmt.Errorf("the access log of the %s: %w", a.name, err)
+		}
 	}
 	return nil
 }
 
-// exchange is what is compared: sorted lines, and names alone where values must differ.
-type exchange struct{ request, answer []string }
-
-// essentials keeps the headers that every reverse proxy sends by default.
-func (e exchange) essentials() exchange {
-	var kept exchange
-	for _, line := range e.request {
-		name, _, _ := strings.Cut(line, ":")
-		if slices.Contains([]string{"host", "accept", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"}, name) {
-			kept.request = append(kept.request, line)
+// observe returns what is compared of a request, as sorted lines.
+func observe(ctx context.Context, c client, r request) ([]string, error) {
+	var body strings.Builder
+	res, err := c.send(ctx, r, 1, &body)
+	if err != nil {
+		return nil, err
+	}
+	seen := map[string]bool{fmt.Sprintf("answer %d with %d bytes", res.StatusCode, body.Len()): true}
+	for _, line := range answerHeaders(res.Header) {
+		seen["answer "+line] = true
+	}
+	echoed := request{path: r.path, headers: slices.Concat(r.headers, []string{echoHeader, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: other.test", "Proxy: evil"})}
+	times := 1
+	if f := c.site.feature; f != nil && f.canary {
+		times = 40 // a canary with half of the requests gets some, and not all
+	}
+	for range times {
+		body.Reset()
+		if _, err := c.send(ctx, echoed, 1, &body); err != nil {
+			return nil, err
+		}
+		peer, arrived, _ := strings.Cut(body.String(), "\n")
+		seen[fmt.Sprint("upstream ", c.site.upstreamOf(peer))] = true
+		for _, line := range comparable(arrived) {
+			seen[line] = true
 		}
 	}
-	return kept
+	return slices.Sorted(maps.Keys(seen)), nil
 }
 
-func ask(ctx context.Context, a side) (exchange, error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	var dial interface {
-		DialContext(ctx context.Context, network, address string) (net.Conn, error)
-	} = new(net.Dialer)
-	if a.site.tls != nil {
-		dial = &tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, ServerName: a.site.host(0)}} //nolint:gosec // the benchmark's own certificate
-	}
-	conn, err := dial.DialContext(ctx, "tcp", a.address)
-	if err != nil {
-		return exchange{}, fmt.Errorf("dial: %w", err)
-	}
-	defer func() { _ = conn.Close() }()
-	deadline, _ := ctx.Deadline()
-	if err := conn.SetDeadline(deadline); err != nil {
-		return exchange{}, fmt.Errorf("set the deadline: %w", err)
-	}
-	const request = "GET /headers HTTP/1.1\r\nHost: %s\r\nX-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Host: other.test\r\nProxy: evil\r\nAccept: */*\r\n\r\n"
-	if _, err := fmt.Fprintf(conn, request, a.site.host(0)); err != nil {
-		return exchange{}, fmt.Errorf("send: %w", err)
-	}
-	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil {
-		return exchange{}, fmt.Errorf("read the answer: %w", err)
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		return exchange{}, fmt.Errorf("read the answer: %w", err)
-	}
-	if res.StatusCode != http.StatusOK {
-		return exchange{}, fmt.Errorf("status %d: %s", res.StatusCode, body)
-	}
-	return exchange{request: comparable(string(body)), answer: names(res.Header)}, nil
+// essentials keeps the headers that every reverse proxy sends by default.
+func essentials(lines []string) []string {
+	return slices.DeleteFunc(lines, func(line string) bool {
+		name, _, _ := strings.Cut(line, ":")
+		return !slices.Contains([]string{"host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"}, name)
+	})
+}
+
+func without(lines, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(others, line) })
 }
 
 // comparable sorts the lines of a request, lower-cases the names (HAProxy sends them so) and leaves out values
@@ -111,14 +114,38 @@ func comparable(request string) []string {
 	return lines
 }
 
-// names leaves out what a proxy reports on itself.
-func names(h http.Header) []string {
-	var list []string
-	for name := range h {
-		if !slices.Contains([]string{"Server", "Date", "Connection", "Transfer-Encoding", "Content-Length"}, name) {
-			list = append(list, name)
+// answerHeaders leaves out what a proxy reports on itself, and the values of cookies.
+func answerHeaders(h http.Header) (lines []string) {
+	for name, values := range h {
+		switch name {
+		case "Server", "Date", "Connection", "Content-Length":
+		case "Set-Cookie":
+			lines = append(lines, name)
+		default:
+			lines = append(lines, name+": "+strings.Join(values, ", "))
 		}
 	}
-	slices.Sort(list)
-	return list
+	return lines
+}
+
+// logLine is headgate's default format, with every field filled that a request of a browser fills.
+var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - - \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ "https://[^"]+" "Mozilla[^"]+" \d+ [\d.]+ ` +
+	`\[[^]]+\] \[\] 10\.244\.[\d.]+:\d+ \d+ [\d.]+ 200 [\da-f-]{32,36}$`)
+
+// logs waits until the access log, if the site has one, has a line with all fields.
+func logs(ctx context.Context, a side) error {
+	if !a.site.accessLog {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	for {
+		text, err := os.ReadFile(a.worker.accessLog)
+		if err != nil || logLine.Match(text) {
+			return err //nolint:wrapcheck // it names the file
+		}
+		if stage.Wait(ctx, stage.Poll) != nil {
+			return fmt.Errorf("no line has all fields: %.600s", text)
+		}
+	}
 }

@@ -3,47 +3,110 @@ package main
 import (
 	"context"
 	"fmt"
-
-	"headgate/bench/stage"
+	"slices"
 )
 
-// feature is a set of annotations whose cost is measured against the same headgate without them.
+type set = map[string]string
+
+// feature is a set of annotations, and the directives with which static nginx does the same.
 type feature struct {
 	key, what   string
-	annotations map[string]string
+	annotations set
 	// canary puts the annotations on a second Ingress.
 	canary, tls bool
 	// config are further lines of headgate.yaml.
 	config []string
+	// calls says that each request causes a second one at the backend.
+	calls bool
+	nginx directives
+	// budget is that against nginx; a feature without one has no such row.
+	budget float64
 }
 
 const (
-	// The user "bench" with the password "password". Both sides of each feature get the same request headers.
-	passwordFile   = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n" //nolint:gosec // of the benchmark
-	featureHeaders = `Origin = "https://app.test", Authorization = "Basic YmVuY2g6cGFzc3dvcmQ="`
-	secondService  = "http://s1.default.svc"
+	// The user "bench" with the password "password".
+	passwordFile  = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n" //nolint:gosec // of the benchmark
+	secondService = "http://s1.default.svc"
 	// modSecurityModule is where Debian installs it.
 	modSecurityModule = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so"
 )
 
+const corsDirectives = `if ($request_method = OPTIONS) { return 204; }
+        add_header Vary Origin always;
+        add_header Access-Control-Allow-Origin $allowed_origin always;
+        add_header Access-Control-Allow-Credentials true always;
+        add_header Access-Control-Allow-Methods "GET, PUT, POST, DELETE, PATCH, OPTIONS" always;
+        add_header Access-Control-Allow-Headers "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization" always;
+        add_header Access-Control-Max-Age 1728000 always;`
+
+// authLocation keeps its connections, because the answers of /auth have no body.
+const authLocation = `location = /ask {
+        internal;
+        proxy_pass_request_body off;
+        proxy_set_header Content-Length "";
+        proxy_set_header Connection "";
+        proxy_set_header Host s1.default.svc;
+        proxy_set_header X-Request-ID $kept_request_id;
+        proxy_set_header X-Sent-From nginx-ingress-controller;
+        proxy_set_header X-Original-URL $scheme://$http_host$request_uri;
+        proxy_set_header X-Original-URI $request_uri;
+        proxy_set_header X-Original-Method $request_method;
+        proxy_set_header X-Auth-Request-Redirect $request_uri;
+        proxy_set_header X-Scheme $scheme;
+        proxy_set_header X-Real-IP $remote_addr;
+        proxy_set_header X-Forwarded-For $remote_addr;
+        proxy_set_header X-Forwarded-Host $http_host;
+        proxy_pass http://s1/auth;
+        %s
+    }`
+
 func features() []feature {
-	type set = map[string]string
 	list := []feature{
 		{key: "none", what: "control: no annotation"},
 		{key: "tracing", what: "tracing, 1 % sampled", config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)}},
 		{key: "redirect", what: "permanent-redirect (no backend is asked)", annotations: set{"permanent-redirect": "https://new.test$request_uri"}},
-		{key: "cors", what: "CORS with a list of origins", annotations: set{"enable-cors": "true", "cors-allow-origin": "https://app.test"}},
-		{key: "headers", what: "custom-headers, two", annotations: set{"custom-headers": "headers"}},
-		{key: "prefix", what: "rewrite-target and x-forwarded-prefix", annotations: set{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"}},
+		{
+			key: "cors", what: "CORS with a list of origins", annotations: set{"enable-cors": "true", "cors-allow-origin": "https://app.test"}, budget: 1.20,
+			nginx: directives{http: "map $http_origin $allowed_origin { https://app.test $http_origin; }", location: corsDirectives},
+		},
+		{
+			key: "headers", what: "custom-headers, two", annotations: set{"custom-headers": "headers"}, budget: 1.20,
+			nginx: directives{location: "add_header X-Frame-Options DENY always; add_header Referrer-Policy no-referrer always;"},
+		},
+		{
+			key: "prefix", what: "rewrite-target and x-forwarded-prefix", annotations: set{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"}, budget: 1.20,
+			nginx: directives{location: `rewrite "(?i)/" /app break;`, header: "X-Forwarded-Prefix /shop"},
+		},
 		{key: "cookies", what: "proxy-cookie-path, responses without cookies", annotations: set{"proxy-cookie-path": "/ /shop/"}},
 		{key: "errors", what: "custom-http-errors and default-backend, no errors", annotations: set{"custom-http-errors": "404", "default-backend": "s1"}},
-		{key: "basic_auth", what: "basic authentication", annotations: set{"auth-type": "basic", "auth-secret": "users"}},
-		{key: "auth_url", what: "auth-url, asked for each request", annotations: set{"auth-url": secondService + "/"}},
-		{key: "auth_cached", what: "auth-url, cached", annotations: set{"auth-url": secondService + "/", "auth-cache-key": "$http_authorization"}},
-		{key: "limit_rps", what: "limit-rps, not reached", annotations: set{"limit-rps": "1000000"}},
+		{
+			key: "basic_auth", what: "basic authentication", annotations: set{"auth-type": "basic", "auth-secret": "users"}, budget: 1.00,
+			nginx: directives{location: "auth_basic bench; auth_basic_user_file users;", header: `Authorization ""`},
+		},
+		{
+			key: "auth_url", what: "auth-url, asked for each request", annotations: set{"auth-url": secondService + "/auth"}, calls: true, budget: 1.40,
+			nginx: directives{server: fmt.Sprintf(authLocation, ""), location: "auth_request /ask;"},
+		},
+		{
+			key: "auth_cached", what: "auth-url, cached", annotations: set{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.00,
+			nginx: directives{
+				http: "proxy_cache_path cache keys_zone=verdicts:1m;", location: "auth_request /ask;",
+				server: fmt.Sprintf(authLocation, "proxy_buffering on; proxy_cache verdicts; proxy_cache_key $http_authorization; proxy_cache_valid 200 5m;"),
+			},
+		},
+		{
+			key: "limit_rps", what: "limit-rps, not reached", annotations: set{"limit-rps": "1000000"}, budget: 1.20,
+			nginx: directives{http: "limit_req_zone $binary_remote_addr zone=clients:1m rate=1000000r/s;", location: "limit_req zone=clients burst=5000000 nodelay;"},
+		},
 		{key: "limit_connections", what: "limit-connections, not reached", annotations: set{"limit-connections": "10000"}},
-		{key: "canary", what: "canary with half of the requests", annotations: set{"canary": "true", "canary-weight": "50"}, canary: true},
-		{key: "mirror", what: "mirror-target", annotations: set{"mirror-target": secondService + "$request_uri"}},
+		{
+			key: "canary", what: "canary with half of the requests", annotations: set{"canary": "true", "canary-weight": "50"}, canary: true, budget: 1.20,
+			nginx: directives{http: "split_clients $kept_request_id $chosen { 50% s1; * s0; }", upstreamName: "$chosen"},
+		},
+		{
+			key: "mirror", what: "mirror-target", annotations: set{"mirror-target": secondService + "$request_uri"}, calls: true, budget: 1.00,
+			nginx: directives{server: "location = /copy { internal; proxy_pass http://s1$request_uri; }", location: "mirror /copy;"},
+		},
 		{key: "auth_tls", what: "client certificates, HTTP/2 over kept connections", annotations: set{"auth-tls-secret": "tls"}, tls: true},
 	}
 	if exists(modSecurityModule) {
@@ -54,43 +117,43 @@ func features() []feature {
 	return list
 }
 
-// featureScenarios are the rows of the table with -features. A gateway that reports a problem does not start, so the annotations are in effect.
-func featureScenarios() ([]scenario, error) {
-	id, err := newIdentity(site{}.host(0))
-	if err != nil {
-		return nil, err
-	}
-	var list []scenario
-	for _, f := range features() {
-		without := site{hosts: 1, upstreams: 2, peers: 1, headers: featureHeaders}
-		clients := requests
-		if f.tls {
-			without.tls, clients = id, http2Requests // wrk has no client certificates
-		}
-		with := func(ctx context.Context, s *stage.Stage, a side) (worker, error) {
-			a.site.feature = &f
-			return headgatePackaged(ctx, s, a)
-		}
-		list = append(list, scenario{f.key, f.what, without, headgatePackaged, with, clients})
-	}
-	return list, nil
+// siteWith sends the same request headers for every feature.
+func siteWith(f *feature) site {
+	return sending(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=")
 }
 
-// apply annotates the Ingress of a site's first host, and returns the further objects that features need.
-func (f *feature) apply(s site, ingress object) []object {
-	more := []object{
-		{"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta("headers"), "data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"}},
-		{"apiVersion": "v1", "kind": "Secret", "metadata": meta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)}},
+// directiveRows compare features with nginx's own directives.
+func directiveRows() (rows []row) {
+	for _, f := range features() {
+		if f.budget != 0 {
+			rows = append(rows, row{key: f.key + "_nginx", what: f.what, site: siteWith(&f), base: static, candidate: packaged, load: keptConnections(), budget: f.budget})
+		}
 	}
-	if f.canary {
-		ingress = s.ingress(0, 1)
-		ingress["metadata"] = meta("canary")
-		more = append(more, ingress)
+	return rows
+}
+
+// featureRows are the table of -features. A gateway that reports a problem does not start, so the annotations are in effect.
+func featureRows(id *identity) (rows []row) {
+	for _, f := range features() {
+		r := row{key: f.key, what: f.what, site: siteWith(nil), base: packaged, load: keptConnections(), quick: true}
+		r.candidate = func(ctx context.Context, a side) (worker, error) {
+			a.site.feature = &f
+			return packaged(ctx, a)
+		}
+		if f.tls {
+			r.site.tls, r.load = id, http2Streams() // wrk has no client certificates
+		}
+		if f.key == "tracing" {
+			r.budget = 1.02
+		}
+		rows = append(rows, r)
 	}
-	annotations := object{}
-	for name, value := range f.annotations {
-		annotations["nginx.ingress.kubernetes.io/"+name] = value
-	}
-	ingress["metadata"].(object)["annotations"] = annotations
-	return more
+	return rows
+}
+
+// besideFeatures starts headgate with a further host for each feature that has a budget. Nobody asks for those hosts.
+func besideFeatures(ctx context.Context, a side) (worker, error) {
+	a.site.upstreams = 2
+	a.site.unused = slices.DeleteFunc(features(), func(f feature) bool { return f.budget == 0 })
+	return packaged(ctx, a)
 }

@@ -3,22 +3,19 @@ package main
 import (
 	"context"
 	"fmt"
-	"net/netip"
-
-	"headgate/bench/stage"
 )
 
 const gatewayVersion = "gateway.networking.k8s.io/v1"
 
-// gatewayScenarios are the rows of the table with -gateway: the same site as Ingresses and as HTTPRoutes.
-func gatewayScenarios() []scenario {
-	routes := func(ctx context.Context, s *stage.Stage, a side) (worker, error) {
-		a.site.gatewayPort = netip.MustParseAddrPort(a.address).Port()
-		return headgatePackaged(ctx, s, a)
+// gatewayRows are the table of -gateway: the same site as Ingresses and as HTTPRoutes.
+func gatewayRows() []row {
+	routes := func(ctx context.Context, a side) (worker, error) {
+		a.site.gatewayPort = a.port()
+		return packaged(ctx, a)
 	}
-	return []scenario{
-		{"httproute_1", "HTTPRoute, 1 host", oneUpstream(1), headgatePackaged, routes, requests},
-		{"httproute_5000", "HTTPRoutes, 5,000 hosts", oneUpstream(5000), headgatePackaged, routes, requests},
+	return []row{
+		{key: "httproute_1", what: "HTTPRoute, 1 host", site: oneUpstream(1), base: packaged, candidate: routes, load: keptConnections(), budget: 1.03, quick: true},
+		{key: "httproute_5000", what: "HTTPRoutes, 5,000 hosts", site: oneUpstream(5000), base: packaged, candidate: routes, load: keptConnections(), budget: 1.03, quick: true},
 	}
 }
 

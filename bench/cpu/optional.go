@@ -7,30 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 
 	"headgate/bench/stage"
 )
 
-// optionalScenarios are those of proxies that Debian 12 lacks or has only in an old version. Each runs if its program, which
-// is the first word of its key, is on the PATH.
-func optionalScenarios() []scenario {
-	return []scenario{
-		{"traefik_1", "Traefik, 1 host", oneUpstream(1), static, traefik, requests},
-		{"traefik_1000", "Traefik, 1,000 hosts", oneUpstream(1000), static, traefik, requests},
-		{"caddy_1", "Caddy, 1 host", oneUpstream(1), static, caddy, requests},
-	}
-}
-
+// optionalPrograms are proxies that Debian 12 lacks or has only in an old version. Their rows run if they are on the PATH.
 func optionalPrograms() []string { return []string{"traefik", "caddy"} }
-
-// optional returns the optional program that the scenario needs, if there is one.
-func (s scenario) optional() (program string, ok bool) {
-	program, _, _ = strings.Cut(s.key, "_")
-	return program, slices.Contains(optionalPrograms(), program)
-}
 
 func installed(program string) bool {
 	_, err := exec.LookPath(program)
@@ -41,7 +24,7 @@ func installed(program string) bool {
 const idleConnections = 320
 
 // traefik starts Traefik with a router for each host, from a file. It runs no middleware and contacts nobody.
-func traefik(ctx context.Context, s *stage.Stage, a side) (worker, error) {
+func traefik(ctx context.Context, a side) (worker, error) {
 	routers, services := object{}, object{}
 	for i := range a.site.hosts {
 		routers[fmt.Sprintf("h%d", i)] = object{"rule": "Host(`" + a.site.host(i) + "`)", "service": fmt.Sprintf("s%d", i%a.site.upstreams)}
@@ -49,25 +32,25 @@ func traefik(ctx context.Context, s *stage.Stage, a side) (worker, error) {
 	for u := range a.site.upstreams {
 		services[fmt.Sprintf("s%d", u)] = object{"loadBalancer": object{"servers": a.site.servers(u, "url", "http://")}}
 	}
-	routes, err := writeJSON(s, a, "routes.yaml", object{"http": object{"routers": routers, "services": services}})
+	routes, err := writeJSON(a, "routes.yaml", object{"http": object{"routers": routers, "services": services}})
 	if err != nil {
-		return nil, err
+		return worker{}, err
 	}
 	// A file, not flags: Traefik ignores flags if it finds a file in one of its default places.
-	file, err := writeJSON(s, a, "traefik.yaml", object{
+	file, err := writeJSON(a, "traefik.yaml", object{
 		"global":           object{"checkNewVersion": false, "sendAnonymousUsage": false},
 		"entryPoints":      object{"web": object{"address": a.address}},
 		"providers":        object{"file": object{"filename": routes, "watch": false}},
 		"serversTransport": object{"maxIdleConnsPerHost": idleConnections},
 	})
 	if err != nil {
-		return nil, err
+		return worker{}, err
 	}
-	return startOnOneCore(ctx, s, a, "traefik", "--configFile="+file)
+	return startOnOneCore(ctx, a, "traefik", "--configFile="+file)
 }
 
 // caddy starts Caddy with a route for each host, without its admin API and without ACME.
-func caddy(ctx context.Context, s *stage.Stage, a side) (worker, error) {
+func caddy(ctx context.Context, a side) (worker, error) {
 	var routes []object
 	for i := range a.site.hosts {
 		routes = append(routes, object{
@@ -79,15 +62,15 @@ func caddy(ctx context.Context, s *stage.Stage, a side) (worker, error) {
 		})
 	}
 	server := object{"listen": []string{a.address}, "automatic_https": object{"disable": true}, "routes": routes}
-	file, err := writeJSON(s, a, "caddy.json", object{
+	file, err := writeJSON(a, "caddy.json", object{
 		"admin":   object{"disabled": true, "config": object{"persist": false}},
 		"logging": object{"logs": object{"default": object{"level": "ERROR"}}},
 		"apps":    object{"http": object{"servers": object{"web": server}}},
 	})
 	if err != nil {
-		return nil, err
+		return worker{}, err
 	}
-	return startOnOneCore(ctx, s, a, "env", "XDG_DATA_HOME="+s.Dir, "XDG_CONFIG_HOME="+s.Dir, "caddy", "run", "--config", file)
+	return startOnOneCore(ctx, a, "env", "XDG_DATA_HOME="+a.stage.Dir, "XDG_CONFIG_HOME="+a.stage.Dir, "caddy", "run", "--config", file)
 }
 
 // servers lists the peers of an upstream as {field: prefix + address}.
@@ -100,29 +83,28 @@ func (s site) servers(upstream int, field, prefix string) []object {
 }
 
 // writeJSON writes a configuration file of a side and returns its path. JSON is valid YAML.
-func writeJSON(s *stage.Stage, a side, name string, content object) (string, error) {
+func writeJSON(a side, name string, content object) (string, error) {
 	text, err := json.Marshal(content)
 	if err != nil {
 		return "", fmt.Errorf("encode %s: %w", name, err)
 	}
-	file := filepath.Join(s.Dir, a.name+"-"+name)
+	file := filepath.Join(a.stage.Dir, a.name+"-"+name)
 	return file, os.WriteFile(file, text, 0o600)
 }
 
 // startOnOneCore starts a Go program on the measured core, so that all its threads stay there and its runtime plans for
 // one core. It waits for an answer, because Traefik listens before it has routes.
-func startOnOneCore(ctx context.Context, s *stage.Stage, a side, argv ...string) (worker, error) {
+func startOnOneCore(ctx context.Context, a side, argv ...string) (worker, error) {
 	core, _, err := stage.Cores()
 	if err != nil {
-		return nil, err
+		return worker{}, err
 	}
-	p, err := s.Start(ctx, a.name, nil, append([]string{"taskset", "-c", strconv.Itoa(core)}, argv...)...)
+	p, err := a.stage.Start(ctx, a.name, nil, append([]string{"taskset", "-c", strconv.Itoa(core)}, argv...)...)
 	if err != nil {
-		return nil, err
+		return worker{}, err
 	}
-	err = p.Await(ctx, startTimeout, func(ctx context.Context) error {
-		_, err := ask(ctx, a)
-		return err
+	err = p.Await(ctx, patience, func(ctx context.Context) error {
+		return keptConnections().exactly(ctx, a, 1)
 	})
-	return func(context.Context) (int, error) { return p.PID(), nil }, err
+	return itself(p), err
 }

@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,27 +13,11 @@ import (
 	"headgate/bench/stage"
 )
 
-// result is the last line; a scenario that was not run, or that cannot be yet, is null.
-type result struct {
-	Static1      *figure.Spread `json:"static_1"`
-	Static1000   *figure.Spread `json:"static_1000"`
-	Static10000  *figure.Spread `json:"static_10000"`
-	HAProxy1     *figure.Spread `json:"haproxy_1"`
-	Metrics1     *figure.Spread `json:"metrics_1"`
-	Upstreams250 *figure.Spread `json:"upstreams_250"`
-	TLSHandshake *figure.Spread `json:"tls_handshake"`
-	TLSKeepalive *figure.Spread `json:"tls_keepalive"`
-	HTTP2        *figure.Spread `json:"http2"`
-	Latency      *latencyRatios `json:"latency_1"`
+// startNoise is by how many instructions two starts of the same headgate may differ: LuaJIT seeds its hashes and its compiler at random.
+const startNoise = 150
 
-	// These are left out if the program is not installed.
-	Traefik1    *figure.Spread `json:"traefik_1,omitempty"`
-	Traefik1000 *figure.Spread `json:"traefik_1000,omitempty"`
-	Caddy1      *figure.Spread `json:"caddy_1,omitempty"`
-
-	// Features is filled by -features and -gateway.
-	Features map[string]figure.Spread `json:"features,omitempty"`
-}
+// inFlight is the share of calls that may still be under way when the backend is asked how many it had.
+const inFlight = 0.01
 
 // latencyRatios are those of headgate to static nginx at a fixed rate.
 type latencyRatios struct {
@@ -40,141 +26,195 @@ type latencyRatios struct {
 	P999 float64 `json:"p999"`
 }
 
-// budgets are the upper limits of the median.
-func budgets() map[string]float64 {
-	return map[string]float64{
-		"static_1": 1.05, "metrics_1": 1.10, "static_1000": 0.92, "static_10000": 0.92, "upstreams_250": 1.00,
-		"tls_handshake": 1.05, "tracing": 1.02, "httproute_1": 1.03, "httproute_5000": 1.03,
-	}
+// instructions are the medians of a request over all starts.
+type instructions struct {
+	Base      float64 `json:"base"`
+	Candidate float64 `json:"candidate"`
+	Ratio     float64 `json:"ratio"`
 }
 
-func report(ctx context.Context, out io.Writer, p plan, matches []*match, l *latency) error {
-	heading := figure.Heading{
-		Command: stage.Command("bench-cpu"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.binary, "version"}, []string{"nginx", "-v"}, []string{"haproxy", "-v"}),
-		Notes:    notes(p),
+func report(ctx context.Context, out io.Writer, p plan, outcomes []outcome) error {
+	base := "base"
+	if p.features {
+		base = "without"
+	} else if p.gateway {
+		base = "Ingress"
 	}
+	var timed, counted, delays figure.Table
+	timed.Row("key", "CPU time", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms")
+	counted.Row("key", "instructions", "min", "median", "max", "budget", base, "its")
+	var tables []*figure.Table
+	add := func(t *figure.Table, cells ...string) {
+		if t.Row(cells...); !slices.Contains(tables, t) {
+			tables = append(tables, t)
+		}
+	}
+	for _, o := range outcomes {
+		s := o.spread()
+		cells := []string{o.key, o.what, o.format(s.Min), o.format(s.Median), o.format(s.Max), o.verdict(p, outcomes)}
+		if p.counts(o.row) {
+			n := o.instructions()
+			add(&counted, append(cells, fmt.Sprint(n.Base), fmt.Sprint(n.Candidate))...)
+		} else {
+			add(&timed, append(cells, o.times()...)...)
+		}
+	}
+	for _, o := range outcomes {
+		if o.latency == nil {
+			continue
+		}
+		add(&delays, fmt.Sprintf("latency at %d requests a second on each side, from when a request was due", fixedRate), "static ms", "its ms", "ratio")
+		for _, q := range []float64{50, 99, 99.9} {
+			base, candidate, ratio := o.latency.at(q / 100)
+			add(&delays, fmt.Sprint(o.what, ", p", q), fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)), fmt.Sprintf("%.2f", ratio))
+		}
+	}
+	err := heading(ctx, p).Write(out)
+	for _, t := range tables {
+		err = errors.Join(err, t.Write(out))
+		_, _ = fmt.Fprintln(out) // the next write fails, too
+	}
+	return errors.Join(err, figure.Result(out, result(p, outcomes)))
+}
+
+// result is the last line. A row of the table that did not run is null, or left out if it needs an optional program. The rows of
+// -features and -gateway are under "features", and all counts under "instructions".
+func result(p plan, outcomes []outcome) object {
+	r := object{"latency_1": nil}
+	for _, row := range table(nil) {
+		if row.program == "" {
+			r[row.key] = nil
+		}
+	}
+	features, counts := object{}, object{}
+	for _, o := range outcomes {
+		if p.counts(o.row) {
+			counts[o.key], r["instructions"] = o.instructions(), counts
+		}
+		switch {
+		case p.instructions && o.unit == ratioOfCPU: // its key means CPU time
+		case p.features || p.gateway:
+			features[o.key], r["features"] = o.spread(), features
+		default:
+			r[o.key] = o.spread()
+		}
+		if o.dropped > inFlight {
+			r[o.key+"_dropped"] = figure.Round(o.dropped, 3)
+		}
+		if o.latency != nil {
+			at := func(q float64) float64 {
+				_, _, ratio := o.latency.at(q)
+				return figure.Round(ratio, 2)
+			}
+			r["latency_1"] = latencyRatios{at(0.5), at(0.99), at(0.999)}
+		}
+	}
+	return r
+}
+
+func heading(ctx context.Context, p plan) figure.Heading {
+	h := figure.Heading{
+		Command: stage.Command("bench-cpu"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{p.binary, "version"}, []string{p.nginx, "-v"}, []string{"haproxy", "-v"}),
+	}
+	if p.gateway {
+		h.Command = stage.Command("bench-gateway")
+	} else if !p.features {
+		h.Notes = []string{"unless a row says otherwise: headgate as packaged / static nginx, 1 KiB answers, the same request headers at the backend, no access log"}
+	}
+	if p.instructions {
+		h.Notes = append(h.Notes, fmt.Sprintf("instructions of the worker in user space per request, after each of %d starts; one request at a time, no periodic timers", p.starts))
+		return h
+	}
+	measured, others, _ := stage.Cores() // the pairs have read them already
+	h.Notes = append(h.Notes,
+		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, backend and daemons on cores %v", measured, others),
+		fmt.Sprintf("%d × %d pairs of %d s, %d connections a side; TLS 1.3 with ECDSA P-256", p.starts, p.pairs, p.seconds, p.connections),
+		"latency is that of a closed loop at full load, both sides on one core; for the web site, that of a round of visits",
+	)
 	for _, program := range optionalPrograms() {
 		if !installed(program) {
-			heading.Notes = append(heading.Notes, program+" is not on the PATH and is not measured")
+			h.Notes = append(h.Notes, program+" is not on the PATH and is not measured")
 			continue
 		}
 		version := strings.TrimSpace(strings.TrimPrefix(stage.Versions(ctx, []string{program, "version"}), "Version:"))
-		heading.Versions += ", " + program + " " + version
-		heading.Notes = append(heading.Notes, program+" sets only its default headers and no request ID; all its threads are counted")
+		h.Versions += ", " + program + " " + version
+		h.Notes = append(h.Notes, program+" sets only its default headers and no request ID; all its threads are counted")
 	}
-	var table figure.Table
-	base := "static"
-	if p.features {
-		base = "without"
+	return h
+}
+
+// spread is that of the row's figure.
+func (o outcome) spread() figure.Spread {
+	var values []float64
+	for _, s := range o.samples {
+		values = append(values, float64(s[1].cpu)/float64(s[0].cpu))
 	}
-	if p.gateway {
-		base, heading.Command = "Ingress", stage.Command("bench-gateway")
-	}
-	table.Row("what", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms")
-	r := result{Features: map[string]figure.Spread{}}
-	fields := map[string]**figure.Spread{
-		"static_1": &r.Static1, "static_1000": &r.Static1000, "static_10000": &r.Static10000, "haproxy_1": &r.HAProxy1, "metrics_1": &r.Metrics1,
-		"upstreams_250": &r.Upstreams250, "tls_handshake": &r.TLSHandshake, "tls_keepalive": &r.TLSKeepalive, "http2": &r.HTTP2,
-		"traefik_1": &r.Traefik1, "traefik_1000": &r.Traefik1000, "caddy_1": &r.Caddy1,
-	}
-	for _, m := range matches {
-		spread := ratios(m.samples).Rounded(3)
-		if field := fields[m.key]; field != nil {
-			*field = &spread
-		} else if p.features || p.gateway {
-			r.Features[m.key] = spread
-		}
-		table.Row(row(m, spread)...)
-	}
-	if err := heading.Write(out); err != nil {
-		return err
-	}
-	if err := table.Write(out); err != nil {
-		return err
-	}
-	if l != nil {
-		r.Latency = &latencyRatios{}
-		if err := reportLatency(out, l, r.Latency); err != nil {
-			return err
+	for _, c := range o.counts {
+		if o.unit == moreInstructions {
+			values = append(values, figure.Round(c[1]-c[0], 0))
+		} else {
+			values = append(values, c[1]/c[0])
 		}
 	}
-	if _, err := fmt.Fprintln(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
-	}
-	return figure.Result(out, r)
+	return figure.SpreadOf(values).Rounded(3)
 }
 
-// reportLatency prints the percentiles of both sides at a fixed rate.
-func reportLatency(out io.Writer, l *latency, into *latencyRatios) error {
-	var table figure.Table
-	table.Row(fmt.Sprintf("latency at %d requests a second on each side, from when a request was due", fixedRate), "static ms", "its ms", "ratio")
-	for _, p := range []struct {
-		name string
-		q    float64
-		into *float64
-	}{{"p50", 0.5, &into.P50}, {"p99", 0.99, &into.P99}, {"p99.9", 0.999, &into.P999}} {
-		base, candidate, ratio := l.at(p.q)
-		*p.into = figure.Round(ratio, 2)
-		table.Row(l.match.what+", "+p.name, fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)), fmt.Sprint(*p.into))
+func (o outcome) format(value float64) string {
+	if o.unit == moreInstructions {
+		return fmt.Sprintf("%+.0f", value)
 	}
-	if _, err := fmt.Fprintln(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
-	}
-	return table.Write(out)
+	return fmt.Sprintf("%.3f", value)
 }
 
-func notes(p plan) []string {
-	measured, others, err := stage.Cores()
-	if err != nil {
-		return []string{err.Error()}
+// verdict shows the budget, and whether the median misses it.
+func (o outcome) verdict(p plan, all []outcome) string {
+	limit := o.budget
+	if i := slices.IndexFunc(all, func(twin outcome) bool { return twin.key == o.twin }); i >= 0 {
+		limit = figure.Round(limit+all[i].spread().Median, 3)
 	}
-	return []string{
-		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, backend and daemons on cores %v", measured, others),
-		fmt.Sprintf("%d × %d pairs of %s, all scenarios in turn; %d connections a side, 1 KiB answers, the same request headers at the backend, access log off",
-			p.starts, p.pairs, p.pair, p.connections),
-		"latency is that of a closed loop at full load, both sides on one core; TLS: full handshakes, ECDSA P-256, TLS 1.3, nothing else",
+	text := o.format(limit)
+	switch {
+	case o.unit == moreInstructions:
+		limit, text = startNoise, fmt.Sprintf("0 (noise: %d)", startNoise)
+	case o.budget == 0, p.instructions && o.unit == ratioOfCPU:
+		return "–"
 	}
+	if o.spread().Median > limit {
+		text += " MISSED"
+	}
+	if o.dropped > inFlight {
+		text += fmt.Sprintf(" NOT COMPARABLE: %.0f %% of the calls were dropped", 100*o.dropped)
+	}
+	return text
 }
 
-func ratios(samples []sample) figure.Spread {
-	values := make([]float64, len(samples))
-	for i, s := range samples {
-		values[i] = s.ratio()
-	}
-	return figure.SpreadOf(values)
-}
-
-func row(m *match, spread figure.Spread) []string {
-	budget := "–"
-	if limit, ok := budgets()[m.key]; ok {
-		budget = fmt.Sprintf("%.3f", limit)
-		if spread.Median > limit {
-			budget += " MISSED"
+func (o outcome) instructions() instructions {
+	var medians [2]float64
+	for i := range medians {
+		var values []float64
+		for _, c := range o.counts {
+			values = append(values, c[i])
 		}
+		medians[i] = figure.SpreadOf(values).Median
 	}
-	cells := []string{m.what, ratio(spread.Min), ratio(spread.Median), ratio(spread.Max), budget}
-	base := func(f func(cost) time.Duration) time.Duration {
-		return median(m.samples, func(s sample) time.Duration { return f(s.base) })
-	}
-	candidate := func(f func(cost) time.Duration) time.Duration {
-		return median(m.samples, func(s sample) time.Duration { return f(s.candidate) })
-	}
-	cpu := func(c cost) time.Duration { return c.cpu }
-	p50 := func(c cost) time.Duration { return c.p50 }
-	p99 := func(c cost) time.Duration { return c.p99 }
-	return append(cells,
-		fmt.Sprintf("%.2f", base(cpu).Seconds()*1e6), fmt.Sprintf("%.2f", candidate(cpu).Seconds()*1e6),
-		fmt.Sprintf("%.2f / %.2f", figure.Milliseconds(base(p50)), figure.Milliseconds(base(p99))),
-		fmt.Sprintf("%.2f / %.2f", figure.Milliseconds(candidate(p50)), figure.Milliseconds(candidate(p99))))
+	return instructions{figure.Round(medians[0], 0), figure.Round(medians[1], 0), figure.Round(medians[1]/medians[0], 3)}
 }
 
-func ratio(r float64) string { return fmt.Sprintf("%.3f", r) }
-
-func median(samples []sample, f func(sample) time.Duration) time.Duration {
-	values := make([]time.Duration, len(samples))
-	for i, s := range samples {
-		values[i] = f(s)
+// times returns the cells with the medians of both sides: CPU times, then latencies.
+func (o outcome) times() []string {
+	var cpu, delays []string
+	for i := range len(sample{}) {
+		median := func(of func(cost) time.Duration) time.Duration {
+			var values []time.Duration
+			for _, s := range o.samples {
+				values = append(values, of(s[i]))
+			}
+			return figure.Percentile(values, 0.5)
+		}
+		cpu = append(cpu, fmt.Sprintf("%.2f", median(func(c cost) time.Duration { return c.cpu }).Seconds()*1e6))
+		delays = append(delays, fmt.Sprintf("%.2f / %.2f",
+			figure.Milliseconds(median(func(c cost) time.Duration { return c.p50 })), figure.Milliseconds(median(func(c cost) time.Duration { return c.p99 }))))
 	}
-	return figure.Percentile(values, 0.5)
+	return append(cpu, delays...)
 }

@@ -42,6 +42,8 @@ type Config struct {
 	Name string
 	// Binary is the headgate to run.
 	Binary string
+	// Proxy is proxy.binary; "" lets headgate choose.
+	Proxy string
 	// Kubeconfig of a cluster, or Manifests, a folder.
 	Kubeconfig, Manifests string
 	// HTTP and HTTPS are the listeners, "address:port".
@@ -168,7 +170,7 @@ func (g *Gateway) text() []byte {
 	lines := []string{
 		source,
 		fmt.Sprintf("listeners: {http: [%q], https: [%q]}", g.config.HTTP, g.config.HTTPS),
-		fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: %t, workerProcesses: %d}", !g.config.KeepProxy, g.config.Workers),
+		fmt.Sprintf("proxy: {mode: managed, binary: %q, stopWithDaemon: %t, workerProcesses: %d}", g.config.Proxy, !g.config.KeepProxy, g.config.Workers),
 		"status: {enabled: false}",
 		fmt.Sprintf("metrics: {listen: %q, requests: %t}", g.config.Metrics, g.config.MetricsOfRequests != Off),
 		fmt.Sprintf("stateDir: %q", filepath.Join(g.dir, "state")),

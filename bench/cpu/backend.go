@@ -1,0 +1,89 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+const (
+	// backendPort is that of every peer. The backend listens on it at all addresses of the namespace.
+	backendPort    = 9000
+	backendAddress = "127.0.0.1:9000"
+	// echoHeader makes the backend answer with its address and, from the second line on, the request as it arrived.
+	echoHeader = "Echo: on"
+)
+
+const backendConf = `daemon off;
+user root;
+worker_processes 1;
+pid nginx.pid;
+error_log stderr crit;
+%s
+events { worker_connections 16384; multi_accept on; }
+http {
+    access_log off;
+    keepalive_requests 1000000000;
+    default_type text/plain;
+    sendfile on;
+    tcp_nopush on;
+    open_file_cache max=100;
+    server {
+        listen 0.0.0.0:%d backlog=4096;
+        if ($http_echo) { rewrite ^ /echo last; }
+        location / { return 200 "%s"; }
+        location = /auth { return 200; }
+        location = /status { stub_status; }
+        location = /echo { content_by_lua_block { ngx.print(ngx.var.server_addr, "\n", ngx.req.raw_header()) } }
+%s    }
+}
+`
+
+// startBackend starts what answers every request: from a file if the request names a size, and otherwise with 1 KiB from memory.
+func startBackend(ctx context.Context, a side) error {
+	var modules, locations strings.Builder
+	for _, name := range []string{"ndk_http_module.so", "ngx_http_lua_module.so"} {
+		// The backend is the system's nginx. These are Debian's modules; where they are absent (OpenResty), Lua is built in.
+		if path := filepath.Join("/usr/lib/nginx/modules", name); exists(path) {
+			fmt.Fprintf(&modules, "load_module %s;\n", path)
+		}
+	}
+	files := set{}
+	for i, r := range a.site.requests {
+		path, _, _ := strings.Cut(r.path, "?")
+		switch name := fmt.Sprint("answer", i); {
+		case r.size == notModified:
+			fmt.Fprintf(&locations, "        location = %s { add_header Cache-Control max-age=3600; return 304; }\n", path)
+		case r.size > 0:
+			files[name] = strings.Repeat("x", r.size)
+			fmt.Fprintf(&locations, "        location = %s { add_header Cache-Control max-age=3600; alias %s; }\n", path, name)
+		}
+	}
+	files["nginx.conf"] = fmt.Sprintf(backendConf, &modules, backendPort, strings.Repeat("x", 1024), &locations)
+	a.address, a.plan.nginx = backendAddress, "nginx"
+	_, err := startNginx(ctx, a, files)
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// backendRequests returns how many requests the backend has had.
+func backendRequests(ctx context.Context) (int, error) {
+	status, err := fetch(ctx, backendAddress, "/status")
+	if err != nil {
+		return 0, err
+	}
+	// "Active connections: 1 server accepts handled requests 2 2 3 …"
+	const field = 9
+	words := strings.Fields(status)
+	if len(words) <= field {
+		return 0, fmt.Errorf("the status of the backend is %q", status)
+	}
+	return strconv.Atoi(words[field]) //nolint:wrapcheck // it quotes the word
+}

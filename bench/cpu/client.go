@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// patience is how long a start or a request may take: under callgrind on a busy machine, that is long.
+const patience = 2 * time.Minute
+
+// protocol is the major version of HTTP.
+type protocol int
+
+const http1, http2 protocol = 1, 2
+
+// client asks one side over one connection, which it opens again when the server has closed it.
+type client struct {
+	site      site
+	protocol  protocol
+	transport *http.Transport
+}
+
+// newClient resumes TLS sessions from the cache, which may be nil.
+func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
+	protocols := &http.Protocols{}
+	protocols.SetHTTP1(p == http1)
+	protocols.SetHTTP2(p == http2)
+	own := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		pair, err := tls.X509KeyPair(a.site.tls.certificate, a.site.tls.key)
+		if err != nil {
+			return nil, fmt.Errorf("read the client certificate: %w", err)
+		}
+		return &pair, nil
+	}
+	return client{a.site, p, &http.Transport{
+		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: patience,
+		HTTP2:           &http.HTTP2Config{MaxReadFrameSize: 16 << 10},                                                                              // as browsers have it
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own, ClientSessionCache: sessions}, //nolint:gosec // the benchmark's own certificate
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, a.address)
+		},
+	}}
+}
+
+func (c client) close() { c.transport.CloseIdleConnections() }
+
+// get sends a request with the serial number n, and discards the answer.
+func (c client) get(ctx context.Context, r request, n int64) error {
+	_, err := c.send(ctx, r, n, io.Discard)
+	return err
+}
+
+// send copies the body of the answer to a writer. The serial number also chooses the host.
+func (c client) send(ctx context.Context, r request, n int64, body io.Writer) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.site.scheme()+"://"+c.site.host(0)+numbered(r.path, n), nil)
+	if err != nil {
+		return nil, fmt.Errorf("make a request: %w", err)
+	}
+	req.Host = c.site.host(int(n) % c.site.hosts)
+	req.Header.Set("User-Agent", "") // none, as with wrk
+	for _, line := range r.headers {
+		name, value, _ := strings.Cut(numbered(line, n), ": ")
+		req.Header.Set(name, value)
+	}
+	res, err := c.transport.RoundTrip(req)
+	if err != nil {
+		return nil, fmt.Errorf("ask for %s: %w", r.path, err)
+	}
+	defer func() { _ = res.Body.Close() }()
+	size, err := io.Copy(body, res.Body)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", r.path, err)
+	}
+	if res.StatusCode >= http.StatusBadRequest || protocol(res.ProtoMajor) != c.protocol || r.size > 0 && size != int64(r.size) {
+		return nil, fmt.Errorf("the answer to %s is %s %s with %d bytes", r.path, res.Proto, res.Status, size)
+	}
+	return res, nil
+}
+
+// fetch returns the body of a page of the benchmark's own servers.
+func fetch(ctx context.Context, address, path string) (string, error) {
+	c := newClient(side{address: address, site: oneUpstream(1)}, http1, nil)
+	defer c.close()
+	var body strings.Builder
+	_, err := c.send(ctx, request{path: path}, 0, &body)
+	return body.String(), err
+}

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+)
+
+// One thread; the headers that headgate and static nginx set, too.
+const haproxyConf = `global
+    nbthread 1
+    maxconn 4096
+%[1]sdefaults
+    mode http
+    timeout connect 5s
+    timeout client 75s
+    timeout server 60s
+    timeout http-keep-alive 75s
+    retries 2
+    http-reuse always
+frontend in
+    http-request set-header X-Request-ID %%[uuid] unless { req.hdr(X-Request-ID) -m found }
+    http-request set-header X-Original-Forwarded-For %%[req.hdr(X-Forwarded-For)] if { req.hdr(X-Forwarded-For) -m found }
+    http-request set-header X-Original-Forwarded-Host %%[req.hdr(X-Forwarded-Host)] if { req.hdr(X-Forwarded-Host) -m found }
+    http-request set-header X-Real-IP %%[src]
+    http-request set-header X-Forwarded-For %%[src]
+    http-request set-header X-Forwarded-Host %%[req.hdr(Host)]
+    http-request set-header X-Forwarded-Port %%[dst_port]
+    http-request set-header X-Forwarded-Proto %[2]s
+    http-request set-header X-Forwarded-Scheme %[2]s
+    http-request set-header X-Scheme %[2]s
+    http-request del-header Proxy
+%[3]s`
+
+// haproxyTuning is for the web site: few system calls for large answers, and the client's cipher, AES-128.
+const haproxyTuning = `    tune.bufsize 65536
+    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers
+`
+
+// haproxyLog has the fields of headgate's default format. HAProxy opens no files: it writes each line to its output, which is one.
+const haproxyLog = `    log stdout len 4096 format raw local0 info
+    http-request capture req.fhdr(Referer) len 256
+    http-request capture req.fhdr(User-Agent) len 256
+    http-request capture req.fhdr(X-Request-ID) len 64
+    log-format '%ci - - [%trl] "%HM %HPO %HV" %ST %B "%[capture.req.hdr(0)]" "%[capture.req.hdr(1)]" %U %Ta [%b] [] %si:%sp %B %Tr %ST %[capture.req.hdr(2)]'
+`
+
+// haproxy starts HAProxy with its default buffers, a backend for each upstream and a rule for each prefix.
+func haproxy(ctx context.Context, a side) (worker, error) { return haproxyWith(ctx, a, "") }
+
+func tunedHAProxy(ctx context.Context, a side) (worker, error) {
+	return haproxyWith(ctx, a, haproxyTuning)
+}
+
+func haproxyWith(ctx context.Context, a side, settings string) (worker, error) {
+	var b strings.Builder
+	files := set{}
+	if id := a.site.tls; id != nil {
+		files["tls.pem"] = string(id.certificate) + string(id.key)
+		fmt.Fprintf(&b, "    bind %s ssl crt tls.pem alpn h2,http/1.1\n", a.address)
+		b.WriteString("    http-response set-header Strict-Transport-Security \"max-age=31536000; includeSubDomains\"\n")
+	} else {
+		fmt.Fprintf(&b, "    bind %s\n", a.address)
+	}
+	if a.site.accessLog {
+		b.WriteString(haproxyLog)
+	}
+	for i := range a.site.hosts {
+		for _, r := range a.site.routesOf(i) {
+			fmt.Fprintf(&b, "    use_backend s%d if ", r.upstream)
+			if r.path != "/" {
+				fmt.Fprintf(&b, "{ path_beg %s/ } ", r.path)
+			}
+			fmt.Fprintf(&b, "{ req.hdr(host) -m str %s }\n", a.site.host(i))
+		}
+	}
+	for u := range a.site.upstreams {
+		fmt.Fprintf(&b, "backend s%d\n", u)
+		for i := range a.site.peers {
+			fmt.Fprintf(&b, "    server p%d %s:%d\n", i, a.site.peer(u, i), backendPort)
+		}
+	}
+	files["haproxy.cfg"] = fmt.Sprintf(haproxyConf, settings, a.site.scheme(), &b)
+	dir, err := a.write(files)
+	if err != nil {
+		return worker{}, err
+	}
+	p, err := a.run(ctx, "haproxy", "-db", "-C", dir, "-f", "haproxy.cfg")
+	w := itself(p)
+	w.accessLog = filepath.Join(a.stage.Dir, a.name+".log")
+	return w, err
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"headgate/bench/edge"
+	"headgate/sync/api/admin"
+)
+
+// packaged starts headgate as it is installed, with metrics and passive health checks.
+func packaged(ctx context.Context, a side) (worker, error) {
+	// Without a listener for metrics nothing is counted.
+	return headgate(ctx, a, edge.Config{Metrics: fmt.Sprint("127.0.0.3:", a.port())})
+}
+
+// bare starts headgate without what static nginx does not do either: it counts no requests and ejects no peers.
+func bare(ctx context.Context, a side) (worker, error) {
+	return headgate(ctx, a, edge.Config{MetricsOfRequests: edge.Off, More: []string{"upstreams: {eject: false}"}})
+}
+
+// headgate starts the product with a folder of manifests.
+func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
+	text, err := a.site.manifests()
+	if err != nil {
+		return worker{}, err
+	}
+	dir, err := a.write(set{"manifests/site.json": string(text)})
+	if err != nil {
+		return worker{}, err
+	}
+	config.Name, config.Binary, config.Proxy, config.Workers = a.name, a.plan.binary, a.plan.nginx, 1
+	config.Manifests = filepath.Join(dir, "manifests")
+	config.HTTP, config.HTTPS = a.listeners()
+	w := worker{accessLog: filepath.Join(dir, "access.log")}
+	if a.site.accessLog {
+		config.More = append(config.More, fmt.Sprintf("accessLog: {path: %q}", w.accessLog))
+	}
+	if a.site.hasFeatures() {
+		config.More = append(config.More, "allowedResponseHeaders: [X-Frame-Options, Referrer-Policy]")
+	}
+	if a.site.feature != nil {
+		config.More = append(config.More, a.site.feature.config...)
+	}
+	g, err := edge.Start(ctx, a.stage, config, func(status admin.Status) error {
+		if hosts := a.site.hosts + len(a.site.unused); status.Counts.Hosts != hosts || len(status.Problems) > 0 {
+			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hosts, hosts, status.Problems)
+		}
+		return nil
+	})
+	if err != nil {
+		return worker{}, err
+	}
+	conf, err := g.Conf()
+	if err != nil {
+		return worker{}, err
+	}
+	if has := strings.Contains(conf, "metrics = true"); has != (config.Metrics != "") {
+		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", has)
+	}
+	w.pid = func(ctx context.Context) (int, error) { return only(g.Workers(ctx)) }
+	if a.counted {
+		return recount(ctx, a, g, w)
+	}
+	return w, nil
+}
+
+// listeners returns those for HTTP and HTTPS. One that the site does not use stands aside.
+func (a side) listeners() (http, https string) {
+	switch aside := fmt.Sprint("127.0.0.2:", a.port()); {
+	case a.site.gatewayPort != 0: // the Gateway has the port
+		return fmt.Sprint("127.0.0.1:", a.port()+10000), fmt.Sprint("127.0.0.1:", a.port()+20000)
+	case a.site.tls != nil:
+		return aside, a.address
+	default:
+		return a.address, aside
+	}
+}
+
+// recount starts the proxy again under callgrind. It serves the stored state, and no daemon asks it anything.
+func recount(ctx context.Context, a side, g *edge.Gateway, w worker) (worker, error) {
+	w.collector = fmt.Sprint("127.0.0.4:", a.port())
+	conf, err := g.Conf()
+	if err != nil {
+		return w, err
+	}
+	if conf, err = countable(conf, w.collector); err != nil {
+		return w, err
+	}
+	if err := g.End(ctx); err != nil {
+		return w, err
+	}
+	dir := filepath.Dir(w.accessLog)
+	file := filepath.Join(dir, "counted.conf")
+	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
+		return w, fmt.Errorf("write nginx.conf: %w", err)
+	}
+	counted, err := runNginx(ctx, a, dir, file)
+	w.pid = counted.pid
+	return w, err
+}

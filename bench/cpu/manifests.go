@@ -1,0 +1,98 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+type object = map[string]any
+
+func meta(name string) object { return object{"name": name, "namespace": "default"} }
+
+// manifests writes the site as a Kubernetes List in JSON, one Ingress a host.
+func (s site) manifests() ([]byte, error) {
+	items := []object{{
+		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": "headgate"},
+		"spec": object{"controller": "headgate.io/ingress"},
+	}}
+	for u := range s.upstreams {
+		items = append(items, s.service(u)...)
+	}
+	if s.gatewayPort != 0 {
+		items = append(items, s.httpRoutes()...)
+	} else {
+		for i := range s.hosts {
+			items = append(items, s.ingresses(i, s.feature)...)
+		}
+	}
+	for i, f := range s.unused {
+		items = append(items, s.ingresses(s.hosts+i, &f)...)
+	}
+	if s.hasFeatures() {
+		items = append(items,
+			object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta("headers"), "data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"}},
+			object{"apiVersion": "v1", "kind": "Secret", "metadata": meta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)}},
+		)
+	}
+	if s.tls != nil {
+		items = append(items, object{
+			"apiVersion": "v1", "kind": "Secret", "metadata": meta("tls"), "type": "kubernetes.io/tls",
+			"data": object{"tls.crt": s.tls.certificate, "tls.key": s.tls.key, "ca.crt": s.tls.certificate}, // base64, as []byte is in JSON
+		})
+	}
+	b, err := json.Marshal(object{"apiVersion": "v1", "kind": "List", "items": items})
+	if err != nil {
+		return nil, fmt.Errorf("encode manifests: %w", err)
+	}
+	return b, nil
+}
+
+func (s site) service(u int) []object {
+	name := fmt.Sprintf("s%d", u)
+	endpoints := make([]object, s.peers)
+	for i := range endpoints {
+		endpoints[i] = object{"addresses": []string{s.peer(u, i)}}
+	}
+	slice := meta(name)
+	slice["labels"] = object{"kubernetes.io/service-name": name, "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}
+	return []object{
+		{
+			"apiVersion": "v1", "kind": "Service", "metadata": meta(name),
+			"spec": object{"ports": []object{{"name": "http", "port": 80, "targetPort": backendPort}}},
+		},
+		{
+			"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": slice, "addressType": "IPv4",
+			"ports": []object{{"name": "http", "port": backendPort, "protocol": "TCP"}}, "endpoints": endpoints,
+		},
+	}
+}
+
+// ingresses returns the Ingress of a host, and its canary if the feature is one. The feature may be nil.
+func (s site) ingresses(host int, f *feature) []object {
+	name := fmt.Sprintf("h%d", host)
+	switch {
+	case f == nil:
+		return []object{s.ingress(name, host, s.routesOf(host), nil)}
+	case f.canary:
+		return []object{s.ingress(name, host, s.routesOf(host), nil), s.ingress(name+"-canary", host, []route{{"/", prefix, 1}}, f.annotations)}
+	}
+	return []object{s.ingress(name, host, s.routesOf(host), f.annotations)}
+}
+
+func (s site) ingress(name string, host int, routes []route, annotations set) object {
+	var paths []object
+	for _, r := range routes {
+		backend := object{"service": object{"name": fmt.Sprintf("s%d", r.upstream), "port": object{"number": 80}}}
+		paths = append(paths, object{"path": r.path, "pathType": r.kind, "backend": backend})
+	}
+	spec := object{"ingressClassName": "headgate", "rules": []object{{"host": s.host(host), "http": object{"paths": paths}}}}
+	if s.tls != nil {
+		spec["tls"] = []object{{"hosts": []string{s.host(host)}, "secretName": "tls"}}
+	}
+	metadata, prefixed := meta(name), set{}
+	for key, value := range annotations {
+		prefixed["nginx.ingress.kubernetes.io/"+key] = value
+	}
+	metadata["annotations"] = prefixed
+	return object{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec}
+}

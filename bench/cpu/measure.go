@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"headgate/bench/stage"
+)
+
+// firstPort is that of a row's base; its candidate has the next one.
+const firstPort = 8000
+
+// outcome is what was measured in a row.
+type outcome struct {
+	row
+	samples []sample     // of CPU time
+	counts  [][2]float64 // instructions per request of base and candidate, for each start
+	latency *latency     // may be nil
+	// dropped is the share of a feature's calls that the candidate did not make, as a mirror may when it falls behind.
+	dropped float64
+}
+
+// measure runs one row at a time, so that no idle proxy of another row takes part.
+func measure(ctx context.Context, p plan) ([]outcome, error) {
+	if p.starts < 1 || p.pairs < 1 || p.seconds < 1 {
+		return nil, errors.New("-starts, -pairs and -seconds must be at least 1")
+	}
+	chosen, err := p.rows()
+	if err != nil {
+		return nil, err
+	}
+	outcomes := make([]outcome, len(chosen))
+	for range p.starts {
+		for i, r := range chosen {
+			outcomes[i].row = r
+			s, err := stage.New()
+			if err != nil {
+				return nil, err
+			}
+			if err := errors.Join(outcomes[i].add(ctx, s, p), s.Close()); err != nil {
+				return nil, fmt.Errorf("%s: %w", r.what, err)
+			}
+		}
+	}
+	return outcomes, nil
+}
+
+// add starts the backend and both sides, and measures them.
+func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
+	sides, err := o.start(ctx, s, p)
+	if err != nil {
+		return err
+	}
+	for _, a := range sides {
+		if err := o.load.exactly(ctx, a, o.load.warm+a.site.hosts-1); err != nil { // the first request for a host decodes it
+			return fmt.Errorf("warm up the %s: %w", a.name, err)
+		}
+	}
+	if p.counts(o.row) {
+		return o.addCounts(ctx, sides)
+	}
+	if err := o.addPairs(ctx, sides, p.pairs); err != nil {
+		return err
+	}
+	if o.key == latencyRow && o.latency == nil && p.fixed > 0 {
+		o.latency, err = atFixedRate(ctx, sides, p.fixed)
+	}
+	return err
+}
+
+func (o *outcome) addCounts(ctx context.Context, sides [2]side) (err error) {
+	var counts [2]float64
+	for i, a := range sides {
+		if counts[i], err = count(ctx, o.row, a); err != nil {
+			return fmt.Errorf("count the instructions of the %s: %w", a.name, err)
+		}
+	}
+	o.counts = append(o.counts, counts)
+	return nil
+}
+
+func (o *outcome) addPairs(ctx context.Context, sides [2]side, pairs int) error {
+	before, err := backendRequests(ctx)
+	if err != nil {
+		return err
+	}
+	var requests [2]int
+	for range pairs {
+		s, err := pair(ctx, o.row, sides)
+		if err != nil {
+			return err
+		}
+		o.samples = append(o.samples, s)
+		requests[0], requests[1] = requests[0]+s[0].requests, requests[1]+s[1].requests
+	}
+	if f := o.site.feature; f == nil || !f.calls {
+		return nil
+	}
+	// Static nginx drops nothing, so what the backend misses is the candidate's.
+	after, err := backendRequests(ctx)
+	o.dropped = max(o.dropped, float64(2*(requests[0]+requests[1])-(after-before))/float64(requests[1]))
+	return err
+}
+
+func (r row) start(ctx context.Context, s *stage.Stage, p plan) (sides [2]side, err error) {
+	if err := startBackend(ctx, side{name: "backend", site: r.site, plan: p, stage: s}); err != nil {
+		return sides, err
+	}
+	for i, start := range []proxy{r.base, r.candidate} {
+		sides[i] = side{
+			name: []string{"base", "candidate"}[i], address: fmt.Sprint("127.0.0.1:", firstPort+i),
+			site: r.site, plan: p, stage: s, counted: p.counts(r), sent: new(atomic.Int64),
+		}
+		if sides[i].worker, err = start(ctx, sides[i]); err != nil {
+			return sides, err
+		}
+	}
+	if p.features {
+		return sides, nil // they are meant to differ
+	}
+	return sides, equal(ctx, r, sides)
+}

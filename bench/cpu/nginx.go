@@ -1,0 +1,182 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"headgate/test/netns"
+)
+
+// The directives are those that headgate's own nginx.conf has for the same work; what a request looks like at
+// the backend is compared before anything is measured.
+const staticConf = `daemon off;
+user root;
+worker_processes 1;
+pid nginx.pid;
+error_log stderr crit;
+pcre_jit on;
+events { worker_connections 16384; multi_accept on; }
+http {
+    server_tokens off;
+    sendfile on;
+    tcp_nopush on;
+    tcp_nodelay on;
+    reset_timedout_connection on;
+    keepalive_timeout 75s;
+    client_max_body_size 1m;
+    server_names_hash_max_size 65536;
+    server_names_hash_bucket_size 128;
+    proxy_temp_path temp;
+    proxy_http_version 1.1;
+    proxy_connect_timeout 5s;
+    proxy_send_timeout 60s;
+    proxy_read_timeout 60s;
+    proxy_redirect off;
+    proxy_next_upstream error timeout;
+    proxy_next_upstream_tries 3;
+    map $http_upgrade $connection_upgrade { default upgrade; "" ""; }
+    map $http_x_request_id $kept_request_id { default $http_x_request_id; "" $request_id; }
+    proxy_set_header Host $http_host;
+    proxy_set_header Upgrade $http_upgrade;
+    proxy_set_header Connection $connection_upgrade;
+    proxy_set_header X-Request-ID $kept_request_id;
+    proxy_set_header X-Real-IP $remote_addr;
+    proxy_set_header X-Forwarded-For $remote_addr;
+    proxy_set_header X-Forwarded-Host $http_host;
+    proxy_set_header X-Forwarded-Port $server_port;
+    proxy_set_header X-Forwarded-Proto $scheme;
+    proxy_set_header X-Forwarded-Scheme $scheme;
+    proxy_set_header X-Scheme $scheme;
+    proxy_set_header X-Original-Forwarded-For $http_x_forwarded_for;
+    proxy_set_header X-Original-Forwarded-Host $http_x_forwarded_host;
+    proxy_set_header Proxy "";
+%s}
+`
+
+// likeHeadgate are headgate's defaults of what can be tuned.
+const likeHeadgate = `    keepalive_requests 1000;
+    proxy_buffering off;
+    proxy_buffer_size 32k;
+    proxy_buffers 4 32k;
+    ssl_buffer_size 16k;
+    ssl_session_tickets off;
+    ssl_prefer_server_ciphers on;
+`
+
+// nginxTuning is for the web site: few system calls for large answers, headers that fit the first buffer, and the client's cipher, AES-128.
+const nginxTuning = `    keepalive_requests 100000;
+    proxy_buffering off;
+    proxy_buffer_size 64k;
+    proxy_buffers 4 64k;
+    ssl_buffer_size 16k;
+    ssl_session_tickets off;
+    ssl_prefer_server_ciphers off;
+    http2_chunk_size 16k;
+    client_header_buffer_size 4k;
+    request_pool_size 16k;
+`
+
+const staticTLS = `    ssl_protocols TLSv1.2 TLSv1.3;
+    ssl_ecdh_curve auto;
+    ssl_session_cache shared:tls:10m;
+    ssl_session_timeout 10m;
+    proxy_hide_header Strict-Transport-Security;
+    add_header Strict-Transport-Security "max-age=31536000; includeSubDomains" always;
+    ssl_certificate tls.crt;
+    ssl_certificate_key tls.key;
+`
+
+// staticLog has the fields of headgate's default format. It takes the path from $uri, where headgate cuts off the query.
+const staticLog = `    log_format site '$remote_addr - $remote_user [$time_local] "$request_method $uri $server_protocol" $status $body_bytes_sent '
+        '"$http_referer" "$http_user_agent" $request_length $request_time [$proxy_host] [] $upstream_addr '
+        '$upstream_response_length $upstream_response_time $upstream_status $kept_request_id';
+    access_log access.log site buffer=64k flush=1s;
+`
+
+// directives are what a feature adds to the blocks of static nginx.
+type directives struct {
+	http, upstream, server, location string
+	header                           string // the arguments of a further proxy_set_header
+	upstreamName                     string // a variable, in place of the route's upstream
+}
+
+// static starts plain nginx with a server block for each host.
+func static(ctx context.Context, a side) (worker, error) { return staticWith(ctx, a, likeHeadgate) }
+
+func tunedNginx(ctx context.Context, a side) (worker, error) { return staticWith(ctx, a, nginxTuning) }
+
+func staticWith(ctx context.Context, a side, settings string) (worker, error) {
+	listen, log, files := a.address, "    access_log off;\n", set{"users": passwordFile}
+	if id := a.site.tls; id != nil {
+		files["tls.crt"], files["tls.key"] = string(id.certificate), string(id.key)
+		listen, settings = listen+" ssl http2", settings+staticTLS
+	}
+	if a.site.accessLog {
+		log = staticLog
+	}
+	files["nginx.conf"] = fmt.Sprintf(staticConf, settings+log+a.site.nginxServers(listen))
+	return startNginx(ctx, a, files)
+}
+
+// nginxServers writes the site as static nginx has it: an upstream block for each upstream and a server block
+// for each host.
+func (s site) nginxServers(listen string) string {
+	var b strings.Builder
+	d := cmp.Or(s.feature, &feature{}).nginx
+	fmt.Fprintln(&b, d.http)
+	if d.header != "" {
+		fmt.Fprintf(&b, "proxy_set_header %s;\n", d.header)
+	}
+	for u := range s.upstreams {
+		fmt.Fprintf(&b, "upstream s%d {\n    %s\n", u, d.upstream)
+		for i := range s.peers {
+			fmt.Fprintf(&b, "    server %s:%d;\n", s.peer(u, i), backendPort)
+		}
+		b.WriteString("    keepalive 320;\n    keepalive_time 1h;\n    keepalive_timeout 60s;\n    keepalive_requests 10000;\n}\n")
+	}
+	for i := range s.hosts {
+		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.host(i), d.server)
+		for _, r := range s.routesOf(i) {
+			modifier := map[pathType]string{exact: "= ", regex: "~* ^"}[r.kind]
+			fmt.Fprintf(&b, "    location %s%s {\n        %s\n        proxy_pass http://%s;\n    }\n",
+				modifier, r.path, d.location, cmp.Or(d.upstreamName, fmt.Sprint("s", r.upstream)))
+		}
+		b.WriteString("}\n")
+	}
+	return b.String()
+}
+
+// startNginx starts an nginx with one worker in a folder with the files.
+func startNginx(ctx context.Context, a side, files set) (worker, error) {
+	dir, err := a.write(files)
+	if err != nil {
+		return worker{}, err
+	}
+	w, err := runNginx(ctx, a, dir, filepath.Join(dir, "nginx.conf"))
+	w.accessLog = filepath.Join(dir, "access.log")
+	return w, err
+}
+
+// runNginx runs a counted nginx without a master, so that callgrind has one process to watch.
+func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
+	argv := []string{a.plan.nginx, "-p", dir, "-c", conf, "-e", "stderr"}
+	if a.counted {
+		p, err := a.run(ctx, append(argv, "-g", "master_process off;")...)
+		return itself(p), err
+	}
+	p, err := a.run(ctx, argv...)
+	return worker{pid: func(context.Context) (int, error) {
+		children, err := netns.Children(p.PID())
+		return only(slices.DeleteFunc(children, managesCache), err)
+	}}, err
+}
+
+func managesCache(pid int) bool {
+	title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // the cache loader ends by itself
+	return strings.HasPrefix(string(title), "nginx: cache ")
+}

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// row is a comparison; both sides serve the same site from the same peers.
+type row struct {
+	key  string // in RESULT
+	what string // for people
+	site site
+	// candidate is what is measured against base.
+	base, candidate proxy
+	load            load
+	// budget is the upper limit of the median; 0 is none. With a twin, it is added to the median of the row with that key.
+	budget float64
+	twin   string
+	unit   unit
+	// quick rows run with QUICK=1, too.
+	quick bool
+	// program must be on the PATH for the row to run; "" if it needs none.
+	program string
+}
+
+// unit is what the figure of a row means.
+type unit int
+
+const (
+	ratioOfCPU unit = iota
+	ratioOfInstructions
+	// moreInstructions is the candidate's less the base's. Its budget is 0.
+	moreInstructions
+)
+
+// latencyRow is followed by the measurement of latency.
+const latencyRow = "metrics_1"
+
+// table has the rows of `make bench-cpu`.
+func table(id *identity) []row {
+	one, secure, web := oneUpstream(1), oneUpstream(1), webSite(id)
+	secure.tls = id
+	kept := keptConnections()
+	rows := []row{
+		{key: "control", what: "static nginx / a copy of itself", site: one, base: static, candidate: static, load: kept, quick: true},
+		{key: "site_haproxy", what: "a web site / tuned HAProxy", site: web, base: tunedHAProxy, candidate: packaged, load: visits(), quick: true},
+		{key: "site_nginx", what: "a web site / tuned nginx", site: web, base: tunedNginx, candidate: packaged, load: visits(), quick: true},
+		{key: "metrics_1", what: "1 host", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, quick: true},
+		{key: "instructions_1", what: "1 host, instructions", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, unit: ratioOfInstructions},
+		{key: "static_1", what: "1 host, metrics off", site: one, base: static, candidate: bare, load: kept, budget: 1.05, quick: true},
+		{key: "static_1000", what: "1,000 hosts, metrics off", site: oneUpstream(1000), base: static, candidate: bare, load: kept, budget: 0.92, quick: true},
+		{key: "static_10000", what: "10,000 hosts, metrics off", site: oneUpstream(10000), base: static, candidate: bare, load: kept, budget: 0.92, quick: true},
+		{
+			key: "upstreams_250", what: "1,000 endpoints in 250 upstreams, metrics off", site: site{hosts: 250, upstreams: 250, peers: 4},
+			base: static, candidate: bare, load: kept, budget: 1.00, quick: true,
+		},
+		{key: "tls_keepalive", what: "https over kept connections, metrics off", site: secure, base: static, candidate: bare, load: kept, quick: true},
+		{key: "http2", what: "HTTP/2 over kept connections, metrics off", site: secure, base: static, candidate: bare, load: http2Streams(), quick: true},
+		{key: "tls_handshake", what: "TLS handshakes, metrics off", site: secure, base: static, candidate: bare, load: handshakes(), budget: 1.05, quick: true},
+	}
+	return slices.Concat(rows, answerRows(), longRows(), directiveRows(), []row{
+		{key: "unused_feature", what: "features of other hosts / none, more instructions", site: one, base: packaged, candidate: besideFeatures, load: kept, unit: moreInstructions},
+		{key: "haproxy_1", what: "HAProxy, 1 host", site: one, base: static, candidate: haproxy, load: kept, quick: true},
+		{key: "traefik_1", what: "Traefik, 1 host", site: one, base: static, candidate: traefik, load: kept, program: "traefik", quick: true},
+		{key: "traefik_1000", what: "Traefik, 1,000 hosts", site: oneUpstream(1000), base: static, candidate: traefik, load: kept, program: "traefik"},
+		{key: "caddy_1", what: "Caddy, 1 host", site: one, base: static, candidate: caddy, load: kept, program: "caddy", quick: true},
+	})
+}
+
+func answerRows() (rows []row) {
+	for _, kib := range []int{16, 128} {
+		s := oneUpstream(1)
+		s.requests = []request{{path: "/file", size: kib << 10}}
+		key, what := fmt.Sprintf("answer_%dk", kib), fmt.Sprintf("answers of %d KiB", kib)
+		rows = append(rows,
+			row{key: key + "_haproxy", what: what + " / HAProxy", site: s, base: haproxy, candidate: packaged, load: keptConnections(), budget: 0.95, quick: true},
+			row{key: key + "_nginx", what: what, site: s, base: static, candidate: packaged, load: keptConnections(), budget: 1.05},
+		)
+	}
+	return rows
+}
+
+// rows returns those that the plan asks for.
+func (p plan) rows() ([]row, error) {
+	id, err := newIdentity(site{}.host(0))
+	if err != nil {
+		return nil, err
+	}
+	all := table(id)
+	switch {
+	case p.gateway:
+		all = gatewayRows()
+	case p.features:
+		all = featureRows(id)
+	}
+	all = slices.DeleteFunc(all, func(r row) bool { return r.program != "" && (p.instructions || !installed(r.program)) })
+	if p.only == "" {
+		return slices.DeleteFunc(all, func(r row) bool { return p.quick && !r.quick }), nil
+	}
+	wanted := map[string]bool{}
+	for key := range strings.SplitSeq(p.only, ",") {
+		i := slices.IndexFunc(all, func(r row) bool { return r.key == key })
+		if i < 0 {
+			return nil, fmt.Errorf("no row that can run here has the key %q; choose from %s", key, strings.Join(keysOf(all), ", "))
+		}
+		wanted[key], wanted[all[i].twin] = true, true
+	}
+	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
+}
+
+// counts reports whether a row is measured in instructions.
+func (p plan) counts(r row) bool { return p.instructions || r.unit != ratioOfCPU }
+
+func keysOf(rows []row) []string {
+	keys := make([]string, len(rows))
+	for i, r := range rows {
+		keys[i] = r.key
+	}
+	return keys
+}

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"headgate/bench/stage"
+)
+
+// side is one half of a row.
+type side struct {
+	name    string // of its files
+	address string // "127.0.0.1:port"
+	site    site
+	plan    plan
+	stage   *stage.Stage
+	// counted runs the proxy under callgrind.
+	counted bool
+	// sent numbers the requests.
+	sent   *atomic.Int64
+	worker worker
+}
+
+// proxy starts what serves a side.
+type proxy func(context.Context, side) (worker, error)
+
+// worker is the process that does the work.
+type worker struct {
+	// pid is asked before and after each load: a worker that was replaced meanwhile spoils the sample.
+	pid func(context.Context) (int, error)
+	// accessLog is the file of the access log, if the site has one.
+	accessLog string
+	// collector is the address at which a counted worker collects the garbage of Lua; "" if it runs no Lua.
+	collector string
+}
+
+func (a side) port() uint16 { return netip.MustParseAddrPort(a.address).Port() }
+
+// write puts files into the folder of the side, and returns the folder.
+func (a side) write(files set) (string, error) {
+	for name, text := range files {
+		dir, err := a.stage.Folder(filepath.Join(a.name, filepath.Dir(name)))
+		if err != nil {
+			return "", err
+		}
+		if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), []byte(text), 0o600); err != nil {
+			return "", fmt.Errorf("write %s: %w", name, err)
+		}
+	}
+	return a.stage.Folder(a.name)
+}
+
+// run starts a server and waits until it listens.
+func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
+	rank := stage.First
+	if a.counted {
+		rank, argv = stage.Beside, append(a.callgrind(), argv...)
+	}
+	p, err := a.stage.StartAt(ctx, rank, a.name, nil, argv...)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.Await(ctx, patience, stage.Listens(a.address))
+}
+
+// itself is the worker of a proxy that has only one process.
+func itself(p *stage.Process) worker {
+	return worker{pid: func(context.Context) (int, error) { return p.PID(), nil }}
+}
+
+func only(pids []int, err error) (int, error) {
+	if err == nil && len(pids) != 1 {
+		err = fmt.Errorf("%d workers, want one", len(pids))
+	}
+	if err != nil {
+		return 0, err
+	}
+	return pids[0], nil
+}

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// A round of the web site is ten visits at a time. Each is some views of the page, with six requests under way: streams of one HTTP/2
+// connection, or six connections of HTTP/1.1. Every visit opens its connections anew.
+const (
+	visitors     = 10
+	http1Every   = 5 // every fifth visitor has only HTTP/1.1
+	resumesEvery = 2 // every second one has been here before, and resumes its TLS session
+	views        = 4
+	lanes        = 6
+)
+
+// webSite is a shop: pages, an API and static files from three Services, over TLS, with an access log.
+func webSite(id *identity) site {
+	return site{
+		hosts: 1, upstreams: 3, peers: 4, tls: id, accessLog: true, requests: page(),
+		routes: []route{{"/api", prefix, 1}, {"/assets", prefix, 2}, {"/media", prefix, 2}},
+	}
+}
+
+// page is what a browser asks for to show one page. Sizes are those on the wire, where text is compressed.
+func page() []request {
+	const kib = 1 << 10
+	document := browser("document", "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8")
+	style, script, font := browser("style", "text/css,*/*;q=0.1"), browser("script", "*/*"), browser("font", "*/*")
+	image, data := browser("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8"), browser("empty", "application/json")
+	cached := func(headers []string) []string {
+		return slices.Concat(headers, []string{`If-None-Match: "65f1c2a7-3e1b"`})
+	}
+	const photos = "/media/catalog/product/cache/9d08971813a040f8f96067a40f75c615/outdoor/jackets/"
+	return []request{
+		{"/shop/outdoor/jackets/alpine-shell-jacket?utm_source=newsletter&utm_medium=email&click=" + serial, document, 24 * kib},
+		{"/assets/css/main.4f8a1c9e.css", style, 16 * kib},
+		{"/assets/css/product.b27d03f1.css", cached(style), notModified},
+		{"/assets/js/vendor.91c5e7aa.js", script, 128 * kib},
+		{"/assets/js/app.0d3b6f42.js", script, 48 * kib},
+		{"/assets/js/gallery.7e21a9c4.js", script, 12 * kib},
+		{"/assets/js/reviews.c3f09b18.js", script, 6 * kib},
+		{"/assets/js/runtime.5a6e8d20.js", script, 2 * kib},
+		{"/assets/js/consent.e84b1177.js", cached(script), notModified},
+		{"/assets/fonts/text-regular.woff2", font, 20 * kib},
+		{"/assets/fonts/text-bold.woff2", cached(font), notModified},
+		{"/assets/img/logo.svg", image, 3 * kib},
+		{"/assets/img/icons.svg", cached(image), notModified},
+		{photos + "alpine-shell-jacket-front-1600x1200.webp", image, 200 * kib},
+		{photos + "alpine-shell-jacket-back-800x600.webp", image, 64 * kib},
+		{photos + "alpine-shell-jacket-hood-800x600.webp", image, 40 * kib},
+		{photos + "ridge-fleece-320x240.webp", image, 14 * kib},
+		{photos + "summit-down-parka-320x240.webp", image, 10 * kib},
+		{photos + "trail-windbreaker-320x240.webp", image, 8 * kib},
+		{photos + "valley-raincoat-160x120.webp", image, 4 * kib},
+		{"/api/v2/session", data, 300},
+		{"/api/v2/cart?fields=count,total&_=" + serial, data, 600},
+		{"/api/v2/products/48213/stock?store=17", data, 1 * kib},
+		{"/api/v2/products/48213/reviews?page=1&sort=helpful", data, 5 * kib},
+		{"/api/v2/recommendations?product=48213&limit=8&request=" + serial, data, 3 * kib},
+	}
+}
+
+// browser returns the headers of a request for a kind of resource, about 900 bytes.
+func browser(destination, accept string) []string {
+	return []string{
+		"User-Agent: Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36",
+		"Accept: " + accept,
+		"Accept-Encoding: gzip, deflate, br, zstd",
+		"Accept-Language: en-US,en;q=0.9,de;q=0.8",
+		`Sec-Ch-Ua: "Chromium";v="140", "Not=A?Brand";v="24"`,
+		"Sec-Ch-Ua-Mobile: ?0",
+		`Sec-Ch-Ua-Platform: "Windows"`,
+		"Sec-Fetch-Dest: " + destination,
+		"Sec-Fetch-Mode: no-cors",
+		"Sec-Fetch-Site: same-origin",
+		"Priority: u=1",
+		"Referer: https://h0.test/shop/outdoor/jackets/alpine-shell-jacket",
+		"Cookie: consent=necessary%2Cstatistics; currency=EUR; visitor=1.2." + serial + "; cart=7c1e9a52-03bd-4f6e-8a47-d2b95c60e1f3; session=" +
+			strings.Repeat("c2Vzc2lvbi1vZi1hLXZpc2l0b3I", 8),
+	}
+}
+
+// visits is the load of the web site. A step is a whole round, so that both sides serve the same mix.
+func visits() load {
+	connect := func(a side) (func(context.Context) error, func()) {
+		var sessions [visitors][lanes]tls.ClientSessionCache
+		for v := 0; v < visitors; v += resumesEvery {
+			for lane := range lanes {
+				sessions[v][lane] = tls.NewLRUClientSessionCache(1)
+			}
+		}
+		return func(ctx context.Context) error {
+			g, ctx := errgroup.WithContext(ctx)
+			for v := range visitors {
+				var clients [lanes]client
+				for lane := range lanes {
+					switch {
+					case v%http1Every == 0:
+						clients[lane] = newClient(a, http1, sessions[v][lane])
+					case lane == 0:
+						clients[lane] = newClient(a, http2, sessions[v][lane])
+					default:
+						clients[lane] = clients[0]
+					}
+				}
+				g.Go(func() error { return visit(ctx, clients, a.sent.Add(1)) })
+			}
+			return g.Wait() //nolint:wrapcheck // the client did
+		}, func() {}
+	}
+	return load{connect: connect, requests: visitors * views * len(page()), warm: 3, counted: 2}.inParallel(1, 1)
+}
+
+// visit asks for the document of each view first, and then for the rest. Its requests share one serial number, as they share cookies.
+func visit(ctx context.Context, clients [lanes]client, n int64) error {
+	for _, c := range clients {
+		defer c.close()
+	}
+	requests := clients[0].site.requests
+	for range views {
+		if err := clients[0].get(ctx, requests[0], n); err != nil {
+			return err
+		}
+		var g errgroup.Group
+		for lane, c := range clients {
+			g.Go(func() (err error) {
+				for i := 1 + lane; i < len(requests) && err == nil; i += lanes {
+					err = c.get(ctx, requests[i], n)
+				}
+				return err
+			})
+		}
+		if err := g.Wait(); err != nil {
+			return err //nolint:wrapcheck // the client did
+		}
+	}
+	return nil
+}
