@@ -1,0 +1,363 @@
+package flows_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/test/netns"
+	"headgate/vip/arp"
+	"headgate/vip/flows"
+	"headgate/vip/ndp"
+)
+
+const (
+	iface = "eth0"
+	port  = 8443
+	limit = 10 * time.Second
+	// patience is how long an answer may take that should come: a lost packet is sent again after 200 ms or more.
+	patience = 5 * time.Second
+	keep     = time.Minute
+)
+
+// network is the addresses of one family.
+type network struct {
+	vip                       netip.Addr
+	client, old, fresh, third netip.Prefix
+	table                     nftables.TableFamily
+}
+
+func networks() map[string]network {
+	return map[string]network{
+		"IPv4": {
+			vip: netip.MustParseAddr("192.0.2.10"), client: netip.MustParsePrefix("192.0.2.100/24"),
+			old: netip.MustParsePrefix("192.0.2.1/24"), fresh: netip.MustParsePrefix("192.0.2.2/24"), third: netip.MustParsePrefix("192.0.2.3/24"),
+			table: nftables.TableFamilyIPv4,
+		},
+		"IPv6": {
+			vip: netip.MustParseAddr("2001:db8::10"), client: netip.MustParsePrefix("2001:db8::100/64"),
+			old: netip.MustParsePrefix("2001:db8::1/64"), fresh: netip.MustParsePrefix("2001:db8::2/64"), third: netip.MustParsePrefix("2001:db8::3/64"),
+			table: nftables.TableFamilyIPv6,
+		},
+	}
+}
+
+func bothFamilies(t *testing.T, test func(t *testing.T, n network)) {
+	t.Helper()
+	for name, n := range networks() {
+		t.Run(name, func(t *testing.T) { test(t, n) })
+	}
+}
+
+// edge is a host with a proxy: a server that says its name and then echoes lines.
+type edge struct {
+	*netns.Namespace
+	t     *testing.T
+	name  string
+	net   network
+	state string
+	flows *flows.Flows
+}
+
+func newEdge(t *testing.T, lan *netns.LAN, name string, own netip.Prefix, n network) *edge {
+	t.Helper()
+	e := &edge{Namespace: netns.New(t), t: t, name: name, net: n, state: filepath.Join(t.TempDir(), "flows.json")}
+	lan.Join(t, e.Namespace, iface, own)
+	e.flows = e.open()
+	return e
+}
+
+func (e *edge) open() *flows.Flows {
+	e.t.Helper()
+	var f *flows.Flows
+	e.do(func() (err error) {
+		f, err = flows.New(flows.Config{StateFile: e.state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
+		return err
+	})
+	e.t.Cleanup(f.Close)
+	return f
+}
+
+func (e *edge) do(f func() error) {
+	e.t.Helper()
+	if err := e.Do(f); err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+func (e *edge) serve() {
+	e.t.Helper()
+	var listener net.Listener
+	e.do(func() (err error) {
+		listener, err = net.Listen("tcp", fmt.Sprintf(":%d", port))
+		return err
+	})
+	var running sync.WaitGroup
+	ctx, stop := context.WithCancel(context.Background())
+	e.t.Cleanup(func() {
+		stop()
+		_ = listener.Close()
+		running.Wait()
+	})
+	running.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			running.Go(func() { e.answer(ctx, conn) })
+		}
+	})
+}
+
+func (e *edge) answer(ctx context.Context, conn net.Conn) {
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	defer func() { _ = conn.Close() }()
+	_, err := io.WriteString(conn, e.name+"\n")
+	for buffer := make([]byte, 1<<16); err == nil; {
+		var length int
+		if length, err = conn.Read(buffer); err != nil {
+			return
+		}
+		if string(buffer[:length]) == closeCommand {
+			return
+		}
+		var size int64
+		if _, scanned := fmt.Sscanf(string(buffer[:length]), sendCommand, &size); scanned == nil {
+			_, err = io.CopyN(conn, zeros{}, size)
+			continue
+		}
+		_, err = conn.Write(buffer[:length])
+	}
+}
+
+// sendCommand asks the server for so many bytes, closeCommand to close the connection first.
+const (
+	sendCommand  = "send %d\n"
+	closeCommand = "close\n"
+)
+
+func (e *edge) take(vip netip.Addr) { e.AddAddress(e.t, iface, netip.PrefixFrom(vip, vip.BitLen())) }
+func (e *edge) leave(vip netip.Addr) {
+	e.RemoveAddress(e.t, iface, netip.PrefixFrom(vip, vip.BitLen()))
+}
+
+func (e *edge) announce(vip netip.Addr) {
+	e.t.Helper()
+	e.do(func() error {
+		quiet := slog.New(slog.DiscardHandler)
+		if vip.Is4() {
+			l, err := arp.Open(iface, quiet)
+			if err != nil {
+				return err
+			}
+			return errors.Join(l.Announce(vip), l.Close())
+		}
+		l, err := ndp.Open(iface, quiet)
+		if err != nil {
+			return err
+		}
+		return errors.Join(l.Announce(vip), l.Close())
+	})
+}
+
+func (e *edge) forward(old netip.Addr, until time.Duration) {
+	e.t.Helper()
+	e.do(func() error { return e.flows.Forward([]netip.Addr{e.net.vip}, old, time.Now().Add(until)) })
+}
+
+func (e *edge) keep(until time.Duration) {
+	e.t.Helper()
+	e.do(func() error { return e.flows.Keep([]netip.Addr{e.net.vip}, time.Now().Add(until)) })
+}
+
+// sentOn is how many packets the host has sent on to old owners.
+func (e *edge) sentOn() uint64 {
+	e.t.Helper()
+	var packets uint64
+	e.do(func() error {
+		conn, err := nftables.New()
+		if err != nil {
+			return err
+		}
+		table := &nftables.Table{Family: e.net.table, Name: "headgate_flows"}
+		rules, err := conn.GetRules(table, &nftables.Chain{Table: table, Name: "away"})
+		for _, r := range rules {
+			for _, part := range r.Exprs {
+				if c, ok := part.(*expr.Counter); ok {
+					packets += c.Packets
+				}
+			}
+		}
+		return err
+	})
+	return packets
+}
+
+func (e *edge) tables() int {
+	e.t.Helper()
+	count := 0
+	e.do(func() error {
+		conn, err := nftables.New()
+		if err != nil {
+			return err
+		}
+		list, err := conn.ListTables()
+		count = len(list)
+		return err
+	})
+	return count
+}
+
+// lab is two edge hosts and a client.
+type lab struct {
+	t          *testing.T
+	net        network
+	lan        *netns.LAN
+	client     *netns.Namespace
+	old, fresh *edge
+}
+
+func newLab(t *testing.T, n network) *lab {
+	t.Helper()
+	l := &lab{t: t, net: n, lan: netns.NewLAN(t), client: netns.New(t)}
+	l.lan.Join(t, l.client, iface, n.client)
+	l.old = newEdge(t, l.lan, "old", n.old, n)
+	l.fresh = newEdge(t, l.lan, "fresh", n.fresh, n)
+	return l
+}
+
+// flow is an established connection of the client to the VIP.
+type flow struct {
+	conn   net.Conn
+	reader *bufio.Reader
+	server string
+}
+
+func (l *lab) dial() (*flow, error) { return l.dialFrom(0) }
+
+// dialFrom uses a port of the client; 0: any.
+func (l *lab) dialFrom(local int) (*flow, error) {
+	var conn net.Conn
+	err := l.client.Do(func() (err error) {
+		dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{Port: local}}
+		conn, err = dialer.DialContext(l.t.Context(), "tcp", netip.AddrPortFrom(l.net.vip, port).String())
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	l.t.Cleanup(func() { _ = conn.Close() })
+	f := &flow{conn: conn, reader: bufio.NewReader(conn)}
+	_ = conn.SetDeadline(time.Now().Add(patience))
+	name, err := f.reader.ReadString('\n')
+	f.server = strings.TrimSpace(name)
+	return f, err
+}
+
+// lives sends a line and waits for its echo.
+func (f *flow) lives(wait time.Duration) bool {
+	_ = f.conn.SetDeadline(time.Now().Add(wait))
+	if _, err := io.WriteString(f.conn, "still here\n"); err != nil {
+		return false
+	}
+	line, err := f.reader.ReadString('\n')
+	return err == nil && line == "still here\n"
+}
+
+func (l *lab) open(count int) []*flow {
+	l.t.Helper()
+	var all []*flow
+	for range count {
+		f, err := l.dial()
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func alive(all []*flow, wait time.Duration) int {
+	count := 0
+	for _, f := range all {
+		if f.lives(wait) {
+			count++
+		}
+	}
+	return count
+}
+
+// move is a planned one with connection draining: make before break.
+func (l *lab) move(from, to *edge, address netip.Addr) {
+	l.t.Helper()
+	from.keep(keep)
+	to.forward(address, keep)
+	to.take(l.net.vip)
+	to.announce(l.net.vip)
+	from.leave(l.net.vip)
+}
+
+func (l *lab) clientKnows(e *edge) bool {
+	return l.client.Neighbour(l.t, iface, l.net.vip).String() == e.HardwareAddr(l.t, iface).String()
+}
+
+func (l *lab) linkLocal(e *edge) netip.Addr {
+	l.t.Helper()
+	list, err := e.Netlink().AddrList(e.Link(l.t, iface), unix.AF_INET6)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	for _, a := range list {
+		if ip, _ := netip.AddrFromSlice(a.IP); ip.IsLinkLocalUnicast() {
+			return ip
+		}
+	}
+	l.t.Fatal("no link-local address")
+	return netip.Addr{}
+}
+
+// bulk echoes a megabyte through an old flow.
+func bulk(f *flow, size int) error {
+	_ = f.conn.SetDeadline(time.Now().Add(limit))
+	written := make(chan error, 1)
+	go func() {
+		_, err := io.CopyN(f.conn, zeros{}, int64(size))
+		written <- err
+	}()
+	got, err := io.CopyN(io.Discard, f.reader, int64(size))
+	if err = errors.Join(err, <-written); err != nil {
+		return fmt.Errorf("%d of %d bytes came back: %w", got, size, err)
+	}
+	return nil
+}
+
+// receive asks for bytes through an old flow.
+func receive(f *flow, size int64) error {
+	_ = f.conn.SetDeadline(time.Now().Add(limit))
+	if _, err := fmt.Fprintf(f.conn, sendCommand, size); err != nil {
+		return err
+	}
+	if got, err := io.CopyN(io.Discard, f.reader, size); err != nil {
+		return fmt.Errorf("%d of %d bytes came: %w", got, size, err)
+	}
+	return nil
+}
+
+type zeros struct{}
+
+func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }

@@ -1,0 +1,168 @@
+package flows_test
+
+import (
+	"net"
+	"testing"
+	"time"
+
+	"headgate/test/netns"
+	"headgate/vip/flows"
+)
+
+const flowCount = 50
+
+func TestFlowsSurviveAMove(t *testing.T) {
+	bothFamilies(t, func(t *testing.T, n network) {
+		l := newLab(t, n)
+		l.old.serve()
+		l.fresh.serve()
+		l.old.take(n.vip)
+		before := l.open(flowCount)
+		l.move(l.old, l.fresh, n.old.Addr())
+		if got := alive(before, patience); got != flowCount {
+			t.Errorf("%d of %d flows survived", got, flowCount)
+		}
+		if l.fresh.sentOn() < flowCount {
+			t.Errorf("the new owner sent %d packets on: the flows did not go through it", l.fresh.sentOn())
+		}
+		if !l.clientKnows(l.fresh) {
+			t.Error("the client went back to the old owner")
+		}
+		for _, f := range l.open(4 * flowCount) {
+			if f.server != "fresh" {
+				t.Fatalf("a new connection went to %s", f.server)
+			}
+		}
+		sent := l.fresh.sentOn()
+		after := l.open(flowCount)
+		if got := alive(after, patience); got != flowCount {
+			t.Errorf("%d of %d new flows live", got, flowCount)
+		}
+		if l.fresh.sentOn() != sent {
+			t.Errorf("%d packets of new flows were sent on", l.fresh.sentOn()-sent)
+		}
+		// Large answers and requests go through as well.
+		if err := bulk(before[0], 1<<20); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// What the connection draining is measured against: without it no flow survives.
+func TestFlowsDieWithoutIt(t *testing.T) {
+	bothFamilies(t, func(t *testing.T, n network) {
+		l := newLab(t, n)
+		l.old.serve()
+		l.fresh.serve()
+		l.old.take(n.vip)
+		before := l.open(5)
+		l.fresh.take(n.vip)
+		l.fresh.announce(n.vip)
+		l.old.leave(n.vip)
+		if got := alive(before, time.Second); got != 0 {
+			t.Errorf("%d flows survived without a second chance", got)
+		}
+	})
+}
+
+// While the new owner's proxy does not listen, its flows go on anyway.
+func TestFlowsSurviveWithoutAListenerThere(t *testing.T) {
+	bothFamilies(t, func(t *testing.T, n network) {
+		l := newLab(t, n)
+		l.old.serve()
+		l.old.take(n.vip)
+		before := l.open(5)
+		l.move(l.old, l.fresh, n.old.Addr())
+		if got := alive(before, patience); got != 5 {
+			t.Errorf("%d of 5 flows survived", got)
+		}
+	})
+}
+
+// Two moves one after the other: the third host sends on to the second one, that one to the first.
+func TestFlowsSurviveAChainOfMoves(t *testing.T) {
+	bothFamilies(t, func(t *testing.T, n network) {
+		l := newLab(t, n)
+		third := newEdge(t, l.lan, "third", n.third, n)
+		for _, e := range []*edge{l.old, l.fresh, third} {
+			e.serve()
+		}
+		l.old.take(n.vip)
+		first := l.open(10)
+		l.move(l.old, l.fresh, n.old.Addr())
+		second := l.open(10)
+		l.move(l.fresh, third, n.fresh.Addr())
+		last := l.open(10)
+		for name, all := range map[string][]*flow{"first": first, "second": second, "last": last} {
+			if got := alive(all, patience); got != len(all) {
+				t.Errorf("%d of %d flows of the %s owner survived", got, len(all), name)
+			}
+		}
+	})
+}
+
+// And back: the hosts now send on to each other, and a packet that nobody knows must not ring for long.
+func TestARingEnds(t *testing.T) {
+	bothFamilies(t, func(t *testing.T, n network) {
+		l := newLab(t, n)
+		l.old.serve()
+		l.fresh.serve()
+		l.old.take(n.vip)
+		first := l.open(5)
+		l.move(l.old, l.fresh, n.old.Addr())
+		second := l.open(5)
+		l.move(l.fresh, l.old, n.fresh.Addr())
+		if got := alive(first, patience) + alive(second, patience); got != 10 {
+			t.Errorf("%d of 10 flows survived the way there and back", got)
+		}
+		sent := l.old.sentOn() + l.fresh.sentOn()
+		l.sendUnknown()
+		netns.Eventually(t, limit, "a packet that nobody knows was sent on", func() bool {
+			return l.old.sentOn()+l.fresh.sentOn() == sent+flows.MaxHops
+		})
+		// A flow that answers now came after it.
+		if got := alive(first, patience); got != 5 {
+			t.Errorf("%d of 5 flows live", got)
+		}
+		if got := l.old.sentOn() + l.fresh.sentOn() - sent; got > flows.MaxHops+10 {
+			t.Errorf("sent on %d times, want %d", got, flows.MaxHops)
+		}
+	})
+}
+
+// sendUnknown sends an ACK to the VIP that belongs to no flow at all.
+func (l *lab) sendUnknown() {
+	l.t.Helper()
+	kind := "ip4:tcp"
+	if l.net.vip.Is6() {
+		kind = "ip6:tcp"
+	}
+	err := l.client.Do(func() error {
+		conn, err := net.Dial(kind, l.net.vip.String())
+		if err != nil {
+			return err
+		}
+		defer func() { _ = conn.Close() }()
+		const ack = 0x10
+		header := []byte{0xf0, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
+		_, err = conn.Write(header)
+		return err
+	})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// Hosts that know each other's link-local addresses only.
+func TestALinkLocalOldOwner(t *testing.T) {
+	n := networks()["IPv6"]
+	l := newLab(t, n)
+	l.old.serve()
+	l.fresh.serve()
+	l.old.take(n.vip)
+	before := l.open(5)
+	l.move(l.old, l.fresh, l.linkLocal(l.old).WithZone(iface))
+	if got := alive(before, patience); got != 5 {
+		t.Errorf("%d of 5 flows survived", got)
+	}
+}
