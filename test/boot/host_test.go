@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/netns"
 	"headgate/test/product"
 )
 
@@ -192,16 +193,14 @@ func (h *host) awaitBoot(t *testing.T) {
 
 // leader is the host's PID 1, in our namespace; 0 when there is none.
 func (h *host) leader() int {
-	pid := strconv.Itoa(h.nspawn.Process.Pid)
-	text, err := os.ReadFile(filepath.Join("/proc", pid, "task", pid, "children"))
+	children, err := netns.Children(h.nspawn.Process.Pid)
 	if err != nil {
 		return 0
 	}
-	for _, child := range strings.Fields(string(text)) {
-		comm, err := os.ReadFile(filepath.Join("/proc", child, "comm"))
+	for _, child := range children {
+		comm, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(child), "comm"))
 		if err == nil && strings.TrimSpace(string(comm)) == "systemd" {
-			n, _ := strconv.Atoi(child) // the kernel writes numbers
-			return n
+			return child
 		}
 	}
 	return 0
