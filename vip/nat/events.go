@@ -9,8 +9,8 @@ const (
 	loggedEvents = 1<<0 | 1<<1 | 1<<2
 	// openEvents adds assured: the end of the handshake.
 	openEvents = loggedEvents | 1<<4
-	// closingEvents adds protoinfo: each state of TCP.
-	closingEvents = openEvents | 1<<5
+	// stateEvents adds protoinfo, which is each state of TCP, and reply, for a connection that arrives in mid-stream.
+	stateEvents = openEvents | 1<<5 | 1<<3
 )
 
 // LimitEvents has the kernel leave out events that vip/conntrack would drop. It must come before the first Apply.
@@ -23,15 +23,19 @@ func (r *Rules) LimitEvents() {
 // report adds a rule that sets the events of a connection, if they are limited.
 func (t *table) report(rule func(...part), events uint32, when ...part) {
 	if t.limitsEvents {
-		rule(append(when, part{&expr.Immediate{Register: first, Data: native(events)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: first, SourceRegister: true}})...)
+		rule(append(when, setEvents(events))...)
 	}
 }
 
-// reportClosing ends a chain that sees both directions. No connection closes without a reset or the peer's FIN.
-func (t *table) reportClosing(rule func(...part)) {
+func setEvents(events uint32) part {
+	return part{&expr.Immediate{Register: first, Data: native(events)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: first, SourceRegister: true}}
+}
+
+// reportStates ends a chain that sees both directions of our connections. Only an ACK or a reset opens or closes a connection, so the
+// states that a SYN or a FIN leads to are left out. The kernel writes the events of a packet after its last chain.
+func (t *table) reportStates(rule func(...part)) {
 	if t.limitsEvents {
-		rule(tcpFlags(finFlag|resetFlag, expr.CmpOpEq, 0), accept())
+		rule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
 	}
-	t.report(rule, closingEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), reply(), ours())
-	t.report(rule, closingEvents, tcpFlags(resetFlag, expr.CmpOpNeq, 0), ours())
+	t.report(rule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0))
 }

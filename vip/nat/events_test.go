@@ -24,6 +24,7 @@ import (
 type eventLab struct {
 	*testing.T
 	client    *netns.Namespace
+	table     *conntrack.Table
 	listeners map[uint16]net.Listener // by the port of the VIP
 	events    *conntrack.Events
 	updates   *nfnetlink.Socket // without a filter
@@ -59,6 +60,8 @@ func newEventLab(t *testing.T) *eventLab {
 	}))
 	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
 	t.Cleanup(l.events.Close)
+	l.must(edge.Do(func() (err error) { l.table, err = conntrack.Open(func() {}); return err }))
+	t.Cleanup(l.table.Close)
 	l.must(edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
 	t.Cleanup(l.updates.Close)
 	l.must(l.updates.Subscribe(1<<(unix.NFNLGRP_CONNTRACK_UPDATE-1), []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}}, 1<<20))
@@ -74,13 +77,17 @@ func (l *eventLab) must(err error) {
 
 func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 	l.must(l.client.Do(func() (err error) {
-		client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lan(1), port)))
-		return err
+		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lan(1), port))); err != nil {
+			return err
+		}
+		return client.SetKeepAlive(false) // its packets would make up for a missing event
 	}))
 	conn, err := l.listeners[port].Accept()
 	l.must(err)
 	l.Cleanup(func() { _, _ = client.Close(), conn.Close() })
-	return client, conn.(*net.TCPConn)
+	server = conn.(*net.TCPConn)
+	l.must(server.SetKeepAlive(false))
+	return client, server
 }
 
 // await waits for a change of the client's connection.
@@ -112,7 +119,7 @@ func closeInTurn(first, second *net.TCPConn) error {
 func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), conn.Close()) }
 
 func TestEachEndOfAConnectionIsReported(t *testing.T) {
-	const synReceived, finWait = 2, 4
+	const synReceived, finWait, lastACK = 2, 4, 6
 	l := newEventLab(t)
 	l.must(closeInTurn(l.connect(81)))
 	if got := l.states(); len(got) > 0 {
@@ -128,11 +135,36 @@ func TestEachEndOfAConnectionIsReported(t *testing.T) {
 				l.must(end(client, pod))
 			}
 			l.await(client, conntrack.Closed)
-			if got := l.states(); slices.Contains(got, synReceived) || !podFirst && slices.Contains(got, finWait) {
+			if got := l.states(); slices.Contains(got, synReceived) || slices.Contains(got, finWait) || slices.Contains(got, lastACK) {
 				t.Errorf("pod first %t: needless states among %v", podFirst, got)
 			}
 		}
 	}
+}
+
+// A FIN turns the events off, and the reset must turn them on again.
+func TestAResetOfAHalfClosedConnectionIsReported(t *testing.T) {
+	l := newEventLab(t)
+	client, pod := l.connect(80)
+	l.await(client, conntrack.Opened)
+	l.must(client.CloseWrite())
+	_, err := io.ReadAll(pod)
+	l.must(errors.Join(err, abort(pod, client)))
+	l.await(client, conntrack.Closed)
+}
+
+// A connection without a copy has no handshake on its new host, and may send nothing after its first packet.
+func TestAConnectionThatArrivesInMidStreamIsReported(t *testing.T) {
+	l := newEventLab(t)
+	client, pod := l.connect(80)
+	l.await(client, conntrack.Opened)
+	l.must(l.table.DeleteFunc(conntrack.Mark, func(conntrack.Flow) bool { return true }))
+	l.await(client, conntrack.Forgotten)
+	_, err := client.Write([]byte{1})
+	l.must(err)
+	l.await(client, conntrack.Opened)
+	l.must(closeInTurn(client, pod))
+	l.await(client, conntrack.Closed)
 }
 
 func TestWaitingForEventsEndsWithItsContext(t *testing.T) {

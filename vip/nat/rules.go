@@ -198,7 +198,6 @@ func (t *table) writeTranslation() {
 
 	rule = t.hook("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, 1000)
 	rule(state(expr.CtStateBitNEW), ours(), count(passedCounter))
-	t.reportClosing(rule)
 }
 
 // writeSource chooses the source address that peers see. It goes before a masquerade rule of the host, which would bind all connections
@@ -222,10 +221,13 @@ func (t *table) writeSource(returns []Return) {
 
 // writeForward drops what the host forwards only because we have turned forwarding on. Other tables still judge what it accepts.
 func (t *table) writeForward(g guard) {
-	rule := t.hook(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, -1000)
-	rule(state(expr.CtStateBitNEW), ours(), count(offeredCounter))
+	rule := t.chain(&nftables.Chain{Name: "translated"})
+	rule(state(expr.CtStateBitNEW), count(offeredCounter))
 	t.unmarkRouted(rule)
-	rule(ours(), accept())
+	t.reportStates(rule)
+
+	rule = t.hook(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, -1000)
+	rule(ours(), goTo("translated"))
 	rule(bridged(), accept())
 	for _, index := range g.Interfaces {
 		rule(compare(meta(expr.MetaKeyIIF, first), expr.CmpOpEq, native(uint32(index))...), drop())

@@ -149,10 +149,10 @@ func (t *table) writeRoutingMarks() {
 	}
 }
 
-// unmarkRouted follows the routing decision. A tunnel would route its own packets by the mark, too.
+// unmarkRouted follows the routing decision, in a chain that sees only our connections. A tunnel would route its own packets by the mark, too.
 func (t *table) unmarkRouted(rule func(...part)) {
 	if len(t.sourceRouted) > 0 {
-		rule(compare(masked(meta(expr.MetaKeyMARK, first), native(^uint32(networkBits)), native(0)), expr.CmpOpEq, native(markBits)...), ours(), setMark(0))
+		rule(compare(masked(meta(expr.MetaKeyMARK, first), native(^uint32(networkBits)), native(0)), expr.CmpOpEq, native(markBits)...), setMark(0))
 	}
 }
 
