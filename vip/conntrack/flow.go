@@ -11,8 +11,14 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Mark is the bit of the conntrack mark that the flows of services carry.
-const Mark uint32 = 0x10000000
+// The bits of the conntrack mark.
+const (
+	// Mark is on all flows of services.
+	Mark uint32 = 0x10000000
+	// Active is on flows to shared addresses until their first FIN, and on copies. The kernel keeps closed connections for two minutes,
+	// and can leave them out of a listing only by their mark.
+	Active uint32 = 0x20000000
+)
 
 // Key is a flow as its client sees it.
 type Key struct {

@@ -86,7 +86,7 @@ func (t *Table) Add(f Flow) error {
 	}
 	return t.do(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil, Key{f.Protocol, f.Service, f.Client}.tuple(ctaReply),
 		translation(ctaDestinationNAT, f.Peer), translation(ctaSourceNAT, f.Source),
-		number(ctaStatus, seenReply|assured|confirmed), number(ctaTimeout, f.TimeoutSeconds), number(ctaMark, Mark), tcp)
+		number(ctaStatus, seenReply|assured|confirmed), number(ctaTimeout, f.TimeoutSeconds), number(ctaMark, Mark|Active), tcp)
 }
 
 // Put adds a copy or renews its time-out. Entries that stand in its way are deleted, unless the flow passes this host.
@@ -94,12 +94,12 @@ func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
 	}
-	old, found := t.find(f.Key)
+	old, found := t.Find(f.Key)
 	same := found && old.Marked && old.Peer == f.Peer && old.Source == f.Source && (old.State == 0 || old.State == Established)
 	if old.passes(f.Key) || same && t.do(msgNew, 0, f.Key, nil, number(ctaTimeout, f.TimeoutSeconds)) == nil {
 		return nil
 	}
-	if old, _ := t.find(Key{f.Protocol, f.Source, f.Peer}); old.passes(Key{f.Protocol, f.Source, f.Peer}) {
+	if old, _ := t.Find(Key{f.Protocol, f.Source, f.Peer}); old.passes(Key{f.Protocol, f.Source, f.Peer}) {
 		return nil
 	}
 	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
@@ -107,14 +107,14 @@ func (t *Table) Put(f Flow) error {
 
 // DeleteCopy deletes what Put has added, if it exists.
 func (t *Table) DeleteCopy(k Key) error {
-	if old, found := t.find(k); !found || !old.Marked {
+	if old, found := t.Find(k); !found || !old.Marked {
 		return nil
 	}
 	return t.Delete(k)
 }
 
-// find returns the entry that has these ends on either side.
-func (t *Table) find(k Key) (f Flow, found bool) {
+// Find returns the entry that has these ends on either side.
+func (t *Table) Find(k Key) (f Flow, found bool) {
 	err := t.do(msgGet, 0, k, func(m nfnetlink.Message) { f = decode(m) })
 	return f, err == nil
 }

@@ -2,7 +2,9 @@ package flowsync
 
 import (
 	"context"
+	"maps"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -36,6 +38,8 @@ type sender struct {
 	records []byte
 
 	sweepAt, snapshotAt time.Time
+	// thorough says that copies may lack flows that are not conntrack.Active, so the next sweep must list those, too.
+	thorough bool
 }
 
 type youngFlow struct {
@@ -105,6 +109,7 @@ func (s *sender) drain(ahead time.Duration) (busy bool) {
 	now := time.Now()
 	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { busy = true; s.note(c, f, now) }); err != nil {
 		s.missed.Add(1)
+		s.thorough = true
 		if soon := now.Add(calm); soon.Before(s.sweepAt) {
 			s.sweepAt = soon
 		}
@@ -173,6 +178,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	}
 	if whole {
 		clear(s.copies)
+		s.thorough = true
 		s.resend.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
@@ -187,10 +193,18 @@ func (s *sender) sweepIfDue(now time.Time) {
 	s.broadcast()
 }
 
+// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of those that have ended.
 func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
-	old := s.copies
-	s.copies = make(map[conntrack.Key]time.Time, len(old))
-	err := s.table.List(conntrack.Mark, func(f conntrack.Flow) {
+	old, mark := s.copies, conntrack.Mark|conntrack.Active
+	if s.thorough {
+		mark = conntrack.Mark
+	}
+	s.copies, s.thorough = make(map[conntrack.Key]time.Time, len(old)), false
+	// A listing takes 20 ms even if it is empty: the kernel visits each bucket of its table.
+	if !slices.Contains(slices.Collect(maps.Values(carried)), true) {
+		return nil
+	}
+	renew := func(f conntrack.Flow) {
 		if !f.Open() || !f.Movable() || !carried[f.Service.Addr()] {
 			return
 		}
@@ -199,11 +213,20 @@ func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
 		} else {
 			s.put(f, now)
 		}
-	})
+	}
+	if err := s.table.List(mark, renew); err != nil {
+		return err
+	}
 	for key := range old {
-		if _, open := s.copies[key]; !open && carried[key.Service.Addr()] {
+		if _, listed := s.copies[key]; listed || !carried[key.Service.Addr()] {
+			continue
+		}
+		if f, found := s.table.Find(key); found && f.Marked { // it may be half closed, or a copy that release 0.2 has added
+			renew(f)
+		}
+		if _, open := s.copies[key]; !open {
 			s.records = appendRecord(s.records, opDelete, conntrack.Flow{Key: key})
 		}
 	}
-	return err
+	return nil
 }

@@ -1,6 +1,10 @@
 package nat
 
-import "github.com/google/nftables/expr"
+import (
+	"github.com/google/nftables/expr"
+
+	"headgate/vip/conntrack"
+)
 
 // The kernel writes a message for each change of a connection's state while anybody listens, before a socket filter can drop it.
 // These are sets of ip_conntrack_events (linux/netfilter/nf_conntrack_common.h).
@@ -37,5 +41,6 @@ func (t *table) reportStates(rule func(...part)) {
 	if t.limitsEvents {
 		rule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
 	}
-	t.report(rule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0))
+	// Connection tracking begins no connection with a FIN, so the choice of the source address has already read the bit.
+	t.report(rule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), unmarkFlow(conntrack.Active))
 }

@@ -153,6 +153,24 @@ func TestAResetOfAHalfClosedConnectionIsReported(t *testing.T) {
 	l.await(client, conntrack.Closed)
 }
 
+func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
+	l := newEventLab(t)
+	open, _ := l.connect(80)
+	closed, pod := l.connect(80)
+	l.must(closeInTurn(closed, pod))
+	l.await(closed, conntrack.Closed)
+	clients := func(mark uint32) (list []string) {
+		l.must(l.table.List(mark, func(f conntrack.Flow) { list = append(list, f.Client.String()) }))
+		return list
+	}
+	if got := clients(conntrack.Mark | conntrack.Active); !slices.Equal(got, []string{open.LocalAddr().String()}) {
+		t.Errorf("the active flows come from %v, want only %s", got, open.LocalAddr())
+	}
+	if got := clients(conntrack.Mark); len(got) != 2 {
+		t.Errorf("the marked flows come from %v, want both", got)
+	}
+}
+
 // A connection without a copy has no handshake on its new host, and may send nothing after its first packet.
 func TestAConnectionThatArrivesInMidStreamIsReported(t *testing.T) {
 	l := newEventLab(t)

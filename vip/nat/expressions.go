@@ -130,8 +130,12 @@ func ours() part {
 	return append(anyBit(ct(expr.CtKeyMARK), conntrack.Mark), anyBit(ct(expr.CtKeySTATUS), destinationNAT)...)
 }
 
-func markFlow(bit uint32) part {
-	return append(masked(ct(expr.CtKeyMARK), native(^bit), native(bit)), &expr.Ct{Key: expr.CtKeyMARK, Register: first, SourceRegister: true})
+func markFlow(bit uint32) part { return setFlowMark(bit, bit) }
+
+func unmarkFlow(bit uint32) part { return setFlowMark(bit, 0) }
+
+func setFlowMark(mask, bits uint32) part {
+	return append(masked(ct(expr.CtKeyMARK), native(^mask), native(bits)), &expr.Ct{Key: expr.CtKeyMARK, Register: first, SourceRegister: true})
 }
 
 func local(e end, op expr.CmpOp) part {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 )
 
@@ -34,9 +35,6 @@ const (
 
 const (
 	forwardChain = "forward"
-	// toShared is the bit of the conntrack mark for flows to shared addresses. A set lookup of the original destination, as the library
-	// encodes it, would crash "nft list".
-	toShared = 0x20000000
 	// lowestPort is the lowest source port that peers see of TCP. Their replies thus avoid the ports on which the host listens.
 	lowestPort = 16384
 	// afterConntrack is the first priority at which a request can be told from a reply to the same port.
@@ -207,7 +205,9 @@ func (t *table) writeSource(returns []Return) {
 	service, masquerade := ct(expr.CtKeyDST), part{&expr.Masq{}}
 	t.report(rule, openEvents, ours(), syn(expr.CmpOpEq))
 	rule(ours(), local(source, expr.CmpOpEq), masquerade)
-	rule(ours(), compare(masked(ct(expr.CtKeyMARK), native(toShared), native(0)), expr.CmpOpEq, native(0)...), masquerade)
+	// The bit says that the flow goes to a shared address. A set lookup of the original destination, as the library encodes it, would
+	// crash "nft list".
+	rule(ours(), compare(masked(ct(expr.CtKeyMARK), native(conntrack.Active), native(0)), expr.CmpOpEq, native(0)...), masquerade)
 	rule(ours(), syn(expr.CmpOpNeq), count(uncopiedCounter))
 	for _, r := range returns {
 		if r == (Return{}) {

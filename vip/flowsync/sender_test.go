@@ -1,0 +1,118 @@
+package flowsync
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/test/netns"
+	"headgate/vip/conntrack"
+	"headgate/vip/nfnetlink"
+)
+
+// sweepLab is a sender with a table of its own, and the Edge of a host with one address. A flow is named by its client's port.
+type sweepLab struct {
+	*testing.T
+	Edge
+	sender  *sender
+	link    *link
+	socket  *nfnetlink.Socket
+	now     time.Time
+	carries bool
+	rests   int
+}
+
+func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
+
+func (l *sweepLab) Owner(netip.Addr) (string, bool) { return "owner", l.carries }
+
+func flowFrom(port uint16) conntrack.Flow {
+	service := netip.MustParseAddrPort("192.0.2.100:80")
+	return conntrack.Flow{
+		Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), port), Service: service},
+		Peer: netip.MustParseAddrPort("192.0.2.2:8080"), Source: netip.AddrPortFrom(service.Addr(), port), TimeoutSeconds: 3600,
+	}
+}
+
+func newSweepLab(t *testing.T) *sweepLab {
+	netns.Require(t)
+	l := &sweepLab{T: t, link: &link{abort: func(error) {}}, now: time.Now(), carries: true}
+	host := netns.New(t)
+	var table *conntrack.Table
+	l.must(host.Do(func() (err error) { table, err = conntrack.Open(func() { l.rests++ }); return err }))
+	t.Cleanup(table.Close)
+	l.must(host.Do(func() (err error) { l.socket, err = nfnetlink.Open(); return err }))
+	t.Cleanup(l.socket.Close)
+	c := New(Config{Edge: l})
+	c.links["other"] = l.link
+	l.sender = newSender(c, table, nil)
+	return l
+}
+
+func (l *sweepLab) must(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+// deactivate does to all flows what a FIN does to the mark.
+func (l *sweepLab) deactivate() {
+	const change, list, original, mark = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 + 1, 1, 8
+	var tuples []nfnetlink.Attributes
+	l.must(l.socket.Do(nfnetlink.Message{Type: list, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
+		tuples = append(tuples, nfnetlink.Nested(original, m.Attributes.At(original)))
+	}))
+	for _, tuple := range tuples {
+		attributes := slices.Concat(tuple, nfnetlink.Attribute(mark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...))
+		l.must(l.socket.Do(nfnetlink.Message{Type: change, Family: unix.AF_INET, Attributes: attributes}, nil))
+	}
+}
+
+// expect checks the records of flows that a sweep sends after some time, such as "P1" for a put of flow 1.
+func (l *sweepLab) expect(after time.Duration, want ...string) {
+	l.Helper()
+	l.now, l.link.queue = l.now.Add(after), nil
+	l.sender.sweepIfDue(l.now)
+	var got []string
+	for record := range slices.Chunk(l.link.queue, recordBytes) {
+		if op, f := parseRecord((*[recordBytes]byte)(record)); op == opPut || op == opDelete {
+			got = append(got, fmt.Sprintf("%c%d", op, f.Client.Port()))
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		l.Errorf("the sweep has sent %v, want %v", got, want)
+	}
+}
+
+func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
+	l := newSweepLab(t)
+	table := l.sender.table
+	l.must(errors.Join(table.Add(flowFrom(1)), table.Add(flowFrom(2))))
+	l.expect(0, "P1", "P2")
+	l.must(table.Add(flowFrom(3)))
+	l.deactivate()
+	l.must(errors.Join(table.Delete(flowFrom(2).Key), table.Add(flowFrom(4))))
+	l.expect(sweepInterval, "D2", "P4") // it asks for flow 1, and does not list flow 3
+	l.expect(sweepInterval)
+	l.sender.copies[flowFrom(1).Key] = l.now
+	l.expect(sweepInterval, "P1")
+	l.expect(snapshotInterval, "P1", "P3", "P4")
+}
+
+func TestAStandbyHostListsNoFlows(t *testing.T) {
+	l := newSweepLab(t)
+	for port := range uint16(100) {
+		l.must(l.sender.table.Add(flowFrom(1 + port)))
+	}
+	l.carries, l.rests = false, 0
+	if l.expect(0); l.rests > 0 {
+		t.Errorf("the table has rested %d times, so it has read the flows", l.rests)
+	}
+}
