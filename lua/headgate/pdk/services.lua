@@ -1,6 +1,7 @@
 --- The object pdk, which new() of each filter gets. docs/internals/pdk.md describes it.
 local client = require "headgate.upstream.client"
 local covers = require("headgate.telemetry.tracing").covers
+local hmac = require "headgate.ffi.hmac"
 local in_flight = require "headgate.pdk.in_flight"
 local random = require "headgate.ffi.random"
 
@@ -10,8 +11,7 @@ local _M = {}
 local function new_signer(ngx)
     local meta, fresh = ngx.shared.headgate_meta, random.bytes(32)
     meta:safe_add("auth key", fresh)
-    local key = meta:get("auth key") or fresh
-    return function(text) return ngx.hmac_sha1(key, text) end
+    return hmac.new(meta:get("auth key") or fresh, ngx.hmac_sha1)
 end
 
 --- @tparam table o ngx, get, now, random, config, state, counters, handover, builtin
