@@ -10,22 +10,24 @@ pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count)
 
 --- @tparam table o get_request: of resty.core.base; nginx: its functions, as resty.core.request
 --   declares them
--- @treturn table list() gives a C array of the headers, with keys in lower case, which is valid
---   until the next call, and its length; may_have(name) is false only if the header is absent
+-- @treturn table list(raw) gives a C array of the headers, which is valid until the next call, and
+--   its length; the keys are in lower case unless raw. may_have(name) is false only if the header
+--   is absent
 function _M.new(o)
     local get_request, C = o.get_request, o.nginx
     local room, truncated = 64, ffi.new("int[1]")
     local headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
     local words = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
 
-    local function list()
+    local function list(raw)
         local request = get_request()
         local n = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated)
         if n > room then
             room = 2 * n
             headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
         end
-        if n <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, n, 0) ~= 0 then
+        raw = raw and 1 or 0
+        if n <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, n, raw) ~= 0 then
             n = 0
         end
         return headers, n

@@ -252,6 +252,7 @@ local for_pdk = {
     ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
+    append = variables.append, header_list = headers.list,
 }
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,

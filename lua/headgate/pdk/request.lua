@@ -174,9 +174,10 @@ end
 
 --- Make the metatable of requests.
 -- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover: see worker.lua
+--   handover, append, header_list: see worker.lua
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
+    request.append, request.header_list = o.append, o.header_list
     add_readers(request, o)
     add_changes(request, o)
     add_answers(request, o)

@@ -1,5 +1,5 @@
 --- Fills a text with values of the request (model.Template).
-local concat, gmatch = table.concat, string.gmatch
+local concat, gmatch, huge = table.concat, string.gmatch, math.huge
 
 local _M = {}
 
@@ -13,12 +13,14 @@ local function variable(name)
     end
 end
 
+-- Those that nginx has under another name.
+local RENAMED = {
+    req_id = "headgate_request_id", request_id = "headgate_request_id", server_name = "host",
+}
 -- Those that nginx lacks, or has with another meaning than in ingress-nginx.
 local OWN = {
     scheme = scheme, pass_access_scheme = scheme,
     http_host = authority, best_http_host = authority,
-    req_id = variable("headgate_request_id"), request_id = variable("headgate_request_id"),
-    server_name = variable("host"),
     escaped_request_uri = function(r)
         local value = r.phase.ngx.escape_uri(r.get("request_uri"))
         return value
@@ -38,7 +40,46 @@ end
 
 --- @treturn function function(r) gives the value of one variable, or nil
 function _M.reader(name)
-    return OWN[name] or variable(name)
+    return OWN[name] or variable(RENAMED[name] or name)
+end
+
+--- @treturn function gives each literal text and the name of the variable behind it, at last ""
+local function parts_of(text)
+    return gmatch(text .. "${}", "([^$]*)%${([%w_]*)}")
+end
+
+local function variable_writer(name, escape)
+    if OWN[name] or escape then
+        local read = _M.reader(name)
+        return function(out, r)
+            local value = read(r) or ""
+            out:put(escape and escape(value, name) or value)
+        end
+    end
+    name = RENAMED[name] or name
+    return function(out, r) r.append(out, name, huge) end
+end
+
+--- Like compile, but the text goes into a string.buffer, and nginx's variables do not become Lua
+-- strings. Use it where values may be long: see upstream/call_head.lua.
+-- @tparam table|nil verbatim the set of variables that escape is not applied to
+-- @treturn function function(buffer, r)
+function _M.writer(text, escape, verbatim)
+    local writers = {}
+    for literal, name in parts_of(text) do
+        if literal ~= "" then
+            writers[#writers + 1] = function(out) out:put(literal) end
+        end
+        if name ~= "" then
+            local escaped = not (verbatim and verbatim[name])
+            writers[#writers + 1] = variable_writer(name, escaped and escape)
+        end
+    end
+    return #writers == 1 and writers[1] or function(out, r)
+        for i = 1, #writers do
+            writers[i](out, r)
+        end
+    end
 end
 
 --- @tparam string text
@@ -47,7 +88,7 @@ end
 -- @treturn function function(r) gives the text for a request
 function _M.compile(text, more, escape)
     local parts, names, readers = {}, {}, {}
-    for literal, name in gmatch(text .. "${}", "([^$]*)%${([%w_]*)}") do
+    for literal, name in parts_of(text) do
         parts[#parts + 1] = literal
         if name ~= "" then
             parts[#parts + 1], names[#names + 1] = "", name

@@ -4,9 +4,10 @@ local fixture = require "spec.support.fixture"
 local request = require "headgate.pdk.request"
 local services = require "headgate.pdk.services"
 
-package.loaded["ngx.semaphore"] = {}
-
 local function nothing() end
+
+package.loaded["ngx.semaphore"] = { new = function() return { wait = nothing } end }
+
 local function same(text) return text end
 
 local function fake_nginx(o, seen)
@@ -59,6 +60,14 @@ return function(steps, o)
         state = { stamp = nothing, kind = function() return objects end },
         handover = fixture.handover(), counters = fixture.counters(),
         builtin = o.builtin or {},
+        append = function(out, name) out:put(o.var[name] or "") end,
+        header_list = function()
+            local sent = {}
+            for name, value in pairs(seen.sent) do
+                sent[#sent + 1] = { name, value }
+            end
+            return fixture.header_list(sent)
+        end,
         response = {
             add = function(name, value) seen.header[name] = value end,
             set = function(name, value) seen.header[name] = value end,

@@ -23,6 +23,19 @@ function _M.handover()
     return handover.new({ get_request = function() return ffi.cast("void *", 64) end })
 end
 
+--- What list() of header_list.lua gives for pairs of name and value.
+function _M.header_list(sent)
+    local list = {}
+    for i, pair in ipairs(sent) do
+        local key, value = ffi.cast("const char *", pair[1]), ffi.cast("const char *", pair[2])
+        list[i - 1] = {
+            key = { data = key, len = #pair[1] }, value = { data = value, len = #pair[2] },
+            anchor = pair,
+        }
+    end
+    return list, #sent
+end
+
 --- What the workers of a new proxy share.
 function _M.counters()
     return assert(shared_counters.open({
