@@ -64,13 +64,38 @@ describe("an nginx without threads", function()
             ngx = {
                 decode_base64 = same, update_time = nothing, sleep = function(s) slept = s end,
             },
-            now = function() return now end, get = function() return "Basic ann:secret" end,
-            sign = same, dict = { get = nothing, set = nothing },
+            now = function() return now end, get = nothing,
+            sign = tostring, dict = { get = nothing, set = nothing },
             hasher = { run = function(_, job) return job.check() end },
         })
-        assert.equal(200, check({}, { ann = "$secret" }))
-        assert.equal(401, (check({ quoted_realm = "" }, { ann = "$other" })))
+        local r = { append = function(out) out:put("Basic ann:secret") end }
+        assert.equal(200, check({}, { ann = "$secret" }, r))
+        assert.equal(401, (check({ quoted_realm = "" }, { ann = "$other" }, r)))
         assert.equal(2, slept)
+    end)
+end)
+
+describe("an admitted header", function()
+    it("is remembered only for the same users, and until the next push", function()
+        local lookups, staff = 0, { ann = "right" }
+        local check = basic.new({
+            ngx = { decode_base64 = tostring }, now = function() return 0 end, sign = tostring,
+            dict = { get = function(_, key)
+                lookups = lookups + 1
+                return key == "right\0right"
+            end },
+        })
+        local function ask(password, users, stamp)
+            local r = { stamp = stamp, append = function(out) out:put("Basic ann:", password) end }
+            return check({ quoted_realm = "" }, users, r) .. " after " .. lookups
+        end
+        assert.same({
+            "200 after 1", "200 after 1", "401 after 2", "401 after 3", "401 after 4",
+            "200 after 5",
+        }, {
+            ask("right", staff, 1), ask("right", staff, 1), ask("wrong", staff, 1),
+            ask("wrong", staff, 1), ask("right", { ann = "other" }, 1), ask("right", staff, 2),
+        })
     end)
 end)
 

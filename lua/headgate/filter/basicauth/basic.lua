@@ -1,6 +1,9 @@
 --- Basic authentication (RFC 7617). A password is hashed once; the workers then share the result
 -- under a keyed hash of password and stored hash, so a changed Secret counts at once.
+-- Each worker also remembers the keyed hashes of the headers that it has admitted.
+local buffer = require "string.buffer"
 local crypt = require "headgate.filter.basicauth.crypt"
+local memory = require "headgate.pdk.memory"
 
 local find, lower, match, sub = string.find, string.lower, string.match, string.sub
 
@@ -9,18 +12,20 @@ local _M = {}
 -- nginx.conf declares it.
 local THREAD_POOL = "headgate_passwords"
 local RIGHT_SECONDS, WRONG_SECONDS = 3600, 60
+-- Much shorter, so that a password in use stays among the recently used entries of the dict.
+local REMEMBER_SECONDS = 60
 -- The cost of some hashes grows with the length of the password.
 local MAX_CREDENTIALS = 2048
 
 --- @tparam table o ngx; get: reads variables of nginx; dict: shared; sign: function(text) gives a
 --   keyed hash; hasher: see hasher.lua; now: function() seconds
--- @treturn function function(rule, users) gives 200, or 401 and a challenge, or 500 or 503
+-- @treturn function function(rule, users, r) gives 200, or 401 and a challenge, or 500 or 503
 function _M.new(o)
     local ngx, get, dict, sign = o.ngx, o.get, o.dict, o.sign
+    local admitted, sent = memory.new(o.now), buffer.new()
 
-    local function credentials()
-        local header = get("http_authorization") or ""
-        if #header > MAX_CREDENTIALS or lower(sub(header, 1, 6)) ~= "basic " then
+    local function credentials(header)
+        if lower(sub(header, 1, 6)) ~= "basic " then
             return nil
         end
         local text = ngx.decode_base64(match(header, "%S+", 7) or "")
@@ -66,8 +71,8 @@ function _M.new(o)
         })
     end
 
-    return function(rule, users)
-        local user, password = credentials()
+    local function check(rule, users, header)
+        local user, password = credentials(header)
         local stored = user and users[user]
         if stored then
             local right, err = verify(rule, password, stored)
@@ -81,6 +86,20 @@ function _M.new(o)
             end
         end
         return 401, "Basic realm=" .. rule.quoted_realm
+    end
+
+    return function(rule, users, r)
+        r.append(sent:reset(), "http_authorization", MAX_CREDENTIALS)
+        local key = sign(sent)
+        -- Another Secret, or another version of this one, has another table of users.
+        if admitted:get(key, r.stamp) == users then
+            return 200
+        end
+        local status, challenge = check(rule, users, sent:get())
+        if status == 200 then
+            admitted:set(key, r.stamp, users, REMEMBER_SECONDS, 0)
+        end
+        return status, challenge
     end
 end
 

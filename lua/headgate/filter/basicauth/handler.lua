@@ -35,7 +35,7 @@ function _M.new(pdk)
         if not users then
             return 503
         end
-        return (rule.digest and check_digest or check_basic)(rule, users)
+        return (rule.digest and check_digest or check_basic)(rule, users, r)
     end
 
     local function access(conf, r)
