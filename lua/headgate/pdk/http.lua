@@ -1,8 +1,7 @@
 --- Builds the requests that a filter sends with pdk.call.
-local client = require "headgate.upstream.client"
-
 return {
-    line = client.line, passed_on = client.passed_on, NOT_PASSED = client.NOT_PASSED,
+    head = require "headgate.upstream.call_head",
+    wanted = require("headgate.upstream.answer_head").wanted,
     request = require("headgate.upstream.calls").request,
     DESCRIBING = require("headgate.http.forwarded_host").DESCRIBING,
 }

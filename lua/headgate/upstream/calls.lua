@@ -1,27 +1,35 @@
 --- Sends requests of the proxy's own to a backend (call.Target). Cosockets speak neither HTTP/2
 -- nor TLS with a chosen authority, so such requests go through a server of nginx on a unix socket.
-local http_client = require "headgate.upstream.client"
+local head = require "headgate.upstream.call_head"
 local pool = require("headgate.upstream.balancer").pool
 
 local _M = {}
 
-local KEEPALIVE = { size = 32, requests = 1000, seconds = 4 }
+local KEEPALIVE = { size = 128, requests = 1000, seconds = 4 }
 local SECONDS = 10
 local MAX_ANSWER = 256 * 1024
-local OWN = { ["x-headgate-call"] = true }
+local OWN = "x-headgate-call"
 
 --- Make a request of upstream/client.lua.
 -- @tparam table to the pushed callee: upstream, and perhaps profile, http2 and tls
 -- @tparam table headers by name in lower case, with host
 function _M.request(to, method, target, headers)
-    local lines = http_client.passed_on(headers, OWN)
+    local host = headers.host or ""
+    head.begin(method, target, host)
+    for name, values in pairs(headers) do
+        if not head.NOT_PASSED[name] and name ~= OWN then
+            for _, value in ipairs(type(values) == "table" and values or { values }) do
+                head.add(name, value)
+            end
+        end
+    end
     if to.profile then
-        lines[#lines + 1] = ("X-Headgate-Call: %s,%s,%s,%s"):format(to.profile,
-            to.http2 and "h2" or "", to.tls or "", to.upstream)
-        lines[#lines + 1] = "TE: trailers"
+        head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(to.profile, to.http2 and "h2" or "",
+            to.tls or "", to.upstream))
+        head.add("TE", "trailers")
     end
     return {
-        method = method, target = target, host = headers.host or "", headers = lines,
+        method = method, host = host, head = head.finish(),
         timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile ~= nil,
         max_answer = MAX_ANSWER,
     }

@@ -1,10 +1,10 @@
 --- Reads the body of an answer for upstream/client.lua.
+local content_length = require("headgate.upstream.answer_head").content_length
+
 local concat, find, lower = table.concat, string.find, string.lower
 local match, sub = string.match, string.sub
 
 local _M = {}
-
-local NONE = {}
 
 --- @tparam function more gives further bytes, or nil
 -- @treturn table line() and bytes(n) give nil if the input ends too early; left() counts the rest
@@ -78,7 +78,7 @@ function _M.read(answer, text, receive, most)
         end
         return piece
     end)
-    local length = tonumber(match(concat(answer.headers["content-length"] or NONE, ","), "^%d+$"))
+    local length = content_length(answer)
     answer.trailers = {}
     if answer.headers["transfer-encoding"] then
         answer.body = chunked(input, answer.trailers)

@@ -1,5 +1,7 @@
+local buffer = require "string.buffer"
 local cache = require "headgate.filter.forwardauth.cache"
 local crypt = require "headgate.filter.basicauth.crypt"
+local fixture = require "spec.support.fixture"
 local run = require "spec.support.filter"
 
 describe("a cached answer", function()
@@ -13,6 +15,45 @@ describe("a cached answer", function()
             lifetime(200, "Private"),
         })
     end)
+
+    it("is remembered by a worker for a second, but never longer than it lives", function()
+        for left, remembered in pairs({ [60] = 1, [0.25] = 0.25 }) do
+            local now, text = 0, '{"status":200}'
+            local answers = cache.new({
+                ttl = function() return text and left end, get = function() return text end,
+            }, function() return now end)
+            local first = answers:get("key", 1)
+            now, text = remembered - 0.001, nil
+            assert.same({ { status = 200 }, first }, { first, answers:get("key", 1) })
+            assert.same({}, { answers:get("key", 2), (answers:get("other", 1)) })
+            now = remembered
+            assert.is_nil(answers:get("key", 1))
+        end
+    end)
+
+    it("has a key that depends on all credentials, but not on the order of names", function()
+        local write = cache.key_writer({ key = "${cookie_a}${cookie_b}", scope = "s" }, type)
+        local function key(var, ...)
+            local out, sent = buffer.new(), { ... }
+            return write(out, {
+                append = function(_, name) out:put(var[name] or "") end,
+                scheme = function() return "http" end, authority = function() return "a.test" end,
+                header_list = function() return fixture.header_list(sent) end,
+            }) and out:get()
+        end
+        local var, x1, x2, y1 = { cookie_a = "12" }, { "x", "1" }, { "x", "2" }, { "y", "1" }
+        assert.is_false(key({ args = "1" }, x1))
+        assert.equal(key(var, x1, x2, y1), key(var, y1, x1, { "accept", "*" }, x2))
+        local seen = {}
+        for i, text in ipairs({
+            key(var), key({ cookie_a = "1", cookie_b = "2" }), key({ cookie_b = "12" }),
+            key(var, x1), key(var, y1), key(var, x1, x2), key(var, x2, x1), key(var, x2, x2),
+            key(var, x1, x1), key(var, x1, y1), key(var, { "x", "1:1y:11" }),
+        }) do
+            assert.is_nil(seen[text])
+            seen[text] = i
+        end
+    end)
 end)
 
 describe("auth-url", function()
@@ -22,10 +63,11 @@ describe("auth-url", function()
         conf = conf or {}
         conf.password = password and { users = "staff", realm = "r" }
         conf.external = {
-            upstream = "server", target = "/", timeoutMs = 1, headers = {}, copied = { "X-User" },
+            upstream = "server", method = "GET", target = "/?p=${uri}", timeoutMs = 1,
+            headers = { { "X-Path", "at ${uri}" } }, copied = { "X-User" },
         }
         return run({ auth = conf }, {
-            var = { http_authorization = password and "Basic ann:" .. password },
+            var = { http_authorization = password and "Basic ann:" .. password, uri = "/&\r\nA" },
             sent = { ["x-user"] = "claimed", authorization = password },
             objects = { server = { count = 1 }, staff = { ann = "{PLAIN}right" } },
             answer = { status = status, headers = { ["x-user"] = { "ann" } } },
@@ -41,6 +83,13 @@ describe("auth-url", function()
         assert.same({ ["x-user"] = "ann" }, ask(204, "right").sent)
         assert.same({ "main after 1", "403 after 1", "500 after 1" },
             { outcome(200), outcome(403), outcome(302) })
+    end)
+
+    it("encodes what the client chose in the target and in headers", function()
+        local head = table.concat(ask(200).calls[1].head)
+        assert.matches("GET /?p=/%26%0D%0AA HTTP/1.1\r\nHost: a.test\r\n", head, 1, true)
+        assert.matches("\r\nX-Path: at /&%0D%0AA\r\n", head, 1, true)
+        assert.matches("\r\nX-Original-URL: http://a.test/a/b\r\n", head, 1, true)
     end)
 
     it("needs the password too", function()

@@ -1,15 +1,16 @@
 --- Asks an authentication server about a request, as nginx's auth_request does in ingress-nginx
 -- (forwardauth.Server).
+local buffer = require "string.buffer"
 local cache = require "headgate.filter.forwardauth.cache"
 local encode = require("headgate.pdk.text").encode
 local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
 
-local concat, gsub, lower = table.concat, string.gsub, string.lower
+local concat, gsub, head, lower = table.concat, string.gsub, http.head, string.lower
 
 local _M = {}
 
-local FAILED = { status = 500 }
+local FAILED, NONE = { status = 500 }, {}
 -- What describes the request comes from the gateway alone, even behind a trusted proxy. An empty
 -- value removes the client's header.
 local STANDARD = {
@@ -52,7 +53,7 @@ local VOUCH = {
 }
 
 --- @tparam table lists of pairs of name and template; the last pair of a name counts
--- @treturn table list of { name, fill }, with replaced (a set of lower-case names) and host
+-- @treturn table list of { name, write }, with dropped (the client's headers to leave out) and host
 local function compile_headers(lists)
     local last, compiled = {}, {}
     for _, list in ipairs(lists) do
@@ -64,10 +65,10 @@ local function compile_headers(lists)
         if pair[2] ~= "" and key == "host" then
             compiled.host = template.compile(pair[2])
         elseif pair[2] ~= "" then
-            compiled[#compiled + 1] = { name = pair[1], fill = template.compile(pair[2]) }
+            compiled[#compiled + 1] = { name = pair[1], write = template.writer(pair[2]) }
         end
     end
-    compiled.replaced = last
+    compiled.dropped = head.names(head.NOT_PASSED, last)
     return compiled
 end
 
@@ -76,11 +77,28 @@ local FOR_BACKENDS = { { "X-Forwarded-Proto", "${scheme}" } }
 local TO_SERVER = compile_headers({ STANDARD })
 local TO_BACKEND = compile_headers({ STANDARD, FOR_BACKENDS })
 
+local ALWAYS_READ = { ["set-cookie"] = true, ["www-authenticate"] = true }
+for _, name in ipairs(VOUCH_HEADERS) do
+    ALWAYS_READ[name] = true
+end
+
+--- The headers of an answer that result_of and the cache read.
+local function wanted_by(rule)
+    local names = {}
+    for _, list in ipairs({ rule.copied, rule.kept }) do
+        for _, name in ipairs(list) do
+            names[lower(name)], names[(gsub(lower(name), "_", "-"))] = true, true
+        end
+    end
+    return http.wanted(ALWAYS_READ, names, rule.cache and cache.READS)
+end
+
 --- Prepare the pushed settings in place.
 function _M.build(rule)
-    rule.fill_target = template.compile(rule.target, nil, in_url)
+    rule.write_target = template.writer(rule.target, in_url, ENCODED)
+    rule.wanted = wanted_by(rule)
     rule.fill_sign_in = rule.signIn and template.compile(rule.signIn, VOUCH, in_url)
-    rule.read_key = rule.cache and cache.key_reader(rule.cache.key)
+    rule.write_key = rule.cache and cache.key_writer(rule.cache, rule.write_target)
     rule.sent = rule.upstream and TO_SERVER or TO_BACKEND
     if rule.headers[1] then
         local more = rule.upstream and {} or FOR_BACKENDS
@@ -99,7 +117,7 @@ local function result_of(rule, answer)
     local headers = answer.headers
     local result = { status = answer.status, cookies = headers["set-cookie"] }
     result.kept = rule.kept and {}
-    for _, name in ipairs(rule.kept or {}) do
+    for _, name in ipairs(rule.kept or NONE) do
         local values = headers[gsub(name, "_", "-")] or headers[name]
         result.kept[name] = values and concat(values, ", ")
     end
@@ -121,17 +139,21 @@ end
 --- @treturn table check(rule, r) gives the result: status (200, 401, 403 or 500), and perhaps
 --   copied, cookies and challenges. locate(rule, r) gives the upstream of the server, or nil, error
 function _M.new(pdk)
-    local ngx, get, dict = ngx, pdk.get, ngx.shared.headgate_verdicts
+    local ngx, get = ngx, pdk.get
+    local answers = cache.new(ngx.shared.headgate_verdicts, pdk.now)
+    -- All requests use it, so nothing may yield while it holds something.
+    local text = buffer.new()
 
-    --- @return[1] the upstream, and the request without its headers
+    --- @return[1] the upstream, and the request with its target, but without its head
     -- @return[2] nil and an error
     local function locate(rule, r)
         r:refresh() -- the check of a password may have waited
         local name = rule.host or get("host")
+        rule.write_target(text:reset(), r)
         local request = {
-            method = rule.method, target = rule.fill_target(r), tls = rule.tls,
-            host = rule.sent.host and rule.sent.host(r) or name,
-            timeout = rule.timeoutMs / 1000, keepalive = rule.pool,
+            method = rule.method, target = rule.upstream and text or text:get(), tls = rule.tls,
+            host = rule.sent.host and rule.sent.host(r) or name, head = false,
+            timeout = rule.timeoutMs / 1000, keepalive = rule.pool, wanted = rule.wanted,
         }
         local id, err = rule.upstream, nil
         if not id then
@@ -152,14 +174,15 @@ function _M.new(pdk)
         if not upstream then
             return nil, request
         end
-        local lines = http.passed_on(ngx.req.get_headers(0, true), rule.sent.replaced)
+        head.begin(request.method, request.target, request.host)
+        head.pass_on(rule.sent.dropped, r.header_list(true))
         for _, header in ipairs(rule.sent) do
-            local value = header.fill(r)
-            if value ~= "" then
-                lines[#lines + 1] = http.line(header.name, value)
+            header.write(text:reset(), r)
+            if #text > 0 then
+                head.add(header.name, text)
             end
         end
-        request.headers = lines
+        request.head = head.finish()
         local answer, err = pdk.call(upstream, request)
         if answer and answer.status >= 300 and answer.status ~= 401 and answer.status ~= 403 then
             return nil, "it answered " .. answer.status .. " instead of 2xx, 401 or 403"
@@ -168,9 +191,8 @@ function _M.new(pdk)
     end
 
     local function check(rule, r)
-        local key = rule.read_key and rule.read_key(r)
-        key = key and pdk.sign(concat({ rule.cache.scope, rule.fill_target(r), key }, "\n"))
-        local result = key and cache.get(dict, key)
+        local key = rule.write_key and rule.write_key(text:reset(), r) and pdk.sign(text)
+        local result = key and answers:get(key, r.stamp)
         if result then
             return result
         end
@@ -181,7 +203,7 @@ function _M.new(pdk)
         end
         result = result_of(rule, answer)
         if key then
-            cache.set(dict, key, result, cache.lifetime(rule.cache.times, answer))
+            answers:set(key, result, cache.lifetime(rule.cache.times, answer))
         end
         return result
     end

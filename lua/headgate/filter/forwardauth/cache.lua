@@ -1,15 +1,22 @@
 --- Caches the responses of authentication servers for all workers. Keys are keyed hashes, so the
 -- dict holds no credentials. A full dict evicts the least recently used entries.
 local cjson = require "cjson.safe"
+local clear = require "table.clear"
+local ffi = require "ffi"
+local memory = require "headgate.pdk.memory"
 local template = require "headgate.pdk.template"
 
 local find, gmatch, lower, match = string.find, string.gmatch, string.lower, string.match
 local concat, min, sort = table.concat, math.min, table.sort
 
-local _M = {}
+--- The headers of an answer that lifetime() reads.
+local _M = { READS = { ["cache-control"] = true, ["set-cookie"] = true, vary = true } }
+local mt = { __index = _M }
 
 local NONE = {}
 local MAX_BYTES = 16 * 1024
+-- How long a worker uses an answer without looking at the dict again.
+local REMEMBER_SECONDS = 1
 
 -- Headers that differ among the requests of one client and identify nobody. Any other header may
 -- hold a credential.
@@ -30,27 +37,46 @@ for name in gmatch([[
     INCIDENTAL[name] = true
 end
 
---- "ab" and "c" differ from "a" and "bc".
-local function delimited(value)
-    return #value .. ":" .. value
-end
-
 -- What two requests must have in common besides their headers, whatever the key says. The query
 -- may hold a token.
-local circumstances = template.compile("${scheme}${http_host}${request_method}${args}"
-    .. "${remote_addr}${ssl_client_verify}${ssl_client_fingerprint}", nil, delimited)
+local CIRCUMSTANCES = {}
+for name in gmatch([[
+    scheme http_host request_method args remote_addr ssl_client_verify ssl_client_fingerprint
+]], "%S+") do
+    CIRCUMSTANCES[#CIRCUMSTANCES + 1] = template.writer("${" .. name .. "}")
+end
 
-local function headers_of()
-    local lines = {}
-    for name, values in pairs((ngx.req.get_headers(0))) do
+--- Write a part of a key, and then its length: "ab" and "c" differ from "a" and "bc".
+-- @treturn boolean it is not empty
+local function write_part(out, write, r)
+    local before = #out
+    write(out, r)
+    local length = #out - before
+    out:put(":", length)
+    return length > 0
+end
+
+-- For write_headers: the names; the position of the last header of each name; and for each
+-- position the one before it with the same name.
+local names, last, earlier = {}, {}, {}
+
+--- Write the headers sorted by name, because some clients shuffle them.
+local function write_headers(out, headers, n)
+    clear(names)
+    clear(last)
+    for i = 0, n - 1 do
+        local name = ffi.string(headers[i].key.data, headers[i].key.len)
         if not INCIDENTAL[name] then
-            values = type(values) == "table" and concat(values, "\n") or values
-            lines[#lines + 1] = delimited(name) .. delimited(values)
+            names[#names + 1], earlier[i + 1], last[name] = name, last[name] or 0, i + 1
         end
     end
-    sort(lines)
-    local text = concat(lines)
-    return text
+    sort(names)
+    for _, name in ipairs(names) do
+        local at = last[name]
+        local value = headers[at - 1].value
+        out:put(name, ":", #name):putcdata(value.data, value.len):put(":", value.len)
+        last[name] = earlier[at]
+    end
 end
 
 --- Does a variable say who asks, as opposed to what for or from where?
@@ -60,26 +86,29 @@ local function identifies(name)
         or find(name, "^ssl_client_") and name ~= "ssl_client_verify"
 end
 
---- Make the function that gives the key of a request. Only requests with the same credentials get
+--- Make the function that writes the key of a request. Only requests with the same credentials get
 -- the same key; the template can only divide them further. Other paths share it only if the
--- template names a credential, and not the path. The function gives nil if the request has none of
--- the credentials that the template names.
--- @tparam string text a template
-function _M.key_reader(text)
-    local credentials, identified = {}, false
-    for name in gmatch(text, "%${([%w_]+)}") do
-        credentials[name] = identifies(name) or nil
+-- template names a credential, and not the path.
+-- @tparam table settings key: the template; scope: a hash that also covers its literal text
+-- @tparam function write_target of template.writer
+-- @treturn function function(buffer, r) gives false if the request has none of the credentials that
+--   the template names
+function _M.key_writer(settings, write_target)
+    local parts, credentials = { write_target, unpack(CIRCUMSTANCES) }, {}
+    for name in gmatch(settings.key, "%${([%w_]+)}") do
+        parts[#parts + 1] = template.writer("${" .. name .. "}")
+        credentials[#parts] = identifies(name) or nil
     end
     local anonymous = next(credentials) == nil
-    local fill = template.compile(anonymous and text .. "${request_uri}" or text, nil,
-        function(value, name)
-            identified = identified or credentials[name] and value ~= ""
-            return delimited(value)
-        end)
-    return function(r)
-        identified = anonymous
-        local key = fill(r)
-        return identified and key .. circumstances(r) .. headers_of() or nil
+    parts[#parts + 1] = anonymous and template.writer("${request_uri}") or nil
+    return function(out, r)
+        local identified = anonymous
+        out:put(settings.scope, " ")
+        for i = 1, #parts do
+            identified = write_part(out, parts[i], r) and credentials[i] or identified
+        end
+        write_headers(out, r.header_list())
+        return identified
     end
 end
 
@@ -108,17 +137,33 @@ function _M.lifetime(times, answer)
     return 0
 end
 
---- @treturn table|nil the result
-function _M.get(dict, key)
-    local text = dict:get(key)
-    return text and cjson.decode(text)
+--- @tparam table dict shared
+-- @tparam function now gives monotonic seconds
+function _M.new(dict, now)
+    return setmetatable({ dict = dict, recent = memory.new(now) }, mt)
+end
+
+--- @treturn table|nil the result. Requests share it, so it must not be changed
+function _M:get(key, stamp)
+    local result = self.recent:get(key, stamp)
+    if result then
+        return result
+    end
+    -- The time is read first: that of a later answer must not prolong this one.
+    local seconds = self.dict:ttl(key)
+    local text = seconds and self.dict:get(key)
+    result = text and cjson.decode(text)
+    if result then
+        self.recent:set(key, stamp, result, min(seconds, REMEMBER_SECONDS), #text)
+    end
+    return result
 end
 
 --- Keep a result, if there is room.
-function _M.set(dict, key, result, seconds)
+function _M:set(key, result, seconds)
     local text = seconds > 0 and cjson.encode(result)
     if text and #text <= MAX_BYTES then
-        dict:set(key, text, seconds)
+        self.dict:set(key, text, seconds)
     end
 end
 

@@ -27,7 +27,7 @@ end
 --- A server may not change how a message is framed, nor where it goes.
 local function allowed(edit)
     local key = edit[2]:lower()
-    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.NOT_PASSED[key]
+    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.head.NOT_PASSED[key]
         and key ~= "cdn-loop"
 end
 

@@ -1,17 +1,76 @@
 local run = require "spec.support.filter"
+local senders = require "headgate.filter.mirror.senders"
 
 describe("mirror", function()
     local function ask(endpoints)
-        return run({ mirror = { upstream = "copy", namespace = "n", target = "/m${request_uri}" } },
-            { objects = { copy = { count = endpoints } }, answer = {} })
+        local mirror = {
+            upstream = "copy", namespace = "n", host = "copy.test", target = "/m${request_uri}",
+        }
+        return run({ mirror = mirror }, {
+            objects = { copy = { count = endpoints } }, answer = {},
+            sent = { ["x-real-ip"] = "forged", cookie = "a=1" },
+        })
     end
 
     it("sends a copy", function()
-        assert.equal("/m/a/b", ask(1).calls[1].target)
+        assert.matches("^GET /m/a/b HTTP/1.1\r\nHost: copy.test\r\ncookie: a=1\r\nX%-Real%-IP: 192",
+            table.concat(ask(1).calls[1].head))
     end)
 
     it("does not affect the request when the copy is lost", function()
         local seen = ask(0)
         assert.same({ "main", {} }, { seen.backend, seen.calls })
+    end)
+end)
+
+describe("the senders of copies", function()
+    local pool, timers, done, posted
+    before_each(function()
+        timers, done, posted = {}, {}, 0
+        local wake = { wait = coroutine.yield, post = function(_, n) posted = posted + n end }
+        pool = senders.new({
+            run = function(job) done[#done + 1] = job[1] end,
+            semaphore = { new = function() return wake end },
+            timer = function(_, f, self, job)
+                timers[#timers + 1] = coroutine.create(function() f(false, self, job) end)
+                return true
+            end,
+        })
+    end)
+
+    --- @treturn boolean the timer has ended
+    local function resume(i, woken)
+        assert(coroutine.resume(timers[i], woken))
+        return coroutine.status(timers[i]) == "dead"
+    end
+
+    it("get a new timer unless one waits, and end when they are idle", function()
+        pool:start({ "a" })
+        pool:start({ "b" })
+        resume(1)
+        resume(2)
+        for _, name in ipairs({ "c", "d", "e" }) do
+            pool:start({ name })
+        end
+        assert.same({ 3, 2 }, { #timers, posted })
+        assert.same({ false, false, false }, { resume(2, true), resume(1, true), resume(3) })
+        assert.same({ true, true, true }, { resume(1), resume(2), resume(3) })
+        assert.same({ "a", "b", "c", "d", "e" }, done)
+    end)
+
+    it("lose no job that comes just as a wait times out", function()
+        pool:start({ "a" })
+        resume(1)
+        pool:start({ "b" })
+        assert.same({ false, false, true }, { resume(1), resume(1, true), resume(1) })
+        assert.same({ "a", "b" }, done)
+    end)
+
+    it("end after 200 jobs", function()
+        for i = 1, 1000 do
+            pool:start({ i })
+            resume(#timers, true)
+        end
+        assert.same({ 5, 1000 }, { #timers, #done })
     end)
 end)

@@ -1,11 +1,13 @@
 --- Sends a copy of each request to another server (mirror.Filter). A timer sends it, not a
 -- subrequest, so neither the request nor the next one on its connection waits for the mirror.
+local buffer = require "string.buffer"
 local headers = require "headgate.pdk.headers"
 local http = require "headgate.pdk.http"
+local senders = require "headgate.filter.mirror.senders"
 local target = require "headgate.pdk.target"
 local template = require "headgate.pdk.template"
 
-local line = http.line
+local head = http.head
 
 local _M = {}
 
@@ -14,19 +16,19 @@ local SECONDS = 10
 -- copy takes one of the worker's 256 timers, and keeps its body in memory or on disk.
 local MAX_COPIES, MAX_BYTES = 128, 64 * 1024 * 1024
 local CHUNK = 64 * 1024
-local KEEPALIVE = { size = 32, requests = 1000, seconds = 4 }
+local KEEPALIVE = { size = MAX_COPIES, requests = 1000, seconds = 4 }
 -- A streamed body of known length is read ahead up to this size.
 local READ_AHEAD = 1024 * 1024
 -- How long the message of a gRPC call may take to follow its headers.
 local GRACE_SECONDS = 0.002
-local NONE = {}
+local WANTED = http.wanted()
 local LOG_SECONDS = 10
 -- The gateway writes these itself.
-local REPLACED = {
+local DROPPED = head.names(head.NOT_PASSED, {
     ["cdn-loop"] = true, ["x-forwarded-for"] = true, ["x-forwarded-host"] = true,
     ["x-forwarded-port"] = true, ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
     ["x-real-ip"] = true, ["x-request-id"] = true, ["x-scheme"] = true,
-}
+})
 
 --- Count the copies that are under way.
 -- @treturn function take(namespace, bytes) reports whether there is room for one more
@@ -52,6 +54,7 @@ end
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local take, release = new_budget()
+    local asked = buffer.new()
 
     --- End a copy. err says why it was lost.
     local function finish(conf, copy, err)
@@ -68,12 +71,17 @@ function _M.new(pdk)
         end
     end
 
-    local function deliver(_, conf, upstream, copy)
-        local ok, answer, err = pcall(pdk.call, upstream, copy)
+    local function deliver(copy)
+        local conf = copy.conf
+        local ok, answer, err = pcall(pdk.call, copy.upstream, copy)
         release(conf.namespace, copy.length or 0)
         finish(conf, copy, ok and err or not ok and answer
             or copy.through and answer.status == 502 and "nginx cannot pass them on")
     end
+
+    local pool = senders.new({
+        run = deliver, timer = ngx.timer.at, semaphore = require "ngx.semaphore",
+    })
 
     local function start(conf, r, copy)
         local upstream = r:upstream(conf.upstream)
@@ -83,7 +91,8 @@ function _M.new(pdk)
         if not take(conf.namespace, copy.length or 0) then
             return finish(conf, copy, "too many copies or bytes are under way")
         end
-        local ok, err = ngx.timer.at(0, deliver, conf, upstream, copy)
+        copy.conf, copy.upstream = conf, upstream
+        local ok, err = pool:start(copy)
         if not ok then
             release(conf.namespace, copy.length or 0)
             finish(conf, copy, err)
@@ -106,24 +115,28 @@ function _M.new(pdk)
         copy.body = function() return file:read(CHUNK) end
     end
 
-    local function headers_of(r)
-        local lines = http.passed_on(ngx.req.get_headers(0, true), REPLACED)
-        local n, client = #lines, get("remote_addr")
-        lines[n + 1], lines[n + 2] = line("X-Real-IP", client), line("X-Forwarded-For", client)
+    local function head_of(conf, r, method)
+        conf.write_target(asked:reset(), r)
+        head.begin(method, asked, conf.host)
+        head.pass_on(DROPPED, r.header_list(true))
+        local client = get("remote_addr")
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
-        lines[n + 3] = line("X-Forwarded-Host", host or "")
-        lines[n + 4] = line("X-Forwarded-Proto", r:scheme())
-        lines[n + 5] = line("X-Request-ID", get("headgate_request_id"))
-        lines[n + 6] = line("CDN-Loop", get("hg_loop"))
-        return lines
+        head.add("X-Real-IP", client)
+        head.add("X-Forwarded-For", client)
+        head.add("X-Forwarded-Host", host or "")
+        head.add("X-Forwarded-Proto", r:scheme())
+        head.add("CDN-Loop", get("hg_loop"))
+        head.add("X-Request-ID", get("headgate_request_id"))
+        return head.finish()
     end
 
     local function copy_for(conf, r)
         local method = ngx.req.get_method()
         if not conf.to then
             return {
-                method = method, target = conf.target_of(r), host = conf.host, tls = conf.tls,
-                headers = headers_of(r), timeout = SECONDS, keepalive = KEEPALIVE,
+                method = method, host = conf.host, head = head_of(conf, r, method), tls = conf.tls,
+                timeout = SECONDS, keepalive = KEEPALIVE, wanted = WANTED,
+                streamed = false, conf = false, upstream = false, -- so that the table need not grow
             }
         end
         headers.apply(r, conf.after)
@@ -173,7 +186,10 @@ function _M.new(pdk)
     --- Start the copies that have waited. nginx keeps a streamed body only if it was complete
     -- when the request went to the peer.
     local function catch_up(_, r)
-        local waiting = r.mirror or NONE
+        local waiting = r.mirror
+        if not waiting then
+            return
+        end
         r.mirror = nil
         for conf, copy in pairs(waiting) do
             if copy.streamed then
@@ -190,7 +206,7 @@ function _M.new(pdk)
     end
 
     local function build(conf)
-        conf.target_of, conf.copies = template.compile(conf.target), conf.copies or { conf }
+        conf.write_target, conf.copies = template.writer(conf.target), conf.copies or { conf }
         for _, each in ipairs(conf.copies) do
             each.upstream = each.upstream or each.to.upstream
             each.namespace, each.body, each.lost, each.next_log = conf.namespace, conf.body, 0, 0

@@ -1,0 +1,71 @@
+local buffer = require "string.buffer"
+local fixture = require "spec.support.fixture"
+local head = require "headgate.upstream.call_head"
+
+describe("the head of a request", function()
+    local DROPPED = head.names(head.NOT_PASSED, { ["x-own"] = true })
+
+    local function finish()
+        local pieces = head.finish()
+        for _, piece in ipairs(pieces) do
+            assert(#piece < 128, "LuaJIT does not hash this piece whole")
+        end
+        return table.concat(pieces)
+    end
+
+    it("keeps the order and spelling of the client's headers, and leaves out some", function()
+        head.begin("GET", "?a b", "a.test")
+        head.pass_on(DROPPED, fixture.header_list({
+            { "cOOkie", "a=1" }, { "X-OWN", "forged" }, { "Content-Length", "7" }, { "X-Owl", "" },
+            { "Cookie", "b=2" },
+        }))
+        head.add("X-Own", "a\r\nB: c")
+        assert.equal("GET /?a%20b HTTP/1.1\r\nHost: a.test\r\ncOOkie: a=1\r\nX-Owl: \r\n"
+            .. "Cookie: b=2\r\nX-Own: a%0D%0AB: c\r\n", finish())
+    end)
+
+    it("holds nothing of a head that was not finished", function()
+        head.begin("GET", "/secret", "a.test")
+        head.begin("PUT", "", "b.test")
+        assert.equal("PUT / HTTP/1.1\r\nHost: b.test\r\n", finish())
+    end)
+
+    it("gets no further line or word from any input", function()
+        math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
+        local random = math.random
+        local BITS = { "\r", "\n", "\r\n", "\r\n\r\n", "\0", " ", "\t", "#", ":", "/", "\127" }
+        local function draw()
+            local text = ""
+            for _ = 1, random(0, 4) do
+                local kind = random(5)
+                text = text .. (kind == 1 and BITS[random(#BITS)]
+                    or kind == 2 and string.char(random(0, 255)) or ("a"):rep(random(90)))
+            end
+            return text
+        end
+        local function either_type(text)
+            return random(2) == 1 and text or buffer.new():put(text)
+        end
+        local function encoded(text, class)
+            return (text:gsub(class, function(c) return ("%%%02X"):format(c:byte()) end))
+        end
+        local function line(name, value)
+            return encoded(name .. ": " .. value, "[%z\r\n]") .. "\r\n"
+        end
+        for _ = 1, tonumber(os.getenv("LUA_ROUNDS") or 3000) do
+            local method, target, host, name, value = draw(), draw(), draw(), draw(), draw()
+            local want = encoded(method, "[%z\1-\32\127#]") .. " "
+                .. encoded(target:gsub("^/?", "/", 1), "[%z\1-\32\127#]") .. " HTTP/1.1\r\n"
+                .. line("Host", host)
+            local sent = {}
+            for i = 1, random(0, 4) do
+                sent[i] = { draw(), draw() }
+                want = want .. line(sent[i][1], sent[i][2])
+            end
+            head.begin(method, either_type(target), host)
+            head.pass_on(DROPPED, fixture.header_list(sent))
+            head.add(name, either_type(value))
+            assert.equal(want .. line(name, value), finish())
+        end
+    end)
+end)
