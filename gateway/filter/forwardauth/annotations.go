@@ -132,7 +132,7 @@ func Annotations() []annotations.Annotation {
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.AlwaysSetCookie = on }),
 	}, {
 		Name: "auth-keepalive", Doc: "How many idle connections a worker keeps to each endpoint of auth-url. 0, the default of ingress-nginx, keeps none.",
-		Values: annotations.NumberValues(0, mostIdle), Default: "32", Example: "64", Risk: annotations.Low, Lenient: true,
+		Values: annotations.NumberValues(0, mostIdle), Default: "128", Example: "64", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Number(0, mostIdle, func(v *settings, n int) { v.Keepalive[idleConnections] = int64(n) }),
 	}, {
 		Name: "auth-keepalive-requests", Doc: "How many requests are sent over one connection to auth-url.",
@@ -162,7 +162,7 @@ func Annotations() []annotations.Annotation {
 	for i := range list {
 		list[i].Needs = authURLName
 	}
-	usual := settings{Server: Server{Method: "GET", Keepalive: [3]int64{32, 1000, 60_000}}, RedirectParam: "rd"}
+	usual := settings{Server: Server{Method: "GET", Keepalive: [3]int64{128, 1000, 60_000}}, RedirectParam: "rd"}
 	return annotations.Family(usual, append(list, []annotations.Of[settings]{{
 		Name: authURLName,
 		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, 401 and 403 go to the client, " +

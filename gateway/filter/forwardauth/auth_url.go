@@ -121,7 +121,7 @@ func (s Server) Describe() filter.Settings {
 		Derived("headers for auth_request_set", strings.Join(s.Kept, ", ")).
 		Add("auth-signin", string(s.SignIn), "").
 		Add("auth-always-set-cookie", filter.Either(s.AlwaysSetCookie, "true", "false"), "false").
-		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "32").
+		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "128").
 		Add("auth-keepalive-requests", filter.Number(s.Keepalive[requestsEach], "1000"), "1000").
 		Add("auth-keepalive-timeout", filter.Milliseconds(cmp.Or(s.Keepalive[idleMs], 60_000)), "60s").
 		Add("auth-cache-key", string(s.Cache.Key), "").
