@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// authServer answers as the client's headers say: "Verdict" is the status (401 without it) or "hang", each "Reply" a header, and "Raw"
-// a whole answer with "|" for the ends of lines.
+// authServer answers as the client's headers say: "Verdict" is the status (401 without it) or "hang", each "Reply" a header, each "Large"
+// the name of one with 16 KiB, and "Raw" a whole answer with "|" for the ends of lines.
 type authServer struct {
 	*httptest.Server
 	asked atomic.Int64
@@ -47,6 +47,9 @@ func (s *authServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, line := range r.Header.Values("Reply") {
 		name, value, _ := strings.Cut(line, ": ")
 		w.Header().Add(name, value)
+	}
+	for _, name := range r.Header.Values("Large") {
+		w.Header().Add(name, strings.Repeat("x", 16<<10))
 	}
 	w.WriteHeader(status)
 	_, _ = fmt.Fprint(w, "not for the client")

@@ -20,6 +20,7 @@ func TestExternalAuth(t *testing.T) {
 		"A05 sign-in and cookies": authSignIn, "A06 headers": authHeaders, "A07 request": authRequest, "A11 failures": authFailures,
 		"cache": authCache, "connections": authConnections, "names": authNames, "documented setups": authProducts, "with passwords": authWithPasswords,
 		"with a canary": authWithCanary, "A04 with filters": authWithFilters, "explain": authExplained,
+		"long values": authLongValues, "end of cached answers": authCacheEnds,
 	})
 }
 
@@ -68,6 +69,35 @@ func authRequest(g *gateway, s *authServer) {
 	if r = s.last.Load(); r.Method != http.MethodPost || r.URL.Query().Get("group") != "admin" {
 		g.t.Errorf("the server got %s %s", r.Method, r.RequestURI)
 	}
+}
+
+// After a login with OIDC, cookies and tokens take many KiB.
+func authLongValues(g *gateway, s *authServer) {
+	g.applyAuth(protected("h", "auth-url", authURL, "auth-response-headers", "Token"))
+	path, cookie, large := "/"+strings.Repeat("p", 3000), "a="+strings.Repeat("c", 4000), strings.Repeat("x", 16<<10)
+	for range 3 { // also over a kept connection
+		a := g.wants("http://h.test"+path, "200 echo", signedIn, "Cookie: "+cookie, "Large: Set-Cookie", "Large: Token")
+		g.carries(s.last.Load().Header, "Cookie", cookie, "X-Original-URL", "http://h.test"+path)
+		g.carries(a.header, "Set-Cookie", large)
+		g.carries(a.echoed.Header, "Token", large)
+	}
+}
+
+// A worker that remembers an answer does not keep it beyond an edit, or beyond its time.
+func authCacheEnds(g *gateway, s *authServer) {
+	ann := request{url: "http://h.test/", header: []string{signedIn}}
+	for _, duration := range []string{"200 1h", "200 1s"} {
+		g.applyAuth(protected("h", "auth-url", authURL, "auth-cache-key", "$http_verdict", "auth-cache-duration", duration))
+		g.asksServer(s, 1, ann)
+		for range 10 {
+			g.wants(ann.url, "200 echo", signedIn)
+		}
+	}
+	before := s.asked.Load()
+	g.await("the server is asked again", func() bool {
+		g.wants(ann.url, "200 echo", signedIn)
+		return s.asked.Load() > before
+	})
 }
 
 func authFailures(g *gateway, _ *authServer) {

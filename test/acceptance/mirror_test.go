@@ -76,6 +76,15 @@ func TestMirror(t *testing.T) {
 		originals.await(g, "/b", "POST", "b.test", "abc")
 		mirrored.await(g, "/copy/b", "POST", "other.test", "")
 	})
+	g.scene("senders that take one copy after another", func(*testing.T) {
+		target := func(i int) string { return fmt.Sprintf("/%s/%d", strings.Repeat("p", 300), i) }
+		for i := range 50 {
+			post("http://a.test"+target(i), target(i), 200)
+		}
+		for i := range 50 {
+			mirrored.await(g, target(i), "POST", name, target(i))
+		}
+	})
 	g.scene("bodies of unknown length", func(*testing.T) {
 		for target, http2 := range map[string]bool{"/chunked": false, "/http2": true} {
 			g.overTLS(tlsClient{http2: http2, body: io.MultiReader(strings.NewReader("abc"))}, "a.test"+target, 200)

@@ -24,6 +24,9 @@ func httpAuthz(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("welcome"))
 	case "no content":
 		w.WriteHeader(http.StatusNoContent)
+	case "new session":
+		w.Header().Set("Set-Cookie", strings.Repeat("x", 16<<10))
+		w.WriteHeader(http.StatusFound)
 	case "crash":
 		panic(http.ErrAbortHandler)
 	default:
@@ -60,6 +63,7 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		if hasHeaders(t, refused.header, "Location: https://login.test/", "Set-Cookie: a=1|b=2", "WWW-Authenticate: Negotiate|Bearer"); len(refused.body) != 50_000 {
 			t.Errorf("the refusal has %d bytes", len(refused.body))
 		}
+		hasHeaders(t, s.expect(as("new session", path, ""), "302").header, "Set-Cookie: "+strings.Repeat("x", 16<<10))
 		s.expect(as("no content", path, ""), "403")
 		s.expect(as("crash", path, ""), "500")
 	}

@@ -15,6 +15,8 @@ const (
 
 	office, guest, outsider = "127.0.0.2", "127.0.0.3", "127.0.0.4"
 	trustedProxy            = "127.0.0.9"
+
+	allRealms = "one.two.global" // the session of members
 )
 
 type credential string
@@ -90,10 +92,18 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 			aims = append(aims, o, o)
 		}
 	}
+	all, w.signedIn = w.signedIn, nil // they meet this step's edits
 	for range urlsPerStep {
-		q := w.drawURL(pick(w, aims...))
+		aim := pick(w, aims...)
+		q := w.drawURL(aim)
 		q.proxied = trustsProxy && w.oneIn(2)
-		all = append(all, w.people(q)...)
+		people := w.people(q)
+		if slices.ContainsFunc(aim.filters, func(f *filter) bool { return f.login }) {
+			// One connection leads to one worker. It shares the first result, remembers it the second time, and then answers from its memory.
+			signedIn := where(people, func(p request) bool { return p.session == allRealms })
+			all, w.signedIn = slices.Concat(all, signedIn, signedIn), append(w.signedIn, signedIn...)
+		}
+		all = append(all, people...)
 	}
 	if slices.Contains(w.kinds, httpRoute) {
 		host := "a." + w.domain
@@ -138,7 +148,7 @@ func (w *world) drawURL(o *object) request {
 func (w *world) people(q request) []request {
 	member := q
 	member.client, member.password, member.certificate = office, right, right
-	member.cookie, member.session = pick(w, "sess", "sess_0"), "one.two.global" // oauth2-proxy splits a large session into parts
+	member.cookie, member.session = pick(w, "sess", "sess_0"), allRealms // oauth2-proxy splits a large session into parts
 
 	signedOut := member
 	signedOut.session = pick(w, "", "", "expired")

@@ -86,6 +86,7 @@ type world struct {
 	inFolder   bool
 	objects    []*object
 	born, step int
+	signedIn   []request // those of the last step that workers may remember
 }
 
 func newWorld(seed uint64, number int, source sourceKind) *world {
