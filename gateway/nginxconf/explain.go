@@ -92,7 +92,7 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 			w.block(func() {
 				if p.PeerHost || p.Tuning.Headers {
 					c.headerDefaults(w, p)
-					requestHeaders(w, c.peerHeadersOf(p))
+					c.requestHeaders(w, c.peerHeadersOf(p))
 				}
 				if p.Steps {
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")

@@ -17,6 +17,9 @@ func forwardingHeaders() []name {
 // forwardingSwitches says what forwarding.lua removes, and whether anybody may send it.
 func (c conf) forwardingSwitches(w *writer) {
 	assignNames(w, "forwarding", forwardingHeaders())
+	if c.trusts() {
+		w.lines("trusts = true,")
+	}
 	if c.trusts() && c.settings.UseForwardedHeaders {
 		w.lines("trusts_headers = true,")
 	}

@@ -11,7 +11,10 @@ type header struct {
 }
 
 // peerHeaders are the headers that a peer gets over any protocol, as in ingress-nginx.
-func (c conf) peerHeaders() []header {
+func (c conf) peerHeaders() []header { return c.withGlobalHeaders(c.standardHeaders()) }
+
+// standardHeaders are the headers for a peer before the administrator's changes.
+func (c conf) standardHeaders() []header {
 	host, scheme, port := literal("$headgate_host"), literal("$scheme"), value(literal("$server_port"))
 	switch {
 	case c.trusts():
@@ -20,13 +23,13 @@ func (c conf) peerHeaders() []header {
 		// Constants save a lookup for each request.
 		scheme, port = schemeOf(c.listener.Scheme), c.clientPort(*c.listener)
 	}
-	return c.withGlobalHeaders([]header{
+	return []header{
 		{"Host", host},
 		{"X-Request-ID", literal("$headgate_request_id")}, {"X-Real-IP", literal("$remote_addr")}, {"X-Forwarded-For", literal("$remote_addr")},
 		{"X-Forwarded-Host", host}, {"X-Forwarded-Port", port}, {"X-Forwarded-Proto", scheme}, {"X-Forwarded-Scheme", scheme},
 		{"X-Scheme", scheme}, {"X-Original-Forwarded-For", literal("$http_x_forwarded_for")},
 		{"X-Original-Forwarded-Host", literal("$http_x_forwarded_host")}, {"Proxy", literal(`""`)},
-	})
+	}
 }
 
 // peerHeadersOf are those that a profile sends.
@@ -47,10 +50,30 @@ func (c conf) peerHeadersOf(p profile) []header {
 }
 
 // requestHeaders writes what the peer gets over HTTP/1.
-func requestHeaders(w *writer, headers []header) {
+func (c conf) requestHeaders(w *writer, headers []header) {
+	standard := c.standardHeaders()
+	joins := c.listener != nil && !c.trusts() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
 	headers = slices.Insert(headers, 1, header{"Upgrade", literal("$headgate_upgrade")},
 		header{"Connection", literal("$headgate_connection")})
+	if joins {
+		joinHeaders(headers[:len(standard)+2])
+	}
 	for _, h := range headers {
 		w.directive("proxy_set_header", h.name, h.value)
 	}
+}
+
+// joinHeaders moves the standard headers into the value of the first one, Host: nginx spends as much on each header that it writes
+// as Lua does on all of them. Those with variables come from $hg_head (http/request_head.lua). The emptied headers still remove the
+// client's, and cost nothing.
+func joinHeaders(standard []header) {
+	const none = literal(`""`)
+	lines := join{literal(`"$hg_head`)}
+	for i, h := range standard {
+		if h.value != none && h.value.appendTo(nil)[0] != '$' {
+			lines = append(lines, literal(`\r\n`), h.name, literal(": "), h.value)
+		}
+		standard[i].value = none
+	}
+	standard[0].value = append(lines, literal(`"`))
 }

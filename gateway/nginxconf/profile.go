@@ -160,7 +160,7 @@ func (c conf) proxied(w *writer, p profile) {
 		w.lines("proxy_http_version 1.0;")
 	}
 	if p.ownHeaders() {
-		requestHeaders(w, c.peerHeadersOf(p)) // a level that sets one header inherits none
+		c.requestHeaders(w, c.peerHeadersOf(p)) // a level that sets one header inherits none
 	}
 	buffering(w, "proxy", p)
 	c.requestBody(w, p)

@@ -37,7 +37,7 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	}
 	w.lines(refusedPage)
 	if !c.trusts() {
-		requestHeaders(w, slices.Concat(c.peerHeaders(), cleared()))
+		c.requestHeaders(w, slices.Concat(c.peerHeaders(), cleared()))
 	}
 	w.block(func() {
 		c.fullDisk(w, c.standard)

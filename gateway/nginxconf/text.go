@@ -19,7 +19,7 @@ func (c conf) text(generation name) []byte {
 		c.base(w)
 		c.tls(w)
 		c.maps(w)
-		requestHeaders(w, c.peerHeaders())
+		c.requestHeaders(w, c.peerHeaders())
 		w.lines("")
 		c.pools(w)
 		c.autoHTTP(w)

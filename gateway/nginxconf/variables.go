@@ -4,8 +4,7 @@ package nginxconf
 // sets are declared here and not by "set", which would run again, and reset them, in subrequests.
 func (c conf) maps(w *writer) {
 	w.lines(
-		`# Set by the router for the balancer and the log; the last map only makes them known to nginx. The two`,
-		`# that it sets for each request have short names: nginx hashes them letter by letter each time.`,
+		`# Set by the router for the balancer and the log. The last map only has nginx give an index to what Lua sets or reads.`,
 		`map "" $hg_pool { default 00_http; }`,
 		`map "" $headgate_upstream { default ""; }`,
 		`map "" $headgate_policy { default ""; }`,
@@ -15,12 +14,13 @@ func (c conf) maps(w *writer) {
 		`map "" $headgate_peer_host { default ""; }`,
 		`map "" $headgate_rate_after { default 0; }`,
 		`map "" $headgate_log { default 1; }`,
-		`# The router sets these two where it knows better.`,
+		`# The router sets these where it knows better.`,
 	)
 	c.hostMap(w)
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
-		`map "$hg_pool$headgate_upstream$headgate_policy$headgate_host$hg_id$headgate_cookie"`,
+		`map "" $hg_head { default $headgate_host; }`,
+		`map "$hg_pool$headgate_upstream$headgate_policy$hg_head$hg_id$headgate_cookie$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
 		`    $headgate_declared { default "$headgate_cookie_path$headgate_peer$headgate_peer_host$headgate_log$headgate_server_addr$content_length"; }`,
 		``,
 		`# HTTP/2 in the clear is no protocol to upgrade to (RFC 9113 section 3.1): behind such a tunnel, a`,

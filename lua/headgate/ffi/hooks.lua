@@ -14,7 +14,7 @@ return function(interface, exports)
     typedef headgate_connection connection;
     typedef headgate_peer peer;
     typedef intptr_t (*handler)(request *);
-    typedef struct { uintptr_t status, response_time, connect_time, header_time; } try_state;
+    typedef headgate_try try_state;
     typedef struct {
         handler reinit_request, process_header;
         void *others[4];

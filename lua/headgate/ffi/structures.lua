@@ -68,6 +68,8 @@ typedef struct {
     /* sndbuf since nginx 1.31.3; the log; hint and sid since 1.29.6; the flags */
     void *rest[5];
 } headgate_peer;
+/* ngx_http_upstream_state_t */
+typedef struct { uintptr_t status, response_time, connect_time, header_time; } headgate_try;
 /* ngx_http_request_t */
 struct headgate_request {
     uint32_t signature;

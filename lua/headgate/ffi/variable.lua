@@ -1,5 +1,5 @@
---- Reads variables of nginx in ways that LuaJIT compiles, and that do not hash a variable's name
--- again for each request, as ngx.var does.
+--- Reads and sets variables of nginx in ways that LuaJIT compiles, and that do not hash a
+-- variable's name again for each request, as ngx.var does.
 -- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts
 -- in it: after some attempts it is blacklisted, and with it whatever calls it (CPU per request 1.36
 -- times static nginx instead of 1.16). So no function of the hot path ends in a call of a built-in.
@@ -25,14 +25,14 @@ intptr_t ngx_atoi(unsigned char *line, size_t n);
 intptr_t ngx_atofp(unsigned char *line, size_t n, size_t point);
 ]])
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
-local LENGTH, CHANGES, NOT_FOUND = 0x0fffffff, 0x20000000, 0x40000000
+local LENGTH, VALID, CHANGES, NOT_FOUND = 0x0fffffff, 0x10000000, 0x20000000, 0x40000000
 
 -- $request_time and its like have as many.
 local DECIMALS = 3
 
 --- For layout.lua: is nginx's constant for "1" as declared?
 function _M.fits()
-    local value, VALID = ffi.C.ngx_http_variable_true_value, 0x10000000
+    local value = ffi.C.ngx_http_variable_true_value
     return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1"
 end
 
@@ -61,14 +61,16 @@ end
 
 --- Read variables from nginx itself. The first read of each name is compared with that of ngx.var:
 -- in an nginx whose values look otherwise, that one is used for ever.
--- @tparam table o var: ngx.var; get_request: of resty.core.base; nginx: its functions (ffi.C)
+-- @tparam table o var: ngx.var; get_request: of resty.core.base; nginx: its functions (ffi.C);
+--   allocate: see request_fields.lua
 -- @treturn table functions of the name of a variable, in lower case: get gives the value, or nil;
 --   whole a whole number, seconds those of a time like "0.012", both nil when it holds none; filled
 --   reports whether it holds anything; and body, which takes no name. A number is read without
 --   making a string of Lua: to intern and collect those that differ from request to request costs
 --   more than all else that counts one. Nor does append(buffer, name, most) make one: it adds
---   the value to a string.buffer, unless it has more bytes than that. After distrust(), all
---   of them use ngx.var.
+--   the value to a string.buffer, unless it has more bytes than that. set(name, value) takes a
+--   string or a string.buffer, for a variable that ngx.var could set. After distrust(), all of
+--   them use ngx.var.
 function _M.open(o)
     local var, get_request, C = o.var, o.get_request, o.nginx
     -- The keys of names keep the strings alive that the C structures point to.
@@ -183,6 +185,22 @@ function _M.open(o)
         end
     end
 
+    --- The place of the value is found from that of $request_uri: to ask for it would compute the
+    -- value that is about to be replaced.
+    local function set(text, value)
+        local name = names[text] or meet(text)
+        local known = names.request_uri or meet("request_uri")
+        local length = #value
+        local data = alike and name.index >= 0 and known.index >= 0 and o.allocate(length)
+        if not data then
+            var[text] = tostring(value)
+            return
+        end
+        ffi.copy(data, value, length)
+        local place = read_value(known) + (name.index - known.index)
+        place.bits, place.data = VALID + length, data
+    end
+
     --- The length of the body of the request: 0 where there is none, -1 where only its end will
     -- tell. nginx marks that in $content_length, if nginx.conf uses it: the value may change.
     local function body()
@@ -220,7 +238,7 @@ function _M.open(o)
     return {
         distrust = function() alike = false end,
         get = get, whole = whole, seconds = seconds, filled = filled, append = append, body = body,
-        path = path,
+        path = path, set = set,
     }
 end
 

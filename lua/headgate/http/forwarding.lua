@@ -2,6 +2,7 @@
 -- nginx.conf removes the listed names itself, except where a location has its own headers or some
 -- clients are trusted. It cannot remove headers by prefix.
 local ffi = require "ffi"
+local matters = require("headgate.http.request_head").matters
 
 local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
@@ -19,6 +20,7 @@ local REPLACED = {
     ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
 }
 local X, S = byte("xs", 1, 2)
+local LETTERS = 256
 
 --- Rule out the usual headers of browsers without making a Lua string of their names.
 local function may_have_prefix(key)
@@ -70,26 +72,29 @@ local function remember(r, name, value)
 end
 
 --- @tparam table o names: the listed headers in lower case; get: reads variables of
---   nginx; clear: ngx.req.clear_header; list: see header_list.lua
+--   nginx; clear: ngx.req.clear_header; list: see header_list.lua; trusts: some proxy is trusted
 -- @treturn function function(prefixes_only, r) for the current request. prefixes_only: nobody is
 --   trusted, and nginx.conf removes the listed names. r, if given, gets the values in r.removed,
---   by name in lower case
+--   by name in lower case. It gives true only if the request is usual: see request_head.lua
 function _M.new(o)
     local get, clear, list = o.get, o.clear, o.list
-    local listed = {}
+    -- A shape is the length and first letter of a name. It rules out most others without a string.
+    local listed, shapes = {}, {}
     for _, name in ipairs(o.names) do
-        listed[name] = true
+        listed[name], shapes[#name * LETTERS + byte(name)] = true, true
     end
 
     return function(prefixes_only, r)
-        if not prefixes_only and get("headgate_trusted") == "1" then
-            return
+        if o.trusts and not prefixes_only and get("headgate_trusted") == "1" then
+            return false
         end
         local headers, n = list()
+        local usual = true
         for i = 0, n - 1 do
             local key = headers[i].key
+            usual = usual and not matters(key)
             local suspect = may_have_prefix(key)
-            if suspect or not prefixes_only then
+            if suspect or not prefixes_only and shapes[key.len * LETTERS + key.data[0]] then
                 local name = ffi_string(key.data, key.len)
                 if listed[name] or suspect and has_prefix(name) then
                     if r then
@@ -99,6 +104,7 @@ function _M.new(o)
                 end
             end
         end
+        return usual
     end
 end
 

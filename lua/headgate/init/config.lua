@@ -18,7 +18,8 @@ local _M = {
     request_rules = false, odd_headers = false, route_variables = false, -- see global_rules.lua
     reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
-    trusts_headers = false, -- there are such proxies
+    trusts = false, -- some proxy in front is trusted
+    trusts_headers = false, -- and may send those headers
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
     error_queue = nil, -- see error_log.lua
     passthrough = nil, -- the socket of the stream process: see passthrough.lua

@@ -53,6 +53,8 @@ local random = require "headgate.ffi.random"
 local regex_time = require "headgate.route.regex_time"
 local report = require "headgate.control.report"
 local request = require "headgate.route.request"
+local request_fields = require "headgate.ffi.request_fields"
+local request_head = require "headgate.http.request_head"
 local request_id = require "headgate.telemetry.request_id"
 local reserved = require "headgate.route.protection.reserved"
 local response_lines = require "headgate.ffi.response_lines"
@@ -157,6 +159,7 @@ local _M = { report = own_report, state = view }
 
 local variables = variable.open({
     var = ngx.var, get_request = base.get_request, nginx = ffi.C,
+    allocate = request_fields.allocate,
 })
 local get = variables.get
 
@@ -182,7 +185,7 @@ end
 
 local own_router = new_router(hosts)
 
-local own_ids = request_id.new({ get_request = base.get_request, nginx = ffi.C })
+local own_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
 --- The status of the answer, as ngx.status gives it, read as variable.lua reads.
 local function status_now()
@@ -221,7 +224,7 @@ end
 
 local own_metrics = metrics.new({
     dict = ngx.shared.headgate_metrics, get = get, now = ngx.now,
-    numbers = variables, handover = handed,
+    numbers = variables, fields = request_fields, handover = handed,
     age = request_age, peers = own_peers, exists = has_route,
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = pause,
@@ -239,6 +242,7 @@ local tracer = config.tracing and tracing.new({
 
 local distrust = forwarding.new({
     names = config.forwarding, get = get, clear = ngx.req.clear_header, list = headers.list,
+    trusts = config.trusts,
 })
 
 local own_bodies = config.body_space and bodies.new({
@@ -303,7 +307,7 @@ local function new_route(o)
         logged = config.access_log, hsts = config.hsts, distrust = distrust,
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
         own_headers = config.own_headers, sent = o.sent, filters = own_filters, note = o.note,
-        trace = o.trace, hang_up = o.hang_up,
+        trace = o.trace, hang_up = o.hang_up, set = variables.set, head = o.head,
         path = variables.path, loose = config.loose_paths, ambiguous = o.ambiguous,
         ambiguity = ambiguity.new({
             router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
@@ -318,6 +322,7 @@ _M.route = last_request.around(new_route({
     upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin,
+    head = not config.trusts and request_head.new(variables, headers.list),
 }), { get = get, counters = own_counters, load = config.load })
 
 --- The same where nginx cannot tell HTTP/2 from HTTP/1.1, and rewrite_by_lua of its preface.

@@ -158,6 +158,7 @@ function _M.new(o)
         if plan.send then
             plan.send(r)
         end
+        phase.write_head(nil, r) -- filters may have added headers
     end
 
     function self.header()

@@ -50,20 +50,21 @@ end
 -- @tparam table o ngx: nginx's table; state, router, upstreams, settings: of this worker; profiles:
 --   set of the profiles that nginx.conf holds; clients: lists of addresses; report; random;
 --   peers: see peers.lua, nil for requests that must not count; metrics: see metrics.lua, nil to
---   count nothing; get: reads variables of nginx; handover: see handover.lua; identify: function()
+--   count nothing; get, set: see variable.lua; handover: see handover.lua; identify: function()
 --   gives the request its ID; logged: the access log is on; hsts: hosts with TLS get
 --   Strict-Transport-Security; distrust: see forwarding.lua; body: see variable.lua; bodies: see
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, gets the targets that nginx does not write itself;
 --   filters: see filters.lua; note, ambiguous: see explain.lua, nil for requests of clients;
 --   trace: begin of tracing.lua, or nil; hang_up: function() closes the
---   connection; path: see variable.lua; ambiguity: see ambiguity.lua; loose: guardLoosePaths
+--   connection; head: see request_head.lua, nil where nginx.conf has no use for it; path: see
+--   variable.lua; ambiguity: see ambiguity.lua; loose: guardLoosePaths
 -- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
 function _M.new(o)
     local ngx, var = o.ngx, o.ngx.var
-    local get, handover, identify = o.get, o.handover, o.identify
+    local get, set, handover, identify = o.get, o.set, o.handover, o.identify
     local state, router, upstreams, hsts = o.state, o.router, o.upstreams, o.hsts
-    local misdirected = o.misdirected
+    local misdirected, write_head = o.misdirected, o.head or function() end
     local distrust, body_length, bodies = o.distrust, o.body, o.bodies
     local trace, read_path, loose = o.trace, o.path, o.loose
     local serve
@@ -211,18 +212,12 @@ function _M.new(o)
 
     --- @tparam string|nil target of the request to the peer, where nginx would write another one
     local function hand_over(route, upstream, id, target, r)
-        if o.metrics and not handover.upstream() then
-            o.metrics:opened()
-        end
         handover.give(id)
-        if not r then
-            identify()
-        end
         if o.logged then
-            var.headgate_upstream = id
+            set("headgate_upstream", id)
         end
         if route.policy then
-            var.headgate_policy = route.policy
+            set("headgate_policy", route.policy)
             upstream.runtime.policies = true
         end
         if route.cookiePath then
@@ -233,7 +228,7 @@ function _M.new(o)
         end
         local profile = route.profile
         if r or not profile then
-            var.hg_pool = with(pool_for(upstream, route.pool), target)
+            set("hg_pool", with(pool_for(upstream, route.pool), target))
             return
         end
         -- A profile may be missing between a reload and the push that follows it: the default one
@@ -242,10 +237,10 @@ function _M.new(o)
             if route.pool then
                 return answer(503)
             end
-            var.hg_pool = with(upstream.pool, target)
+            set("hg_pool", with(upstream.pool, target))
             return
         end
-        var.hg_pool = with(pool_for(upstream, route.pool), target)
+        set("hg_pool", with(pool_for(upstream, route.pool), target))
         return ngx.exec("@" .. profile)
     end
 
@@ -290,8 +285,14 @@ function _M.new(o)
         end
         local target = route.rewrite and not (r and r.keeps_path)
             and rewritten(route, captures, path) or nil
+        local usual = r and r.usual
         if not r then
-            distrust(scheme ~= "forwarded" and not o.own_headers[route.profile or ""])
+            usual = distrust(scheme ~= "forwarded" and not o.own_headers[route.profile or ""])
+            identify()
+            write_head(usual)
+        end
+        if o.metrics and not usual and not handover.upstream() then
+            o.metrics:opened()
         end
         return hand_over(route, upstream, id, target, r)
     end
@@ -332,13 +333,14 @@ function _M.new(o)
     local phase = {
         ngx = ngx, get = get, clients = o.clients, note = o.note, ambiguous = ambiguous,
         answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
-        divert = divert,
+        divert = divert, write_head = write_head,
     }
 
     local function new_request(host, route, captures, path, scheme, stamp)
         return {
             host = host, route = route, captures = captures, path = path, listener = scheme,
             stamp = stamp, phase = phase, explaining = o.note ~= nil,
+            usual = false, runner = false, -- with these, the table has room for those of filters
         }
     end
 
@@ -349,7 +351,7 @@ function _M.new(o)
             return answer(503)
         end
         identify()
-        distrust(false, (doubtful or route.steps.rules) and r)
+        r.usual = distrust(false, (doubtful or route.steps.rules) and r)
         if doubtful then
             o.ambiguity.judge(r) -- before a filter changes the request
         end
@@ -379,7 +381,7 @@ function _M.new(o)
             return answer(421)
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
-            var.headgate_secure = "1"
+            set("headgate_secure", "1")
         end
         local path, plain = read_path()
         local route, captures, err = router:match(host, path)

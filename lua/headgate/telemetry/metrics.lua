@@ -116,16 +116,18 @@ end
 
 --- The worker sets pid when it starts.
 -- @tparam table o dict; get: reads variables of nginx; numbers: see variable.lua; handover: see
---   handover.lua; now: the time of day; age: function() seconds since the current request began;
+--   handover.lua; fields: see request_fields.lua;
+--   now: the time of day; age: function() seconds since the current request began;
 --   yield; peers: see peers.lua, or nil; exists: function(label) reports whether its route or
 --   upstream is still pushed; traffic: see traffic.lua, or nil
 function _M.new(o)
     return setmetatable({
         dict = o.dict, get = o.get, whole = o.numbers.whole, seconds = o.numbers.seconds,
         filled = o.numbers.filled, handover = o.handover, now = o.now, age = o.age,
+        bytes_sent = o.fields.bytes_sent, response_time = o.fields.response_time,
         yield = o.yield, peers = o.peers, exists = o.exists, traffic = o.traffic,
         entries = {}, idle = {}, changed = {}, count_changed = 0, spare = {},
-        open = 0, flushes = 0, leaving = false,
+        open = 0, upgraded = {}, flushes = 0, leaving = false,
     }, mt)
 end
 
@@ -186,20 +188,21 @@ end
 --- The time that the last peer took. Where several were tried, the variable has a list ("0.001,
 -- 0.002 : 0.003").
 local function last_time(self)
-    local t = self.seconds("upstream_response_time")
+    local t = self.response_time() or self.seconds("upstream_response_time")
     return t or tonumber(match(self.get("upstream_response_time") or "", "([%d.]+)%s*$") or "")
 end
 
 --- A request goes to a peer, for the first time: count it if it asked for another protocol.
 function _M:opened()
     if self.filled("headgate_upgrade") then
-        self.open = self.open + 1
+        self.open, self.upgraded[self.handover.place()] = self.open + 1, true
     end
 end
 
 local function closed(self)
-    if self.handover.upstream() and self.filled("headgate_upgrade") then
-        self.open = self.open - 1
+    local at = self.handover.place()
+    if self.upgraded[at] then
+        self.open, self.upgraded[at] = self.open - 1, nil
     end
 end
 
@@ -214,7 +217,7 @@ function _M:count(status)
     local code = status * RADIX + (method_number[get("request_method")] or OTHER_METHOD)
     codes[code] = (codes[code] or 0) + 1
     e[RECEIVED] = e[RECEIVED] + (whole("request_length") or 0)
-    e[SENT] = e[SENT] + (whole("bytes_sent") or 0)
+    e[SENT] = e[SENT] + (self.bytes_sent() or whole("bytes_sent") or 0)
     if status ~= TUNNEL then
         -- The wall clock may be set back, but a counter must not decrease.
         local t = math.max(0, self.age())

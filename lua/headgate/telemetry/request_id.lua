@@ -2,6 +2,7 @@
 -- nginx asks OpenSSL for 16 random bytes each time. The second half identifies the worker. The
 -- first is a counter with mixed bits, so that IDs are unique and evenly distributed.
 local bit = require "bit"
+local buffer = require "string.buffer"
 local ffi = require "ffi"
 
 local bxor, rshift = bit.bxor, bit.rshift
@@ -11,7 +12,6 @@ local _M = {}
 pcall(ffi.cdef, "unsigned char *ngx_hex_dump(unsigned char *to, unsigned char *from, size_t n);")
 
 local BYTES = 16
-local NAME = "hg_id"
 -- SplitMix64 (Steele, Lea, Flood 2014): each number of 64 bits stands for exactly one other.
 local STEP = 0x9e3779b97f4a7c15ULL
 local MIX1, MIX2 = 0xbf58476d1ce4e5b9ULL, 0x94d049bb133111ebULL
@@ -24,17 +24,14 @@ local function mix(n)
 end
 _M.mix = mix
 
---- @tparam table o get_request: of resty.core.base, after resty.core.var; nginx: its functions
---   (ffi.C)
+--- @tparam table o set: see variable.lua; nginx: its functions (ffi.C)
 -- @treturn table seed(bytes), to be called once by each worker with 16 random bytes; set(), gives
 --   the current request an ID, in $hg_id
 function _M.new(o)
-    local get_request, C = o.get_request, o.nginx
+    local C = o.nginx
     local count = ffi.new("uint64_t[1]")
-    local id, digits = ffi.new("uint64_t[2]"), ffi.new("unsigned char[?]", 2 * BYTES)
+    local id, digits = ffi.new("uint64_t[2]"), buffer.new()
     local raw = ffi.cast("unsigned char *", id)
-    local lower_case, message = ffi.new("unsigned char[?]", #NAME), ffi.new("unsigned char[256]")
-    local size = ffi.new("size_t[1]")
 
     local function seed(bytes)
         ffi.copy(id, bytes, BYTES)
@@ -44,11 +41,8 @@ function _M.new(o)
     local function set()
         count[0] = count[0] + STEP
         id[0] = mix(count[0])
-        C.ngx_hex_dump(digits, raw, BYTES)
-        size[0] = 256
-        -- What nginx cannot set stays empty, and its own ID is used.
-        C.ngx_http_lua_ffi_var_set(get_request(), NAME, #NAME, lower_case, digits, 2 * BYTES,
-            message, size)
+        C.ngx_hex_dump((digits:reset():reserve(2 * BYTES)), raw, BYTES)
+        o.set("hg_id", digits:commit(2 * BYTES))
     end
 
     return { seed = seed, set = set }

@@ -72,6 +72,31 @@ describe("variable", function()
         assert.equal(-1, length("", 0x60000000))
     end)
 
+    it("sets a value in its place, or by ngx.var where it gets no memory", function()
+        local all, places = ffi.new("headgate_value[3]"), { request_uri = 1, pool = 2 }
+        all[1].bits, all[2].bits = 0x40000000, 0x40000000 -- not_found
+        local var, memory = {}, ffi.new("unsigned char[8]")
+        local opened = variable.open({
+            var = var, get_request = function() end,
+            allocate = function(bytes) return bytes <= 8 and memory or nil end,
+            nginx = {
+                ngx_hash_key = function() return 0 end,
+                ngx_http_get_variable = function(_, name)
+                    return all + places[ffi.string(name.text, name.length)]
+                end,
+                ngx_http_get_flushed_variable = function(_, index) return all + index end,
+            },
+        })
+        local text = require("string.buffer").new()
+        for _, value in ipairs({ "07_http", "", text:put("8 bytes.") }) do
+            opened.set("pool", value)
+            assert.equal(tostring(value), opened.get("pool"))
+        end
+        assert.is_nil(var.pool)
+        opened.set("pool", text:put("!"))
+        assert.equal("8 bytes.!", var.pool)
+    end)
+
     it("calls a path plain if nginx has not copied it, and it has no ; or backslash", function()
         local function plain(uri, target)
             local values = { uri = uri, request_uri = target or uri }

@@ -22,6 +22,7 @@ local function run(route)
         report = { failed = function(_, _, why) note(why) end },
     })
     local phase = {
+        write_head = function() end,
         answer = note, forward = function() note("forward") end, clients = { get = function() end },
     }
     if runner.begin({ host = { name = "h" }, route = route, phase = phase }) then

@@ -43,6 +43,7 @@ local function run(o)
         profiles = { known = true }, random = o.random, peers = o.peers,
         path = function() return o.var.uri, true end,
         get = function(name) return o.var[name] end, handover = handed, logged = o.logged,
+        set = function(name, value) o.var[name] = value end,
         identify = function() out.identified = true end, metrics = o.metrics,
         body = function() return tonumber(o.var.content_length) or 0 end, bodies = o.bodies,
         streaming = { known = true }, own_headers = { known = true },

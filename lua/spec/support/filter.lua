@@ -88,7 +88,7 @@ return function(steps, o)
     local phase = {
         ngx = ngx, clients = objects, answer = function(status) seen.status = status end,
         forward = function(_, _, _, _, _, _, r) seen.backend = r.backend or "main" end,
-        divert = function(_, id)
+        write_head = nothing, divert = function(_, id)
             seen.backend = id
             return true
         end,

@@ -13,6 +13,7 @@ describe("metrics", function()
     local function new()
         return metrics.new({
             dict = dict, get = function(name) return vars[name] end,
+            fields = { bytes_sent = function() end, response_time = function() end },
             numbers = {
                 whole = function(name) return tonumber(vars[name]) end,
                 seconds = function(name) return tonumber(vars[name]) end,
@@ -309,22 +310,26 @@ describe("metrics", function()
     it("tells open tunnels of all workers that live", function()
         local two = new()
         two.pid = 8
-        for _, m in ipairs({ one, two, two }) do
-            vars = { headgate_upgrade = "websocket" }
+        local at
+        handed.place = function() return at end
+        for i, m in ipairs({ one, two, two }) do
+            at, vars = i, { headgate_upgrade = "websocket" }
             m:opened()
-            vars = { headgate_upgrade = "" }
+            at, vars = 0, { headgate_upgrade = "" }
             m:opened()
         end
         one:tick(false)
         two:tick(false)
         assert.equal(3, told().headgate_proxy_websockets)
         assert.equal(2, told().headgate_proxy_workers)
+        at = 2
         request(two, "", { status = 101, upgrade = "websocket" })
         request(two, "", { status = 404, upgrade = "websocket", id = false }) -- never handed over
         two:tick(false)
         assert.equal(2, told().headgate_proxy_websockets)
         two:tick(true) -- on its way out, it reports on itself with each request
         assert.equal(2, told().headgate_proxy_websockets)
+        at = 3
         request(two, "", { status = 101, upgrade = "websocket" })
         assert.equal(1, told().headgate_proxy_websockets)
         assert.equal(1, told().headgate_proxy_workers)

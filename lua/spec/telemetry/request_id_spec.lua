@@ -1,4 +1,3 @@
-local ffi = require "ffi"
 local request_id = require "headgate.telemetry.request_id"
 
 describe("request_id", function()
@@ -15,18 +14,16 @@ describe("request_id", function()
     local function made(seed, n)
         local ids = {}
         local maker = request_id.new({
-            get_request = function() end,
+            set = function(name, value)
+                assert.equal("hg_id", name)
+                ids[#ids + 1] = value:tostring()
+            end,
             nginx = {
                 ngx_hex_dump = function(to, from, size)
                     for i = 0, size - 1 do
                         local digits = string.format("%02x", from[i])
                         to[2 * i], to[2 * i + 1] = digits:byte(1, 2)
                     end
-                end,
-                ngx_http_lua_ffi_var_set = function(_, name, length, _, value, size)
-                    assert.equal("hg_id", name)
-                    assert.equal(#name, length)
-                    ids[#ids + 1] = ffi.string(value, size)
                 end,
             },
         })

@@ -12,6 +12,7 @@ describe("traffic", function()
         metrics.prepare(dict)
         local m = metrics.new({
             dict = dict, get = always("GET"), handover = handed, age = always(0.02),
+            fields = { bytes_sent = always(100), response_time = always(0) },
             numbers = { whole = always(100), seconds = always(0) },
             traffic = traffic.new({ dict = queue, now = always(1000.5) }),
         })

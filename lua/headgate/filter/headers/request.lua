@@ -29,7 +29,7 @@ function _M.new(pdk)
             end
         end
         if conf.connection and get("headgate_upgrade") == "" then
-            ngx.var.headgate_connection = conf.connection
+            ngx.var.headgate_connection, r.connection = conf.connection, true
         end
     end
 

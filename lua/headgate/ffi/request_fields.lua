@@ -1,0 +1,38 @@
+--- Reads fields of the current request that variables give only as text, which nginx would have to
+-- write and Lua to parse. Each function gives nil unless the structures fit (layout.lua).
+local ffi = require "ffi"
+local get_request = require("resty.core.base").get_request
+local fits = require("headgate.ffi.layout").fits
+
+local C, cast, tonumber = ffi.C, ffi.cast, tonumber
+
+local _M = {}
+
+pcall(ffi.cdef, "unsigned char *ngx_pnalloc(void *pool, size_t size);")
+
+local REQUEST, TRY = ffi.typeof("headgate_request *"), ffi.typeof("headgate_try *")
+local SIGNED = ffi.typeof("intptr_t")
+
+--- @treturn number|nil $bytes_sent
+function _M.bytes_sent()
+    return fits.connection and tonumber(cast(REQUEST, get_request()).connection.sent) or nil
+end
+
+--- @treturn number|nil $upstream_response_time of a request that has made and ended exactly one try
+function _M.response_time()
+    local tries = fits.upstream and cast(REQUEST, get_request()).states or nil
+    if tries == nil or tries.count ~= 1 then
+        return nil
+    end
+    local ms = tonumber(cast(SIGNED, cast(TRY, tries.first).response_time))
+    return ms >= 0 and ms / 1000 or nil
+end
+
+--- Take memory that lasts as long as the request.
+-- @treturn cdata|nil
+function _M.allocate(bytes)
+    local memory = fits.upstream and C.ngx_pnalloc(cast(REQUEST, get_request()).pool, bytes) or nil
+    return memory ~= nil and memory or nil
+end
+
+return _M

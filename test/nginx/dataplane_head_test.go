@@ -1,0 +1,130 @@
+package nginx_test
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"headgate/gateway/model"
+	"headgate/test/product"
+	"headgate/test/seed"
+)
+
+// dpDrawHeaders draws the headers from which the gateway makes its own, with pieces that could end a line.
+func dpDrawHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
+	harmless := []string{"a", "websocket", "h2c", "192.0.2.1", ":80", ", ", " ", "\t", "$host", "%0d%0a", `\r\n`, "\x85", "\xe5\x98\x8a", strings.Repeat("x", 300)}
+	hostile := []string{"\r", "\n", "\r\n", "\x00", "\r\n ", "\rEvil: 1", "\x0b", "\x7f"}
+	text := func() (s string) {
+		for range random.IntN(4) {
+			pieces := harmless
+			if random.IntN(10) == 0 {
+				pieces = hostile
+			}
+			s += pieces[random.IntN(len(pieces))]
+		}
+		return s
+	}
+	host := []string{"p.test", "p.test", "P.Test.:8080", "p.test" + text(), "p.test:" + text()}[random.IntN(5)]
+	headers = append(headers, hpack.HeaderField{Name: "host", Value: host})
+	names := []string{"upgrade", "x-request-id", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-scheme", "x-original-forwarded-for", "accept"}
+	for range random.IntN(4) {
+		headers = append(headers, hpack.HeaderField{Name: names[random.IntN(len(names))], Value: text()})
+	}
+	return headers
+}
+
+// overHTTP1 sends headers as they are, and returns the body of the answer.
+func (p *dpProxy) overHTTP1(path string, headers []hpack.HeaderField) string {
+	text := "GET " + path + " HTTP/1.1\r\nConnection: close\r\n"
+	for _, h := range headers {
+		text += h.Name + ": " + h.Value + "\r\n"
+	}
+	_, body, _ := strings.Cut(p.raw(text+"\r\n"), "\r\n\r\n")
+	return body
+}
+
+// overHTTP2 does the same with frames, in which a value may hold any byte.
+func (p *dpProxy) overHTTP2(path string, headers []hpack.HeaderField) (body string) {
+	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true}) //nolint:gosec // the default certificate
+	product.Must(p.t, err)
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	var block, frames bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	first := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path}, {Name: ":authority", Value: headers[0].Value}}
+	for _, h := range slices.Concat(first, headers[1:]) {
+		product.Must(p.t, encoder.WriteField(h))
+	}
+	framer := http2.NewFramer(&frames, conn)
+	product.Must(p.t, framer.WriteSettings())
+	product.Must(p.t, framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true}))
+	_, err = io.WriteString(conn, http2.ClientPreface+frames.String())
+	product.Must(p.t, err)
+	for {
+		frame, err := framer.ReadFrame()
+		product.Must(p.t, err)
+		switch f := frame.(type) {
+		case *http2.RSTStreamFrame, *http2.GoAwayFrame:
+			return body
+		case *http2.DataFrame:
+			if body += string(f.Data()); f.StreamEnded() {
+				return body
+			}
+		}
+	}
+}
+
+// TestJoinedHeaders: where Lua joins the headers for a peer, the peer gets the same lines as where nginx writes each of them,
+// whatever the client sends.
+func TestJoinedHeaders(t *testing.T) {
+	t.Parallel()
+	apart := dpRoute(model.PathPrefix, "/apart", "d/a/80")
+	apart.Profile, apart.PeerHost = model.Profile{PeerHost: true}, "a.internal"
+	p := dpStart(t, dpSettings(), apart.Profile)
+	echo := dpScripted(t, func(conn net.Conn, _ *bufio.Reader, head string) bool {
+		_, err := fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(head), head)
+		return err == nil
+	})
+	p.model.Upstreams = []*model.Upstream{{ID: "d/a/80", Algorithm: model.RoundRobin, Peers: []model.Peer{echo}}}
+	p.model.Hosts = []*model.Host{dpHost("", apart, dpRoute(model.PathPrefix, "/", "d/a/80"))}
+	p.push()
+	ownID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)
+	// lines returns the Host and the other headers that the peer got, or nothing if nginx refused the request.
+	lines := func(head string) (string, []string) {
+		if !strings.HasPrefix(head, "GET ") {
+			return "", nil
+		}
+		all := strings.Split(ownID.ReplaceAllString(head, "X-Request-ID: new\r"), "\r\n")
+		return strings.TrimPrefix(all[1], "Host: "), slices.Sorted(slices.Values(all[2:]))
+	}
+	random, served := seed.Rand(t), 0
+	for i := range 600 {
+		headers, send := dpDrawHeaders(random), p.overHTTP1
+		if i%4 == 0 {
+			send = p.overHTTP2
+		}
+		host, got := lines(send("/", headers))
+		_, want := lines(send("/apart", headers))
+		if !slices.Equal(got, want) || got != nil && !slices.Contains(want, "X-Forwarded-Host: "+host) {
+			t.Fatalf("%q:\n got %q with the Host %q\nwant %q", headers, got, host, want)
+		}
+		if got != nil {
+			served++
+		}
+	}
+	if served < 300 {
+		t.Errorf("only %d requests reached the peer", served)
+	}
+}
