@@ -37,6 +37,15 @@ func (c conf) filterLocations(w *writer) {
 	c.errorLocations(w)
 }
 
+// plainSteps names the profile that only adds the phases of filters to the default one. The router serves some of its requests itself.
+func (c conf) plainSteps(w *writer) {
+	plain := c.settings.DefaultProfile
+	plain.Steps = true
+	if slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Profile == plain }) {
+		c.assign(w, "plain_steps", name(plain.Name()))
+	}
+}
+
 func (c conf) hasFilters() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }

@@ -94,6 +94,7 @@ func (c conf) lua(w *writer, generation name) {
 					ownHeaders = append(ownHeaders, name(p.Name()))
 				}
 			}
+			c.plainSteps(w)
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
 			assignNames(w, "gateway_ports", c.gatewayPorts())

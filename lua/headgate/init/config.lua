@@ -5,6 +5,7 @@ local _M = {
     profiles = {}, -- a set
     streaming = {}, -- the set of those that pass bodies on as they come
     own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
+    plain_steps = nil, -- the one that is the default profile with the phases of filters
     authorities = {}, -- by host with a server of its own: see filter/clientcertificate/handler.lua
     gateway_ports = {}, -- "address:port" of the servers that only Gateways have
     listeners = 0, -- how many there are

@@ -308,6 +308,7 @@ local function new_route(o)
         body = variables.body, bodies = o.bodies, streaming = config.streaming,
         own_headers = config.own_headers, sent = o.sent, filters = own_filters, note = o.note,
         trace = o.trace, hang_up = o.hang_up, set = variables.set, head = o.head,
+        plain_steps = o.plain_steps,
         path = variables.path, loose = config.loose_paths, ambiguous = o.ambiguous,
         ambiguity = ambiguity.new({
             router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
@@ -321,7 +322,7 @@ _M.route = last_request.around(new_route({
     router = by_listener(own_router), hang_up = connection.hang_up,
     upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
-    trace = tracer and tracer.begin,
+    trace = tracer and tracer.begin, plain_steps = config.plain_steps,
     head = not config.trusts and request_head.new(variables, headers.list),
 }), { get = get, counters = own_counters, load = config.load })
 

@@ -1,6 +1,7 @@
 --- Runs the filters of a route, such as CORS or authentication; on the wire they are its "steps".
--- The router sends requests of such routes into a location with three more phases. Other requests
--- never come here. docs/internals/pdk.md describes the hooks.
+-- The router sends requests of such routes into a location with three more phases, unless it can
+-- run all their filters itself. Other requests never come here. docs/internals/pdk.md describes the
+-- hooks.
 local filter_list = require "headgate.route.filter_list"
 
 local _M = {}
@@ -32,13 +33,14 @@ end
 --- Make one function for each hook that the filters of a route have. An unknown filter raises an
 -- error, because it may be a check.
 local function make_plan(kinds, route)
-    local plan, known = {}, {}
+    local plan, known = { early = true }, {}
     for _, kind in ipairs(kinds) do
         local conf, hooks = route.steps[kind.name], kind.hooks
         if conf and (not kind.part or conf[kind.part]) then
             known[kind.name] = true
             conf = hooks.build and hooks.build(conf, route) or conf
             plan.judges_clients = plan.judges_clients or conf.judges_clients
+            plan.early = plan.early and hooks.early and hooks.early(conf) or false
             for _, name in ipairs(HOOKS) do
                 plan[name] = hooks[name] and chain(plan[name], hooks[name], conf) or plan[name]
             end
@@ -77,7 +79,8 @@ end
 
 --- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
 --   metatable: of pdk/request.lua
--- @treturn table begin(r), for the router; and the phases run(), error(status), header() and log()
+-- @treturn table begin(r) and run_early(r), for the router; and the phases run(), error(status),
+--   header() and log()
 function _M.new(o)
     local place, request_mt = o.place, o.metatable
     -- Not ngx.ctx, which ngx.exec and error_page clear.
@@ -135,11 +138,7 @@ function _M.new(o)
         end
     end
 
-    function self.run()
-        local r = requests[place()]
-        if not r then
-            return -- the route has lost its filters, and keeps this profile until the next reload
-        end
+    local function run(r)
         local phase, route = r.phase, r.route
         local plan = route.plan
         if refused(r, plan) then
@@ -159,6 +158,26 @@ function _M.new(o)
             plan.send(r)
         end
         phase.write_head(nil, r) -- filters may have added headers
+    end
+
+    function self.run()
+        local r = requests[place()]
+        -- Without one, the route has lost its filters and keeps this profile until the next reload.
+        if r then
+            run(r)
+        end
+    end
+
+    --- Run the filters in the router's phase, if none of them needs a later one.
+    -- @tparam table r that has begun, and has no body
+    -- @treturn boolean false if they must run in their profile
+    function self.run_early(r)
+        if not r.route.plan.early then
+            return false
+        end
+        requests[place()] = nil
+        run(r)
+        return true
     end
 
     function self.header()

@@ -55,7 +55,8 @@ end
 --   Strict-Transport-Security; distrust: see forwarding.lua; body: see variable.lua; bodies: see
 --   bodies.lua, nil to bound none; streaming, own_headers: sets of profiles (config.lua); re_find:
 --   ngx.re.find; sent: function(target) or nil, gets the targets that nginx does not write itself;
---   filters: see filters.lua; note, ambiguous: see explain.lua, nil for requests of clients;
+--   filters: see filters.lua; plain_steps: see config.lua, or nil;
+--   note, ambiguous: see explain.lua, nil for requests of clients;
 --   trace: begin of tracing.lua, or nil; hang_up: function() closes the
 --   connection; head: see request_head.lua, nil where nginx.conf has no use for it; path: see
 --   variable.lua; ambiguity: see ambiguity.lua; loose: guardLoosePaths
@@ -344,7 +345,8 @@ function _M.new(o)
         }
     end
 
-    --- Go on in the route's profile, which runs the filters. No other location may serve the route.
+    --- Go on in the route's profile, which runs the filters. No other location may serve the route,
+    -- except "location /" where it differs only by phases that the request does not need.
     local function enter_filters(host, route, captures, path, scheme, stamp, doubtful)
         local r = new_request(host, route, captures, path, scheme, stamp)
         if not o.profiles[route.profile] or not o.filters.begin(r) then
@@ -354,6 +356,9 @@ function _M.new(o)
         r.usual = distrust(false, (doubtful or route.steps.rules) and r)
         if doubtful then
             o.ambiguity.judge(r) -- before a filter changes the request
+        end
+        if route.profile == o.plain_steps and body_length() == 0 and o.filters.run_early(r) then
+            return
         end
         return ngx.exec("@" .. route.profile)
     end

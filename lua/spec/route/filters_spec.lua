@@ -8,7 +8,7 @@ local function run(route)
     local calls, kinds = {}, {}
     local function note(what) calls[#calls + 1] = what end
     for i, name in ipairs({ "a", "b" }) do
-        kinds[i] = { name = name, hooks = {} }
+        kinds[i] = { name = name, hooks = { early = function(conf) return conf.early end } }
         for _, hook in ipairs({ "first", "limit", "access", "choose", "send", "log" }) do
             kinds[i].hooks[hook] = function(conf)
                 note(name .. "." .. hook)
@@ -25,7 +25,8 @@ local function run(route)
         write_head = function() end,
         answer = note, forward = function() note("forward") end, clients = { get = function() end },
     }
-    if runner.begin({ host = { name = "h" }, route = route, phase = phase }) then
+    local r = { host = { name = "h" }, route = route, phase = phase }
+    if runner.begin(r) and not runner.run_early(r) then
         runner.run()
     end
     runner.log()
@@ -37,6 +38,13 @@ describe("filters", function()
     it("calls each hook once, in order", function()
         assert.equal("b.first b.limit b.access b.choose forward b.send b.log",
             run({ steps = { b = {} } }))
+    end)
+
+    it("ends in the router's phase only if every step allows that", function()
+        assert.equal("a.first a.limit a.access a.choose forward a.send",
+            run({ steps = { a = { early = true } } }))
+        assert.equal("a.first a.log b.log",
+            run({ steps = { a = { stop = "first" }, b = { early = true } } }))
     end)
 
     it("stops at the step that answers, but logs for all", function()

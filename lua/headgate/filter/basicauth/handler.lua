@@ -56,7 +56,7 @@ function _M.new(pdk)
         end
     end
 
-    return { build = build, access = access }
+    return { build = build, access = access, early = function() return true end }
 end
 
 return _M

@@ -100,7 +100,7 @@ function _M.new(pdk)
         end
     end
 
-    return { build = build, choose = choose }
+    return { build = build, choose = choose, early = function() return true end }
 end
 
 return _M

@@ -213,7 +213,10 @@ function _M.new(pdk)
         end
     end
 
-    return { build = build, send = send, header = catch_up, log = catch_up }
+    return {
+        build = build, send = send, header = catch_up, log = catch_up,
+        early = function() return true end,
+    }
 end
 
 return _M

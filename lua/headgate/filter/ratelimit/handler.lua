@@ -70,7 +70,10 @@ function _M.new(pdk)
         end
     end
 
-    return { build = build, limit = limit, log = function() running:leave() end }
+    return {
+        build = build, limit = limit, log = function() running:leave() end,
+        early = function(conf) return not conf.inFlight end,
+    }
 end
 
 return _M
