@@ -75,7 +75,7 @@ local function events_fit(c)
     return c.read.data == c and c.read.index == INVALID_INDEX
         and band(c.read.flags, C.HEADGATE_WRITE) == 0 and band(c.write.flags, C.HEADGATE_WRITE) ~= 0
         and band(timer.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_TIMED_OUT) == C.HEADGATE_TIMER_SET
-        and timer.handler ~= nil and timer.log ~= nil
+        and timer.handler ~= nil and timer.log == C.ngx_cycle.log
 end
 
 --- No request has an upstream yet: what lies in one is compared at each use (peer.lua, hooks.lua).
