@@ -6,6 +6,7 @@
 local buffer = require "string.buffer"
 local encode = require("headgate.http.text").encode
 local ffi = require "ffi"
+local new_table = require "table.new"
 
 local C, ffi_string = ffi.C, ffi.string
 local lower, sub = string.lower, string.sub
@@ -105,7 +106,7 @@ end
 
 --- @treturn table the head in pieces, without the empty line at its end
 function _M.finish()
-    local pieces = { "", "", "", "" } -- room for a usual head
+    local pieces = new_table(8, 0)
     for i = 1, math.ceil(#out / PIECE) do
         pieces[i] = out:get(PIECE)
     end

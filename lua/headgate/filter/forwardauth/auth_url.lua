@@ -4,30 +4,14 @@ local buffer = require "string.buffer"
 local cache = require "headgate.filter.forwardauth.cache"
 local encode = require("headgate.pdk.text").encode
 local http = require "headgate.pdk.http"
+local question = require "headgate.filter.forwardauth.question"
 local template = require "headgate.pdk.template"
 
-local concat, gsub, head, lower = table.concat, string.gsub, http.head, string.lower
+local concat, gsub, lower = table.concat, string.gsub, string.lower
 
 local _M = {}
 
 local FAILED, NONE = { status = 500 }, {}
--- What describes the request comes from the gateway alone, even behind a trusted proxy. An empty
--- value removes the client's header.
-local STANDARD = {
-    { "X-Request-ID", "${req_id}" }, { "X-Sent-From", "nginx-ingress-controller" },
-    { "X-Original-URL", "${scheme}://${http_host}${request_uri}" },
-    { "X-Original-URI", "${request_uri}" }, { "X-Original-Method", "${request_method}" },
-    { "X-Auth-Request-Redirect", "${request_uri}" }, { "X-Scheme", "${scheme}" },
-    { "X-Real-IP", "${remote_addr}" }, { "X-Forwarded-For", "${remote_addr}" },
-    { "X-Forwarded-Host", "${http_host}" }, { "CDN-Loop", "${hg_loop}" },
-    { "X-Forwarded-Proto", "" }, { "X-Forwarded-Scheme", "" }, { "X-Forwarded-Port", "" },
-    -- These are about the backend's resource; the server could answer 304, 412 or 416.
-    { "If-Match", "" }, { "If-None-Match", "" }, { "If-Modified-Since", "" },
-    { "If-Unmodified-Since", "" }, { "If-Range", "" }, { "Range", "" },
-}
-for _, name in ipairs(http.DESCRIBING) do
-    table.insert(STANDARD, 1, { name, "" })
-end
 -- Variables that hold a piece of a URL already.
 local ENCODED = {
     args = true, best_http_host = true, escaped_request_uri = true, host = true, http_host = true,
@@ -52,31 +36,6 @@ local VOUCH = {
     auth_resp_jwt = from_vouch(3),
 }
 
---- @tparam table lists of pairs of name and template; the last pair of a name counts
--- @treturn table list of { name, write }, with dropped (the client's headers to leave out) and host
-local function compile_headers(lists)
-    local last, compiled = {}, {}
-    for _, list in ipairs(lists) do
-        for _, pair in ipairs(list) do
-            last[lower(pair[1])] = pair
-        end
-    end
-    for key, pair in pairs(last) do
-        if pair[2] ~= "" and key == "host" then
-            compiled.host = template.compile(pair[2])
-        elseif pair[2] ~= "" then
-            compiled[#compiled + 1] = { name = pair[1], write = template.writer(pair[2]) }
-        end
-    end
-    compiled.dropped = head.names(head.NOT_PASSED, last)
-    return compiled
-end
-
--- A backend of the gateway expects this one, as it gets it with any other request.
-local FOR_BACKENDS = { { "X-Forwarded-Proto", "${scheme}" } }
-local TO_SERVER = compile_headers({ STANDARD })
-local TO_BACKEND = compile_headers({ STANDARD, FOR_BACKENDS })
-
 local ALWAYS_READ = { ["set-cookie"] = true, ["www-authenticate"] = true }
 for _, name in ipairs(VOUCH_HEADERS) do
     ALWAYS_READ[name] = true
@@ -99,11 +58,7 @@ function _M.build(rule)
     rule.wanted = wanted_by(rule)
     rule.fill_sign_in = rule.signIn and template.compile(rule.signIn, VOUCH, in_url)
     rule.write_key = rule.cache and cache.key_writer(rule.cache, rule.write_target)
-    rule.sent = rule.upstream and TO_SERVER or TO_BACKEND
-    if rule.headers[1] then
-        local more = rule.upstream and {} or FOR_BACKENDS
-        rule.sent = compile_headers({ STANDARD, more, rule.headers })
-    end
+    rule.sent = question.prepare(rule.headers, not rule.upstream)
     local keep = rule.keepalive
     rule.pool = keep and { size = keep[1], requests = keep[2], seconds = keep[3] / 1000 }
     rule.dashed = {}
@@ -174,15 +129,7 @@ function _M.new(pdk)
         if not upstream then
             return nil, request
         end
-        head.begin(request.method, request.target, request.host)
-        head.pass_on(rule.sent.dropped, r.header_list(true))
-        for _, header in ipairs(rule.sent) do
-            header.write(text:reset(), r)
-            if #text > 0 then
-                head.add(header.name, text)
-            end
-        end
-        request.head = head.finish()
+        request.head = question.head(rule.sent, request, r)
         local answer, err = pdk.call(upstream, request)
         if answer and answer.status >= 300 and answer.status ~= 401 and answer.status ~= 403 then
             return nil, "it answered " .. answer.status .. " instead of 2xx, 401 or 403"

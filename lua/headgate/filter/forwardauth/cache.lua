@@ -37,23 +37,35 @@ for name in gmatch([[
     INCIDENTAL[name] = true
 end
 
--- What two requests must have in common besides their headers, whatever the key says. The query
--- may hold a token.
-local CIRCUMSTANCES = {}
-for name in gmatch([[
-    scheme http_host request_method args remote_addr ssl_client_verify ssl_client_fingerprint
-]], "%S+") do
-    CIRCUMSTANCES[#CIRCUMSTANCES + 1] = template.writer("${" .. name .. "}")
+--- End a part of a key with its length: "ab" and "c" differ from "a" and "bc".
+-- @tparam number from the length of the key before the part
+local function end_part(out, from)
+    out:put(":", #out - from)
 end
 
---- Write a part of a key, and then its length: "ab" and "c" differ from "a" and "bc".
--- @treturn boolean it is not empty
-local function write_part(out, write, r)
-    local before = #out
-    write(out, r)
-    local length = #out - before
-    out:put(":", length)
-    return length > 0
+local function write_text(out, text)
+    out:put(text, ":", #text)
+end
+
+local function write_variable(out, r, name)
+    local from = #out
+    r.append(out, name, math.huge)
+    end_part(out, from)
+end
+
+local verify = template.reader("ssl_client_verify")
+local fingerprint = template.reader("ssl_client_fingerprint")
+
+--- What two requests must have in common besides their headers, whatever the key says. The query
+-- may hold a token.
+local function write_circumstances(out, r)
+    write_text(out, r:scheme())
+    write_text(out, r:authority())
+    write_variable(out, r, "request_method")
+    write_variable(out, r, "args")
+    write_variable(out, r, "remote_addr")
+    write_text(out, verify(r))
+    write_text(out, fingerprint(r))
 end
 
 -- For write_headers: the names; the position of the last header of each name; and for each
@@ -74,7 +86,8 @@ local function write_headers(out, headers, n)
     for _, name in ipairs(names) do
         local at = last[name]
         local value = headers[at - 1].value
-        out:put(name, ":", #name):putcdata(value.data, value.len):put(":", value.len)
+        write_text(out, name)
+        out:putcdata(value.data, value.len):put(":", value.len)
         last[name] = earlier[at]
     end
 end
@@ -94,7 +107,7 @@ end
 -- @treturn function function(buffer, r) gives false if the request has none of the credentials that
 --   the template names
 function _M.key_writer(settings, write_target)
-    local parts, credentials = { write_target, unpack(CIRCUMSTANCES) }, {}
+    local parts, credentials = {}, {}
     for name in gmatch(settings.key, "%${([%w_]+)}") do
         parts[#parts + 1] = template.writer("${" .. name .. "}")
         credentials[#parts] = identifies(name) or nil
@@ -104,8 +117,15 @@ function _M.key_writer(settings, write_target)
     return function(out, r)
         local identified = anonymous
         out:put(settings.scope, " ")
+        local from = #out
+        write_target(out, r)
+        end_part(out, from)
+        write_circumstances(out, r)
         for i = 1, #parts do
-            identified = write_part(out, parts[i], r) and credentials[i] or identified
+            from = #out
+            parts[i](out, r)
+            identified = identified or credentials[i] and #out > from or false
+            end_part(out, from)
         end
         write_headers(out, r.header_list())
         return identified
