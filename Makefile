@@ -29,7 +29,7 @@ FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation bench-gateway \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-reach bench-l4
+	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -201,6 +201,12 @@ bench-vip: ## measure what clients notice of VIP failovers, beside keepalived (r
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-vip ./bench/vip
 	@bin/bench-vip
+
+bench-idle: ## measure CPU time and wake-ups of an idle host of a pair (root; QUICK=1: short)
+	@scripts/install-deps.sh test
+	@$(MAKE) build
+	$(PLAIN) go build -o bin/bench-idle ./bench/idle
+	@bin/bench-idle
 
 bench-reach: ## measure how fast a dead node or a blocked pod network is left (root; QUICK=1: short)
 	@scripts/install-deps.sh test

@@ -71,3 +71,17 @@ func ProcessCPU(pid int) (time.Duration, error) {
 	}
 	return time.Duration(spent.Nano()), nil
 }
+
+// WakeUps is how often the living threads of a process have gone to sleep so far (voluntary_ctxt_switches in proc_pid_status(5)).
+func WakeUps(pid int) (int64, error) {
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	if err != nil {
+		return 0, fmt.Errorf("list the threads of process %d: %w", pid, err)
+	}
+	var sum int64
+	for _, thread := range threads {
+		n, _ := strconv.ParseInt(field(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name()), "voluntary_ctxt_switches"), 10, 64) // 0 if it has just ended
+		sum += n
+	}
+	return sum, nil
+}

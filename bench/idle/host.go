@@ -1,0 +1,163 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/config"
+	"headgate/test/netns"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+// configuration is the packaged default but for folders, the source and the number of workers.
+const configuration = `manifests: [%q]
+stateDir: %q
+runtimeDir: %q
+proxy: {workerProcesses: %d}
+gossip: {host: %q, members: [%q, %q], keyFile: %q}
+vip: {interface: %q, addresses: [%q]}
+loadBalancer: {pools: [{name: pool, addresses: [192.0.2.120-192.0.2.129]}]}
+`
+
+const workers = 2
+
+const ingress = `---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web}
+spec: {ingressClassName: headgate, defaultBackend: {service: {name: web, port: {number: 80}}}}
+`
+
+// podNumber is the last part of the address of the only pod.
+const podNumber = 50
+
+// host runs the four units.
+type host struct {
+	*lab.Host
+	paths               config.Config // only its folders are set
+	daemon, stream, vip *lab.Process
+	master              int // of nginx
+}
+
+// start starts the units, with a socket in place of systemd.
+func start(t testing.TB, binary string, on *lab.Host) *host {
+	t.Helper()
+	h := &host{Host: on, paths: config.Default()}
+	h.paths.StateDir, h.paths.RuntimeDir = h.path("state"), h.path("run")
+	product.Must(t, os.Mkdir(h.path("manifests"), 0o755))
+	h.write(t, "web.yaml", product.Class("headgate")+ingress+product.Service{Name: "web"}.At(pod()))
+	product.Replace(t, h.path("headgate.yaml"), fmt.Sprintf(configuration, h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
+		h.Name, lab.Address4(1), lab.Address4(2), h.Key, lab.Interface, lab.Web4()))
+	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)
+	unit := func(name string, command ...string) *lab.Process {
+		argv := slices.Concat([]string{"env", notify}, product.ProxyVariables(), []string{binary}, command)
+		return h.Run(t, name, append(argv, "--config", h.path("headgate.yaml"))...)
+	}
+	h.daemon = unit("daemon", "run")
+	h.startProxy(t)
+	h.await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
+	h.stream, h.vip = unit("stream", "stream", "run"), unit("vip", "vip", "run")
+	return h
+}
+
+// startProxy starts nginx as its unit does, once the daemon has written the configuration. It detaches itself into a process group of its own.
+func (h *host) startProxy(t testing.TB) {
+	t.Helper()
+	conf := filepath.Join(h.paths.RuntimeDir, "nginx.conf")
+	product.Must(t, product.Poll(lab.Patience, func() error { _, err := os.Stat(conf); return err }))
+	h.Run(t, "proxy", product.Proxy(), "-p", h.paths.RuntimeDir+"/", "-c", conf, "-g", "pid proxy/nginx.pid;")
+	product.Must(t, product.Poll(lab.Patience, func() error {
+		text, err := os.ReadFile(filepath.Join(h.paths.RuntimeDir, "proxy", "nginx.pid"))
+		if err == nil {
+			h.master, err = strconv.Atoi(strings.TrimSpace(string(text)))
+		}
+		return err
+	}))
+	t.Cleanup(func() { _ = syscall.Kill(-h.master, syscall.SIGKILL) })
+}
+
+func pod() string { return fmt.Sprintf("%s:%d", lab.Address4(podNumber), lab.PodPort) }
+
+func (h *host) path(name string) string { return filepath.Join(h.Dir(), name) }
+
+func (h *host) write(t testing.TB, name, manifests string) {
+	t.Helper()
+	product.Replace(t, filepath.Join(h.path("manifests"), name), manifests)
+}
+
+// listenAsSystemd discards the notifications of the units, and returns the path of its socket.
+func (h *host) listenAsSystemd(t testing.TB) string {
+	t.Helper()
+	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: h.path("notify.sock")})
+	product.Must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	go func() {
+		for message := make([]byte, 1024); ; {
+			if _, err := conn.Read(message); err != nil {
+				return
+			}
+		}
+	}()
+	return h.path("notify.sock")
+}
+
+func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
+	t.Helper()
+	err := product.Poll(lab.Patience, func() error {
+		s, err := admin.Ask(t.Context(), h.paths.RuntimeDir)
+		if err == nil && !holds(s) {
+			return fmt.Errorf("faults %q", s.Degraded())
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, lab.Patience, what, err, h.daemon.Tail())
+	}
+}
+
+// awaitVIPs waits until the host is ready, hears the other one, and knows an owner for that many VIPs.
+func (h *host) awaitVIPs(t testing.TB, count int) {
+	t.Helper()
+	err := product.Poll(lab.Patience, func() error {
+		s, err := vipclient.Ask(t.Context(), vipclient.PathsOf(h.paths))
+		if err != nil {
+			return err
+		}
+		owned := 0
+		for _, v := range s.VIPs {
+			if v.Owner != "" {
+				owned++
+			}
+		}
+		if !s.Ready || len(s.Members) != 1 || !s.Members[0].Alive || owned != count {
+			return fmt.Errorf("ready: %t, %d of %d VIPs have an owner, members: %+v", s.Ready, owned, count, s.Members)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatalf("%s: %v\n%s\n%s", h.Name, err, h.vip.Tail(), h.daemon.Tail())
+	}
+}
+
+// units lists the processes of each unit, in the order of unitNames.
+func (h *host) units(t testing.TB) [][]int {
+	t.Helper()
+	proxy, err := netns.Children(h.master)
+	product.Must(t, err)
+	if !h.stream.Running() {
+		t.Fatalf("the stream process of %s has ended:\n%s", h.Name, h.stream.Tail())
+	}
+	return [][]int{{h.vip.PID()}, append(proxy, h.master), {h.daemon.PID()}, {h.stream.PID()}}
+}
+
+func unitNames() []string { return []string{"vip", "proxy", "daemon", "stream"} }

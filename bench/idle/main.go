@@ -1,0 +1,34 @@
+// Command idle is `make bench-idle`: the CPU time and the wake-ups of the four units of a host that shares a VIP with another one and gets
+// no request. Hosts are network namespaces with the real binary and a real nginx (test/vip/lab). See docs/performance.md.
+package main
+
+import (
+	"flag"
+	"os"
+	"time"
+
+	"headgate/bench/stage"
+)
+
+// plan is how much is measured.
+type plan struct {
+	headgate string
+	settle   time.Duration // between the start and the first window
+	window   time.Duration
+	windows  int
+}
+
+func main() {
+	p := plan{settle: 30 * time.Second, window: 15 * time.Second, windows: 5}
+	if stage.Quick() {
+		p.settle, p.window, p.windows = 4*time.Second, 4*time.Second, 3
+	}
+	os.Exit(stage.Program{ //nolint:forbidigo // main exits
+		Name: "bench-idle", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Flags: func(flags *flag.FlagSet) {
+			flags.DurationVar(&p.window, "window", p.window, "`time` of one measurement")
+			flags.IntVar(&p.windows, "windows", p.windows, "`number` of measurements")
+		},
+		Run: stage.Told(&p, measure, report),
+	}.Main())
+}

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"headgate/bench/stage"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+// cost has one value for each window.
+type cost struct {
+	percent []float64 // of one core
+	wakeUps []float64 // per second
+}
+
+// costs of a host has one entry for each unit, and a last one for their sum.
+type costs []cost
+
+func (c costs) total() cost { return c[len(c)-1] }
+
+// figures has the costs of both hosts, without and with a TCP service.
+type figures struct{ plain, service []costs }
+
+func measure(ctx context.Context, _ *stage.Stage, p plan) (f figures, err error) {
+	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+		l := lab.New(t, lab.Config{Hosts: []string{"a", "b"}})
+		l.NewPods(t, podNumber)
+		hosts := []*host{start(t, p.headgate, l.Hosts[0]), start(t, p.headgate, l.Hosts[1])}
+		f.plain = p.watch(t, hosts, 1)
+		service := product.Service{Name: "database", Port: 5432, Spec: "type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer"}
+		for _, h := range hosts {
+			h.write(t, "database.yaml", service.At(pod()))
+		}
+		f.service = p.watch(t, hosts, 2)
+	})
+	return f, err
+}
+
+// watch measures the hosts once they share that many VIPs.
+func (p plan) watch(t testing.TB, hosts []*host, vips int) []costs {
+	t.Helper()
+	for _, h := range hosts {
+		h.awaitVIPs(t, vips)
+	}
+	product.Must(t, stage.Wait(t.Context(), p.settle)) // the workers of the first configuration end meanwhile
+	all, units := make([]costs, len(hosts)), make([][][]int, len(hosts))
+	for i, h := range hosts {
+		units[i] = h.units(t)
+		all[i] = make(costs, len(units[i])+1)
+	}
+	for range p.windows {
+		begin, before := time.Now(), read(t, units)
+		product.Must(t, stage.Wait(t.Context(), p.window))
+		seconds := time.Since(begin).Seconds()
+		for i, after := range read(t, units) {
+			for j, u := range after {
+				c := &all[i][j]
+				c.percent = append(c.percent, 100*(u.cpu-before[i][j].cpu).Seconds()/seconds)
+				c.wakeUps = append(c.wakeUps, float64(u.wakeUps-before[i][j].wakeUps)/seconds)
+			}
+		}
+	}
+	for _, h := range hosts {
+		h.awaitVIPs(t, vips) // a pair that has fallen apart is not what was to be measured
+	}
+	return all
+}
+
+// usage is what processes have used since their start.
+type usage struct {
+	cpu     time.Duration
+	wakeUps int64
+}
+
+// read returns the usage of each unit of each host, followed by the host's sum.
+func read(t testing.TB, hosts [][][]int) [][]usage {
+	t.Helper()
+	all := make([][]usage, len(hosts))
+	for i, units := range hosts {
+		all[i] = make([]usage, len(units)+1)
+		for j, pids := range units {
+			for _, pid := range pids {
+				cpu, err := stage.ProcessCPU(pid)
+				product.Must(t, err)
+				wakeUps, err := stage.WakeUps(pid)
+				product.Must(t, err)
+				for _, u := range []*usage{&all[i][j], &all[i][len(units)]} {
+					u.cpu, u.wakeUps = u.cpu+cpu, u.wakeUps+wakeUps
+				}
+			}
+		}
+	}
+	return all
+}

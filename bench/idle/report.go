@@ -1,0 +1,56 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+)
+
+// budget is in percent of one core, for all units of a host.
+const budget = 1.5
+
+func report(ctx context.Context, out io.Writer, p plan, f figures) error {
+	heading := figure.Heading{
+		Command: stage.Command("bench-idle"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Notes: []string{
+			fmt.Sprintf("two hosts with one VIP, one Ingress from a folder and %d workers each; the host that uses more CPU time is shown", workers),
+			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch", p.windows, p.window, p.settle),
+			fmt.Sprintf("budget: %.1f %% of a core for all units", budget),
+		},
+	}
+	if err := heading.Write(out); err != nil {
+		return err
+	}
+	var table figure.Table
+	table.Row("unit", "% of a core min", "median", "max", "wake-ups a second")
+	result := map[string]float64{}
+	row := func(name, key string, c cost) {
+		percent, wakeUps := figure.SpreadOf(c.percent).Rounded(2), figure.SpreadOf(c.wakeUps).Rounded(0)
+		table.Row(name, fmt.Sprintf("%.2f", percent.Min), fmt.Sprintf("%.2f", percent.Median), fmt.Sprintf("%.2f", percent.Max), fmt.Sprint(wakeUps.Median))
+		result[key+"_percent"], result[key+"_wakeups"] = percent.Median, wakeUps.Median
+	}
+	plain := busier(f.plain)
+	for i, name := range unitNames() {
+		row(name, name, plain[i])
+	}
+	row("all units", "idle", plain.total())
+	row("all units, with a TCP service", "idle_service", busier(f.service).total())
+	if err := table.Write(out); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(out, "\n"); err != nil {
+		return err
+	}
+	return figure.Result(out, result)
+}
+
+func busier(hosts []costs) costs {
+	median := func(c costs) float64 { return figure.SpreadOf(c.total().percent).Median }
+	return slices.MaxFunc(hosts, func(a, b costs) int { return cmp.Compare(median(a), median(b)) })
+}
