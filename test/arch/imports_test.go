@@ -67,7 +67,7 @@ var libraries = map[string]string{
 	"github.com/spf13/viper":           "sync/config",
 	"github.com/systemd/slog-journal":  "cmd",
 	"github.com/vishvananda/netlink":   "sync/answers sync/backend sync/nginx/nginxproc vip",
-	"golang.org/x":                     "cmd sync vip",
+	"golang.org/x":                     "cmd sync vip internal/rawio internal/tick",
 	"google.golang.org/protobuf":       "sync/telemetry/tracing sync/api/admin",
 }
 

@@ -1,0 +1,94 @@
+package rawio
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func view(t *testing.T, c syscall.Conn) Conn {
+	t.Helper()
+	v, err := New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+func listen(t *testing.T, at string) (Conn, uint16) {
+	t.Helper()
+	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(at)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return view(t, c), c.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+}
+
+func TestDatagramsCarryTheirAddresses(t *testing.T) {
+	for _, c := range []struct{ bound, loopback string }{
+		{"127.0.0.1:0", "127.0.0.1"}, {"[::1]:0", "::1"}, {"[::]:0", "127.0.0.1"}, {"[::]:0", "::1"},
+	} {
+		ip := netip.MustParseAddr(c.loopback)
+		sender, from := listen(t, c.bound)
+		receiver, to := listen(t, c.bound)
+		if err := sender.SendTo([]byte("beat"), netip.AddrPortFrom(ip, to)); err != nil {
+			t.Fatal(err)
+		}
+		b := make([]byte, 16)
+		n, got, err := receiver.ReadFrom(b)
+		if want := netip.AddrPortFrom(ip, from); err != nil || string(b[:n]) != "beat" || got != want {
+			t.Errorf("%+v: read %q from %s, %v; want it from %s", c, b[:n], got, err, want)
+		}
+	}
+}
+
+func TestZones(t *testing.T) {
+	for _, zone := range []string{"lo", "1"} {
+		s, err := sockaddrOf(netip.MustParseAddrPort("[fe80::1%" + zone + "]:7"))
+		if got := s.addrPort().String(); err != nil || got != "[fe80::1%1]:7" {
+			t.Errorf("zone %s: %s, %v", zone, got, err)
+		}
+	}
+	if _, err := sockaddrOf(netip.MustParseAddrPort("[fe80::1%missing]:7")); err == nil {
+		t.Error("the zone of a missing interface is accepted")
+	}
+}
+
+func TestAStream(t *testing.T) {
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	left, right := os.NewFile(uintptr(fds[0]), "left"), os.NewFile(uintptr(fds[1]), "right")
+	defer right.Close()
+	sender, receiver := view(t, left), view(t, right)
+
+	_ = right.SetReadDeadline(time.Now().Add(time.Millisecond))
+	if _, err := receiver.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a read without data ends with %v, want the deadline", err)
+	}
+	_ = right.SetReadDeadline(time.Time{})
+
+	sent := 0
+	for message := make([]byte, 1000); err == nil; sent += len(message) {
+		err = sender.Send(message)
+	}
+	if !errors.Is(err, ErrFull) {
+		t.Errorf("sending to somebody who does not read ends with %v", err)
+	}
+	_ = left.Close()
+	if all, err := io.ReadAll(receiver); err != nil || len(all) < sent-1000 {
+		t.Errorf("read %d of %d bytes: %v", len(all), sent-1000, err)
+	}
+	if err := receiver.Send([]byte{1}); !errors.Is(err, unix.EPIPE) {
+		t.Errorf("sending to a closed peer gives %v", err)
+	}
+}

@@ -1,0 +1,64 @@
+package rawio
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// sockaddr is a struct sockaddr_in (ip(7)) or sockaddr_in6 (ipv6(7)). A UDP socket for both families accepts either.
+type sockaddr [unix.SizeofSockaddrInet6]byte
+
+// These are the offsets of the fields that follow the family.
+const (
+	portAt  = 2
+	ipv4At  = 4
+	ipv6At  = 8
+	scopeAt = 24
+)
+
+func sockaddrOf(a netip.AddrPort) (s sockaddr, err error) {
+	binary.BigEndian.PutUint16(s[portAt:], a.Port())
+	ip := a.Addr().Unmap()
+	if ip.Is4() {
+		binary.NativeEndian.PutUint16(s[:], unix.AF_INET)
+		copy(s[ipv4At:], ip.AsSlice())
+		return s, nil
+	}
+	binary.NativeEndian.PutUint16(s[:], unix.AF_INET6)
+	copy(s[ipv6At:], ip.AsSlice())
+	scope, err := scopeOf(ip.Zone())
+	binary.NativeEndian.PutUint32(s[scopeAt:], uint32(scope))
+	return s, err
+}
+
+// scopeOf returns the index of the interface that a zone names or numbers.
+func scopeOf(zone string) (int, error) {
+	if zone == "" {
+		return 0, nil
+	}
+	if index, err := strconv.Atoi(zone); err == nil {
+		return index, nil
+	}
+	iface, err := net.InterfaceByName(zone)
+	if err != nil {
+		return 0, fmt.Errorf("zone %s: %w", zone, err)
+	}
+	return iface.Index, nil
+}
+
+func (s *sockaddr) addrPort() netip.AddrPort {
+	port := binary.BigEndian.Uint16(s[portAt:])
+	if binary.NativeEndian.Uint16(s[:]) == unix.AF_INET {
+		return netip.AddrPortFrom(netip.AddrFrom4([4]byte(s[ipv4At:])), port)
+	}
+	ip := netip.AddrFrom16([16]byte(s[ipv6At:])).Unmap()
+	if scope := binary.NativeEndian.Uint32(s[scopeAt:]); scope != 0 {
+		ip = ip.WithZone(strconv.Itoa(int(scope)))
+	}
+	return netip.AddrPortFrom(ip, port)
+}

@@ -1,0 +1,66 @@
+package tick
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestUntilEndsAtAMultiple(t *testing.T) {
+	for _, period := range []time.Duration{50 * time.Millisecond, time.Second, time.Hour} {
+		before, wait, after := time.Since(start), Until(period), time.Since(start)
+		if multiple := (after + wait).Truncate(period); multiple < before+wait || wait <= 0 || wait > period {
+			t.Errorf("between %s and %s, the next multiple of %s is in %s", before, after, period, wait)
+		}
+	}
+}
+
+func TestAFakeClockWaitsTheWholePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begin := time.Now()
+		if waited := (<-After(time.Second)).Sub(begin); waited != time.Second {
+			t.Errorf("waited %s", waited)
+		}
+	})
+}
+
+func TestEveryCallsUntilTheEnd(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	calls := 0
+	err := Every(ctx, time.Millisecond, func() {
+		if calls++; calls == 3 {
+			cancel()
+		}
+	})
+	if err != nil || calls != 3 {
+		t.Errorf("%d calls, %v; want 3", calls, err)
+	}
+	if err := Every(ctx, 1000*time.Hour, func() { t.Error("called after the end") }); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOneCallerEndsAndTheOtherGoesOn(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	called, ended := make(chan struct{}), make(chan error)
+	go func() {
+		ended <- Every(ctx, time.Millisecond, func() {
+			select {
+			case called <- struct{}{}:
+			default:
+			}
+		})
+	}()
+	<-called
+	short, stop := context.WithCancel(ctx)
+	if err := Every(short, time.Millisecond, stop); err != nil {
+		t.Error(err)
+	}
+	<-called
+	cancel()
+	if err := <-ended; err != nil || len(timers) > 0 {
+		t.Errorf("%d timers are left, %v", len(timers), err)
+	}
+}
