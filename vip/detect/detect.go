@@ -26,6 +26,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"headgate/internal/rawio"
+	"headgate/internal/tick"
 )
 
 // Config of a Detector. Host, Keys and Listen must be given.
@@ -106,30 +109,32 @@ type Detector struct {
 	counter     atomic.Uint64
 	keys        atomic.Pointer[keyring]
 	state       atomic.Pointer[[]byte]
-	wanted      atomic.Pointer[[]Member]
 	moreLinks   atomic.Pointer[[]string]
 
 	listener  *net.TCPListener
 	udp       *net.UDPConn
+	datagrams rawio.Conn // of udp
 	strangers *strangers
-	answers   *limiter
+	answers   limiter
 
-	do         chan func(time.Time) // capacity 0: work for the goroutine that owns the rest
-	done       chan struct{}        // closed when that goroutine has ended
-	published  chan struct{}        // capacity 1: the newest state is read when it is sent
-	membersSet chan struct{}        // capacity 1: likewise
-	linksSet   chan struct{}        // capacity 1: likewise
-	events     chan Event           // capacity 0: what nobody took yet waits in the judge, where states coalesce
-	closeOnce  sync.Once
+	published chan struct{} // capacity 1: the newest state is read when it is sent
+	linksSet  chan struct{} // capacity 1: likewise
+	news      chan struct{} // capacity 1: the judge has events that were not logged yet
+	events    chan Event    // capacity 0: what nobody took yet waits in the judge, where states coalesce
+	closeOnce sync.Once
 
-	mu    sync.Mutex // guards judge, for Status
-	judge *judge
-
-	// Owned by Run's goroutine.
+	// mu guards the rest, and answers. Each goroutine does its own work under it, because handing a heartbeat to another one would wake a second
+	// thread.
+	mu       sync.Mutex
+	judge    *judge
+	wanted   []Member
+	follow   func() // makes members equal to wanted; nil before Run
 	members  map[string]*remote
 	sessions map[*session]struct{}
 	links    []*link
-	udpOut   *outbox
+	deadline *time.Timer // for a look of the judge between two heartbeats
+	beats    uint64
+	stopped  bool
 }
 
 // New opens the listeners; a port that is taken is an error that names it. Run closes them, or Close where Run is
@@ -148,16 +153,14 @@ func New(cfg Config) (*Detector, error) {
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	d := &Detector{
 		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // 0 stands for none
-		strangers: newStrangers(cfg.Log), answers: &limiter{},
-		do: make(chan func(time.Time)), done: make(chan struct{}), published: make(chan struct{}, 1), membersSet: make(chan struct{}, 1), events: make(chan Event),
-		linksSet: make(chan struct{}, 1), members: map[string]*remote{}, sessions: map[*session]struct{}{}, udpOut: newOutbox(),
+		strangers: newStrangers(cfg.Log), published: make(chan struct{}, 1), linksSet: make(chan struct{}, 1),
+		news: make(chan struct{}, 1), events: make(chan Event), members: map[string]*remote{}, sessions: map[*session]struct{}{},
 	}
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
-	d.wanted.Store(&[]Member{})
 	d.judge = newJudge(rules{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
 	for _, name := range cfg.Interfaces {
-		d.links = append(d.links, newLink(name))
+		d.links = append(d.links, &link{name: name})
 		d.judge.detectors = append(d.judge.detectors, linkVia(name))
 	}
 	if err := d.listen(); err != nil {
@@ -193,8 +196,11 @@ func (d *Detector) SetMembers(members []Member) error {
 			list = append(list, p)
 		}
 	}
-	d.wanted.Store(&list)
-	poke(d.membersSet)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.wanted = list; d.follow != nil && !d.stopped {
+		d.follow()
+	}
 	return nil
 }
 
@@ -221,7 +227,7 @@ func (d *Detector) Publish(state []byte) error {
 	return nil
 }
 
-// Events says what changed. A slow reader misses no verdict, but of several states of a host only the newest.
+// Events says what changed. A slow reader misses no verdict, but it may miss states of a host that a newer one follows.
 // The channel is never closed.
 func (d *Detector) Events() <-chan Event { return d.events }
 
@@ -246,20 +252,32 @@ func (d *Detector) Stalls() uint64 {
 func (d *Detector) Strangers() []Stranger { return d.strangers.list() }
 
 // Run sends, listens and judges until ctx ends. It then says goodbye to the members, and waits for its goroutines. It returns nil, or why the
-// listeners failed.
+// listeners or the timer failed.
 func (d *Detector) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	failed := make(chan error, 2) // one for each listener, so that none waits
+	d.mu.Lock()
+	d.judge.resume(time.Now())
+	d.deadline = time.AfterFunc(d.cfg.Interval, func() { d.do(d.look) })
+	d.follow = func() { d.setMembers(ctx, &running) }
+	d.follow()
+	d.mu.Unlock()
+	failed := make(chan error, 3) // one for each of these goroutines, so that none waits
 	running.Go(func() { failed <- d.accept(ctx, &running) })
 	running.Go(func() { failed <- d.receiveUDP(ctx) })
-	running.Go(func() { d.sendUDP(ctx) })
+	running.Go(func() {
+		failed <- tick.Every(ctx, d.cfg.Interval, func() {
+			d.do(func(now time.Time) {
+				d.look(now)
+				d.beat()
+			})
+		})
+	})
 	for _, l := range d.links {
 		running.Go(func() { d.runLink(ctx, l) })
 	}
-	err := d.own(ctx, failed, &running)
-	close(d.done)
+	err := d.serve(ctx, failed, &running)
 	d.sayGoodbye()
 	cancel()
 	closing := d.Close()
@@ -267,71 +285,64 @@ func (d *Detector) Run(ctx context.Context) error {
 	return errors.Join(err, closing)
 }
 
-// own is the goroutine that owns members and sessions.
-func (d *Detector) own(ctx context.Context, failed <-chan error, running *sync.WaitGroup) error {
-	tick := time.NewTicker(d.cfg.Interval / ticksPerInterval)
-	defer tick.Stop()
-	deadline := time.NewTimer(time.Hour)
-	defer deadline.Stop()
-	var beaten time.Time
-	d.judge.resume(time.Now())
+// serve follows the caller's changes, and hands it the events.
+func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync.WaitGroup) error {
+	var out chan Event // nil while next is not valid
+	var next Event
 	for {
-		var out chan Event
-		var next Event
-		if len(d.judge.out) > 0 {
-			out, next = d.events, d.judge.out[0]
-		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case err := <-failed:
 			return err
 		case out <- next:
-			d.judged(func(j *judge) { j.taken() })
-		case f := <-d.do:
-			f(time.Now())
+			out = nil
+		case <-d.news:
 		case <-d.published:
-			d.sendAll(outgoing{kind: beat})
-		case <-d.membersSet:
-			d.setMembers(ctx, running)
+			d.do(func(time.Time) { d.sendAll(outgoing{kind: beat}) })
 		case <-d.linksSet:
-			d.addLinks(ctx, running)
-		case <-deadline.C:
-			d.judged(func(j *judge) { j.tick(time.Now()) })
-		case <-tick.C:
-			now := time.Now()
-			d.judged(func(j *judge) { j.tick(now) })
-			if now.Sub(beaten) >= d.cfg.Interval-d.cfg.Interval/(2*ticksPerInterval) {
-				beaten = now
-				d.sendAll(outgoing{kind: beat})
-			}
+			d.do(func(time.Time) { d.addLinks(ctx, running) })
 		}
-		d.act(deadline)
+		d.mu.Lock()
+		j := d.judge
+		unlogged := slices.Clone(j.out[j.logged:])
+		j.logged = len(j.out)
+		if out == nil && len(j.out) > 0 {
+			out, next = d.events, j.out[0]
+			j.taken()
+		}
+		d.mu.Unlock()
+		for _, e := range unlogged {
+			d.tell(e)
+		}
 	}
 }
 
-// ticksPerInterval is how often the judge looks in an interval.
-const ticksPerInterval = 4
-
-func (d *Detector) judged(f func(*judge)) {
+// do runs f under the lock, unless the detector has stopped. Then it carries out what the judge asks for.
+func (d *Detector) do(f func(now time.Time)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	f(d.judge)
-}
-
-// act carries out what the judge asks for: it sends challenges, logs events, and sets the timer.
-func (d *Detector) act(deadline *time.Timer) {
-	j := d.judge // only this goroutine writes it
+	if d.stopped {
+		return
+	}
+	now, j := time.Now(), d.judge
+	f(now)
 	for _, a := range j.asks {
 		d.sendTo(a.host, outgoing{kind: challenge, nonce: a.nonce, to: a.host})
 	}
 	j.asks = j.asks[:0]
-	for ; j.logged < len(j.out); j.logged++ {
-		d.tell(j.out[j.logged])
+	if j.logged < len(j.out) {
+		poke(d.news)
 	}
-	if at, ok := j.due(); ok {
-		deadline.Reset(max(time.Until(at), 0))
+	if j.hurry(now) {
+		d.deadline.Reset(time.Until(j.expected))
 	}
+}
+
+// look has the judge check the members. The lock is held.
+func (d *Detector) look(now time.Time) {
+	d.deadline.Stop()
+	d.judge.tick(now)
 }
 
 func (d *Detector) tell(e Event) {
@@ -346,14 +357,6 @@ func (d *Detector) tell(e Event) {
 		log.Warn("detector lost: the other detectors still watch the host", "detector", string(e.Detector))
 	case Regained:
 		log.Info("detector regained", "detector", string(e.Detector))
-	}
-}
-
-// post hands work to the owner; it is dropped when the detector stops.
-func (d *Detector) post(f func(time.Time)) {
-	select {
-	case d.do <- f:
-	case <-d.done:
 	}
 }
 

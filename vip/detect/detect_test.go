@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -421,6 +422,19 @@ func TestARedialThatIsGreetedIsNoCrash(t *testing.T) {
 	if e := a.await(t, Up); !e.Restarted || e.Incarnation != 8 || a.Status()[0].Crashes != 0 {
 		t.Errorf("told %+v: want a restart and no crash", e)
 	}
+}
+
+func TestAQuietSessionIsDialedAgain(t *testing.T) {
+	t.Parallel()
+	a := start(t, Config{Host: "a"})
+	w := newWire(t, "w", 7)
+	if err := a.SetMembers([]Member{w.member()}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.Copy(io.Discard, w.session()); err != nil {
+		t.Fatalf("the session is not closed: %v", err)
+	}
+	w.session()
 }
 
 // A firewall that refuses TCP is not a crash: the member answers on another detector before that is told.

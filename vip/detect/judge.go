@@ -16,6 +16,8 @@ const (
 	lostMisses = 10
 	// keptIncarnations is how many earlier processes of a host are remembered: one that comes back is a clash.
 	keptIncarnations = 8
+	// challengesPerInterval is how often a member that is in doubt is challenged.
+	challengesPerInterval = 4
 )
 
 // judge holds what is known of the members and decides the verdicts. It uses no sockets, and gets the time as an argument.
@@ -25,6 +27,7 @@ type judge struct {
 	optional  []Via // those of them that a member need not use
 	members   map[string]*member
 	ticked    time.Time
+	expected  time.Time // the latest time for the next tick
 	grace     time.Time // no silence is judged before
 	stalls    uint64
 	mirror    member // another process with this host's name, to be challenged
@@ -46,6 +49,9 @@ func (r rules) silence() time.Duration { return time.Duration(r.misses) * r.inte
 
 // doubt is the silence after which Quiet is reported. That leaves the caller time for a probe, and late heartbeats rarely reach it.
 func (r rules) doubt() time.Duration { return r.silence() - min(r.interval, r.silence()/3) }
+
+// late is the delay of a tick that counts as a stall. A shorter one cannot take a member from no doubt to silence.
+func (r rules) late() time.Duration { return min(r.interval*3/4, r.silence()-r.doubt()) }
 
 type ask struct {
 	host  string
@@ -86,12 +92,12 @@ type detectorState struct {
 }
 
 func newJudge(r rules, now time.Time) *judge {
-	return &judge{rules: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, ticked: now}
+	return &judge{rules: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, ticked: now, expected: now.Add(r.interval)}
 }
 
 // resume begins to judge: what happened between newJudge and now was not a stall.
 func (j *judge) resume(now time.Time) {
-	j.ticked = now
+	j.ticked, j.expected = now, now.Add(j.interval)
 	j.grace = now.Add(j.silence())
 }
 
@@ -283,6 +289,25 @@ func (j *judge) due() (time.Time, bool) {
 	return next, !next.IsZero()
 }
 
+// hurry brings the next tick forward if a verdict or another challenge is due before it, and reports whether it did.
+func (j *judge) hurry(now time.Time) bool {
+	at, ok := j.due()
+	if !ok {
+		return false
+	}
+	again := j.ticked.Add(j.interval / challengesPerInterval)
+	for _, p := range j.members {
+		if p.verdict == Up && now.Sub(p.heard()) > j.doubt() && again.Before(at) {
+			at = again
+		}
+	}
+	if at = later(at, now); !at.Before(j.expected) {
+		return false
+	}
+	j.expected = at
+	return true
+}
+
 // confirmed reports the suspected crashes that were not refuted in time. If the judge itself is late, it waits once more, because the answer
 // may be queued.
 func (j *judge) confirmed(now time.Time) {
@@ -311,14 +336,14 @@ func (j *judge) bury(now time.Time, p *member, e Event) {
 	j.emit(now, p, e)
 }
 
-// tick checks for crashes and silence. It must be called at least ticksPerInterval times in an interval. A longer gap means that this process
+// tick checks for crashes and silence. It must be called once in an interval, and sooner if hurry says so. A late call means that this process
 // was stalled, so the members get the full time again.
 func (j *judge) tick(now time.Time) {
-	if now.Sub(j.ticked) > j.interval {
+	if now.Sub(j.expected) > j.late() {
 		j.stalls++
 		j.grace = now.Add(j.silence())
 	}
-	j.ticked = now
+	j.ticked, j.expected = now, now.Add(j.interval)
 	j.confirmed(now)
 	for _, p := range j.sorted() {
 		if p.verdict == Up {
@@ -390,14 +415,14 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// challenge asks for a proof of life, at most ticksPerInterval times in an interval. The nonce of an open challenge
+// challenge asks for a proof of life, at most challengesPerInterval times in an interval. The nonce of an open challenge
 // is used again while it is young, so that a slow answer counts.
 func (j *judge) challenge(now time.Time, p *member) {
 	if p.asked.IsZero() || now.Sub(p.asked) > nonceLife/2 {
 		_, _ = rand.Read(p.nonce[:]) // never fails (crypto/rand)
 		p.asked, p.sent = now, time.Time{}
 	}
-	if now.Sub(p.sent) < j.interval/ticksPerInterval {
+	if now.Sub(p.sent) < j.interval/challengesPerInterval {
 		return
 	}
 	p.sent = now

@@ -152,6 +152,53 @@ func TestAVerdictIsDueWhenTheSilenceEnds(t *testing.T) {
 	}
 }
 
+// With one tick in an interval and those that hurry asks for, the verdicts are on time, and a member in doubt is challenged again and again.
+func TestTicksAreHurriedOnlyInDoubt(t *testing.T) {
+	b := newBench(t)
+	b.up("alpha")
+	for range 10 {
+		b.now = b.now.Add(b.interval / 2)
+		for _, via := range all() {
+			b.say("alpha", via, beat)
+		}
+		b.now = b.now.Add(b.interval / 2)
+		if b.tick(b.now); b.hurry(b.now) {
+			t.Fatal("a member that is heard costs another tick")
+		}
+	}
+	b.told()
+	heard := b.members["alpha"].heard()
+	for b.members["alpha"].verdict == Up {
+		b.now = b.expected
+		b.tick(b.now)
+		b.hurry(b.now)
+	}
+	b.want("silence", "alpha quiet, alpha silent")
+	if took := b.now.Sub(heard); took > b.silence()+time.Millisecond || len(b.asks) != challengesPerInterval || b.stalls != 0 {
+		t.Errorf("silent after %v, with %d challenges and %d stalls", took, len(b.asks), b.stalls)
+	}
+}
+
+// However a stall lies between the ticks, a member whose heartbeats wait in a queue is not silent at the first one after it.
+func TestNoStallIsTakenForSilence(t *testing.T) {
+	for _, misses := range []int{2, 3, 10} {
+		for phase := time.Duration(0); phase < 4*step; phase += step / 5 {
+			for late := time.Duration(0); late < 12*step; late += step / 5 {
+				b := newBench(t)
+				b.misses = misses
+				b.up("alpha")
+				b.pass(2*time.Second, all(), "alpha")
+				b.now = b.now.Add(phase)
+				b.tick(b.now)
+				b.hurry(b.now)
+				if b.tick(b.expected.Add(late)); b.members["alpha"].verdict != Up {
+					t.Fatalf("%d misses: silent at a tick that is %v late, %v after a heartbeat", misses, late, phase)
+				}
+			}
+		}
+	}
+}
+
 func TestADetectorThatNeverHeardIsTold(t *testing.T) {
 	b := newBench(t)
 	b.up("alpha")

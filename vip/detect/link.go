@@ -12,6 +12,8 @@ import (
 	"github.com/mdlayher/netlink"
 	rawpacket "github.com/mdlayher/packet"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/rawio"
 )
 
 const (
@@ -22,13 +24,12 @@ const (
 	reopen = time.Second
 )
 
-// link is the heartbeat on one interface.
+// link is the heartbeat on one interface. The detector's lock guards own and conn.
 type link struct {
 	name string
-	out  *outbox
+	own  net.HardwareAddr // nil while the interface is not open
+	conn rawio.Conn
 }
-
-func newLink(name string) *link { return &link{name: name, out: newOutbox()} }
 
 // AlsoUse starts a link heartbeat on those interfaces that have none yet; it does not block. They keep it until Run ends. Members need
 // not use them, so such a detector is never reported as lost.
@@ -37,14 +38,15 @@ func (d *Detector) AlsoUse(interfaces []string) {
 	poke(d.linksSet)
 }
 
+// addLinks follows what AlsoUse wants. The lock is held.
 func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 	for _, name := range *d.moreLinks.Load() {
 		if slices.ContainsFunc(d.links, func(l *link) bool { return l.name == name }) {
 			continue
 		}
-		l := newLink(name)
+		l := &link{name: name}
 		d.links = append(d.links, l)
-		d.judged(func(j *judge) { j.addOptional(linkVia(name)) })
+		d.judge.addOptional(linkVia(name))
 		running.Go(func() { d.runLink(ctx, l) })
 	}
 }
@@ -95,6 +97,10 @@ func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}
 	if err != nil {
 		return fmt.Errorf("open a packet socket: %w", err)
 	}
+	raw, err := rawio.New(conn)
+	if err != nil {
+		return errors.Join(err, conn.Close())
+	}
 	if *told != "" {
 		*told = ""
 		d.cfg.Log.Info("heartbeat on the link again", "iface", l.name)
@@ -102,9 +108,10 @@ func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	running.Go(func() { d.sendLink(ctx, l, conn, iface.HardwareAddr) })
-	running.Go(func() { d.receiveLink(ctx, l, conn) })
+	d.do(func(time.Time) { l.own, l.conn = iface.HardwareAddr, raw })
+	running.Go(func() { d.receiveLink(ctx, l, raw) })
 	err = d.stay(ctx, iface, changes)
+	d.do(func(time.Time) { l.own = nil })
 	cancel()
 	closing := conn.Close()
 	running.Wait()
@@ -114,9 +121,10 @@ func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}
 // stay returns when the name no longer refers to the opened interface.
 func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-chan struct{}) error {
 	for {
-		wait(ctx, changes)
-		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the end that was asked for
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changes:
 		}
 		now, err := net.InterfaceByName(opened.Name)
 		switch {
@@ -128,17 +136,10 @@ func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-ch
 	}
 }
 
-func (d *Detector) sendLink(ctx context.Context, l *link, conn *rawpacket.Conn, own net.HardwareAddr) {
-	broadcast := &rawpacket.Addr{HardwareAddr: net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-l.out.wake:
-		}
-		for _, outgoing := range l.out.take() {
-			_, _ = conn.WriteTo(frame(broadcast.HardwareAddr, own, d.seal(outgoing, overLink)), broadcast) // down, or full: the member judges by what comes
-		}
+func (d *Detector) sendLink(l *link, message outgoing) {
+	if l.own != nil {
+		broadcast := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+		_ = l.conn.Send(frame(broadcast, l.own, d.seal(message, overLink))) // down, or full: the member judges by what comes
 	}
 }
 
@@ -150,13 +151,14 @@ func frame(to, from net.HardwareAddr, payload []byte) []byte {
 	return append(b, payload...)
 }
 
-func (d *Detector) receiveLink(ctx context.Context, l *link, conn *rawpacket.Conn) {
+func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
+	via, reply := linkVia(l.name), func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeader+maxPacket+1)
 	for ctx.Err() == nil {
-		n, from, err := conn.ReadFrom(buffer)
+		n, err := conn.Read(buffer)
 		if err != nil {
 			// The link is down (packet(7): ENETDOWN): the socket works again when it is up. Closed: ctx has ended.
-			if !pause(ctx, d.cfg.Interval/ticksPerInterval) {
+			if !pause(ctx, d.cfg.Interval/challengesPerInterval) {
 				return
 			}
 			continue
@@ -164,17 +166,21 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn *rawpacket.Con
 		if n < ethernetHeader {
 			continue
 		}
-		d.receive(linkVia(l.name), overLink, buffer[ethernetHeader:n], from.String(), l.out.put)
+		d.receive(via, overLink, buffer[ethernetHeader:n], net.HardwareAddr(buffer[6:12]), reply)
 	}
 }
 
-// watchLinks signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, only the reopen timer is left.
+// watchLinks signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, it signals at intervals.
 func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {
 		d.cfg.Log.Warn("changes of interfaces are seen late", "err", err)
+		for pause(ctx, reopen) {
+			poke(changes)
+		}
 		return
 	}
+	poke(changes) // for a change before the subscription
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {

@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash"
+	"sync"
 )
 
 // A packet on the wire, the same on all three channels (integers big-endian):
@@ -71,23 +73,24 @@ var (
 
 // key is a secret with the name under which packets refer to it.
 type key struct {
-	id     [keyIDBytes]byte
-	secret []byte
+	id  [keyIDBytes]byte
+	mu  *sync.Mutex // guards mac
+	mac hash.Hash   // kept, because setting it up costs more than a code
 }
 
 // newKey derives the identifier from the secret; it reveals nothing about it.
 func newKey(secret []byte) key {
-	k := key{secret: append([]byte(nil), secret...)}
-	mac := hmac.New(sha256.New, secret)
-	mac.Write([]byte("headgate heartbeat key id"))
-	copy(k.id[:], mac.Sum(nil))
+	k := key{mu: new(sync.Mutex), mac: hmac.New(sha256.New, secret)}
+	copy(k.id[:], k.code([]byte("headgate heartbeat key id")))
 	return k
 }
 
 func (k key) code(b []byte) []byte {
-	mac := hmac.New(sha256.New, k.secret)
-	mac.Write(b)
-	return mac.Sum(nil)[:codeBytes]
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mac.Reset()
+	k.mac.Write(b)
+	return k.mac.Sum(nil)[:codeBytes]
 }
 
 // seal writes the packet; from, to and state must be within their limits.

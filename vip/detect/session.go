@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"bufio"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -11,8 +12,11 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"headgate/internal/rawio"
 )
 
 // A session is a TCP connection of frames, each with two bytes of length and one packet. The accepting side sends a challenge at once. That is
@@ -22,7 +26,6 @@ import (
 const (
 	dialTimeout      = 250 * time.Millisecond
 	handshakeTimeout = time.Second
-	writeTimeout     = time.Second
 	// handshakes bounds the accepted connections that have not proven themselves; more are greeted and closed.
 	handshakes = 32
 	// idleMisses is after how many quiet intervals (but at least idleLeast) a session is given up and dialed again:
@@ -43,19 +46,30 @@ type remote struct {
 
 type session struct {
 	conn        net.Conn
+	raw         rawio.Conn // of conn
+	reader      *bufio.Reader
+	from        netip.Addr // without the port, because each redial has another
 	host        string
 	incarnation uint64
-	dialed      bool // by this host
-	out         *outbox
-	writing     sync.Mutex // frames are whole
+	dialed      bool         // by this host
+	quiet       atomic.Int64 // nanoseconds since the last packet, in whole intervals
 }
 
-// setMembers follows what SetMembers wants.
+// newSession takes over a TCP connection, and closes it if it fails.
+func newSession(conn net.Conn) (*session, error) {
+	raw, err := rawio.New(conn.(*net.TCPConn)) //nolint:forcetypeassert // of network tcp
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	from, _ := conn.RemoteAddr().(*net.TCPAddr) // nil gives the zero address
+	return &session{conn: conn, raw: raw, reader: bufio.NewReader(raw), from: from.AddrPort().Addr().Unmap()}, nil
+}
+
+// setMembers follows what SetMembers wants. The lock is held.
 func (d *Detector) setMembers(ctx context.Context, running *sync.WaitGroup) {
-	wanted := *d.wanted.Load()
-	d.judged(func(j *judge) { j.watch(wanted) })
+	d.judge.watch(d.wanted)
 	keep := map[string]bool{}
-	for _, p := range wanted {
+	for _, p := range d.wanted {
 		keep[p.Host] = true
 		if known := d.members[p.Host]; known != nil {
 			if known.address == p.Address {
@@ -90,9 +104,7 @@ func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struc
 				continue // at once: the redial is the proof
 			}
 		case proves(err):
-			d.post(func(now time.Time) {
-				d.judged(func(j *judge) { j.refused(now, p.Host, err.Error()) })
-			})
+			d.do(func(now time.Time) { d.judge.refused(now, p.Host, err.Error()) })
 		}
 		select {
 		case <-ctx.Done():
@@ -123,7 +135,11 @@ func (d *Detector) dial(ctx context.Context, p Member) (*session, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)
 	}
-	s := &session{conn: conn, host: p.Host, dialed: true, out: newOutbox()}
+	s, err := newSession(conn)
+	if err != nil {
+		return nil, err
+	}
+	s.host, s.dialed = p.Host, true
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 	defer stop()
 	if err := d.introduce(s); err != nil {
@@ -188,7 +204,10 @@ func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
 			}
 			continue
 		}
-		s := &session{conn: conn, out: newOutbox()}
+		s, err := newSession(conn)
+		if err != nil {
+			continue // the member dials again
+		}
 		select {
 		case slots <- struct{}{}:
 			running.Go(func() { d.welcome(ctx, s, func() { <-slots }) })
@@ -225,12 +244,12 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 	}
 	release()
 	if s.host == d.cfg.Host {
-		d.post(func(now time.Time) { d.judged(func(j *judge) { j.selfClash(now) }) })
+		d.do(d.judge.selfClash)
 		_ = s.conn.Close() // reported by the judge
 		return
 	}
 	if d.runSession(ctx, s) == endedByMember {
-		d.post(func(time.Time) {
+		d.do(func(time.Time) {
 			if r := d.members[s.host]; r != nil {
 				poke(r.ended)
 			}
@@ -245,44 +264,35 @@ const (
 	endedByMember               // FIN or RST
 )
 
-// runSession sends and receives until the session ends.
+// runSession receives until the session ends.
 func (d *Detector) runSession(ctx context.Context, s *session) ending {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
-	d.post(func(now time.Time) { d.join(now, s) })
-	var sending sync.WaitGroup
-	end := endedHere
-	sending.Go(func() { d.sendSession(ctx, s) })
-	for {
-		if err := s.conn.SetReadDeadline(time.Now().Add(d.cfg.idle())); err != nil {
-			break
-		}
-		p, err := d.readPacket(s)
-		if err != nil {
-			if ctx.Err() == nil && closedByMember(err) {
-				end = endedByMember
-			}
-			break
-		}
-		if p.from == s.host {
-			d.believe(Session, p, address(s.conn), s.out.put)
+	d.do(func(now time.Time) { d.join(now, s) })
+	reply := func(l outgoing) { d.sendSession(s, l) }
+	err := s.conn.SetDeadline(time.Time{}) // beat closes a quiet session
+	for err == nil {
+		var p packet
+		if p, err = d.readPacket(s); err == nil && p.from == s.host {
+			s.quiet.Store(0)
+			d.believe(Session, p, &s.from, reply)
 		}
 	}
-	d.post(func(time.Time) {
+	end := endedHere
+	if ctx.Err() == nil && closedByMember(err) {
+		end = endedByMember
+	}
+	d.do(func(time.Time) {
 		delete(d.sessions, s)
 		if end == endedByMember {
-			d.judged(func(j *judge) { j.ended(s.host, s.incarnation) })
+			d.judge.ended(s.host, s.incarnation)
 		}
 	})
-	cancel()
 	_ = s.conn.Close() // its end was read already
-	sending.Wait()
 	return end
 }
 
-// join registers a session. It replaces an older one of the same direction.
+// join registers a session. It replaces an older one of the same direction. The lock is held.
 func (d *Detector) join(now time.Time, s *session) {
 	for other := range d.sessions {
 		if other.host == s.host && other.dialed == s.dialed {
@@ -291,22 +301,14 @@ func (d *Detector) join(now time.Time, s *session) {
 		}
 	}
 	d.sessions[s] = struct{}{}
-	d.judged(func(j *judge) { j.greeted(now, s.host, s.incarnation) })
-	s.out.put(outgoing{kind: beat})
+	d.judge.greeted(now, s.host, s.incarnation)
+	d.sendSession(s, outgoing{kind: beat})
 }
 
-func (d *Detector) sendSession(ctx context.Context, s *session) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.out.wake:
-		}
-		for _, l := range s.out.take() {
-			if err := s.write(d.seal(l, overSession)); err != nil {
-				return // the reader sees why
-			}
-		}
+// sendSession ends a session whose member has stopped reading. The reader sees all other errors itself.
+func (d *Detector) sendSession(s *session, l outgoing) {
+	if errors.Is(s.write(d.seal(l, overSession)), rawio.ErrFull) {
+		_ = s.conn.Close() // half a frame may have been sent
 	}
 }
 
@@ -317,12 +319,7 @@ func (s *session) write(packets ...[]byte) error {
 		frames = binary.BigEndian.AppendUint16(frames, uint16(len(p)))
 		frames = append(frames, p...)
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	if err := s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-		return fmt.Errorf("set a deadline: %w", err)
-	}
-	if _, err := s.conn.Write(frames); err != nil {
+	if err := s.raw.Send(frames); err != nil {
 		return fmt.Errorf("send: %w", err)
 	}
 	return nil
@@ -331,24 +328,16 @@ func (s *session) write(packets ...[]byte) error {
 // readPacket reads the next packet that is to be believed. One that is not ends the session: TCP keeps frames in
 // order, so nothing after it is better.
 func (d *Detector) readPacket(s *session) (packet, error) {
-	b, err := readFrame(s.conn)
+	b, err := readFrame(s.reader)
 	if err != nil {
 		return packet{}, err
 	}
 	p, err := d.keys.Load().open(b, overSession)
 	if err != nil {
-		d.strangers.note(Stranger{Detector: Session, From: address(s.conn), Claims: p.from, Reason: err.Error()}, time.Now())
+		d.strangers.note(Stranger{Detector: Session, From: s.from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
 		return packet{}, err
 	}
 	return p, nil
-}
-
-// address leaves out the port: each redial has another.
-func address(conn net.Conn) string {
-	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
-		return a.AddrPort().Addr().Unmap().String()
-	}
-	return conn.RemoteAddr().String()
 }
 
 func readFrame(r io.Reader) ([]byte, error) {

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"sync"
 	"syscall"
 	"time"
+
+	"headgate/internal/rawio"
 )
 
 // listen opens the TCP and the UDP socket on one port.
@@ -27,6 +28,9 @@ func (d *Detector) listen() error {
 		return taken(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
 	}
 	d.udp = udp.(*net.UDPConn) //nolint:forcetypeassert // of network udp
+	if d.datagrams, err = rawio.New(d.udp); err != nil {
+		return errors.Join(err, d.Close())
+	}
 	return nil
 }
 
@@ -43,7 +47,7 @@ func taken(err error) error {
 func (d *Detector) receiveUDP(ctx context.Context) error {
 	buffer := make([]byte, maxPacket+1) // what is longer is not one of ours
 	for {
-		n, from, err := d.udp.ReadFromUDPAddrPort(buffer)
+		n, from, err := d.datagrams.ReadFrom(buffer)
 		switch {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return nil //nolint:nilerr // the end that was asked for
@@ -52,11 +56,7 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 		case err != nil:
 			continue
 		}
-		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
-		d.receive(UDP, overUDP, buffer[:n], from.Addr().String(), func(l outgoing) {
-			l.address = from
-			d.udpOut.put(l)
-		})
+		d.receive(UDP, overUDP, buffer[:n], from.Addr(), func(l outgoing) { d.sendUDP(from, l) })
 	}
 }
 
@@ -67,48 +67,37 @@ func isTemporary(err error) bool {
 		errors.Is(err, syscall.EMSGSIZE) || errors.As(err, &timeout) && timeout.Timeout()
 }
 
-func (d *Detector) sendUDP(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-d.udpOut.wake:
-		}
-		for _, l := range d.udpOut.take() {
-			_, _ = d.udp.WriteToUDPAddrPort(d.seal(l, overUDP), l.address) // a lost heartbeat is what the member judges by
-		}
-	}
+func (d *Detector) sendUDP(to netip.AddrPort, l outgoing) {
+	_ = d.datagrams.SendTo(d.seal(l, overUDP), to) // a lost heartbeat is what the member judges by
 }
 
 // receive takes the bytes of one packet: complains of those that are not to be believed, answers challenges through
 // reply, and hands the rest to the judge.
-func (d *Detector) receive(via Via, over channel, b []byte, from string, reply func(outgoing)) {
+func (d *Detector) receive(via Via, over channel, b []byte, from fmt.Stringer, reply func(outgoing)) {
 	p, err := d.keys.Load().open(b, over)
 	if err != nil {
-		d.strangers.note(Stranger{Detector: via, From: from, Claims: p.from, Reason: err.Error()}, time.Now())
+		d.strangers.note(Stranger{Detector: via, From: from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
 		return
 	}
 	d.believe(via, p, from, reply)
 }
 
-func (d *Detector) believe(via Via, p packet, from string, reply func(outgoing)) {
+func (d *Detector) believe(via Via, p packet, from fmt.Stringer, reply func(outgoing)) {
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // our own broadcast, brought back by a bridge
 	}
-	if p.kind == challenge && p.to == d.cfg.Host && d.answers.allow(time.Now()) {
-		reply(outgoing{kind: answer, nonce: p.nonce, to: p.from})
-	}
-	d.post(func(now time.Time) {
-		d.judged(func(j *judge) {
-			switch {
-			case p.from == d.cfg.Host:
-				j.hearSelf(now, p)
-			case j.members[p.from] == nil:
-				d.strangers.note(Stranger{Detector: via, From: from, Claims: p.from, Reason: noMember}, now)
-			default:
-				j.hear(now, via, p)
-			}
-		})
+	d.do(func(now time.Time) {
+		if p.kind == challenge && p.to == d.cfg.Host && d.answers.allow(now) {
+			reply(outgoing{kind: answer, nonce: p.nonce, to: p.from})
+		}
+		switch {
+		case p.from == d.cfg.Host:
+			d.judge.hearSelf(now, p)
+		case d.judge.members[p.from] == nil:
+			d.strangers.note(Stranger{Detector: via, From: from.String(), Claims: p.from, Reason: noMember}, now)
+		default:
+			d.judge.hear(now, via, p)
+		}
 	})
 }
 
@@ -117,14 +106,11 @@ const answersPerSecond = 1000
 
 // limiter allows answersPerSecond in any second that begins with the first of them.
 type limiter struct {
-	mu    sync.Mutex // guards the rest
 	since time.Time
 	count int
 }
 
 func (l *limiter) allow(now time.Time) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if now.Sub(l.since) >= time.Second {
 		l.since, l.count = now, 0
 	}
