@@ -1,5 +1,6 @@
 --- The control API (docs/internals/interfaces.md), on a unix socket. Keys and certificates pass
 -- through it; nothing of a body is ever logged or sent back.
+local echo = require "headgate.control.echo"
 local json = require "headgate.control.json"
 local outbox = require "headgate.telemetry.outbox"
 local push = require "headgate.control.push"
@@ -86,7 +87,7 @@ function _M.new(o)
     local get_peers, get_metrics = upstreams.new(o, reply)
     local handlers = {
         ["GET /v1/state"] = get_state, ["PUT /v1/state"] = push.new(o, reply),
-        ["GET /v1/keys"] = get_keys,
+        ["GET /v1/keys"] = get_keys, ["GET /v1/echo"] = echo.new(o),
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
         ["GET /v1/metrics"] = get_metrics,
         ["GET /v1/stalls"] = get_stalls,

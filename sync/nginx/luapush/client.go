@@ -32,6 +32,7 @@ type Config struct {
 
 // Client speaks to one control socket. It is safe for concurrent use.
 type Client struct {
+	socket  string
 	pusher  string
 	timeout time.Duration
 	http    *http.Client
@@ -52,6 +53,7 @@ func New(c Config) *Client {
 		c.Pusher = randomName()
 	}
 	return &Client{
+		socket:  c.Socket,
 		pusher:  c.Pusher,
 		timeout: c.Timeout,
 		http: &http.Client{

@@ -13,16 +13,19 @@ import (
 	"sync"
 	"time"
 
+	"headgate/internal/tick"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/vip/speaker"
 )
 
-// proxyCheck polls whether the local proxy can serve.
+// proxyCheck finds out whether the local proxy can serve. It polls the state, and pauses that while a worker answers the cheaper echoes.
 type proxyCheck struct {
 	log     *slog.Logger
 	state   func(ctx context.Context) (luapush.State, error)
+	echo    func(ctx context.Context) (echoer, error) // nil: only the state is polled
+	every   func(ctx context.Context, period time.Duration, f func()) error
 	close   func()
 	timeout time.Duration // after which a silent proxy counts as hung
 	look    func(pids []int) condition
@@ -30,11 +33,13 @@ type proxyCheck struct {
 
 	relay relayCheck
 
-	pids []int // of the workers that were seen last
+	pids      []int  // of the workers that were seen last
+	luaBuild  string // likewise
+	echoFails string // the Lua build that is too old to answer echoes
 }
 
 const (
-	// checkEvery is the time between two checks. With the timeout it bounds how long a hung proxy goes unnoticed; a dead one fails the next
+	// checkEvery is the time between two polls of the state. With the timeout it bounds how long a hung proxy goes unnoticed; a dead one fails the next
 	// check.
 	checkEvery = 30 * time.Millisecond
 	// starvedTimeouts is how many timeouts a proxy gets while its workers wait for a CPU. With 30 busy processes on two cores, 0.4 s was too short.
@@ -47,10 +52,14 @@ const (
 
 func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: questionLimit})
-	return &proxyCheck{
+	p := &proxyCheck{
 		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
-		veto: func() string { return "" },
+		every: tick.Every, veto: func() string { return "" },
 	}
+	if p.timeout >= 2*echoEvery { // echoes are too far apart for a shorter one
+		p.echo = func(ctx context.Context) (echoer, error) { return client.Echo(ctx) }
+	}
+	return p
 }
 
 // answer is what one question gave.
@@ -65,8 +74,11 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	first := true
 	ticker := time.NewTicker(checkEvery)
 	defer ticker.Stop()
+	var echoes *echoes
 	for {
-		now := p.ask(ctx)
+		now := p.ask(ctx, echoes.overdue)
+		echoes.end()
+		echoes = nil
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -81,8 +93,12 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 			first, last = false, now
 			send(now)
 		}
+		if now.Ready {
+			echoes = p.followEchoes(ctx)
+		}
 		select {
 		case <-ctx.Done():
+			echoes.end()
 			return nil
 		case <-ticker.C:
 		}
@@ -96,8 +112,9 @@ func (p *proxyCheck) notifyOf(now, last speaker.Health) {
 }
 
 // ask checks the proxy once. A starved proxy gets more time than a hung one, so that a busy host does not hand its VIPs to an equally busy
-// one. Time in which this process did not run does not count.
-func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
+// one. Time in which this process did not run does not count. overdue reports whether an echo is still unanswered: then a part of the timeout has
+// passed already.
+func (p *proxyCheck) ask(ctx context.Context, overdue func() bool) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan answer, 1) // so that the goroutine ends when nobody waits any more
@@ -105,8 +122,12 @@ func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 		state, err := p.state(ctx)
 		answers <- answer{state, err}
 	}()
-	for waits := 0; waits < starvedTimeouts; {
-		a, in, answered := p.wait(ctx, answers)
+	for waits, short := 0, overdue(); waits < starvedTimeouts; short = false {
+		limit := p.timeout
+		if short {
+			limit -= echoLead
+		}
+		a, in, answered := await(ctx, answers, limit)
 		switch {
 		case answered:
 			return p.judge(a)
@@ -114,7 +135,7 @@ func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 			return speaker.Health{}
 		case in:
 			waits++
-			if p.look(p.pids) == hung {
+			if p.look(p.pids) == hung && (!short || overdue()) {
 				waits = starvedTimeouts
 			}
 		}
@@ -122,10 +143,10 @@ func (p *proxyCheck) ask(ctx context.Context) speaker.Health {
 	return speaker.Health{Why: speaker.Silent, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
 }
 
-// wait waits one timeout for an answer. in reports that the timer fired in time.
-func (p *proxyCheck) wait(ctx context.Context, answers <-chan answer) (a answer, in, answered bool) {
+// await waits for an answer. in reports that the timer fired in time.
+func await(ctx context.Context, answers <-chan answer, limit time.Duration) (a answer, in, answered bool) {
 	begin := time.Now()
-	timer := time.NewTimer(p.timeout)
+	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
 	case a = <-answers:
@@ -133,7 +154,7 @@ func (p *proxyCheck) wait(ctx context.Context, answers <-chan answer) (a answer,
 	case <-ctx.Done():
 		return answer{}, true, false
 	case <-timer.C:
-		return answer{}, time.Since(begin) < p.timeout+late, false
+		return answer{}, time.Since(begin) < limit+late, false
 	}
 }
 
@@ -144,7 +165,7 @@ func (p *proxyCheck) judge(a answer) speaker.Health {
 	case a.err != nil:
 		return speaker.Health{Why: speaker.Silent, Reason: "the proxy's control socket: " + a.err.Error()}
 	}
-	p.pids = p.pids[:0]
+	p.pids, p.luaBuild = p.pids[:0], a.state.LuaBuild
 	for _, w := range a.state.Workers {
 		p.pids = append(p.pids, w.PID)
 	}

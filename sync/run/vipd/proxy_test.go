@@ -68,7 +68,7 @@ func TestProxyHealth(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begin := time.Now()
-				got := check(&c.proxy, c.look).ask(t.Context())
+				got := check(&c.proxy, c.look).ask(t.Context(), func() bool { return false })
 				if got != c.want || time.Since(begin) != c.took {
 					t.Errorf("%+v after %s, want %+v after %s", got, time.Since(begin), c.want, c.took)
 				}
