@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/forward"
+	"headgate/internal/tick"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/stream/forwarding"
 	"headgate/vip/flowsync"
@@ -24,7 +25,7 @@ import (
 )
 
 const (
-	// tableCheck is how soon the tables are back after a firewall has flushed all rules.
+	// tableCheck is the pause between two checks of the tables, and so how soon they are back after a firewall has flushed all rules.
 	tableCheck = 50 * time.Millisecond
 	// siteCheck is how often interfaces and kernel settings are read, and a failure is tried again.
 	siteCheck = time.Second
@@ -260,23 +261,36 @@ func (s *services) run(ctx context.Context) error {
 	case <-s.watching:
 		g.Go(func() error { return s.host.Run(ctx) })
 		g.Go(func() error { return s.followFlows(ctx) })
-		s.watch(ctx)
+		g.Go(func() error { return s.watchTables(ctx) })
+		s.watchSite(ctx)
 	}
 	return g.Wait()
 }
 
-// watch repairs what other programs change.
-func (s *services) watch(ctx context.Context) {
-	tables, sites := time.NewTicker(tableCheck), time.NewTicker(siteCheck)
-	defer tables.Stop()
-	defer sites.Stop()
+// watchTables repairs the tables when another program has changed them.
+func (s *services) watchTables(ctx context.Context) error {
+	check := func() {
+		s.checkTables(ctx)
+		select {
+		case <-ctx.Done():
+		case <-time.After(tableCheck):
+		}
+	}
+	if err := nat.Watch(ctx, check); err != nil {
+		s.log.Warn("polling the nftables rules of the services, because their changes are not reported", "err", err)
+	}
+	for ctx.Err() == nil {
+		check()
+	}
+	return nil
+}
+
+func (s *services) watchSite(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tables.C:
-			s.checkTables(ctx)
-		case <-sites.C:
+		case <-tick.After(siteCheck):
 			s.checkSite(ctx)
 		}
 	}
