@@ -240,8 +240,8 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second
-	conf.GossipInterval = 100 * time.Millisecond
-	conf.SuspicionMult = 2 // 3 would wait for confirmations that three hosts cannot give
+	conf.GossipInterval = conf.ProbeInterval // one wake-up for both; see spread
+	conf.SuspicionMult = 2                   // 3 would wait for confirmations that three hosts cannot give
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second
 	conf.UDPBufferSize = min(packetMost, g.cfg.MTU-headers)
@@ -283,7 +283,7 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refused() {
-			if err := g.list.Leave(leaveLimit); err != nil {
+			if err := g.spread(g.list.Leave); err != nil {
 				g.cfg.Log.Info("the others may see this host leave late", "err", err)
 			}
 		}
@@ -347,7 +347,7 @@ func (g *Gossip) publishMeta(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-g.metaSet:
-			_ = g.list.UpdateNode(leaveLimit) // only a timeout; gossip spreads it anyway
+			_ = g.spread(g.list.UpdateNode) // only a timeout; gossip spreads it anyway
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"strconv"
 	"time"
+
+	"headgate/internal/tick"
 )
 
 // keepJoining tries the peers that are not members, at once and then for ever: memberlist never tries a dead one again.
@@ -23,7 +25,7 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 		if first {
 			close(g.joined)
 		}
-		if !pause(ctx, g.cfg.JoinInterval) {
+		if !pause(ctx, tick.Until(g.cfg.JoinInterval)) {
 			return
 		}
 	}
