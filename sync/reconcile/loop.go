@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
+	"headgate/internal/tick"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 )
@@ -242,8 +243,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	l.begin(ctx)
 	l.debounce.change(time.Now())
 
-	observe := time.NewTicker(l.cfg.ObservePeriod)
-	defer observe.Stop()
+	observe := tick.After(l.cfg.ObservePeriod)
 	rebuild := time.NewTicker(rebuildPeriod)
 	defer rebuild.Stop()
 	timer := time.NewTimer(0)
@@ -270,7 +270,8 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.debounce.change(time.Now())
 		case <-l.cfg.Proxy.Changed():
 			l.observe(ctx)
-		case <-observe.C:
+		case <-observe:
+			observe = tick.After(l.cfg.ObservePeriod)
 			l.observe(ctx)
 			l.retryWaiting()
 		case <-timer.C:

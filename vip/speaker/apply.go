@@ -24,7 +24,8 @@ func (m *machine) reconcile(now time.Time) {
 func (m *machine) pass(now time.Time) bool {
 	desired, lifetime := m.desired(), m.wantedLifetime()
 	changed := m.tried == nil || !sameAddresses(desired, m.tried) || lifetime != m.triedLifetime
-	due := m.failed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/refreshes))
+	// A step shortly before the time of a refresh does it, which saves a wake-up.
+	due := m.failed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshes+1)))
 	m.dirty = m.dirty && m.lacks(desired)
 	if !changed && (!due && !m.dirty || now.Before(m.retryAt)) {
 		return false
@@ -37,7 +38,7 @@ func (m *machine) pass(now time.Time) bool {
 	return true
 }
 
-// refreshes is how often an address is refreshed within its lifetime.
+// refreshes is how often an address is at least refreshed within its lifetime.
 const refreshes = 6
 
 // desired returns the same slice until a VIP comes or goes, because it may hold a thousand addresses and is called at each event.

@@ -31,6 +31,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/internal/tick"
 	"headgate/vip/election"
 )
 
@@ -318,7 +319,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		if s.machine.stopped {
 			return nil
 		}
-		timer.Reset(min(next.Sub(now), maxSleep))
+		timer.Reset(min(next.Sub(now), tick.Until(maxSleep)))
 	}
 }
 

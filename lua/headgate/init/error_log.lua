@@ -24,7 +24,7 @@ int ftruncate(int fd, int64_t length);
 ]])
 
 --- The interval between two polls.
-_M.SECONDS = 0.2
+_M.SECONDS = 0.5
 
 -- fcntl.h, unistd.h, sys/file.h and linux/falloc.h of Linux.
 local READ_WRITE, CLOSE_ON_EXEC = 2, 0x80000
@@ -32,7 +32,7 @@ local END, DATA = 2, 3
 local LOCK_NOW = bit.bor(2, 4)
 local PUNCH_KEEPING_SIZE = bit.bor(1, 2)
 local CHUNK = 64 * 1024
-local CHUNKS_PER_POLL = 64
+local CHUNKS_PER_POLL = 160
 
 -- The fields of nginx's messages about requests, in their order (ngx_http_log_error_handler).
 local FIELDS = {

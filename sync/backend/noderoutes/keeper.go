@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/reach"
+	"headgate/internal/tick"
 	"headgate/sync/backend/hostnet"
 )
 
@@ -182,6 +183,15 @@ func (k *Keeper) announce() {
 	k.news = make(chan struct{})
 }
 
+// untilLook is the time until the next look, because two looks must never follow each other at once.
+func untilLook() time.Duration {
+	wait := tick.Until(lookInterval)
+	if wait < lookInterval/2 {
+		wait += lookInterval
+	}
+	return wait
+}
+
 // watch follows the neighbours, the stuck connections and the request for a lower priority.
 func (k *Keeper) watch(ctx context.Context) {
 	lowered := ""
@@ -189,7 +199,7 @@ func (k *Keeper) watch(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(lookInterval): // no ticker: two looks must never follow each other at once
+		case <-time.After(untilLook()):
 		}
 		k.mu.Lock()
 		desired, host := k.desired, k.host

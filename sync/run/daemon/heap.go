@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"headgate/internal/tick"
 )
 
 // These set how much the heap may grow between two collections, in percent of the live heap. GOGC overrides them.
@@ -48,8 +50,6 @@ func (d *daemon) settleMemory(ctx context.Context) error {
 	}
 	growBy(whenLoaded)
 	debug.FreeOSMemory()
-	tick := time.NewTicker(growthPeriod)
-	defer tick.Stop()
 	for percent := whenLoaded; ; {
 		if now := growth(liveBytes()); differs(now, percent) {
 			percent = now
@@ -58,7 +58,7 @@ func (d *daemon) settleMemory(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.After(growthPeriod):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"headgate/internal/tick"
 	"headgate/sync/api/admin"
 )
 
@@ -29,8 +30,7 @@ func Send(message string) error {
 // Run reports changes until ctx ends. It feeds the watchdog only while beats rises, so systemd ends a process whose loop hangs. An error of
 // send ends Run.
 func Run(ctx context.Context, status func() admin.Status, beats func() uint64, send func(message string) error) error {
-	ticker := time.NewTicker(firstInterval)
-	defer ticker.Stop()
+	every := firstInterval
 	ready, last, beaten := false, "", uint64(0)
 	for {
 		if now := beats(); now != beaten {
@@ -43,7 +43,7 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 		// The last known good state counts: a host that boots during an outage of its cluster is up.
 		if (s.Ready || s.LastKnownGood) && !ready {
 			ready = true
-			ticker.Reset(interval)
+			every = interval
 			if err := send(daemon.SdNotifyReady); err != nil {
 				return err
 			}
@@ -57,7 +57,7 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 		select {
 		case <-ctx.Done():
 			return send(daemon.SdNotifyStopping)
-		case <-ticker.C:
+		case <-tick.After(every):
 		}
 	}
 }

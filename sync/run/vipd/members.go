@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/internal/tick"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
 	"headgate/vip/election"
@@ -102,20 +103,18 @@ func (m *members) address(host string) netip.Addr { return m.find(host).address.
 
 // run keeps the two lists equal, and passes events on, until ctx ends.
 func (m *members) run(ctx context.Context) error {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	meta := time.NewTicker(metaEvery)
-	defer meta.Stop()
+	meta := tick.After(metaEvery)
 	for {
 		m.follow(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-m.gossip.Changed():
-		case <-ticker.C:
+		case <-tick.After(time.Second):
 		case <-m.regrouped:
 			m.notifyOf()
-		case <-meta.C:
+		case <-meta:
+			meta = tick.After(metaEvery)
 			m.notifyOf()
 		case e := <-m.detector.Events():
 			m.pass(ctx, e)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/internal/tick"
 	"headgate/sync/assemble"
 	"headgate/sync/stream/relay"
 )
@@ -23,14 +24,12 @@ type relayCheck struct {
 func (r *relayCheck) lost() bool { return r.failures.Load() >= relayFailures }
 
 func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for {
 		r.look(ctx, paths)
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick.After(time.Second):
 		}
 	}
 }

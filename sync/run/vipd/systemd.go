@@ -10,6 +10,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"headgate/internal/tick"
 	"headgate/vip/speaker"
 )
 
@@ -37,21 +38,24 @@ type unitState struct {
 }
 
 func (p *Process) notify(ctx context.Context, look func() unitState) error {
-	every := 500 * time.Millisecond
+	const untilReady = 500 * time.Millisecond // systemctl waits
+	every := time.Second
 	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
 		every = min(every, watchdog/3)
 	}
-	ticker := time.NewTicker(every)
-	defer ticker.Stop()
 	ready, last := false, ""
 	for {
+		wait := every
+		if !ready {
+			wait = min(every, untilReady)
+		}
 		select {
 		case <-ctx.Done():
 			if !errors.Is(context.Cause(ctx), ErrStartOver) {
 				p.send(daemon.SdNotifyStopping)
 			}
 			return nil
-		case <-ticker.C:
+		case <-tick.After(wait):
 		}
 		now := look()
 		if now.alive {

@@ -15,6 +15,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
+	"headgate/internal/tick"
 )
 
 // Source is what is guarded.
@@ -229,8 +230,7 @@ func (g *Guard) Condition() Condition {
 
 // Run does the periodic checks until ctx ends, and then returns nil.
 func (g *Guard) Run(ctx context.Context) error {
-	look := time.NewTicker(checkPeriod)
-	defer look.Stop()
+	look := tick.After(checkPeriod)
 	for {
 		select {
 		case <-ctx.Done():
@@ -238,7 +238,8 @@ func (g *Guard) Run(ctx context.Context) error {
 			return nil
 		case <-g.config.Source.Changed():
 			signal(g.changed)
-		case now := <-look.C:
+		case now := <-look:
+			look = tick.After(checkPeriod)
 			if out, _ := g.pass(now); out != g.lastGiven() {
 				signal(g.changed)
 			}

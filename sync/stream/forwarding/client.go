@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"headgate/gateway/forward"
+	"headgate/internal/tick"
 	"headgate/sync/host/socket"
 )
 
 const (
 	// checkInterval is how often the client makes sure that the VIP process still has what was sent.
-	checkInterval = 500 * time.Millisecond
+	checkInterval = time.Second
 	// restartGrace is how long a VIP process may be away before that is reported.
 	restartGrace = 3 * time.Second
 	callLimit    = time.Minute
@@ -95,15 +96,13 @@ func (c *Client) Current() bool {
 
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
-	ticker := time.NewTicker(checkInterval)
-	defer ticker.Stop()
 	good := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-c.wake:
-		case <-ticker.C:
+		case <-tick.After(checkInterval):
 		}
 		c.mu.Lock()
 		desired, tried := c.desired, c.tried

@@ -32,6 +32,17 @@ type Server struct {
 	mu      sync.Mutex // guards the rest, and lets one change at a time through
 	desired forward.Desired
 	version string // "" until the daemon has spoken
+
+	once    sync.Once
+	changed chan struct{} // capacity 1: the newest services are saved
+}
+
+// saveDelay collects the changes for one write of the file, and is the pause after a failed one.
+const saveDelay = 200 * time.Millisecond
+
+func (s *Server) changes() chan struct{} {
+	s.once.Do(func() { s.changed = make(chan struct{}, 1) })
+	return s.changed
 }
 
 // Stored returns the services of the last run, or nil if they are unknown. A damaged file is reported and moved aside.
@@ -96,6 +107,10 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		s.desired, s.version = d, rand.Text()
+		select {
+		case s.changes() <- struct{}{}:
+		default:
+		}
 		s.Kernel.Apply(context.WithoutCancel(r.Context()), d)
 	}
 	w.Header().Set(versionHeader, s.version)
@@ -104,14 +119,18 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 
 // Run keeps the file equal to what is desired until ctx ends, so that a slow disk delays no change.
 func (s *Server) Run(ctx context.Context) error {
-	ticker := time.NewTicker(200 * time.Millisecond)
-	defer ticker.Stop()
 	saved, failed := "", false
 	for last := false; !last; {
+		if !failed {
+			select {
+			case <-ctx.Done():
+			case <-s.changes():
+			}
+		}
 		select {
 		case <-ctx.Done():
 			last = true
-		case <-ticker.C:
+		case <-time.After(saveDelay):
 		}
 		s.mu.Lock()
 		d, version := s.desired, s.version

@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
+	"headgate/internal/tick"
 	"headgate/sync/stream/relay"
 )
 
@@ -124,8 +125,6 @@ func signal(c chan<- struct{}) {
 
 // Run looks after the process until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for {
 		k.look(ctx)
 		select {
@@ -133,7 +132,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.cfg.Managed.leave(context.WithoutCancel(ctx), k.cfg.Dir)
 			return nil
 		case <-k.wake:
-		case <-tick.C:
+		case <-tick.After(time.Second):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/internal/statefile"
+	"headgate/internal/tick"
 )
 
 const readInterval = 2 * time.Second
@@ -23,8 +24,6 @@ type Config struct {
 // Run reads the proxy's reports until ctx ends.
 func (m *Meter) Run(ctx context.Context, c Config) error {
 	m.load(c.File, time.Now())
-	ticker := time.NewTicker(readInterval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -32,7 +31,7 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 				c.Log.Warn("the traffic figures of the last hour are not kept", "err", err)
 			}
 			return nil
-		case <-ticker.C:
+		case <-tick.After(readInterval):
 		}
 		if report, err := c.Take(ctx); err != nil {
 			m.miss(time.Now(), err)
