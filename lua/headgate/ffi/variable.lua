@@ -5,6 +5,9 @@
 -- times static nginx instead of 1.16). So no function of the hot path ends in a call of a built-in.
 local bit = require "bit"
 local ffi = require "ffi"
+local clear_table = require "table.clear"
+
+local span = require "headgate.ffi.span"
 
 local band, tonumber = bit.band, tonumber
 local ffi_string = ffi.string
@@ -24,26 +27,18 @@ uintptr_t ngx_hash_key(const char *text, size_t length);
 intptr_t ngx_atoi(unsigned char *line, size_t n);
 intptr_t ngx_atofp(unsigned char *line, size_t n, size_t point);
 ]])
-pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 local LENGTH, VALID, CHANGES, NOT_FOUND = 0x0fffffff, 0x10000000, 0x20000000, 0x40000000
 
 -- $request_time and its like have as many.
 local DECIMALS = 3
+-- Objects name headers and cookies, so the names that are remembered are bounded.
+local MOST_NAMES = 16384
+local SEMICOLON, BACKSLASH = string.byte(";\\", 1, 2)
 
 --- For layout.lua: is nginx's constant for "1" as declared?
 function _M.fits()
     local value = ffi.C.ngx_http_variable_true_value
     return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1"
-end
-
---- Read variables by ngx.var alone.
--- @tparam table var ngx.var
--- @treturn function function(name) gives the value, or nil
-function _M.reader(var)
-    return function(name)
-        local value = var[name]
-        return value
-    end
 end
 
 --- Read a variable of another request than the current one. The caller must know that it exists,
@@ -74,7 +69,7 @@ end
 function _M.open(o)
     local var, get_request, C = o.var, o.get_request, o.nginx
     -- The keys of names keep the strings alive that the C structures point to.
-    local names, alike = {}, true
+    local names, count, alike = {}, 0, true
 
     local function read_value(name)
         local value
@@ -110,6 +105,10 @@ function _M.open(o)
     end
 
     local function meet(text)
+        count = count % MOST_NAMES + 1
+        if count == 1 then
+            clear_table(names)
+        end
         local name = ffi.new("headgate_name")
         name.length, name.text, name.hash = #text, text, C.ngx_hash_key(text, #text)
         name.index, names[text] = -1, name
@@ -119,7 +118,8 @@ function _M.open(o)
         return name
     end
 
-    local function get(text)
+    --- @tparam function|nil make span.of, where a text will do in place of a string
+    local function get(text, make)
         local name = names[text] or meet(text)
         if not alike then
             local value = var[text]
@@ -127,7 +127,7 @@ function _M.open(o)
         end
         local value = value_of(name)
         if value then
-            local read = ffi_string(value.data, band(value.bits, LENGTH))
+            local read = (make or ffi_string)(value.data, band(value.bits, LENGTH))
             return read
         end
         return nil -- and not nothing: tonumber(get(name)) wants a value
@@ -221,8 +221,8 @@ function _M.open(o)
         return band(bits, CHANGES) == 0 and 0 or -1
     end
 
-    --- Read $uri, and whether it is the path as the client wrote it, without ";" and "\". nginx
-    -- copies a path only to decode or resolve it, or for an internal redirect.
+    --- Read $uri as a text (span.lua), and whether it is the path as the client wrote it, without
+    -- ";" and "\". nginx copies a path only to decode or resolve it, or for an internal redirect.
     local function path()
         local uri = names.uri or meet("uri")
         local target = names.request_uri or meet("request_uri")
@@ -231,8 +231,10 @@ function _M.open(o)
             return text, false
         end
         local value = read_value(uri)
-        local text = ffi_string(value.data, band(value.bits, LENGTH))
-        return text, value.data == read_value(target).data and C.strcspn(text, ";\\") == #text
+        local data, length = value.data, band(value.bits, LENGTH)
+        local plain = data == read_value(target).data and C.memchr(data, SEMICOLON, length) == nil
+            and C.memchr(data, BACKSLASH, length) == nil
+        return span.of(data, length), plain
     end
 
     return {

@@ -1,12 +1,13 @@
 --- Keeps the client's percent-encoding through a rewrite. nginx matches and rewrites the decoded
 -- path, and would send "%2F" as "/" and "%3B" as ";". For many peers that is another resource (RFC
 -- 3986 section 2.2).
+local decode_at = require("headgate.http.text").decode_at
 local encode = require("headgate.http.text").encode
 local rewrite = require "headgate.http.rewrite"
 
 local byte, char, find = string.byte, string.char, string.find
 local gsub, match, sub = string.gsub, string.match, string.sub
-local concat, ipairs, tonumber, type = table.concat, ipairs, tonumber, type
+local concat, ipairs, tonumber, tostring, type = table.concat, ipairs, tonumber, tostring, type
 
 local _M = {}
 
@@ -21,6 +22,24 @@ local function escape(text)
     return encode(text, "[^%w%-._~!$&'()*+,/:;=@%[%]]")
 end
 _M.escape = escape
+
+local IS_RESERVED = {}
+for code = 0, 255 do
+    IS_RESERVED[code] = find(char(code), RESERVED) ~= nil
+end
+
+--- Has the client encoded a reserved character in the path of a target?
+local function encodes_reserved(target)
+    local at = target:find("%", 1, true)
+    local ending = at and (target:find("?", 1, true) or #target)
+    while at and at < ending do
+        if IS_RESERVED[decode_at(target, at)] then
+            return true
+        end
+        at = target:find("%", at + 1, true)
+    end
+    return false
+end
 
 --- Read a path as the client wrote it.
 -- @tparam string target $request_uri
@@ -95,15 +114,15 @@ end
 --- The path that a rewrite makes, as it is to be sent.
 -- @tparam table parts literals, and numbers of groups
 -- @tparam table captures of the router
--- @tparam string target $request_uri
--- @tparam string path $uri
+-- @param target text (span.lua) of $request_uri
+-- @param path text of $uri
 -- @tparam function re_find ngx.re.find
 -- @treturn string|nil nil when nginx would write the same
 function _M.keep(parts, captures, target, path, re_find)
-    if not find(target, "%", 1, true) then
+    if not encodes_reserved(target) then
         return nil
     end
-    local written = read(target, path)
+    local written = read(tostring(target), tostring(path))
     local groups = written
         and written_groups(parts, captures[rewrite.PATTERN], written, re_find)
     return groups and join(parts, groups)
@@ -118,7 +137,7 @@ function _M.write(parts, captures, target, path, re_find)
     local groups = {}
     for _, part in ipairs(parts) do
         if type(part) == "number" then
-            groups[part] = escape(captures[part] or "")
+            groups[part] = escape(tostring(captures[part] or ""))
         end
     end
     return join(parts, groups)

@@ -4,7 +4,7 @@ local lower, sub = string.lower, string.sub
 
 local _M = {}
 
-local SLASH = byte("/")
+local PERCENT, SLASH = byte("%"), byte("/")
 local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
 
 local function percent(c)
@@ -14,6 +14,25 @@ end
 --- Percent-encode the characters that match a Lua pattern.
 function _M.encode(text, class)
     return (gsub(text, class, percent))
+end
+
+local HEX = {}
+for digit in ("0123456789abcdefABCDEF"):gmatch(".") do
+    HEX[byte(digit)] = tonumber(digit, 16)
+end
+
+--- Read one byte of a percent-encoded text (span.lua).
+-- @treturn number|nil
+-- @treturn number the position of the next one
+function _M.decode_at(text, at)
+    local c = text:byte(at)
+    if c == PERCENT then
+        local high, low = HEX[text:byte(at + 1)], HEX[text:byte(at + 2)]
+        if high and low then
+            return high * 16 + low, at + 3
+        end
+    end
+    return c, at + 1
 end
 
 --- The name of the nginx variable that holds a request header.

@@ -8,7 +8,9 @@ local process = require "ngx.process"
 local semaphore = require "ngx.semaphore"
 local ssl = require "ngx.ssl"
 local base = require "resty.core.base"
-require "resty.core.request" -- for header_list.lua
+local core_regex = require "resty.core.regex"
+require "resty.core.hash" -- for crc32()
+require "resty.core.request" -- for header_list.lua and query.lua
 
 local ambiguity = require "headgate.route.protection.ambiguity"
 local balancer = require "headgate.upstream.balancer"
@@ -48,8 +50,10 @@ local passthrough = require "headgate.listener.passthrough"
 local pdk = require "headgate.pdk.services"
 local peers = require "headgate.upstream.peers"
 local previous_load = require "headgate.route.previous_load"
+local query = require "headgate.ffi.query"
 local quic = require "headgate.listener.quic"
 local random = require "headgate.ffi.random"
+local regex = require "headgate.ffi.regex"
 local regex_time = require "headgate.route.regex_time"
 local report = require "headgate.control.report"
 local request = require "headgate.route.request"
@@ -63,6 +67,7 @@ local rule_hosts = require "headgate.route.matching.hosts"
 local route_sessions = require "headgate.upstream.affinity.sessions"
 local shared_counters = require "headgate.shared.counters"
 local siblings = require "headgate.control.siblings"
+local span = require "headgate.ffi.span"
 local spare_try = require "headgate.upstream.spare_try"
 local stall = require "headgate.control.stall"
 local state = require "headgate.shared.state"
@@ -136,8 +141,21 @@ local own_peers = peers.new({
     dict = shared_peers, counters = own_counters, now = steady, random = math.random,
     semaphore = semaphore, log = function(...) ngx.log(ngx.NOTICE, ...) end,
 })
+
+local variables = variable.open({
+    var = ngx.var, get_request = base.get_request, nginx = ffi.C,
+    allocate = request_fields.allocate,
+})
+local get = variables.get
+
+--- ngx.crc32_long for a text (span.lua).
+local function crc32(text)
+    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text)
+    return sum
+end
+
 local upstreams = view:kind("upstream", balancer.builder({
-    crc32 = ngx.crc32_short, random = math.random, now = steady, peers = own_peers, ngx = ngx,
+    crc32 = crc32, get = get, random = math.random, now = steady, peers = own_peers, ngx = ngx,
     dict = ngx.shared.headgate_clients,
 }))
 
@@ -157,14 +175,8 @@ end
 
 local _M = { report = own_report, state = view }
 
-local variables = variable.open({
-    var = ngx.var, get_request = base.get_request, nginx = ffi.C,
-    allocate = request_fields.allocate,
-})
-local get = variables.get
-
 local handed = handover.new({ get_request = base.get_request })
-local sessions = route_sessions.new({ ngx = ngx, state = view, upstreams = upstreams })
+local sessions = route_sessions.new({ ngx = ngx, get = get, state = view, upstreams = upstreams })
 local backend_tls = view:kind("setting", backend_context.builder(ssl))
 local own_tries = tries.new({
     ngx = ngx, get = get, get_request = base.get_request, place = handed.place, state = view,
@@ -174,12 +186,14 @@ local own_tries = tries.new({
 --- rewrite_by_lua after a failed try of a route with a backend policy.
 _M.retry = own_tries.retry
 
-local re = regex_time.new({ re = ngx.re, place = handed.place, clocks = stall.CLOCKS })
+local untimed = regex.new({ compile = core_regex.re_match_compile, nginx = ffi.C })
+local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
+local re = regex_time.new({ re = untimed, place = handed.place, clocks = stall.CLOCKS })
 
 local function new_router(found_in)
     return router.new({
         hosts = found_in, re_find = re.find, re_match = re.match, sessions = sessions,
-        get = get, args = ngx.req.get_uri_args, random = math.random,
+        get = get, args = read_query, random = math.random,
     })
 end
 
@@ -290,7 +304,7 @@ local whole_router = by_listener(new_router(view:kind("host", rule_hosts.builder
     dict = dict, decode = cjson.decode,
 }))), true)
 local for_rules = {
-    ngx = ngx, get = get, config = config, state = view, report = own_report,
+    ngx = ngx, get = get, re = untimed, config = config, state = view, report = own_report,
     rules = view:kind("setting", global_rules.build), router = whole_router,
 }
 --- header_filter_by_lua, where headers are set for all hosts.

@@ -4,6 +4,7 @@ local admits = require("headgate.http.address_list").admits
 local forwarded_host = require "headgate.http.forwarded_host"
 local label = require("headgate.telemetry.metrics").label
 local real_status = require("headgate.upstream.balancer").real_status
+local redirect = require "headgate.http.redirect"
 local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 
@@ -127,7 +128,7 @@ end
 
 --- All of these but fail return true if they end the request, so that a hook can return that.
 local function add_answers(request, o)
-    local ngx = o.ngx
+    local ngx, send_redirect = o.ngx, redirect.sender(o)
 
     function request:answer(status, retry_after)
         self.phase.answer(status, retry_after, self)
@@ -148,8 +149,7 @@ local function add_answers(request, o)
     end
 
     function request.redirect(_, location, status)
-        ngx.header["Location"] = location
-        ngx.exit(status)
+        send_redirect(location, status)
         return true
     end
 

@@ -1,14 +1,25 @@
 --- Changes the path and query that the peer will get (rewrite.Path). What stays of the path
 -- keeps the client's spelling, and holds no dot segment that could lead out of a new prefix.
-local escape = require("headgate.http.spelling").escape
+-- Targets and paths are texts (span.lua).
+local buffer = require "string.buffer"
 
-local byte, char, find, gsub = string.byte, string.char, string.find, string.gsub
-local match, sub = string.match, string.sub
+local decode_at = require("headgate.http.text").decode_at
+local escape = require("headgate.http.spelling").escape
+local span = require "headgate.ffi.span"
+
+local byte, char, find = string.byte, string.char, string.find
+local gsub, match, put = string.gsub, string.match, span.put
 
 local _M = {}
 
-local QUESTION_MARK = byte("?")
+local QUESTION_MARK, SLASH = byte("?"), byte("/")
 local WHOLE = { to = "", prefix = "" }
+
+-- The bytes that a client may send as they are, but a peer must not get so.
+local ESCAPES = {}
+for code = 0, 255 do
+    ESCAPES[code] = find(char(code), "[%c \\\128-\255]") and escape(char(code)) or false
+end
 
 local function unhex(digits)
     return char(tonumber(digits, 16))
@@ -18,78 +29,119 @@ local function decode(text)
     return (gsub(text, "%%(%x%x)", unhex))
 end
 
+local function before(text, mark)
+    local at = text:find(mark, 1, true)
+    return at and text:sub(1, at - 1) or text
+end
+
+local function path_of(target)
+    return before(before(target, "?"), "#")
+end
+
 --- Has nginx resolved "." or ".." in the path of a request?
--- @tparam string target $request_uri, or its path
--- @tparam string path $uri
+-- @param target $request_uri, or its path
+-- @param path $uri
 function _M.has_dot_segments(target, path)
-    if target == path or byte(target, #path + 1) == QUESTION_MARK then
+    if target == path or target:byte(#path + 1) == QUESTION_MARK then
         return false -- nothing has made it shorter
     end
-    return gsub(decode(match(target, "^[^?#]*")), "//+", "/") ~= path
+    local raw, at, n, last = path_of(target), 1, 0, 0
+    while at <= #raw do
+        local c, after = decode_at(raw, at)
+        if c ~= SLASH or last ~= SLASH then -- nginx merges slashes
+            n = n + 1
+            if path:byte(n) ~= c then
+                return true
+            end
+        end
+        at, last = after, c
+    end
+    return n ~= #path
 end
 
 --- Skip the first n bytes of the decoded path, and the slashes that follow them.
 local function behind(raw, n)
-    local at, last = 1, nil
-    while true do
-        local c, width = sub(raw, at, at), 1
-        if c == "%" then
-            c, width = unhex(sub(raw, at + 1, at + 2)), 3
+    local at, last = 1, 0
+    while at <= #raw do
+        local c, after = decode_at(raw, at)
+        if n <= 0 and c ~= SLASH then
+            break
         end
-        if n <= 0 and c ~= "/" then
-            return sub(raw, at)
-        end
-        if c ~= "/" or last ~= "/" then -- nginx merges slashes
+        if c ~= SLASH or last ~= SLASH then
             n = n - 1
         end
-        at, last = at + width, c
+        at, last = after, c
     end
+    local kept = raw:sub(at)
+    return kept
 end
 
---- What follows the first n bytes of a path: "", or a text that begins with one slash.
-local function rest(raw, path, n)
+local function put_escaped(out, text)
+    local from = 1
+    for at = 1, #text do
+        local escaped = ESCAPES[text:byte(at)]
+        if escaped then
+            put(out, text:sub(from, at - 1)):put(escaped)
+            from = at + 1
+        end
+    end
+    put(out, text:sub(from))
+end
+
+--- Append what follows the first n bytes of a path: nothing, or a text that begins with one slash.
+local function put_rest(out, raw, path, n)
     if n >= #path then
-        return ""
+        return
     end
     -- Servlet containers read "..;" as "..".
-    if find(path, "/..;", 1, true) or _M.has_dot_segments(raw, path) then
-        return (gsub(escape(sub(path, n + 1)), "/%.%.;", "/..%%3B"))
+    if path:find(";", 1, true) and path:find("/..;", 1, true) or _M.has_dot_segments(raw, path) then
+        out:put((gsub(escape(tostring(path:sub(n + 1))), "/%.%.;", "/..%%3B")))
+    else
+        put_escaped(out:put("/"), raw == path and raw:sub(n + 2) or behind(raw, n))
     end
-    local kept = raw == path and sub(raw, n + 2) or behind(raw, n)
-    return "/" .. gsub(kept, "[%c \\\128-\255]", escape)
 end
 
---- @tparam table change to, and prefix if the rest is kept
--- @tparam string target $request_uri
--- @tparam string path $uri
--- @treturn string the new path, encoded
-function _M.path(change, target, path)
-    local to = change.to
-    if change.prefix then
-        to = to .. rest(match(target, "^[^?#]*"), path, #change.prefix)
-    end
-    return to == "" and "/" or to
-end
+local out = buffer.new()
 
---- @tparam table|nil change nil only resolves dot segments
--- @treturn string path and query
-function _M.of(r, change)
+--- The new path, encoded, and the query.
+-- @tparam table|nil change to, and prefix if the rest is kept; nil only resolves dot segments
+-- @return text that lasts until the next call
+function _M.text(r, change)
     local get = r.get
-    local path, query = _M.path(change or WHOLE, get("request_uri"), r.path), get("args") or ""
-    return query == "" and path or path .. "?" .. query
+    change = change or WHOLE
+    out:reset():put(change.to)
+    if change.prefix then
+        put_rest(out, path_of(get("request_uri", span.of)), r.path, #change.prefix)
+    end
+    if #out == 0 then
+        out:put("/")
+    end
+    local query = get("args", span.of)
+    if query and #query > 0 then
+        put(out:put("?"), query)
+    end
+    return span.from(out)
 end
 
---- Have the peer asked for a result of of(). The request must have its pool already.
+--- The same as a string.
+function _M.of(r, change)
+    local target = tostring(_M.text(r, change))
+    return target
+end
+
+local sent = buffer.new()
+
+--- Have the peer asked for a result of text() or of(). The request must have its pool already.
 function _M.send(r, target)
-    local ngx = r.phase.ngx
     if find(r.route.pool or "", "grpc", 1, true) then -- grpc_pass takes no target
         -- nginx would not encode the ";" again.
-        local path = gsub(decode(match(target, "^[^?]*")), "/%.%.;", "/..%%3B")
+        local path = gsub(decode(match(tostring(target), "^[^?]*")), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true)
     elseif r.explaining then
-        ngx.var.headgate_target = target
+        ngx.var.headgate_target = tostring(target)
     else
-        ngx.var.hg_pool = match(r.get("hg_pool"), "^[^/]*") .. target
+        local pool = before(r.get("hg_pool", span.of), "/")
+        r.phase.set("hg_pool", put(put(sent:reset(), pool), target))
     end
 end
 

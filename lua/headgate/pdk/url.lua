@@ -11,7 +11,10 @@ local SLASH = byte("/")
 local CAPTURES, DECODED = {}, { uri = true, remote_user = true }
 for group = 1, 9 do
     DECODED[tostring(group)] = true
-    CAPTURES[tostring(group)] = function(r) return r.captures and r.captures[group] end
+    CAPTURES[tostring(group)] = function(r)
+        local text = r.captures and r.captures[group]
+        return text and tostring(text) or nil
+    end
 end
 
 local function escape(value, name)

@@ -69,7 +69,7 @@ function _M.watch(o)
 
     function router.match(_, host, path)
         local route, captures, err = o.router:match(host, path)
-        seen.path, seen.error = path, err
+        seen.path, seen.error = tostring(path), err
         seen.host = route and route.rule and route.rule.host or host.id or host.name
         seen.route = route and describe(host, route)
         o.publish(seen)

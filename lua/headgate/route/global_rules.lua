@@ -3,6 +3,7 @@
 local clients = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
+local span = require "headgate.ffi.span"
 local template = require "headgate.pdk.template"
 
 local lower, match = string.lower, string.match
@@ -21,7 +22,7 @@ local function patterns(list)
         if regex then
             built[#built + 1] = { regex, star == "" and "jo" or "ijo" }
         else
-            built.texts[lower(pattern)] = true
+            built.texts[lower(pattern)], built.any_text = true, true
         end
     end
     return built
@@ -56,9 +57,9 @@ local function with_request_rules(route, o, refused)
         if not list then
             return false
         end
-        local text = get(variable) or ""
+        local text = get(variable, span.of) or ""
         for i = 1, text == "" and 0 or #list do -- as in nginx, no regex matches the empty text
-            local found, _, err = ngx.re.find(text, list[i][1], list[i][2])
+            local found, _, err = o.re.find(text, list[i][1], list[i][2])
             if err and match(err, "compile") then
                 o.report:failed("setting/global", "regex: " .. err)
             end
@@ -66,7 +67,7 @@ local function with_request_rules(route, o, refused)
                 return true
             end
         end
-        return list.texts[lower(text)]
+        return list.any_text and span.look_up(list.texts, text:lower())
     end
 
     local function blocked(rules)
@@ -102,7 +103,7 @@ local function with_route_variables(route, o)
     local var, get, router = o.ngx.var, o.get, o.router
     return function(scheme)
         local host = router:host(get("host") or "", o.state:stamp())
-        local found = host and router:match(host, get("uri"))
+        local found = host and router:match(host, get("uri", span.of))
         local source = found and found.source
         if source then
             found.rule_path = found.rule_path or select(2, explain.rule(host, found)) or ""
@@ -124,8 +125,8 @@ end
 
 --- Put the rules in front of a request phase.
 -- @tparam function route function(scheme), see request.lua
--- @tparam table o ngx, get, config, state, report; rules: the kind of build(); router: one over
---   whole hosts (router.build_whole_host)
+-- @tparam table o ngx, get, re, config, state, report; rules: the kind of build(); router: one
+--   over whole hosts (router.build_whole_host)
 -- @tparam function|nil refused function(why) is called for blocked requests
 -- @treturn function
 function _M.around(route, o, refused)

@@ -1,6 +1,7 @@
 --- Finds the route of a request on a listener of a Gateway. Host names are tried from the most
 -- specific one to "any host", until one has a rule that matches. The daemon has put the rules of a
 -- host in their order of precedence: the first that matches wins.
+local look_up = require("headgate.ffi.span").look_up
 local regexes = require "headgate.route.regexes"
 local REGEX_OPTIONS = require("headgate.route.matching.conditions").REGEX_OPTIONS
 local split = require "headgate.route.split"
@@ -15,8 +16,8 @@ local SLASH = byte("/")
 local MAX_NAMES = 32768
 local MAX_NAME_BYTES = 253
 
---- @tparam table o hosts: state:kind("host"); re_find: of ngx.re; get: see variable.lua; args:
---   ngx.req.get_uri_args; random: as math.random; sessions: see upstream/affinity/sessions.lua
+--- @tparam table o hosts: state:kind("host"); re_find: of regex.lua; get: see variable.lua; args:
+--   see query.lua; random: as math.random; sessions: see upstream/affinity/sessions.lua
 function _M.new(o)
     return setmetatable({
         hosts = o.hosts, re_find = o.re_find, path_find = o.re_find, get = o.get, args = o.args,
@@ -98,8 +99,8 @@ local function by_prefix(self, host, path)
     local length, lengths = #path, host.lengths
     for i = 1, #lengths do
         local n = lengths[i]
-        if n == length or n < length and byte(path, n + 1) == SLASH then
-            local place = first(self, host, host.prefix[sub(path, 1, n)])
+        if n == length or n < length and path:byte(n + 1) == SLASH then
+            local place = first(self, host, look_up(host.prefix, path:sub(1, n)))
             if place then
                 return place
             end
@@ -131,8 +132,8 @@ end
 --- Does a rule without a regex match a path?
 local function covers(rule, path)
     local n = #rule.path
-    return sub(path, 1, n) == rule.path and (n == #path or rule.type == "beginning"
-        or rule.type == "prefix" and byte(path, n + 1) == SLASH)
+    return path:sub(1, n) == rule.path and (n == #path or rule.type == "beginning"
+        or rule.type == "prefix" and path:byte(n + 1) == SLASH)
 end
 _M.covers = covers
 
@@ -155,7 +156,7 @@ local function stand_in(self, host, path, winner, place)
 end
 
 local function find_rule(self, host, path)
-    local place = host.exact and first(self, host, host.exact[path])
+    local place = host.exact and first(self, host, look_up(host.exact, path))
     if not place then
         place = host.prefix and by_prefix(self, host, path) or first(self, host, host.root)
         if host.regex then

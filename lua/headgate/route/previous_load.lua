@@ -28,7 +28,7 @@ end
 --- Choose the route for a worker that may lack the profile of the pushed one.
 -- @tparam table o router, profiles: those that nginx.conf holds
 -- @tparam table before the host as it was
--- @tparam string path
+-- @param path as for router:match()
 -- @tparam table route of the host as it is, with a profile
 -- @tparam table|nil captures
 -- @treturn table the previous route, or the given one if its profile exists or the previous one is

@@ -3,7 +3,7 @@
 -- (model.LiteralStart), so those with another beginning than the path are skipped. The rest are
 -- joined by the dozen into one regex that reports whether any of them matches (model.Joins).
 local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
-local concat, min, sort = table.concat, math.min, table.sort
+local concat, sort = table.concat, table.sort
 local ipairs, pairs = ipairs, pairs
 
 local _M = {}
@@ -85,7 +85,7 @@ local lists, read = {}, {}
 -- @treturn number how many lists there are to be read by next
 function _M.begin(index, path)
     local n, length, lengths = 0, #path, index.lengths
-    local text = lower(sub(path, 1, min(length, MOST_BYTES)))
+    local text = lower(path:sub(1, MOST_BYTES))
     for i = 1, #lengths do
         if lengths[i] > length then
             break
@@ -113,7 +113,7 @@ end
 
 --- The place of the next pattern that may match.
 -- @tparam number n of begin
--- @tparam string path the same
+-- @param path the same
 -- @tparam function re_find of ngx.re, and its options
 -- @treturn number|nil
 function _M.next(n, path, re_find, options)

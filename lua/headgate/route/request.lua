@@ -12,10 +12,12 @@ local label = require("headgate.telemetry.metrics").label
 local redirect = require "headgate.http.redirect"
 local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
+local span = require "headgate.ffi.span"
 local spelling = require "headgate.http.spelling"
 local split = require "headgate.route.split"
 
 local find, gsub, lower = string.find, string.gsub, string.lower
+local in_place, store = span.of, span.store
 
 local _M = {}
 
@@ -68,11 +70,16 @@ function _M.new(o)
     local misdirected, write_head = o.misdirected, o.head or function() end
     local distrust, body_length, bodies = o.distrust, o.body, o.bodies
     local trace, read_path, loose = o.trace, o.path, o.loose
+    local send_redirect = redirect.sender(o)
     local serve
+
+    local function set_uri(path)
+        ngx.req.set_uri(path, false, true)
+    end
 
     --- nginx would ask a client that waits (Expect: 100-continue) for a body that nobody reads.
     local function ask_for_no_body()
-        if get("http_expect") then
+        if get("http_expect", in_place) then
             ngx.req.clear_header("Expect")
         end
     end
@@ -115,8 +122,8 @@ function _M.new(o)
             answer(400)
             return true
         end
-        local location = redirect.location(rule, host, get("request_uri"), settings.redirectPort)
-        ngx.redirect(location, rule.status)
+        local target = get("request_uri", in_place)
+        send_redirect(redirect.location(rule, host, target, settings.redirectPort), rule.status)
         return true
     end
 
@@ -125,7 +132,7 @@ function _M.new(o)
         local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", get("args"))
         local to = spelling.write(route.rewrite, captures, get("request_uri"), path, o.re_find)
-        ngx.redirect(route.origin .. to .. (query == "" and "" or "?" .. query), 302)
+        send_redirect(route.origin .. to .. (query == "" and "" or "?" .. query), 302)
     end
 
     --- Answer if the route is closed, refuses this client, or redirects.
@@ -153,16 +160,17 @@ function _M.new(o)
     -- pool.
     -- @treturn string|nil
     local function rewritten(route, captures, path)
-        local to, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
-        local target = get("request_uri")
+        local query = rewrite.query(route.rewrite, captures, ngx.escape_uri)
         if query then
-            ngx.req.set_uri_args(rewrite.join_query(query, get("args")))
+            query = rewrite.join_texts(query, get("args", in_place))
+            store(query, ngx.req.set_uri_args, get, "args")
         end
-        ngx.req.set_uri(to, false, true)
+        store(rewrite.path(route.rewrite, captures), set_uri, get, "uri")
         local pool = route.pool
         if pool and not find(pool, "https", 1, true) then
             return nil
         end
+        local target = get("request_uri", in_place)
         local kept = spelling.keep(route.rewrite, captures, target, path, o.re_find)
         if not kept then
             return nil
@@ -334,7 +342,7 @@ function _M.new(o)
     local phase = {
         ngx = ngx, get = get, clients = o.clients, note = o.note, ambiguous = ambiguous,
         answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
-        divert = divert, write_head = write_head,
+        divert = divert, write_head = write_head, set = set,
     }
 
     local function new_request(host, route, captures, path, scheme, stamp)
@@ -348,6 +356,10 @@ function _M.new(o)
     --- Go on in the route's profile, which runs the filters. No other location may serve the route,
     -- except "location /" where it differs only by phases that the request does not need.
     local function enter_filters(host, route, captures, path, scheme, stamp, doubtful)
+        if route.steps.rules and type(path) ~= "string" then -- snippets work on strings
+            path = tostring(path)
+            span.make_strings(captures or {})
+        end
         local r = new_request(host, route, captures, path, scheme, stamp)
         if not o.profiles[route.profile] or not o.filters.begin(r) then
             return answer(503)
@@ -408,11 +420,11 @@ function _M.new(o)
         -- A peer that does not resolve dot segments would serve "/admin/../open" without the rule
         -- for "/admin".
         if not plain and host.listener and not host.only
-            and has_dot_segments(get("request_uri"), path) then
-            ngx.req.set_uri(path, false, true)
+            and has_dot_segments(get("request_uri", in_place), path) then
+            store(path, set_uri, get, "uri")
         end
         local doubtful = host.name ~= name and not is_plain_name(name)
-            or (not plain or loose or route.capturing and find(path, "..", 1, true))
+            or (not plain or loose or route.capturing and path:find("..", 1, true))
             and o.ambiguity.possible(host, route)
         if scheme == "forwarded" and get("http_x_forwarded_host") then
             local claimed = forwarded_host.claimed(get)

@@ -8,9 +8,10 @@ local metrics = require "headgate.telemetry.metrics"
 local matching = require "headgate.route.matching"
 local regexes = require "headgate.route.regexes"
 local rewrite = require "headgate.http.rewrite"
+local span = require "headgate.ffi.span"
 local split = require "headgate.route.split"
 
-local byte, find, lower, sub = string.byte, string.find, string.lower, string.sub
+local byte, find, sub, look_up = string.byte, string.find, string.sub, span.look_up
 local concat, max, sort = table.concat, math.max, table.sort
 local ipairs, pairs = ipairs, pairs
 
@@ -220,7 +221,7 @@ function _M.build_whole_host(decoded)
     return decoded
 end
 
---- @tparam table o hosts: state:kind("host", build_host); re_find, re_match: of ngx.re; and what
+--- @tparam table o hosts: state:kind("host", build_host); re_find, re_match: of regex.lua; and what
 --   matching.new() takes
 function _M.new(o)
     return setmetatable({
@@ -309,12 +310,12 @@ local function match_prefix(paths, path)
     for i = 1, #lengths do
         local n = lengths[i]
         if n == length then
-            local place = paths.prefix[path]
+            local place = look_up(paths.prefix, path)
             if place then
                 return place, n
             end
-        elseif n < length and byte(path, n + 1) == SLASH then
-            local place = paths.prefix[sub(path, 1, n)]
+        elseif n < length and path:byte(n + 1) == SLASH then
+            local place = look_up(paths.prefix, path:sub(1, n))
             if place then
                 return place, n
             end
@@ -350,24 +351,20 @@ local function goes_before(under, length, path)
     if byte(under, n) == SLASH then
         n = n - 1
     end
-    return n > length and sub(path, 1, #under) == under
+    return n > length and path:sub(1, #under) == (#path == n and sub(under, 1, n) or under)
 end
 
 --- Run the regexes of a host that may match, in their order.
 -- @tparam number|nil length of the older prefix that has the path unless a regex goes before it
 -- @return as match()
 local function match_regex(self, host, path, length)
-    local paths, place = host.paths, 0
-    local index, count = paths.index, #paths.regex
+    local paths = host.paths
+    local index = paths.index
     local lists = index and regexes.begin(index, path)
     local under = length and paths.elder.under
-    local compared = under and lower(path) .. "/"
-    while true do
-        if index then
-            place = regexes.next(lists, path, self.re_find, REGEX_OPTIONS)
-        else
-            place = place < count and place + 1 or nil
-        end
+    local compared = under and path:lower()
+    for i = 1, #paths.regex do -- numeric, as in match_prefix()
+        local place = not index and i or regexes.next(lists, path, self.re_find, REGEX_OPTIONS)
         if not place then
             return nil
         end
@@ -384,7 +381,7 @@ end
 --- Match on a host whose older paths take precedence over regexes.
 local function match_older(self, host, path)
     local elder = host.paths.elder
-    local place, length = elder.exact and elder.exact[path], nil
+    local place, length = elder.exact and look_up(elder.exact, path), nil
     if place then
         return host[place]
     end
@@ -400,14 +397,15 @@ end
 
 --- Find the route for a path.
 -- @tparam table host of host()
--- @tparam string path normalised and decoded ($uri)
+-- @param path text (span.lua), normalised and decoded ($uri)
 -- @treturn[1] table route
 -- @treturn[1] table captures of its regex, if the route rewrites or has filters
 -- @treturn[2] nil when there is none
 -- @treturn[3] nil, nil, string why a regex could not be run
 function _M:match(host, path)
     local paths = host.paths
-    local place = paths.exact and paths.exact[path] or paths.lengths and match_prefix(paths, path)
+    local place = paths.exact and look_up(paths.exact, path)
+        or paths.lengths and match_prefix(paths, path)
     if place then
         return host[place]
     end
@@ -432,7 +430,8 @@ function _M:rule(host, path)
         return self.rules:rule(host, path)
     end
     local route, captures, err, regex = self:match(host, path)
-    local exact = (paths.exact or NONE)[path] or ((paths.elder or NONE).exact or NONE)[path]
+    local exact = look_up(paths.exact or NONE, path)
+        or look_up((paths.elder or NONE).exact or NONE, path)
     return route and {
         type = regex and "regex" or exact and "exact" or "prefix",
         regex = regex, route = route, captures = captures,

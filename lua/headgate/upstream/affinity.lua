@@ -7,7 +7,6 @@ local hash_key = require "headgate.upstream.affinity.hash_key"
 local hashed = require "headgate.upstream.affinity.hashed"
 local persistent = require "headgate.upstream.affinity.persistent"
 local sticky_cookie = require "headgate.upstream.affinity.cookie"
-local variable = require "headgate.ffi.variable"
 
 local _M = {}
 
@@ -21,12 +20,12 @@ end
 --- @tparam table decoded an upstream as pushed, with cookie, clientIP or hash
 -- @tparam table upstream of balancer.builder(): id, runtime with ready and draining
 -- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
---   random: as math.random; now: function() seconds; crc32; dict: shared dict that may evict, for
---   clientIP
+--   get: see variable.lua; random: as math.random; now: function() seconds; crc32: of a text
+--   (span.lua); dict: shared dict that may evict, for clientIP
 -- @treturn table with pick(upstream, ctx, pick), which gives a peer or nil. ctx is that of an
 --   algorithm. The last argument picks by the algorithm, for clients without a usable binding
 function _M.new(decoded, upstream, o)
-    local kind, get = kind_of(decoded), variable.reader(o.ngx.var)
+    local kind, get = kind_of(decoded), o.get
     local previous = o.previous
     return kind.new({
         kind = kind, id = upstream.id, ready = upstream.runtime.ready,

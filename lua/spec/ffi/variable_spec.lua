@@ -14,7 +14,7 @@ describe("variable", function()
             get_request = function() end,
             nginx = {
                 ngx_hash_key = function(_, length) return length end,
-                strcspn = function(text, rejected) return ffi.C.strcspn(text, rejected) end,
+                memchr = function(data, wanted, n) return ffi.C.memchr(data, wanted, n) end,
                 ngx_http_get_variable = function(_, name, hash)
                     assert.equal(hash, name.hash)
                     asked.direct = asked.direct + 1
@@ -101,13 +101,17 @@ describe("variable", function()
         local function plain(uri, target)
             local values = { uri = uri, request_uri = target or uri }
             local path, is_plain = open(values).path()
-            assert.equal(uri, path)
+            assert.equal(uri, tostring(path))
+            assert.equal(#uri < 128 and "string" or "cdata", type(path))
             return is_plain
         end
         assert.is_true(plain("/a/b"))
         assert.is_false(plain("/a/b", "/a//b"))
         assert.is_false(plain("/a;b"))
         assert.is_false(plain("/a\\b"))
+        local long = ("/a"):rep(100)
+        assert.is_true(plain(long))
+        assert.is_false(plain(long .. ";") or plain(long .. "\\"))
     end)
 
     local VALUES = { host = "a.test", bytes_sent = "120", request_time = "0.012", empty = "" }
@@ -136,6 +140,16 @@ describe("variable", function()
         check(read)
         table.sort(asked)
         assert.same({ "bytes_sent", "empty", "host", "none", "request_time" }, { unpack(asked) })
+    end)
+
+    it("remembers a bounded number of names", function()
+        local read, asked = open(VALUES)
+        read.get("host")
+        for i = 1, 16384 do
+            read.get("cookie_" .. i)
+        end
+        assert.equal("a.test", read.get("host"))
+        assert.equal("host", asked[#asked])
     end)
 
     it("uses ngx.var where the values of nginx look otherwise", function()

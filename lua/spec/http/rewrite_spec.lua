@@ -1,3 +1,4 @@
+local fixture = require "spec.support.fixture"
 local rewrite = require "headgate.http.rewrite"
 
 local function escape(s)
@@ -5,6 +6,7 @@ local function escape(s)
 end
 
 describe("rewrite", function()
+    local long = ("a/"):rep(100)
     local cases = {
         { "literal", { "/new" }, {}, "/new" },
         { "groups", { "/x/", 1, "/", 2 }, { "a", "b" }, "/x/a/b" },
@@ -14,6 +16,11 @@ describe("rewrite", function()
         { "nothing", {}, {}, "/" },
         { "a query", { "/x?a=", 1, "&b=?" }, { "v&w" }, "/x", "a=v%26w&b=?" },
         { "a question mark in a group is data", { "/x/", 1 }, { "a?b" }, "/x/a?b" },
+        { "a space in the query", { "/x?a b" }, {}, "/x", "a%20b" },
+        {
+            "long groups", { 1, 1, "?", 1 }, { fixture.text(long) },
+            "/" .. long .. long, ("a%2F"):rep(100),
+        },
         { "an empty query", { "/x?" }, {}, "/x", "" },
     }
     for _, c in ipairs(cases) do

@@ -11,7 +11,6 @@ local function run(o)
         var = o.var, header = {}, HTTP_OK = 200,
         print = function(body) out.body = body end,
         exit = function(status) out.exited = status end,
-        redirect = function(to, status) out.location, out.status = to, status end,
         exec = function(to) out.exec = to end,
         escape_uri = function(s) return s end,
         req = {
@@ -51,7 +50,8 @@ local function run(o)
         clients = { get = function(_, name) return o.lists[name] end },
     })(o.scheme or "http")
     out.upstream, out.label = handed.upstream(), handed.label()
-    out.status, out.header = out.status or ngx.status, ngx.header
+    out.location = ngx.header.Location
+    out.status, out.header = out.location and out.exited or ngx.status, ngx.header
     return out
 end
 

@@ -49,12 +49,12 @@ return function(steps, o)
     o.var = setmetatable(o.var or {}, { __index = {
         host = "a.test", headgate_host = "a.test", request_method = "GET", request_uri = "/a/b",
         remote_addr = "192.0.2.1", binary_remote_addr = "\192\0\2\1", headgate_request_id = "1",
-        hg_pool = "pool", hg_loop = "headgate", headgate_peer = "",
+        hg_pool = "pool", hg_loop = "headgate", headgate_peer = "", uri = "/a/b",
     } })
     _G.ngx = fake_nginx(o, seen)
     local objects = { get = function(_, name) return (o.objects or {})[name] end }
     local env = {
-        ngx = ngx, get = function(name) return o.var[name] end, body = function() return 0 end,
+        ngx = ngx, get = fixture.reader(o.var), body = function() return 0 end,
         now = function() return 1 end, random = function() return 0.5 end, re = o.re,
         config = { streaming = {} }, upstreams = objects, clients = objects,
         state = { stamp = nothing, kind = function() return objects end },
@@ -87,6 +87,7 @@ return function(steps, o)
     })
     local phase = {
         ngx = ngx, clients = objects, answer = function(status) seen.status = status end,
+        set = function(name, value) o.var[name] = tostring(value) end,
         forward = function(_, _, _, _, _, _, r) seen.backend = r.backend or "main" end,
         write_head = nothing, divert = function(_, id)
             seen.backend = id
@@ -96,7 +97,10 @@ return function(steps, o)
     local route = { steps = steps, backend = "main", made_by = { "Ingress", "n", "i", "s", "80" } }
     for _ = 1, o.requests or 1 do
         seen.backend = nil
-        runner.begin({ host = {}, route = route, path = "/a/b", listener = "http", phase = phase })
+        runner.begin({
+            host = {}, route = route, path = fixture.text(o.var.uri), listener = "http",
+            phase = phase,
+        })
         runner.run()
         if o.error then
             runner.error(o.error)

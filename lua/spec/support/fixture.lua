@@ -5,6 +5,7 @@ local ffi = require "ffi"
 
 local handover = require "headgate.route.handover"
 local shared_counters = require "headgate.shared.counters"
+local span = require "headgate.ffi.span"
 
 local _M = { decode = cjson.decode, encode = cjson.encode }
 
@@ -34,6 +35,24 @@ function _M.header_list(sent)
         }
     end
     return list, #sent
+end
+
+--- A string as nginx would give it in place: a span if it is long. The caller keeps the string.
+function _M.text(s)
+    return span.of(ffi.cast("unsigned char *", s), #s)
+end
+
+--- get() of variable.lua over a table. Spans hold copies of the values.
+function _M.reader(var)
+    local kept = {}
+    return function(name, make)
+        local value = var[name]
+        if not (make and value) then
+            return value
+        end
+        kept[#kept + 1] = ffi.new("unsigned char[?]", #value + 1, value)
+        return make(kept[#kept], #value)
+    end
 end
 
 --- What the workers of a new proxy share.

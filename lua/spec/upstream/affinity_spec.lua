@@ -47,6 +47,7 @@ local function gateway(decoded)
         upstream.affinity = affinity.new(decoded, upstream, {
             previous = g.upstream and g.upstream.affinity, ngx = ngx, random = random,
             now = function() return g.now end, crc32 = fixture.crc32, dict = g.dict,
+            get = fixture.reader(g.var),
         })
         g.upstream = upstream
     end

@@ -13,6 +13,7 @@ describe("balancer", function()
         build = balancer.builder({
             crc32 = function(s) return #s end, random = function() return 1 end,
             now = proxy.clock.now, peers = peers, ngx = { var = {} },
+            get = fixture.reader({}),
         })
     end)
 

@@ -1,3 +1,4 @@
+local fixture = require "spec.support.fixture"
 local sticky_cookie = require "headgate.upstream.affinity.cookie"
 
 local function new(cookie, var)
@@ -5,7 +6,7 @@ local function new(cookie, var)
         var = var, time = function() return 1000 end,
         http_time = function(t) return "<" .. t .. ">" end,
     }
-    return sticky_cookie.new(cookie, { ngx = ngx, get = function(name) return var[name] end })
+    return sticky_cookie.new(cookie, { ngx = ngx, get = fixture.reader(var) })
 end
 
 local function sent(cookie, var)

@@ -1,7 +1,8 @@
+local fixture = require "spec.support.fixture"
 local hash_key = require "headgate.upstream.affinity.hash_key"
 
 local function read(parts, var)
-    return hash_key.new(parts, function(name) return var[name] end):read()
+    return hash_key.new(parts, fixture.reader(var)):read()
 end
 
 describe("hash key", function()
@@ -36,6 +37,14 @@ describe("hash key", function()
 
     it("refuses a kind that is not known", function()
         assert.has_error(function() read({ { "magic", "x" } }, {}) end)
+    end)
+
+    it("holds all of a long value, in no string", function()
+        local var = { http_x = ("a"):rep(200) .. "b" }
+        local alone = read({ { "header", "x" } }, var)
+        local joined = read({ { "header", "x" }, { "literal", "-" } }, var)
+        assert.same({ "cdata", "cdata" }, { type(alone), type(joined) })
+        assert.same({ var.http_x, var.http_x .. "-" }, { tostring(alone), tostring(joined) })
     end)
 
     it("keeps bytes as they are", function()

@@ -1,8 +1,9 @@
 --- Sends some requests of a route to canaries (canary.Filter): by sticky session, then by header
 -- and cookie, then by weight. Only the upstream changes, so all other filters of the route apply.
-local header_variable = require("headgate.pdk.text").header_variable
+local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
+local header_variable, in_place = text.header_variable, text.in_place
 
 local _M = {}
 
@@ -32,12 +33,10 @@ local function explain(conf, r, chosen, reason)
 end
 
 function _M.new(pdk)
-    local var, mark_of = ngx.var, pdk.builtin.cookie_mark
+    local read, mark_of = pdk.get, pdk.builtin.cookie_mark
 
-    -- Not pdk.get, which caches every name for ever.
     local function get(name)
-        local value = var[name]
-        return value
+        return read(name, in_place)
     end
 
     --- @treturn boolean|nil true selects the canary, false excludes it, nil leaves it to the weight

@@ -21,7 +21,8 @@ function _M.new(pdk)
     local function on_host(r, host)
         local scheme = r:scheme()
         local port = match(r:authority(), ":(%d+)$") or PORTS[scheme]
-        return scheme .. "://" .. host .. ":" .. port .. without_slash(get("request_uri"))
+        local uri = without_slash(get("request_uri", text.in_place))
+        return text.join(scheme .. "://" .. host .. ":" .. port, uri)
     end
 
     --- The port of the listener, or that of a trusted proxy in front of it.
@@ -42,7 +43,8 @@ function _M.new(pdk)
         if port and port ~= PORTS[scheme] then
             host = host .. ":" .. port
         end
-        return r:redirect(scheme .. "://" .. host .. target.of(r, change.path), conf.status)
+        local location = text.join(scheme .. "://", host, target.text(r, change.path))
+        return r:redirect(location, conf.status)
     end
 
     function hooks.first(conf, r)

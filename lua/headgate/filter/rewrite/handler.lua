@@ -4,7 +4,7 @@ local target = require "headgate.pdk.target"
 local _M = {}
 
 function _M.new()
-    return { send = function(conf, r) target.send(r, target.of(r, conf.path)) end }
+    return { send = function(conf, r) target.send(r, target.text(r, conf.path)) end }
 end
 
 return _M

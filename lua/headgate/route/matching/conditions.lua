@@ -2,8 +2,9 @@
 -- (matching.lua), which remembers what was last read of the request: neighbouring rules mostly ask
 -- for the same header.
 local header_variable = require("headgate.http.text").header_variable
+local span = require "headgate.ffi.span"
 
-local concat, ipairs, type = table.concat, ipairs, type
+local concat, ipairs = table.concat, ipairs
 
 local _M = {}
 
@@ -13,20 +14,16 @@ _M.REGEX_OPTIONS = "ajo"
 
 local function read_variable(m, variable)
     if m.header ~= variable then
-        m.header, m.value = variable, m.get(variable) or false
+        m.header, m.value = variable, m.get(variable, span.of) or false
     end
     return m.value
 end
 
 local function read_parameter(m, name)
-    if not m.query then
-        m.query = m.args(0) -- no limit: a client could hide a parameter behind it
+    if not m.query or #name >= span.LONG then
+        m.query = m.args(name)
     end
-    local value = m.query[name]
-    if type(value) == "table" then
-        value = value[1]
-    end
-    return value == true and "" or value
+    return m.query[name]
 end
 
 local function condition(read, name, kind, wanted)

@@ -203,6 +203,7 @@ function _M.new(o)
     -- @tparam table r host, route, captures, path, listener, stamp and phase, as in filters.lua
     -- @treturn table r
     function self.judge(r)
+        r.path = tostring(r.path)
         if r.carried and r.carried.page then
             return r -- the author has chosen the path of an error page
         end

@@ -1,5 +1,7 @@
 --- The cookie of a sticky session: its value is read from requests, and Set-Cookie (RFC 6265
 -- section 4.1) is written. Values of clients are compared and hashed, never sent back.
+local in_place = require("headgate.ffi.span").of
+
 local concat, tonumber = table.concat, tonumber
 local find, match, sub = string.find, string.match, string.sub
 
@@ -10,11 +12,11 @@ local NAME = "INGRESSCOOKIE"
 -- Ours have 16 bytes, those of ingress-nginx some 60, which serve as keys, too.
 local MAX_VALUE_BYTES = 128
 local MARK_END = 9
-local MAX_AGENT_BYTES = 512
+local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
 --- @tparam table cookie as pushed: name, path, domain, expires, maxAge (seconds), sameSite,
 --   conditionalNone, secure
--- @tparam table o get: of variable.reader(); ngx: with var, time and http_time
+-- @tparam table o get: see variable.lua; ngx: with var, time and http_time
 -- @treturn table with read(), send(value)
 function _M.new(cookie, o)
     local name = cookie.name or NAME
@@ -26,17 +28,17 @@ end
 --- A canary shares the cookie with its main upstream. Its values begin with "~" and its mark.
 -- @treturn string|nil the mark of a value
 function _M.mark_of(value)
-    return sub(value, 1, 1) == "~" and sub(value, 2, MARK_END) or nil
+    return value:sub(1, 1) == "~" and value:sub(2, MARK_END) or nil
 end
 
 --- The value that the client sent; of several the first, as nginx has it.
--- @treturn string|nil nil when there is none, or one that is too long or of another upstream
+-- @return text (span.lua); nil when there is none, or one that is too long or of another upstream
 function _M:read()
-    local value = self.get(self.variable)
-    if value and value ~= "" and #value <= MAX_VALUE_BYTES then
+    local value = self.get(self.variable, in_place)
+    if value and #value > 0 and #value <= MAX_VALUE_BYTES then
         local mark = self.cookie.mark
         if _M.mark_of(value) == mark then
-            return mark and sub(value, MARK_END + 1) or value
+            return mark and value:sub(MARK_END + 1) or value
         end
     end
 end
@@ -45,11 +47,15 @@ end
 -- https://www.chromium.org/updates/same-site/incompatible-clients. Plain finds only, and in the
 -- beginning of the header: the client chose it.
 local function misreads_none(agent)
-    agent = sub(agent or "", 1, MAX_AGENT_BYTES)
+    agent = (agent or ""):sub(1, MAX_AGENT_BYTES)
     local function has(text)
-        return find(agent, text, 1, true) ~= nil
+        return agent:find(text, 1, true) ~= nil
     end
-    local chrome = tonumber(match(agent, "Chrome/(%d+)") or match(agent, "Chromium/(%d+)"))
+    local function version(product, pattern)
+        local _, last = agent:find(product, 1, true)
+        return match(last and agent:sub(last + 1, last + MAX_VERSION_BYTES) or "", pattern)
+    end
+    local chrome = tonumber(version("Chrome/", "^%d+") or version("Chromium/", "^%d+"))
     if chrome and chrome >= 51 and chrome <= 66 then
         return true
     end
@@ -59,7 +65,7 @@ local function misreads_none(agent)
     if has("Mac OS X 10_14") and not chrome and has("AppleWebKit/") then
         return true
     end
-    local major, minor, build = match(agent, "UCBrowser/(%d+)%.(%d+)%.(%d+)")
+    local major, minor, build = version("UCBrowser/", "^(%d+)%.(%d+)%.(%d+)")
     if major then
         return tonumber(major) * 1000000 + tonumber(minor) * 1000 + tonumber(build) < 12013002
     end
@@ -103,7 +109,7 @@ function _M:send(value)
     add(secure(self) and "; Secure" or "", "; HttpOnly")
     local same_site = cookie.sameSite
     if same_site and not (same_site == "None" and cookie.conditionalNone
-        and misreads_none(self.get("http_user_agent"))) then
+        and misreads_none(self.get("http_user_agent", in_place))) then
         add("; SameSite=", same_site)
     end
     ngx.var.headgate_cookie = concat(t, "", 1, n)

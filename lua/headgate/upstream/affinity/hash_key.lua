@@ -1,7 +1,10 @@
 --- Builds the key of a consistent hash from literals and nginx variables.
-local header_variable = require("headgate.http.text").header_variable
+local buffer = require "string.buffer"
 
-local concat, ipairs = table.concat, ipairs
+local header_variable = require("headgate.http.text").header_variable
+local span = require "headgate.ffi.span"
+
+local ipairs = ipairs
 
 local _M = {}
 local mt = { __index = _M }
@@ -15,10 +18,10 @@ local VARIABLES = {
 }
 
 --- @tparam table parts list of {kind, name}: "literal", "variable", "header", "cookie", "argument"
--- @tparam function get function(name) of variable.reader()
+-- @tparam function get see variable.lua
 -- @treturn table with read(); an error for a kind that is not known
 function _M.new(parts, get)
-    local self = { get = get, count = #parts, literals = {}, variables = {}, values = {} }
+    local self = { get = get, count = #parts, literals = {}, variables = {} }
     for i, part in ipairs(parts) do
         local kind, name = part[1], part[2]
         if kind == "literal" then
@@ -31,24 +34,24 @@ function _M.new(parts, get)
     return setmetatable(self, mt)
 end
 
+local key = buffer.new()
+
 --- Read the key of the present request.
--- @treturn string|nil nil when the request has none of the values
+-- @return text (span.lua) that lasts until the next call; nil when the request has none of the
+--   values
 function _M:read()
-    local get, values, found = self.get, self.values, false
+    local get, variables, found = self.get, self.variables, false
+    if self.count == 1 and variables[1] then
+        local value = get(variables[1], span.of)
+        return value and #value > 0 and value or nil
+    end
+    key:reset()
     for i = 1, self.count do
-        local variable = self.variables[i]
-        if variable then
-            local value = get(variable) or ""
-            found = found or value ~= ""
-            values[i] = value
-        else
-            values[i] = self.literals[i]
-        end
+        local value = variables[i] and (get(variables[i], span.of) or "")
+        found = found or value and #value > 0
+        span.put(key, value or self.literals[i])
     end
-    if not found then
-        return nil
-    end
-    return self.count == 1 and values[1] or concat(values, "", 1, self.count)
+    return found and span.from(key) or nil
 end
 
 return _M

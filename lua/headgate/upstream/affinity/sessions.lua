@@ -2,15 +2,16 @@
 -- its address, so every host reads a token alike, and none has to remember it.
 local directory = require "headgate.upstream.affinity.directory"
 local header_variable = require("headgate.http.text").header_variable
+local in_place = require("headgate.ffi.span").of
 
-local gsub, match, sub = string.gsub, string.match, string.sub
+local gsub, match = string.gsub, string.match
 
 local _M = {}
 
 local MAX_TOKEN = 64
 local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
 
---- @tparam table o ngx; state, upstreams: of this worker
+--- @tparam table o ngx; get: see variable.lua; state, upstreams: of this worker
 -- @treturn table functions, whose first argument is the session as it was pushed
 function _M.new(o)
     local ngx = o.ngx
@@ -28,7 +29,7 @@ function _M.new(o)
     function self.read(session)
         session.variable = session.variable
             or session.header and header_variable(session.name) or "cookie_" .. session.name
-        local token = sub(ngx.var[session.variable] or "", 1, MAX_TOKEN)
+        local token = (o.get(session.variable, in_place) or ""):sub(1, MAX_TOKEN)
         local signed, name, start, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
         local lifetime = session.lifetimeMs
         if signed and signature == hash(session, signed)
