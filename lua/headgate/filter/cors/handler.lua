@@ -1,11 +1,15 @@
 --- Answers preflight requests and adds the CORS headers to responses (cors.Filter).
-local concat, find, gsub, lower = table.concat, string.find, string.gsub, string.lower
-local match, sub = string.match, string.sub
+local text = require "headgate.pdk.text"
+
+local concat, find, lower, match = table.concat, string.find, string.lower, string.match
+local in_place, join, look_up = text.in_place, text.join, text.look_up
 
 local _M = {}
 
 local NO_CONTENT = 204
-local USUAL_PORTS = { http = ":80", https = ":443" }
+local USUAL_PORTS = { ["http://"] = ":80", ["https://"] = ":443" }
+-- Patterns run on at most this many bytes of an Origin, which make a short string.
+local PIECE = 127
 local GRANTS = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials",
     "Access-Control-Expose-Headers",
@@ -13,34 +17,45 @@ local GRANTS = {
 
 --- @treturn string|nil the value of Access-Control-Allow-Origin
 local function allowed(conf, origin)
-    if not origin or find(origin, "*", 1, true) then
+    if not origin or origin:find("*", 1, true) then
         return nil
     end
-    local name = lower(origin)
-    if conf.allowed[name] or conf.allowed[gsub(name, "://[%w-]+%.", "://*.", 1)] then
-        return origin
+    local name = origin:lower()
+    local found = look_up(conf.allowed, name)
+    if not found then
+        local scheme, dot = match(name:sub(1, PIECE), "^([%w+.-]+://)[%w-]+()%.")
+        found = scheme and look_up(conf.allowed, join(scheme, "*", name:sub(dot)))
     end
-    return nil
+    return found and tostring(origin) or nil
+end
+
+local function is_host(host)
+    return #host > 0 and #host <= 253 and not find(host:sub(1, PIECE), "[^%w._-]")
+        and not find(host:sub(PIECE + 1), "[^%w._-]")
 end
 
 --- Like allowed(), where a wildcard stands for any number of labels.
 local function allowed_strictly(conf, origin)
-    if conf.any then
-        return origin
+    if conf.any or not origin then
+        return origin and tostring(origin)
     end
-    local scheme, host, port = match(lower(origin or ""), "^(https?)://([%w._-]+)%f[:%z](:?%d*)$")
-    if not scheme or #host > 253 then
+    local name = origin:lower()
+    local scheme = match(name:sub(1, PIECE), "^https?://")
+    if not scheme then
+        return nil
+    end
+    local colon = name:find(":", #scheme, true) or #name + 1
+    local host, port = name:sub(#scheme + 1, colon - 1), name:sub(colon)
+    if not is_host(host) or #port > PIECE or not find(port, "^:?%d*$") then
         return nil
     end
     port = port == USUAL_PORTS[scheme] and "" or port
-    while not conf.allowed[scheme .. "://" .. host .. port] do
-        if host == "*" then
-            return nil
-        end
-        local dot = find(host, ".", sub(host, 1, 1) == "*" and 3 or 2, true)
-        host = dot and "*" .. sub(host, dot) or "*"
+    local found, dot = look_up(conf.allowed, join(scheme, host, port)), 1
+    while dot and not found do
+        dot = host:find(".", dot + 1, true)
+        found = look_up(conf.allowed, join(scheme .. "*", dot and host:sub(dot) or "", port))
     end
-    return origin
+    return found and tostring(origin) or nil
 end
 
 --- Keep caches from giving the response for one origin to another.
@@ -78,7 +93,7 @@ function _M.new(pdk)
     end
 
     local function first_strictly(conf, r)
-        local origin = get("http_origin")
+        local origin = get("http_origin", in_place)
         r.cors = conf.star and "*" or allowed_strictly(conf, origin)
         r:note(r.cors and "CORS headers are added to the response"
             or "no CORS headers: the Origin is missing or not in allowOrigins")
@@ -120,7 +135,7 @@ function _M.new(pdk)
         if conf.strict then
             return first_strictly(conf, r)
         end
-        r.cors = conf.any and "*" or allowed(conf, get("http_origin"))
+        r.cors = conf.any and "*" or allowed(conf, get("http_origin", in_place))
         if not r.cors then
             r:note("no CORS headers: the Origin is missing or not in cors-allow-origin")
         elseif get("request_method") == "OPTIONS" then
