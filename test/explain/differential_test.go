@@ -85,7 +85,7 @@ var (
 	}
 	oddSegments = []string{
 		"a%20b", "%41", "A", "é", "%C3%A9", ";x", "..", ".", "%2e%2e", "%2E", "%2f", "%2F..", "", "$uri", "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaa!",
-		"B.PHP", "%3f", "%23", "\\", "\"", "<x>", "|", "{}", "%25", "%252e%252e", "~", "+", "a=b",
+		"B.PHP", "%3f", "%23", "\\", "\"", "<x>", "|", "{}", "%25", "%252e%252e", "~", "+", "a=b", strings.Repeat("long", 32),
 	}
 	badSegments = []string{"a b", "%00", "%", "%zz"}
 	queries     = []string{"", "?", "?a=b", "??", "?a=%zz", "?/../x", "#frag", "?x#y", "?é", "?a=b&c;d"}

@@ -109,13 +109,14 @@ func (p *dpProxy) addHTTPRoutes() []string {
 	return []string{"any.test", "prefix.test", "weights.test", "when.test"}
 }
 
-// ask sends requests to hosts in turn over one kept connection.
+// ask sends requests to hosts in turn over one kept connection. A third of them has a long path.
 func (p *dpProxy) ask(n int, hosts ...string) {
 	p.t.Helper()
 	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}
 	defer client.CloseIdleConnections()
+	paths := []string{"/b", "/b", "/b/" + strings.Repeat("long", 50)}
 	for i := range n {
-		req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.http.String()+"/b?q=1", http.NoBody)
+		req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.http.String()+paths[i/len(hosts)%len(paths)]+"?q=1", http.NoBody)
 		product.Must(p.t, err)
 		req.Host = hosts[i%len(hosts)]
 		res, err := client.Do(req)

@@ -172,7 +172,7 @@ var mistakes = []*mistake{
 	{right: "annotations: {", wrong: "annotations: {" + nginxPrefix + "load-balance: fastest, ", needs: "kind: Ingress"},
 	{right: "paths: [", wrong: `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `, needs: "use-regex"},
 	{right: "rules: [", wrong: `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `, needs: "kind: HTTPRoute"},
-	{right: `/admin/.*"`, wrong: `/admin/(.*"`, widens: true},
+	{right: `admin/.*"`, wrong: `admin/(.*"`, widens: true},
 	{right: nginxPrefix + `auth-type: "basic", `, wrong: ""},
 	{right: `"basic"`, wrong: `"basik"`},
 	{right: `auth-secret: "staff"`, wrong: `auth-secret: "nobody"`},

@@ -47,12 +47,12 @@ type request struct {
 
 // spellings write a path in another way, which some backends read as the same path and others do not.
 var spellings = []func(w *world, path string) string{
-	func(w *world, p string) string { return pick(w, "/x", "/api") + w.up() + p },
-	func(w *world, p string) string { return "/admin/pub" + w.up() + w.up() + p },
+	func(w *world, p string) string { return w.lengthen(pick(w, "/x", "/api")) + w.up() + p },
+	func(w *world, p string) string { return w.lengthen("/admin/pub") + w.up() + w.up() + p },
 	func(w *world, p string) string {
-		return p + strings.Repeat(w.up(), strings.Count(p, "/")) + pick(w, "/x", "/admin/pub")
+		return p + strings.Repeat(w.up(), strings.Count(p, "/")) + w.lengthen(pick(w, "/x", "/admin/pub"))
 	},
-	func(w *world, p string) string { return p + "/7" + w.up() + pick(w, "/pub", "/") },
+	func(w *world, p string) string { return p + w.lengthen("/7") + w.up() + pick(w, "/pub", "/") },
 	func(w *world, p string) string {
 		return p + pick(w, "/", "%0a", "%0a", "%0d", ";a=b", "%2F", "/.", "%3F")
 	},
@@ -130,12 +130,12 @@ func (w *world) drawURL(o *object) request {
 		q.absolute = q.hostHeader == other || q.hostHeader == publicHost
 	}
 
-	q.target = strings.NewReplacer(".*", "7", "[^/]+", "v1", "[0-9]+$", "7").Replace(r.path)
+	q.target = strings.NewReplacer("/.*", w.lengthen("/7"), "[^/]+", "v1", "/[0-9]+$", w.lengthen("/7")).Replace(r.path)
 	switch {
 	case r.path == "/" && r.match != exact:
-		q.target = pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F")
+		q.target = w.lengthen(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
 	case r.match == prefix:
-		q.target += pick(w, "", "", "/7", "/7", "/%2F", "x")
+		q.target += w.lengthen(pick(w, "", "", "/7", "/7", "/%2F", "x"))
 	}
 	for range pick(w, 0, 0, 0, 1, 1, 1, 2) {
 		q.target = pick(w, spellings...)(w, q.target)

@@ -191,6 +191,19 @@ func (w *world) drawHosts(k kind) []string {
 
 const acme = "/.well-known/acme-challenge"
 
+// lengthen gives a third of the worlds rules that differ only behind byte 128, from where on the proxy makes no string of a path.
+// Another third keeps its short rules, and is asked for paths with long segments before and behind what they name.
+func (w *world) lengthen(path string) string {
+	padding := strings.Repeat("7", 130)
+	switch w.number % 3 {
+	case 1:
+		return strings.NewReplacer("/admin", "/"+padding+"admin", "/api", "/"+padding+"api").Replace(path)
+	case 2:
+		return strings.NewReplacer("/7", "/7"+padding, "/x", "/x"+padding).Replace(path)
+	}
+	return path
+}
+
 func (w *world) addRule(o *object) {
 	r := rule{match: pick(w, prefix, prefix, prefix, exact), backends: w.drawBackends(o),
 		path: pick(w, "/", "/", "/admin", "/admin", "/admin", "/admin/pub", "/admin/pub", "/api", "/api/v1", "/queues", acme)}
@@ -200,6 +213,7 @@ func (w *world) addRule(o *object) {
 	case o.kind == ingress && w.oneIn(12):
 		r.match, r.path = fallback, "/"
 	}
+	r.path = w.lengthen(r.path)
 	if o.kind == httpRoute {
 		r.method, r.beta = pick(w, "", "", "", "", "", "GET", "POST"), w.oneIn(7)
 		for range w.IntN(3) {

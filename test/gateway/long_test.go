@@ -1,0 +1,81 @@
+package gateway_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// Lua makes no string of a client's text of 128 bytes or more. In these tests, what matters stands behind that many.
+func longSegment() string { return strings.Repeat("x", 140) }
+
+// lengthen writes the long segment for each "~".
+func lengthen(texts ...string) []string {
+	for i := range texts {
+		texts[i] = strings.ReplaceAll(texts[i], "~", longSegment())
+	}
+	return texts
+}
+
+func TestLongTextsAreMatchedWhole(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.echoes("root", "prefix", "exact", "regex", "header", "query")
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "a.test", lengthen(
+		`-> root`,
+		`{path: {value: /~a}}, {path: {value: /p}} -> prefix`,
+		`{path: {type: Exact, value: /~a/e}} -> exact`,
+		`{path: {type: RegularExpression, value: '/r/.*\.png'}} -> regex`,
+		`{headers: [{name: X-One, value: ~a}]}, {headers: [{name: X-Two, type: RegularExpression, value: 'x+b'}]} -> header`,
+		`{queryParams: [{name: q, value: "~ a"}]}, {queryParams: [{name: ~a, value: "1"}]}, {queryParams: [{name: ~b, value: "2"}]} -> query`)...))
+	s.answers(lengthen(
+		"a.test/~a -> prefix", "a.test/~a/~ -> prefix", "a.test/~b -> root", "a.test/~ab -> root", "a.test/p/~ -> prefix", "a.test/~b/../p -> prefix",
+		"a.test/~a/e -> exact", "a.test/~%61/e -> exact", "a.test/~a/f -> prefix", "a.test/~a/e/ -> prefix",
+		"a.test/r/~.png -> regex", "a.test/r/~.png?~ -> regex", "a.test/r/~.pngs -> root", "a.test/r/~?.png -> root",
+		"a.test/ | X-One: ~a -> header", "a.test/ | X-One: ~b -> root", "a.test/ | X-Two: ~b -> header", "a.test/ | X-Two: ~bc -> root",
+		"a.test/?q=~+a -> query", "a.test/?q=~+b&q=~+a -> root", "a.test/?~a=1 -> query", "a.test/?~b=2 -> query", "a.test/?~b=1&~c=2 -> root")...)
+}
+
+func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
+	s := newSite(t)
+	s.gateway()
+	s.serveFiltered(
+		filtered("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`),
+		filtered("/open"),
+		`{matches: [{path: {value: /moved}}], filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}`)
+	for name, annotation := range map[string]string{
+		"path":   `rewrite-target: /new/$2`,
+		"query":  `rewrite-target: "/new?rest=$2"`,
+		"secure": `force-ssl-redirect: "true"`,
+	} {
+		s.apply(name, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {nginx.ingress.kubernetes.io/use-regex: "true",
+  nginx.ingress.kubernetes.io/%s}}, spec: {ingressClassName: headgate, rules: [{host: %[1]s.long.test,
+  http: {paths: [{path: "/old(/|$)(.*)", pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, annotation))
+	}
+	ingresses := *s
+	ingresses.address = hostAddress
+	ingresses.await(request{url: "http://path.long.test/old"}, "web")
+
+	for _, line := range lengthen(
+		"shop.test/old/~a?~b -> /new/~a?~b",
+		"shop.test/old/~%2F%20 -> /new/~%2F%20",
+		"shop.test/open/~a/b/../c?d -> /open/~a/c?d",
+		"shop.test/moved/~a?~b -> https://shop.test/moved/~a?~b",
+		"path.long.test/old/~a?~b -> /new/~a?~b",
+		"path.long.test/old/~%20%3F -> /new/~%20%3F",
+		"path.long.test/old/~%2Fa?b -> /new/~%2Fa?b",
+		"query.long.test/old/~/a&b?c=~ -> /new?rest=~%2Fa%26b&c=~",
+		"secure.long.test/old/~a/ -> https://secure.long.test/old/~a",
+		"secure.long.test/old/a?~b/ -> https://secure.long.test/old/a?~b/",
+	) {
+		url, want, _ := strings.Cut(line, " -> ")
+		from := s
+		if strings.Contains(url, ".long.test") {
+			from = &ingresses
+		}
+		answer := from.send(request{url: "http://" + url})
+		if got := answer.arrival().Target + answer.header.Get("Location"); got != want {
+			t.Errorf("%s: got %s with %s, want %s", url, answer, got, want)
+		}
+	}
+}
