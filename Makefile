@@ -152,7 +152,7 @@ testflannel: ## build bin/testflannel, the real flannel of test/cni
 testcollector: ## build bin/testcollector, the real OTLP receiver of the tests
 	@test/testcollector/build.sh
 
-bench-cpu: ## measure CPU time and latency a request beside static nginx (root; QUICK=1: short; FEATURES=1: cost of annotations)
+bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh test
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu

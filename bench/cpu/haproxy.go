@@ -2,7 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"net"
+	"os"
 	"path/filepath"
 	"strings"
 )
@@ -33,13 +37,18 @@ frontend in
     http-request del-header Proxy
 %[3]s`
 
-// haproxyTuning is for the web site: few system calls for large answers, and the client's cipher, AES-128.
-const haproxyTuning = `    tune.bufsize 65536
-    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers
+// haproxyTuning is for the web site. It takes the client's cipher, AES-128, and sends the log in batches through a ring.
+// The buffers keep their 16 KiB, because 32, 64 and 256 KiB all cost this load more.
+const haproxyTuning = `    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers
+ring access
+    format raw
+    maxlen 4096
+    size 1048576
+    server receiver unix@log.sock
 `
 
-// haproxyLog has the fields of headgate's default format. HAProxy opens no files: it writes each line to its output, which is one.
-const haproxyLog = `    log stdout len 4096 format raw local0 info
+// haproxyLog has the fields of headgate's default format.
+const haproxyLog = `    log ring@access len 4096 format raw local0 info
     http-request capture req.fhdr(Referer) len 256
     http-request capture req.fhdr(User-Agent) len 256
     http-request capture req.fhdr(X-Request-ID) len 64
@@ -86,8 +95,35 @@ func haproxyWith(ctx context.Context, a side, settings string) (worker, error) {
 	if err != nil {
 		return worker{}, err
 	}
+	log := filepath.Join(dir, "access.log")
+	if a.site.accessLog {
+		if err := receiveLog(ctx, filepath.Join(dir, "log.sock"), log); err != nil {
+			return worker{}, fmt.Errorf("receive the log of HAProxy: %w", err)
+		}
+	}
 	p, err := a.run(ctx, "haproxy", "-db", "-C", dir, "-f", "haproxy.cfg")
 	w := itself(p)
-	w.accessLog = filepath.Join(a.stage.Dir, a.name+".log")
+	w.accessLog = log
 	return w, err
+}
+
+// receiveLog stands in for a syslog daemon, because HAProxy opens no files. Its work is not charged to HAProxy. It ends when HAProxy
+// does; if it fails before, the check of the access log reports that.
+func receiveLog(ctx context.Context, socket, path string) error {
+	file, err := os.Create(path) //nolint:gosec // in the benchmark's own folder
+	if err != nil {
+		return err
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "unix", socket)
+	if err != nil {
+		return errors.Join(err, file.Close())
+	}
+	go func() {
+		if conn, err := listener.Accept(); err == nil {
+			_, _ = io.Copy(file, conn)
+			_ = conn.Close()
+		}
+		_, _ = listener.Close(), file.Close()
+	}()
+	return nil
 }

@@ -34,7 +34,7 @@ func longRows() (rows []row) {
 			return sending(canaryBy("cookie", "variant", "$cookie_variant"), "Cookie: variant="+v)
 		}},
 		{"affinity", "cookies that affinity reads", func(v string) site {
-			s := sending(affinity(), "Cookie: route="+v)
+			s := sending(affinity(v), "Cookie: route="+v)
 			s.peers = 2
 			return s
 		}},
@@ -65,10 +65,11 @@ func canaryBy(kind, name, variable string) *feature {
 	}
 }
 
-// affinity knows none of the cookies that it gets, so each answer sets one.
-func affinity() *feature {
-	return &feature{
-		annotations: set{"affinity": "cookie", "session-cookie-name": "route"},
-		nginx:       directives{upstream: "hash $cookie_route consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`},
+// affinity takes a short cookie as it is, and replaces a long one with a new one.
+func affinity(cookie string) *feature {
+	f := &feature{annotations: set{"affinity": "cookie", "session-cookie-name": "route"}, nginx: directives{upstream: "hash $cookie_route consistent;"}}
+	if cookie == longValue() {
+		f.nginx = directives{upstream: "hash $kept_request_id consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`}
 	}
+	return f
 }

@@ -32,9 +32,9 @@ func measure(ctx context.Context, p plan) ([]outcome, error) {
 		return nil, err
 	}
 	outcomes := make([]outcome, len(chosen))
-	for range p.starts {
-		for i, r := range chosen {
-			outcomes[i].row = r
+	for i, r := range chosen {
+		outcomes[i].row = r
+		for range p.starts * max(1, r.starts) {
 			s, err := stage.New()
 			if err != nil {
 				return nil, err

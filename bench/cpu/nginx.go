@@ -69,6 +69,7 @@ const likeHeadgate = `    keepalive_requests 1000;
 `
 
 // nginxTuning is for the web site: few system calls for large answers, headers that fit the first buffer, and the client's cipher, AES-128.
+// Buffers of 256 KiB, proxy_buffering and a larger ssl_buffer_size gain nothing more.
 const nginxTuning = `    keepalive_requests 100000;
     proxy_buffering off;
     proxy_buffer_size 64k;
@@ -118,6 +119,10 @@ func staticWith(ctx context.Context, a side, settings string) (worker, error) {
 	}
 	if a.site.accessLog {
 		log = staticLog
+	}
+	// OpenResty loads its Lua libraries even if nothing uses them.
+	if libraries := filepath.Join(a.plan.nginx, "../../../lualib"); exists(libraries) {
+		settings += fmt.Sprintf("    lua_package_path \"%s/?.lua;;\";\n", libraries)
 	}
 	files["nginx.conf"] = fmt.Sprintf(staticConf, settings+log+a.site.nginxServers(listen))
 	return startNginx(ctx, a, files)

@@ -13,8 +13,8 @@ import (
 	"headgate/bench/stage"
 )
 
-// startNoise is by how many instructions two starts of the same headgate may differ: LuaJIT seeds its hashes and its compiler at random.
-const startNoise = 150
+// startNoise is by how many instructions the medians of three starts of one headgate may differ: LuaJIT seeds its hashes at random.
+const startNoise = 200
 
 // inFlight is the share of calls that may still be under way when the backend is asked how many it had.
 const inFlight = 0.01

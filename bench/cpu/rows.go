@@ -18,6 +18,8 @@ type row struct {
 	budget float64
 	twin   string
 	unit   unit
+	// starts multiplies those of the plan; 0 is 1.
+	starts int
 	// quick rows run with QUICK=1, too.
 	quick bool
 	// program must be on the PATH for the row to run; "" if it needs none.
@@ -60,7 +62,10 @@ func table(id *identity) []row {
 		{key: "tls_handshake", what: "TLS handshakes, metrics off", site: secure, base: static, candidate: bare, load: handshakes(), budget: 1.05, quick: true},
 	}
 	return slices.Concat(rows, answerRows(), longRows(), directiveRows(), []row{
-		{key: "unused_feature", what: "features of other hosts / none, more instructions", site: one, base: packaged, candidate: besideFeatures, load: kept, unit: moreInstructions},
+		{
+			key: "unused_feature", what: "more instructions when other hosts have features", site: one,
+			base: packaged, candidate: besideFeatures, load: kept, unit: moreInstructions, starts: 3,
+		},
 		{key: "haproxy_1", what: "HAProxy, 1 host", site: one, base: static, candidate: haproxy, load: kept, quick: true},
 		{key: "traefik_1", what: "Traefik, 1 host", site: one, base: static, candidate: traefik, load: kept, program: "traefik", quick: true},
 		{key: "traefik_1000", what: "Traefik, 1,000 hosts", site: oneUpstream(1000), base: static, candidate: traefik, load: kept, program: "traefik"},
