@@ -187,7 +187,7 @@ end
 -- @tparam string variable the one that points to the copy
 function _M.store(text, set, get, variable)
     if type(text) ~= "string" then
-        local filler = rep("x", text.length)
+        local filler = rep("x", text.length - 1) .. "/" -- nginx looks no further for an extension
         set(filler)
         local place = get(variable, of)
         if type(place) == "cdata" and place == filler then

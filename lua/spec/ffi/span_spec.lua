@@ -65,7 +65,7 @@ describe("a span", function()
             ffi.copy(memory, s)
         end
         span.store(fixture.text(long), set, function(_, make) return make(memory, 200) end, "uri")
-        assert.same({ long, ("x"):rep(200) }, { ffi.string(memory), unpack(given) })
+        assert.same({ long, ("x"):rep(199) .. "/" }, { ffi.string(memory), unpack(given) })
         span.store(fixture.text(long), set, function() return ffi.string(memory) end, "uri")
         assert.equal(long, given[3])
     end)
