@@ -1,0 +1,102 @@
+// Package instructions tests that a plain request does not become dearer. It counts instructions with bench/cpu, because that
+// count, unlike a time, is the same on a busy machine.
+package instructions
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+// recorded is the ratio of headgate as packaged to static nginx with Debian 12's nginx. Lower it after an improvement: the test
+// prints the ratio with -v.
+const recorded = 1.277
+
+// builds has the ratio of each known build of nginx, in units of recorded. It differs with the compiler, LuaJIT and OpenSSL, from
+// which static nginx takes its request IDs.
+var builds = map[string]float64{
+	"nginx/1.22.1, OpenSSL 3.0, amd64":       1,
+	"nginx/1.26.3, OpenSSL 3.5, amd64":       1.072, // Debian 13
+	"openresty/1.31.1.1, OpenSSL 3.0, amd64": 0.974,
+}
+
+const (
+	growth = 1.03
+	// LuaJIT seeds its hashes and its compiler at random, so most starts are within 1 % of each other, and a rare one is 3 % dearer.
+	// Growth shows in every start, so the test ends with the first that is within the limit.
+	starts = 5
+)
+
+var headgate string
+
+func TestMain(m *testing.M) { product.Main(m, &headgate) }
+
+func TestAPlainRequestDoesNotGrow(t *testing.T) {
+	netns.Require(t)
+	build := buildOf(t)
+	factor, known := builds[build]
+	bench := filepath.Join(t.TempDir(), "bench-cpu")
+	run(t, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", bench, "headgate/bench/cpu")
+	for range starts {
+		c := count(t, bench)
+		t.Logf("%s: headgate takes %.0f instructions, static nginx %.0f; the ratio is %.3f", build, c.Candidate, c.Base, c.Ratio)
+		if !known {
+			t.Skipf("no ratio is recorded for %q; add it to builds", build)
+		}
+		if c.Ratio <= recorded*factor*growth {
+			return
+		}
+	}
+	t.Errorf("the ratio is more than 3 %% above the recorded %.3f in each of %d starts; "+
+		"bin/bench-cpu -only instructions_1 -keep FOLDER writes profiles for callgrind_annotate", recorded*factor, starts)
+}
+
+// buildOf names the proxy under test, and the series of its OpenSSL.
+func buildOf(t *testing.T) string {
+	t.Helper()
+	out := string(run(t, product.Proxy(), "-V"))
+	var version string
+	var major, minor int
+	_, err := fmt.Sscanf(out, "nginx version: %s", &version)
+	product.Must(t, err)
+	if _, library, found := strings.Cut(out, "built with OpenSSL "); found {
+		_, err = fmt.Sscanf(library, "%d.%d", &major, &minor)
+		product.Must(t, err)
+	}
+	return fmt.Sprintf("%s, OpenSSL %d.%d, %s", version, major, minor, runtime.GOARCH)
+}
+
+type counts struct{ Base, Candidate, Ratio float64 }
+
+func count(t *testing.T, bench string) counts {
+	t.Helper()
+	const row = "instructions_1"
+	out := run(t, bench, "-only", row, "-headgate", headgate, "-nginx", product.Proxy())
+	_, last, _ := bytes.Cut(out, []byte("RESULT "))
+	var result struct{ Instructions map[string]counts }
+	if err := json.Unmarshal(last, &result); err != nil || result.Instructions[row].Ratio == 0 {
+		t.Fatalf("the output has no ratio (%v):\n%s", err, out)
+	}
+	return result.Instructions[row]
+}
+
+func run(t *testing.T, argv ...string) []byte {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), argv[0], argv[1:]...)
+	cmd.Env = append(product.Environment(), "CGO_ENABLED=0")
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", strings.Join(argv, " "), err, out)
+	}
+	return out
+}
