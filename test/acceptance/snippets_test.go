@@ -94,6 +94,7 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	}
 	g.apply(join(g.service("echo"), g.service("other"),
 		protected("a", inLocation, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"), ingress("pages", "a.test", "/pages", "Prefix", "other"),
+		protected("id", inLocation, "rewrite ^/to /pages?id=$req_id last;"), ingress("id-pages", "id.test", "/pages", "Prefix", "other"),
 		protected("open"), canary("open"), protected("guarded", inLocation, "if ($arg_ban) { return 403; }"), canary("guarded"),
 		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"), annotations(inLocation, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
 		protected("slow-regex", inLocation, `if ($uri ~ "^/(a+)+$") { return 403; }`),
@@ -101,6 +102,9 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 		protected("large", inLocation, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
 	g.wants("http://a.test/to/pages", "200 other")
 	g.wants("http://a.test/", "410 other")
+	if got := g.wants("http://id.test/to", "200 other").echoed; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
+		t.Errorf("the request changed its ID on the way to another route: %s, %q", got.URI, got.Header.Get("X-Request-Id"))
+	}
 	g.wants("http://open.test/", "200 echo")
 	g.wants("http://guarded.test/", "200 other")
 	g.wants("http://guarded.test/?ban=1", "403")

@@ -63,9 +63,9 @@ end
 --   reports whether it holds anything; and body, which takes no name. A number is read without
 --   making a string of Lua: to intern and collect those that differ from request to request costs
 --   more than all else that counts one. Nor does append(buffer, name, most) make one: it adds
---   the value to a string.buffer, unless it has more bytes than that. set(name, value) takes a
---   string or a string.buffer, for a variable that ngx.var could set. After distrust(), all of
---   them use ngx.var.
+--   the value to a string.buffer, unless it has more bytes than that. set(name, value, once) takes
+--   a string or a string.buffer, for a variable that ngx.var could set; with once, a value that
+--   it has stays. After distrust(), all of them use ngx.var, which ignores once.
 function _M.open(o)
     local var, get_request, C = o.var, o.get_request, o.nginx
     -- The keys of names keep the strings alive that the C structures point to.
@@ -187,7 +187,7 @@ function _M.open(o)
 
     --- The place of the value is found from that of $request_uri: to ask for it would compute the
     -- value that is about to be replaced.
-    local function set(text, value)
+    local function set(text, value, once)
         local name = names[text] or meet(text)
         local known = names.request_uri or meet("request_uri")
         local length = #value
@@ -196,9 +196,11 @@ function _M.open(o)
             var[text] = tostring(value)
             return
         end
-        ffi.copy(data, value, length)
         local place = read_value(known) + (name.index - known.index)
-        place.bits, place.data = VALID + length, data
+        if not once or band(place.bits, VALID) == 0 then
+            ffi.copy(data, value, length)
+            place.bits, place.data = VALID + length, data
+        end
     end
 
     --- The length of the body of the request: 0 where there is none, -1 where only its end will

@@ -42,7 +42,7 @@ function _M.new(o)
         count[0] = count[0] + STEP
         id[0] = mix(count[0])
         C.ngx_hex_dump((digits:reset():reserve(2 * BYTES)), raw, BYTES)
-        o.set("hg_id", digits:commit(2 * BYTES))
+        o.set("hg_id", digits:commit(2 * BYTES), true) -- a snippet may route a request again
     end
 
     return { seed = seed, set = set }
