@@ -191,7 +191,7 @@ func generalKeys() []Key {
 		{"vip.misses", "2–100", "Number of missed heartbeats after which a host counts as silent.", "", ByVIPRestart},
 		{"vip.linkHeartbeat", "true or false", "Also send heartbeats as Ethernet broadcasts on the VIPs' interfaces (EtherType 0x88B5). Firewalls and lost IP addresses do not stop them.", "", ByVIPRestart},
 		{"vip.realtime", "true or false", "Run the VIP process under SCHED_RR, so that a busy host is not taken for a dead one. If that is not permitted, the process logs it and runs without.", "", ByVIPRestart},
-		{"vip.proxyTimeout", "20ms–10s", "Time without an answer after which the proxy counts as hung and its VIPs move. It is ten times as long while its workers get no CPU.", "", ByVIPRestart},
+		{"vip.proxyTimeout", "20ms–10s", "Time without an answer after which the proxy counts as hung and its VIPs move. A pause that is 25ms shorter is always tolerated. It is ten times as long while its workers get no CPU.", "", ByVIPRestart},
 		{"vip.keepFlows", "0s–24h", "How long open connections continue through the old owner after a planned move, if the kernel supports it; 0s: they are cut.", "", ByVIPRestart},
 		{"vip.flowPort", "0–65535", "TCP port on which the hosts copy the connections of TCP and UDP services to each other; the same on all hosts. 0: no copies, and a failover cuts some connections.", "", ByVIPRestart},
 		{"vip.snat", "auto, vip or host", "Source address that pods see of connections that the kernel forwards. vip: the address that the client connected to; connections survive a failover, but the nodes must route that address to its owner. host: an address of this host; a failover cuts them. auto: vip if that address is in a network of the interface towards the pod, else host.", "", ByVIPRestart},

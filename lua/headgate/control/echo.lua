@@ -20,7 +20,7 @@ local function can_accept()
     return fd >= 0 and C.close(fd) == 0
 end
 
---- Make the handler. Listeners and dict change only with a reload, which retires this worker.
+--- Make the handler. A reload retires this worker; one that fails may still reset the revision.
 -- @tparam table o as of control/api.lua
 -- @treturn function
 function _M.new(o)
@@ -34,8 +34,9 @@ function _M.new(o)
         socket:settimeout(IDLE_MS)
         local connections = o.exposition.connections
         local dropped = connections().dropped
-        local answer = (o.meta:get("revision") or 0) > 0 and o.config.listeners ~= 0 and ACCEPTED
-        while answer and not retired() and connections().dropped == dropped and can_accept() do
+        local answer = o.config.listeners ~= 0 and ACCEPTED
+        while answer and (o.meta:get("revision") or 0) > 0 and not retired()
+            and connections().dropped == dropped and can_accept() do
             answer = socket:send(answer) and socket:receive(1)
         end
         return ngx.exit(ngx.OK)

@@ -3,7 +3,7 @@ local fixture = require "spec.support.fixture"
 
 local ACCEPTED = "HTTP/1.1 101 Echo\r\n\r\n"
 
---- Ask "a", "b" and "c", and return what was answered. change(proxy) runs before "b".
+--- Ask "a", "b" and "c", and return what was answered. change(proxy, meta) runs before "b".
 local function answers(proxy, change)
     local meta, sent, questions = fixture.dict(), {}, { "a", "b", "c" }
     meta:safe_set("revision", proxy.revision)
@@ -15,7 +15,7 @@ local function answers(proxy, change)
         end,
         receive = function()
             if change and questions[1] == "b" then
-                change(proxy)
+                change(proxy, meta)
             end
             return table.remove(questions, 1)
         end,
@@ -42,6 +42,11 @@ describe("an echo", function()
 
     it("ends when the worker is retired", function()
         assert.equal(ACCEPTED .. "a", answers({ revision = 1 }, function(p) p.retired = true end))
+    end)
+
+    it("ends when the state is lost", function()
+        local function reset(_, meta) meta:safe_set("revision", 0) end
+        assert.equal(ACCEPTED .. "a", answers({ revision = 1 }, reset))
     end)
 
     it("ends when nginx has dropped a connection", function()

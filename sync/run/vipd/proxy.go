@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -36,6 +37,8 @@ type proxyCheck struct {
 	pids      []int  // of the workers that were seen last
 	luaBuild  string // likewise
 	echoFails string // the Lua build that is too old to answer echoes
+	// newWorkers is set while pids changes from poll to poll. More workers may be starting, which diagnose must know.
+	newWorkers bool
 }
 
 const (
@@ -165,10 +168,12 @@ func (p *proxyCheck) judge(a answer) speaker.Health {
 	case a.err != nil:
 		return speaker.Health{Why: speaker.Silent, Reason: "the proxy's control socket: " + a.err.Error()}
 	}
-	p.pids, p.luaBuild = p.pids[:0], a.state.LuaBuild
+	before := p.pids
+	p.pids, p.luaBuild = nil, a.state.LuaBuild
 	for _, w := range a.state.Workers {
 		p.pids = append(p.pids, w.PID)
 	}
+	p.newWorkers = before != nil && !slices.Equal(before, p.pids)
 	switch {
 	case a.state.Revision == 0:
 		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no complete revision yet"}

@@ -32,6 +32,7 @@ type echoer interface {
 type echoes struct {
 	conn       echoer
 	unanswered atomic.Bool
+	last       atomic.Bool   // the next answer ends the exchange
 	ended      chan struct{} // closed when the reader has ended
 }
 
@@ -55,10 +56,12 @@ func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
 		now := time.Now()
 		switch unanswered := e.unanswered.Load(); {
 		case unanswered && now.Sub(asked) < echoEvery*9/10: // it was not sent at the previous tick
-		case unanswered || now.After(until) || p.relay.lost() || p.veto() != "":
+		case unanswered || p.relay.lost() || p.veto() != "":
 			stop(nil)
 		default:
 			asked = now
+			// The state is polled right after an answer, or a hang that begins between the two would be noticed later.
+			e.last.Store(p.newWorkers || now.After(until))
 			e.unanswered.Store(true)
 			_ = conn.Ask() // the reader sees the end of the connection
 		}
@@ -69,13 +72,14 @@ func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
 	return e
 }
 
-// read notes the answers until the connection ends, and returns why it did.
+// read notes the answers until the last one, or until the connection ends, and returns why it did.
 func (e *echoes) read() error {
 	defer close(e.ended)
 	for {
 		err := e.conn.Await()
+		last := e.last.Load() // before the next question may be asked
 		e.unanswered.Store(false)
-		if err != nil {
+		if err != nil || last {
 			return err
 		}
 	}

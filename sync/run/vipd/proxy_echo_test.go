@@ -67,8 +67,10 @@ func TestWhatEndsTheEchoes(t *testing.T) {
 		veto    string
 		took    time.Duration
 		overdue bool
+		changed bool
 	}{
 		"the state is due":    {worker: fakeWorker{answers: 1000}, took: stateEvery},
+		"new workers":         {worker: fakeWorker{answers: 1000}, took: echoEvery, changed: true},
 		"closed":              {worker: fakeWorker{answers: 3, then: io.EOF}, took: 2 * echoEvery},
 		"hung":                {worker: fakeWorker{answers: 3}, took: 4 * echoEvery, overdue: true},
 		"hung from the start": {took: echoEvery, overdue: true},
@@ -77,7 +79,7 @@ func TestWhatEndsTheEchoes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p, begin := echoing(&c.worker), time.Now()
-				p.veto = func() string { return c.veto }
+				p.veto, p.newWorkers = func() string { return c.veto }, c.changed
 				e := p.followEchoes(t.Context())
 				defer e.end()
 				if time.Since(begin) != c.took || e.overdue() != c.overdue {

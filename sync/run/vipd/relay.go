@@ -25,11 +25,12 @@ func (r *relayCheck) lost() bool { return r.failures.Load() >= relayFailures }
 
 func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 	for {
+		next := tick.After(time.Second) // a ping that times out takes longer
 		r.look(ctx, paths)
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.After(time.Second):
+		case <-next:
 		}
 	}
 }
