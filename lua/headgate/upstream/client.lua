@@ -16,7 +16,7 @@ local CONNECT_MS = 5000
 local TRIES = 3
 local MAX_HEAD = 64 * 1024
 -- A body is read only to keep the connection. One that is longer or slower is not worth it.
-local MAX_BODY, BODY_MS = 16 * 1024, 50
+local MAX_BODY, BODY_SECONDS = 16 * 1024, 0.05
 -- This much of a head is read in short strings, for the reason that call_head.lua gives.
 local IN_PIECES = 2048
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
@@ -101,8 +101,15 @@ local function drain(call, answer, text)
     if not length or length > MAX_BODY or length <= read then
         return length == read
     end
-    call.socket:settimeout(BODY_MS)
-    return #(call.socket:receiveany(MAX_BODY) or "") == length - read
+    call.deadline = call.now() + BODY_SECONDS
+    while read < length do
+        local more = wait(call) and call.socket:receiveany(MAX_BODY)
+        if not more then
+            return false
+        end
+        read = read + #more
+    end
+    return read == length
 end
 
 local function end_of_head(request)

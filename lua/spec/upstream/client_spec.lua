@@ -60,6 +60,7 @@ describe("the client", function()
         for text, want in pairs({
             ["1 200|Content-Length: 300||" .. ("a"):rep(300)] = true, ["1 204||"] = true,
             ["1 200|Content-Length: 300||" .. ("a"):rep(299)] = false, ["1 204||a"] = false,
+            ["1 200|Content-Length: 9000||" .. ("a"):rep(9000)] = true,
             ["1 200|Content-Length: 1||ab"] = false, ["1 200||"] = false, ["0 204||"] = false,
             ["1 200|Content-Length: 0|Content-Length: 0||"] = false,
             ["1 200|Content-Length: 0x0||"] = false, ["1 200|Content-Length:||"] = false,
