@@ -65,6 +65,31 @@ func TestManySlowRegexes(t *testing.T) {
 	g.awaitWorkerError("host/paths.test: regex: the regular expressions took more than")
 }
 
+// TestOneSlowMatch: each of these matches stays below the match limit, and would end without a match after a long time. A request whose
+// match was cut off must get neither the path "/", nor past a ban. Harmless patterns still match long subjects.
+func TestOneSlowMatch(t *testing.T) {
+	t.Parallel()
+	g := start(t, "")
+	goodSite(g)
+	regex, scans := annotated("use-regex", "true"), strings.Repeat("(?=[a-z]*-)", 8)
+	snippet := func(name, text string) string {
+		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
+	}
+	g.Write("slow.yaml", ingress("scan", "scan.test", free("/a*?"+scans+"[0-9]", "good"), free("/", "good"), regex)+
+		ingress("refer", "refer.test", free("/(a)a*?"+scans+`\1[0-9]`, "good"), free("/", "good"), regex)+
+		snippet("search", `if ($uri ~ "`+scans+`[a-z]x?[0-9]") { return 403; }`)+
+		snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
+	g.Settle(g.t)
+	long := "/" + strings.Repeat("a", 8000) + "-0b"
+	for host, want := range map[string]string{"scan.test": "503", "refer.test": "503", "search.test": "500"} {
+		g.wants(host, long, want)
+		g.wants(host, "/aaa-0b", "200 good")
+	}
+	g.wants("groups.test", long, "410")
+	g.wants("groups.test", "/a-0b", "410")
+	g.wants("groups.test", "/ax-0b", "200 good")
+}
+
 func (g *gateway) awaitWorkerError(text string) {
 	g.t.Helper()
 	product.Until(g.t, "a worker reports "+text, func() bool {

@@ -1,13 +1,9 @@
---- Runs regexes on texts (span.lua) in place. ngx.re would make a string of a span. The patterns
--- are compiled and cached by lua-resty-core, which also declares what is called here.
+--- Reads the groups of a regex that has matched a text (span.lua). ngx.re would make a string of
+-- a span. lua-resty-core declares the compiled regex.
 local ffi = require "ffi"
 local new_table = require "table.new"
 
-local data_of = require("headgate.ffi.span").data
-
 local _M = {}
-
-local NO_MATCH = -1
 
 --- The text of a group; false if it took no part, nil if the regex has no such group.
 -- @tparam number count as pcre_exec() returns it
@@ -27,33 +23,22 @@ local function add_names(groups, regex)
     end
 end
 
---- @tparam table o compile: re_match_compile of resty.core.regex; nginx: its functions (ffi.C)
--- @treturn table find(subject, pattern, options) and match(subject, pattern, options), as those of
---   ngx.re with the option "o". The groups of a span are texts
-function _M.new(o)
-    local compile, C = o.compile, o.nginx
+--- @tparam function run see regex_time.lua
+-- @treturn table find(subject, pattern, options, nil, n) and match(subject, pattern, options), as
+--   those of ngx.re with the option "o". The groups of a span are texts
+function _M.new(run)
     local self = {}
 
-    --- @return[1] the compiled regex, and what pcre_exec() has returned
-    -- @return[2] nil, and an error unless there only is no match
-    local function run(subject, pattern, options)
-        local regex, err, flags = compile(pattern, options)
+    function self.find(subject, pattern, options, _, n)
+        local regex, count = run(subject, pattern, options)
         if not regex then
-            return nil, err
+            return nil, nil, count
         end
-        local count = C.ngx_http_lua_ffi_exec_regex(regex, flags, data_of(subject), #subject, 0)
-        if count > 0 then
-            return regex, count
+        n = n or 0
+        if n >= count or regex.captures[2 * n] < 0 then
+            return nil, nil
         end
-        return nil, count ~= NO_MATCH and "pcre_exec() failed: " .. count or nil
-    end
-
-    function self.find(subject, pattern, options)
-        local regex, err = run(subject, pattern, options)
-        if not regex then
-            return nil, nil, err
-        end
-        return regex.captures[0] + 1, regex.captures[1]
+        return regex.captures[2 * n] + 1, regex.captures[2 * n + 1]
     end
 
     function self.match(subject, pattern, options)

@@ -8,7 +8,7 @@ local process = require "ngx.process"
 local semaphore = require "ngx.semaphore"
 local ssl = require "ngx.ssl"
 local base = require "resty.core.base"
-local core_regex = require "resty.core.regex"
+require "resty.core.regex" -- for pcre.lua
 require "resty.core.hash" -- for crc32()
 require "resty.core.request" -- for header_list.lua and query.lua
 
@@ -47,6 +47,7 @@ local lru_cache = require "headgate.listener.lru_cache"
 local metrics = require "headgate.telemetry.metrics"
 local own_route = require "headgate.route.own_route"
 local passthrough = require "headgate.listener.passthrough"
+local pcre = require "headgate.ffi.pcre"
 local pdk = require "headgate.pdk.services"
 local peers = require "headgate.upstream.peers"
 local previous_load = require "headgate.route.previous_load"
@@ -186,9 +187,21 @@ local own_tries = tries.new({
 --- rewrite_by_lua after a failed try of a route with a backend policy.
 _M.retry = own_tries.retry
 
-local untimed = regex.new({ compile = core_regex.re_match_compile, nginx = ffi.C })
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
-local re = regex_time.new({ re = untimed, place = handed.place, clocks = stall.CLOCKS })
+local regex_runs = regex_time.new({
+    pcre = function(go_on) return pcre.new({ nginx = ffi.C, go_on = go_on }) end,
+    data = span.data, place = handed.place, clocks = stall.CLOCKS,
+})
+local re = regex.new(regex_runs.run)
+
+--- re.find for the groups of a rewrite. Without them the peer would get another path.
+local function find_or_refuse(subject, pattern, options, _, n)
+    local from, to, err = re.find(subject, pattern, options, nil, n)
+    if err then
+        return ngx.exit(ngx.HTTP_SERVICE_UNAVAILABLE)
+    end
+    return from, to
+end
 
 local function new_router(found_in)
     return router.new({
@@ -304,7 +317,7 @@ local whole_router = by_listener(new_router(view:kind("host", rule_hosts.builder
     dict = dict, decode = cjson.decode,
 }))), true)
 local for_rules = {
-    ngx = ngx, get = get, re = untimed, config = config, state = view, report = own_report,
+    ngx = ngx, get = get, re = re, config = config, state = view, report = own_report,
     rules = view:kind("setting", global_rules.build), router = whole_router,
 }
 --- header_filter_by_lua, where headers are set for all hosts.
@@ -314,7 +327,7 @@ _M.set_headers = global_rules.header_filter(for_rules)
 local function new_route(o)
     local route = request.new({
         ngx = ngx, state = view, settings = settings, report = own_report,
-        profiles = config.profiles, random = math.random, re_find = ngx.re.find,
+        profiles = config.profiles, random = math.random, re_find = find_or_refuse,
         router = o.router, upstreams = o.upstreams, clients = o.clients, peers = o.peers,
         metrics = o.metrics, get = get, handover = o.handover, identify = own_ids.set,
         misdirected = config.passthrough and passthrough.misdirected,
@@ -328,7 +341,7 @@ local function new_route(o)
             router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
         }),
     })
-    return re.timed(global_rules.around(route, for_rules, o.refused))
+    return regex_runs.timed(global_rules.around(route, for_rules, o.refused))
 end
 
 --- server_rewrite_by_lua: function(scheme).

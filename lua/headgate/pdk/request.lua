@@ -96,8 +96,10 @@ local function add_changes(request, o)
 
     function request:recapture()
         local pattern = self.captures[rewrite.PATTERN]
-        local captures = self.re.match(self.path, pattern, rewrite.REGEX_OPTIONS)
-        if captures then
+        local captures, err = self.re.match(self.path, pattern, rewrite.REGEX_OPTIONS)
+        if err then
+            self:fail("the regular expression of the path cannot be run: " .. err)
+        elseif captures then
             self.captures, captures[rewrite.PATTERN] = captures, pattern
         end
         return captures ~= nil

@@ -52,7 +52,7 @@ end
 local function with_request_rules(route, o, refused)
     local ngx, get = o.ngx, o.get
 
-    --- A regex that cannot be evaluated counts as a match.
+    --- @return true for a match; the error if a regex cannot be evaluated, which blocks, too
     local function matches(list, variable)
         if not list then
             return false
@@ -64,7 +64,7 @@ local function with_request_rules(route, o, refused)
                 o.report:failed("setting/global", "regex: " .. err)
             end
             if found or err then
-                return true
+                return err or true
             end
         end
         return list.any_text and span.look_up(list.texts, text:lower())
@@ -85,7 +85,7 @@ local function with_request_rules(route, o, refused)
         if not rules then
             return ngx.exit(503)
         end
-        if matches(rules.unlogged, "request_uri") then
+        if matches(rules.unlogged, "request_uri") == true then
             ngx.var.headgate_log = "0"
         end
         local why = blocked(rules)

@@ -1,18 +1,46 @@
+local pcre = require "headgate.ffi.pcre"
 local regex_time = require "headgate.route.regex_time"
 
 describe("regex_time", function()
+    local MATCH_LIMIT, LONG = -8, ("a"):rep(257)
     local world, re
 
+    local function spend(ms)
+        world.cpu, world.wall = world.cpu + ms, world.wall + ms + world.wait
+    end
+
+    -- An unwatched run takes world.run ms, and a watched one world.callouts times 0.25 ms.
+    local function library(go_on)
+        return {
+            compile = function(pattern, options)
+                spend(world.compile)
+                return { pattern = pattern, options = options }
+            end,
+            run = function(regex)
+                spend(world.run)
+                world.ran = regex
+                return world.result
+            end,
+            watch = function(regex)
+                world.watched = regex
+                for _ = 1, world.callouts do
+                    spend(0.25)
+                    if not go_on() then
+                        return pcre.STOPPED
+                    end
+                end
+                return 1
+            end,
+        }
+    end
+
     before_each(function()
-        world = { place = 1, wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, compiled = {} }
-        local function run(subject, pattern)
-            local ms = (subject == "" and 0 or world.run)
-                + (world.compiled[pattern] and 0 or world.compile)
-            world.compiled[pattern] = true
-            world.cpu, world.wall = world.cpu + ms, world.wall + ms + world.wait
-        end
+        world = {
+            place = 1, wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, callouts = 1,
+            result = pcre.NO_MATCH,
+        }
         re = regex_time.new({
-            re = { find = run, match = run }, place = function() return world.place end,
+            pcre = library, data = tostring, place = function() return world.place end,
             clocks = {
                 wall = function() return world.wall end, cpu = function() return world.cpu end,
             },
@@ -22,7 +50,7 @@ describe("regex_time", function()
     --- How many of 1,000 different patterns run before the first error?
     local function runs()
         for i = 1, 1000 do
-            if select(3, re.find("/path", "p" .. i, "jo")) then
+            if select(2, re.run("/path", "p" .. i, "jo")) then
                 return i - 1
             end
         end
@@ -30,25 +58,54 @@ describe("regex_time", function()
     end
 
     it("stops a request whose runs take too long together", function()
-        world.run = 5
+        world.run = 3
         assert.equal(5, runs())
-        local groups, err = re.match("/path", "p", "jo")
-        assert.is_nil(groups)
-        assert.matches("more than 20 ms", err)
+        local regex, err = re.run("/path", "p", "jo")
+        assert.is_nil(regex)
+        assert.matches("more than 10 ms", err)
+    end)
+
+    it("stops a single run, and reports that as an error", function()
+        world.callouts = 4000
+        local regex, err = re.run(LONG, "p", "jo")
+        assert.is_nil(regex)
+        assert.matches("more than 10 ms", err)
+        assert.equal(11, world.cpu)
+        assert.is_nil(world.ran)
+    end)
+
+    it("watches a run that needs more than its few steps", function()
+        world.result = MATCH_LIMIT
+        local regex, count = re.run("/path", "a*b", "ajo")
+        assert.equal(1, count)
+        assert.equal("(*LIMIT_MATCH=2912)a*b", world.ran.pattern)
+        assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
+    end)
+
+    it("divides the steps among the starting points", function()
+        re.run("/path", "a*b", "jo")
+        assert.equal("(*LIMIT_MATCH=11)a*b", world.ran.pattern)
+    end)
+
+    it("watches each item of a pattern that it cannot read", function()
+        re.run("/path", "(a*)\\1", "jo")
+        assert.is_nil(world.ran)
+        assert.equal("joC", world.watched.options)
     end)
 
     it("does not count compiling", function()
-        world.run, world.compile = 0.01, 3
+        world.run, world.compile = 0.005, 3
         assert.equal(1000, runs())
     end)
 
     it("does not count the time without a core", function()
-        world.run, world.wait = 0.01, 50
+        world.run, world.wait, world.callouts = 0.005, 50, 4
         assert.equal(1000, runs())
+        assert.is_table((re.run(LONG, "p", "jo")))
     end)
 
     it("gives each request its own time", function()
-        world.run = 5
+        world.run = 3
         runs()
         world.place = 2
         assert.equal(5, runs())

@@ -32,6 +32,15 @@ local function explain(conf, r, chosen, reason)
     end
 end
 
+--- An error ends the request, which might have been meant for the canary.
+local function matches(r, header, pattern)
+    local found, _, err = r.re.find(header, pattern, "jo")
+    if err then
+        r:fail("canary-by-header-pattern cannot be run: " .. err)
+    end
+    return found
+end
+
 function _M.new(pdk)
     local read, mark_of = pdk.get, pdk.builtin.cookie_mark
 
@@ -46,7 +55,7 @@ function _M.new(pdk)
         if header then
             if canary.value or canary.pattern then
                 if header == canary.value
-                    or canary.pattern and r.re.find(header, canary.pattern, "jo") then
+                    or canary.pattern and matches(r, header, canary.pattern) then
                     return true, "header"
                 end
             elseif WORDS[header] ~= nil then

@@ -16,14 +16,17 @@ local function rewrites(scope, path, matches)
 end
 
 return function(conf, passed, path, r)
+    local failed
     local function matches(subject, pattern)
         local from, _, err = r.re.find(subject, pattern, "jo")
+        failed = failed or err
         return from or err
     end
     local program, location = conf.program, scopes.locations(conf, path, matches)()
     if rewrites(program.server, path, matches) or rewrites(program.paths, path, matches)
         or location
-        and (conf.restricts or not location.proxies or rewrites(location, path, matches)) then
+        and (conf.restricts or not location.proxies or rewrites(location, path, matches))
+        or failed then
         return false
     end
     return not conf.everywhere or passed and passed.id == conf.id

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/bench/cluster"
+	"headgate/test/product"
+)
+
+// patterns are those of one host, and the path that is requested there.
+type patterns struct {
+	key, path string
+	paths     []string // anchored at the beginning
+	condition string   // of a snippet; it is searched for in the whole path
+}
+
+func (p patterns) host() string { return strings.ReplaceAll(p.key, "_", "-") + ".test" }
+
+func cases() []patterns {
+	// The end has what the patterns need, or PCRE would give up at once.
+	long, short := "/"+strings.Repeat("a", 8000)+"-0b", "/"+strings.Repeat("a", 250)+"-0b"
+	var many, words []string
+	for i := range 200 {
+		many = append(many, fmt.Sprintf("/a*?a*?[a-z]*[0-9]b{%d}", i+1))
+		words = append(words, fmt.Sprintf("%cbot%d", 'a'+i%26, i), fmt.Sprintf("%cspider%d", 'a'+i%26, i))
+	}
+	return []patterns{
+		{key: "harmless_path", path: long, paths: []string{"/(.*)/(.*)[.]png"}},
+		{key: "harmless_list_of_words", path: short + short, condition: "(" + strings.Join(words, "|") + ")"},
+		{key: "exponential", path: short, paths: []string{"/(a+a+)+[0-9]"}},
+		{key: "scans_in_each_step", path: long, paths: []string{"/a*?a*?[a-z]*[0-9]"}},
+		{key: "scans_of_a_short_path", path: short, paths: []string{"/a*?a*?a*?[a-z]*[0-9]"}},
+		{key: "lookaheads", path: long, paths: []string{"/a*?" + strings.Repeat("(?=[a-z]*-)", 20) + "[0-9]"}},
+		{key: "back_references", path: long, paths: []string{`/(a*)a*?\1[0-9]`}},
+		{key: "search", path: long[:2000] + "-0b", condition: "a*?[a-z]*[0-9]"},
+		{key: "search_of_a_short_path", path: short, condition: "a*?a*?[a-z]*[0-9]"},
+		{key: "many_patterns", path: short, paths: many},
+	}
+}
+
+func site() string {
+	var b strings.Builder
+	b.WriteString(product.Class("headgate") + product.Service{Name: "web"}.At(fmt.Sprint(cluster.Peer(0), ":", cluster.BackendPort)))
+	for _, c := range cases() {
+		annotation := `use-regex: "true"`
+		if c.condition != "" {
+			annotation = fmt.Sprintf(`configuration-snippet: 'if ($uri ~* "%s") { return 403; }'`, c.condition)
+		}
+		fmt.Fprintf(&b, `---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s, annotations: {nginx.ingress.kubernetes.io/%[2]s}}
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: %[1]s
+    http:
+      paths:
+`, c.host(), annotation)
+		for _, path := range append(c.paths, "/") {
+			fmt.Fprintf(&b, "      - {path: %q, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}\n", path)
+		}
+	}
+	return b.String()
+}
