@@ -29,7 +29,7 @@ FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation bench-gateway \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4
+	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -219,6 +219,12 @@ bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (ro
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-l4 ./bench/l4
 	@bin/bench-l4
+
+bench-soak: ## count failed requests and measure the growth of memory in 30 minutes of load and changes (root; QUICK=1: short)
+	@scripts/install-deps.sh test
+	@$(MAKE) build testcluster
+	$(PLAIN) go build -o bin/bench-soak ./bench/soak
+	@bin/bench-soak
 
 bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)
 	@$(MAKE) build

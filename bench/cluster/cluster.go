@@ -36,6 +36,7 @@ const (
 
 // Cluster is the API server with a client of its own, which has no rate limit.
 type Cluster struct {
+	URL        string
 	Kubeconfig string
 	Client     kubernetes.Interface
 	pid        int
@@ -78,8 +79,7 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 	c := &Cluster{pid: p.PID()}
 	if err := p.Await(ctx, apiTimeout, func(context.Context) error {
 		said, _ := p.Said("READY ")
-		var url string
-		if _, err := fmt.Sscan(said, &url, &c.Kubeconfig); err != nil {
+		if _, err := fmt.Sscan(said, &c.URL, &c.Kubeconfig); err != nil {
 			return fmt.Errorf("it has not said READY but %q", said)
 		}
 		return nil

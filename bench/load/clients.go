@@ -29,6 +29,9 @@ func StartClients(ctx context.Context, c Config) *Generator {
 func (g *Generator) runClient(ctx context.Context, own *http.Transport) {
 	defer own.CloseIdleConnections()
 	client := g.config.client(own)
+	if g.config.Wrap != nil {
+		client.Transport = g.config.Wrap(own)
+	}
 	tick := time.NewTicker(time.Duration(float64(g.config.Workers) / g.config.Rate * float64(time.Second)))
 	defer tick.Stop()
 	for n := int64(0); ctx.Err() == nil; n++ {

@@ -29,6 +29,8 @@ type Config struct {
 	ConnectTimeout time.Duration
 	// Dial opens the connections, such as from another network namespace; nil means a net.Dialer with ConnectTimeout.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Wrap may change the transport of a client of StartClients, and returns what sends its requests; nil is fine.
+	Wrap func(*http.Transport) http.RoundTripper
 	// URL returns that of the n-th request, without a port. Its host name is never resolved.
 	URL func(n int64) string
 	// Good reports whether an answer is right; nil means status 200.

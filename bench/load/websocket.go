@@ -1,0 +1,55 @@
+package load
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+)
+
+// Upgrade makes a WebSocket of a client's connection. The proxy carries only bytes after that, so neither side writes frames.
+func Upgrade(conn net.Conn, host string) error {
+	_, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
+		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", host)
+	if err != nil {
+		return fmt.Errorf("ask for a WebSocket: %w", err)
+	}
+	res, err := http.ReadResponse(bufio.NewReader(conn), nil) // the backend says nothing more until the client has
+	if err != nil {
+		return fmt.Errorf("ask for a WebSocket: %w", err)
+	}
+	if res.StatusCode != http.StatusSwitchingProtocols {
+		return fmt.Errorf("ask for a WebSocket: %s", res.Status)
+	}
+	return nil
+}
+
+// AcceptUpgrade is the backend's side of Upgrade. The caller closes the connection.
+func AcceptUpgrade(w http.ResponseWriter) (net.Conn, error) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return nil, fmt.Errorf("accept a WebSocket: %w", err)
+	}
+	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n"); err != nil {
+		return nil, errors.Join(fmt.Errorf("accept a WebSocket: %w", err), conn.Close())
+	}
+	return conn, nil
+}
+
+// Echo sends a message, and expects it back. It reads only after writing, so the message must fit into the buffers of the sockets.
+func Echo(conn net.Conn, message []byte) error {
+	if _, err := conn.Write(message); err != nil {
+		return fmt.Errorf("send a message: %w", err)
+	}
+	back := make([]byte, len(message))
+	if _, err := io.ReadFull(conn, back); err != nil {
+		return fmt.Errorf("receive a message: %w", err)
+	}
+	if !bytes.Equal(back, message) {
+		return errors.New("the message came back changed")
+	}
+	return nil
+}

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/bench/load"
+	"headgate/bench/stage"
+	"headgate/test/product"
+)
+
+const (
+	patience      = 10 * time.Second
+	largestAnswer = 128 << 10
+	webSockets    = 3 // to each port
+	// messages is how many a WebSocket carries, one a second, before the next one takes its place.
+	messages = 20
+)
+
+// tally is what one kind of client has seen. It is safe for concurrent use.
+type tally struct {
+	name string
+
+	mu               sync.Mutex // guards the rest
+	requests, failed int
+}
+
+// count logs a failure at once, so that it can be matched with the logs of the hosts.
+func (y *tally) count(t testing.TB, err error) {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	y.requests++
+	if err != nil {
+		y.failed++
+		t.Logf("%s %s: %v", time.Now().Format(time.StampMilli), y.name, err)
+	}
+}
+
+type clients struct {
+	tallies    []*tally
+	generators []*load.Generator
+	cancel     context.CancelFunc
+	sockets    sync.WaitGroup
+}
+
+func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
+	ctx, cancel := context.WithCancel(t.Context())
+	c := &clients{cancel: cancel}
+	t.Cleanup(func() { c.stop() })
+	for _, kind := range []struct {
+		name string
+		rate float64
+		port uint16
+		url  func(int64) string
+	}{
+		{"http", 50, httpPort, s.urls("http")},
+		{"https", 10, httpsPort, s.urls("https")},
+		{"HTTP/2", 15, httpsPort, s.urls("https")},
+		{"TCP in the kernel", 5, kernelPort, anyPod},
+		{"TCP in the stream process", 5, streamPort, anyPod},
+	} {
+		y := c.newTally(kind.name)
+		config := load.Config{
+			Address: atVIP(kind.port), TLSAddress: atVIP(kind.port), Dial: dialFrom(p.client), Timeout: patience,
+			Rate: kind.rate * factor, Workers: 8, URL: kind.url, Heard: func(a load.Answer) { y.count(t, judge(a)) },
+			Wrap: func(transport *http.Transport) http.RoundTripper {
+				transport.ForceAttemptHTTP2, transport.IdleConnTimeout = kind.name == "HTTP/2", patience
+				return browser{transport}
+			},
+		}
+		// A load balancer is served only once one of the hosts has written its status.
+		product.Eventually(t, func() error {
+			client := config.Client()
+			defer client.CloseIdleConnections()
+			return judge(load.Get(ctx, client, kind.url(0)))
+		})
+		c.generators = append(c.generators, load.StartClients(ctx, config))
+	}
+	c.startWebSockets(ctx, t, p)
+	return c
+}
+
+// startWebSockets also sends them through the TCP services: unlike a request, a message is never repeated, so each cut connection counts.
+func (c *clients) startWebSockets(ctx context.Context, t testing.TB, p *pair) {
+	for _, port := range []uint16{httpPort, httpsPort, kernelPort, streamPort} {
+		y := c.newTally(fmt.Sprint("WebSockets to port ", port))
+		for range webSockets {
+			c.sockets.Go(func() {
+				for stage.Wait(ctx, draw(time.Second)) == nil {
+					p.chat(ctx, port, func(err error) { y.count(t, err) })
+				}
+			})
+		}
+	}
+}
+
+func (c *clients) newTally(name string) *tally {
+	c.tallies = append(c.tallies, &tally{name: name})
+	return c.tallies[len(c.tallies)-1]
+}
+
+// stop waits for the requests in flight.
+func (c *clients) stop() []*tally {
+	c.cancel()
+	for _, g := range c.generators {
+		g.Stop()
+	}
+	c.sockets.Wait()
+	return c.tallies
+}
+
+// judge accepts only whole answers of pods: they all have a Content-Length.
+func judge(a load.Answer) error {
+	if a.Err == nil && (a.Status != http.StatusOK || !strings.HasPrefix(a.Body, "xxx")) {
+		return fmt.Errorf("%s", a)
+	}
+	if a.Err != nil {
+		return fmt.Errorf("%w (new connection: %t)", a.Err, a.Fresh)
+	}
+	return nil
+}
+
+func draw[N int | time.Duration](below N) N { return rand.N(below) }
+
+func oneOf[T any](list ...T) T { return list[draw(len(list))] }
+
+func anyPod(int64) string { return "http://pod/?size=1024" }
+
+// urls draws hosts, paths and sizes. No path is requested twice.
+func (s *site) urls(scheme string) func(int64) string {
+	return func(int64) string {
+		name, path := oneOf(s.names...), oneOf("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
+		if draw(10) == 0 {
+			name, path = preview(s.newest.Load()-previews/2), "/api/"
+		}
+		size := oneOf(200, 200, 1<<10, 1<<10, 1<<10, 1<<10, 5<<10, 16<<10, 16<<10, largestAnswer)
+		return fmt.Sprintf("%s://%s.test%s%x?size=%d", scheme, name, path, rand.Uint64(), size)
+	}
+}
+
+// browser adds the headers that the features ask for, and a body to one request in twenty.
+type browser struct{ *http.Transport }
+
+func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.SetBasicAuth("bench", "password")
+	r.Header.Set("Origin", origin)
+	r.Header.Set("Cookie", fmt.Sprintf("session=%x", draw(200)))
+	if draw(20) == 0 {
+		body := strings.Repeat("b", oneOf(300, 20<<10))
+		r.Method, r.ContentLength = http.MethodPost, int64(len(body))
+		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(body)), nil }
+		r.Body, _ = r.GetBody()           // it cannot fail
+		r.Header["Idempotency-Key"] = nil // the client may repeat it like a GET if its kept connection was closed
+	}
+	res, err := b.Transport.RoundTrip(r)
+	if err == nil && b.ForceAttemptHTTP2 && res.ProtoMajor != 2 {
+		_ = res.Body.Close()
+		return nil, fmt.Errorf("the answer came over %s", res.Proto)
+	}
+	return res, err
+}
+
+// chat opens a WebSocket, and reports the result of each message.
+func (p *pair) chat(ctx context.Context, port uint16, report func(error)) {
+	name := fmt.Sprintf("h%d.test", draw(plainHosts))
+	dialing, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	defer cancel()
+	var conn net.Conn
+	var err error
+	if port == httpsPort {
+		conn, err = p.dialTLS(dialing, name)
+	} else {
+		conn, err = dialFrom(p.client)(dialing, "tcp", atVIP(port))
+	}
+	if err != nil {
+		report(err)
+		return
+	}
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetDeadline(time.Now().Add(messages*time.Second + 2*patience)) // the next write fails, too
+	err = load.Upgrade(conn, name)
+	report(err)
+	for i := 0; err == nil && i < messages && stage.Wait(ctx, time.Second) == nil; i++ {
+		err = load.Echo(conn, make([]byte, oneOf(100, 100, 100, 40<<10)))
+		report(err)
+	}
+}

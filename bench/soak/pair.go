@@ -1,0 +1,210 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/bench/cluster"
+	"headgate/bench/edge"
+	"headgate/bench/load"
+	"headgate/bench/stage"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
+	"headgate/test/cluster/harness"
+	"headgate/test/netns"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+const (
+	workers = 2
+	// podMachine is the last part of the address of the machine that has all pods.
+	podMachine = 50
+	podNetwork = "10.244.0.0/16"
+)
+
+// pair is two edge hosts that share a VIP, with a client and the pods on their Ethernet.
+type pair struct {
+	client *netns.Namespace
+	hosts  []*host
+}
+
+// host runs all four processes of the package, with its defaults. Only the daemon starts the proxy and the stream process in systemd's place.
+type host struct {
+	*lab.Host
+	binary, settings string
+	vip              *lab.Process
+}
+
+func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
+	l := lab.New(t, lab.Config{Binary: binary, Hosts: []string{"a", "b"}})
+	servePods(t, l.Join(t, podMachine))
+	p := &pair{client: l.Client}
+	for _, each := range l.Hosts {
+		h := &host{Host: each, binary: binary}
+		h.start(t, api, lab.Address4(l.Other(each).Number))
+		p.hosts = append(p.hosts, h)
+	}
+	for _, h := range p.hosts {
+		h.awaitReady(t)
+	}
+	return p
+}
+
+func (h *host) start(t testing.TB, api *cluster.Cluster, other netip.Addr) {
+	h.Namespace.AddRoute(t, lab.Interface, netip.MustParsePrefix(podNetwork), lab.Address4(podMachine))
+	// The kubeconfig names a loopback address, which is relayed from the host's namespace.
+	(&harness.Cluster{URL: api.URL}).Relay(t, listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://")))
+	h.settings = fmt.Sprintf(`kubeconfig: %q
+stateDir: %q
+runtimeDir: %q
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}
+status: {leaseNamespace: default}
+gossip: {host: %s, keyFile: %q, members: [%s]}
+vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}]}
+loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
+`, api.Kubeconfig, filepath.Join(h.Dir(), "state"), h.runtimeDir(), workers, h.Name, h.Key, other, lab.Web4())
+	product.Replace(t, h.file(), h.settings)
+	h.vip = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.file())
+	product.RunWith(t, h.Namespace.Start, h.command(t, "run"), h.Dir())
+}
+
+func (h *host) file() string       { return filepath.Join(h.Dir(), "headgate.yaml") }
+func (h *host) runtimeDir() string { return filepath.Join(h.Dir(), "run") }
+
+func (h *host) command(t testing.TB, arguments ...string) *exec.Cmd {
+	return exec.CommandContext(context.WithoutCancel(t.Context()), h.binary, append(arguments, "--config", h.file())...)
+}
+
+// run runs a command of headgate on the host.
+func (h *host) run(t testing.TB, arguments ...string) {
+	product.Must(t, h.Namespace.Do(func() error { return output(h.command(t, arguments...)) }))
+}
+
+func output(cmd *exec.Cmd) error {
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
+}
+
+// awaitReady waits until everything is served, and gives the proxy the priority that its unit does.
+func (h *host) awaitReady(t testing.TB) {
+	h.run(t, "status", "--wait")
+	if problems := h.status(t).Problems; len(problems) > 0 {
+		t.Fatalf("%s does not serve the site as it is written: %v", h.Name, problems)
+	}
+	for role, pid := range h.processes(t) {
+		if strings.HasPrefix(role, "nginx") {
+			product.Must(t, stage.Put(pid, stage.First))
+		}
+	}
+}
+
+func (h *host) status(t testing.TB) admin.Status {
+	s, err := admin.Ask(t.Context(), h.runtimeDir())
+	product.Must(t, err)
+	return s
+}
+
+func (h *host) reloads(t testing.TB) int { return int(edge.Reloads(h.status(t))) }
+
+// processes returns the process IDs by role. Workers that only finish their connections are left out.
+func (h *host) processes(t testing.TB) map[string]int {
+	s := h.status(t)
+	if s.StreamProcess == nil || !h.vip.Running() || s.Proxy.Restarts > 0 {
+		t.Fatalf("a process of %s has ended:\n%s", h.Name, h.Tail())
+	}
+	all := map[string]int{"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID}
+	serving := slices.DeleteFunc(lab.Children(s.Proxy.MasterPID), func(pid int) bool {
+		title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // a process that has ended has none
+		return strings.TrimRight(string(title), "\x00 ") != "nginx: worker process"
+	})
+	for i, pid := range serving[max(0, len(serving)-workers):] {
+		all[fmt.Sprint("nginx worker ", i+1)] = pid
+	}
+	return all
+}
+
+// reconfigure changes a setting that needs a reload of nginx.
+func (h *host) reconfigure(t testing.TB, n int) {
+	product.Replace(t, h.file(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+n))
+	h.run(t, "reload")
+}
+
+// move hands the VIP to the other host.
+func (p *pair) move(t testing.TB, _ int) {
+	from, to := p.hosts[0], p.hosts[1]
+	if from.Owner() != from.Name {
+		from, to = to, from
+	}
+	from.Order(t, "move", vipclient.Order{VIP: "web", Host: to.Name})
+	product.Until(t, "the VIP moves to "+to.Name, func() bool { return from.Owner() == to.Name && to.Owner() == to.Name })
+}
+
+// scrape reads the metrics of both hosts, as Prometheus does.
+func (p *pair) scrape(t testing.TB, _ int) {
+	for _, h := range p.hosts {
+		for _, address := range []string{"127.0.0.1:9790", "127.0.0.1:9791"} {
+			client := load.Config{Address: address, Dial: dialFrom(h.Namespace)}.Client()
+			if a := load.Get(t.Context(), client, "http://localhost/metrics"); a.Err != nil || a.Status != http.StatusOK {
+				t.Fatalf("the metrics of %s at %s: %s", h.Name, address, a)
+			}
+			client.CloseIdleConnections()
+		}
+	}
+}
+
+// awaitCertificate waits until the VIP shows a certificate for its first name.
+func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
+	product.Eventually(t, func() error {
+		conn, err := p.dialTLS(t.Context(), c.Leaf.DNSNames[0])
+		if err != nil {
+			return err
+		}
+		defer func() { _ = conn.Close() }()
+		if !conn.ConnectionState().PeerCertificates[0].Equal(c.Leaf) {
+			return fmt.Errorf("%s still has its old certificate", c.Leaf.DNSNames[0])
+		}
+		return nil
+	})
+}
+
+func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
+	raw, err := dialFrom(p.client)(ctx, "tcp", atVIP(httpsPort))
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(raw, &tls.Config{ServerName: name, InsecureSkipVerify: true}) //nolint:gosec // the names are made up
+	return conn, conn.HandshakeContext(ctx)
+}
+
+func atVIP(port uint16) string { return netip.AddrPortFrom(lab.Web4(), port).String() }
+
+func dialFrom(n *netns.Namespace) func(ctx context.Context, network, address string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
+		err = n.Do(func() error {
+			conn, err = (&net.Dialer{Timeout: patience}).DialContext(ctx, network, address)
+			return err
+		})
+		return conn, err
+	}
+}
+
+func listen(t testing.TB, n *netns.Namespace, address string) (l net.Listener) {
+	product.Must(t, n.Do(func() (err error) {
+		l, err = new(net.ListenConfig).Listen(t.Context(), "tcp", address)
+		return err
+	}))
+	return l
+}

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"strconv"
+	"strings"
+	"testing"
+
+	"headgate/bench/cluster"
+	"headgate/bench/load"
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+// servePods answers at every address of the pod network, with as many bytes as the query's "size" asks for.
+func servePods(t testing.TB, n *netns.Namespace) {
+	product.Must(t, n.Do(func() error {
+		return output(exec.CommandContext(t.Context(), "ip", "route", "add", "local", podNetwork, "dev", "lo"))
+	}))
+	content := strings.Repeat("x", largestAnswer)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") != "" {
+			echo(w)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body)                 // the client notices a failure
+		size, _ := strconv.Atoi(r.URL.Query().Get("size")) // none means 0
+		w.Header().Set("Content-Length", strconv.Itoa(size))
+		_, _ = io.WriteString(w, content[:size])
+	})}
+	l := listen(t, n, fmt.Sprint(":", cluster.BackendPort))
+	go func() { _ = server.Serve(l) }() // ends with Close
+	t.Cleanup(func() { _ = server.Close() })
+}
+
+// echo serves a WebSocket. The client notices each failure.
+func echo(w http.ResponseWriter) {
+	if conn, err := load.AcceptUpgrade(w); err == nil {
+		_, _ = io.Copy(conn, conn)
+		_ = conn.Close()
+	}
+}

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/bench/cluster"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+const (
+	httpPort, httpsPort    = 80, 443
+	kernelPort, streamPort = 5000, 5001
+
+	plainHosts = 20
+	// previews is how many short-lived applications exist at a time. Clients ask the one in the middle, which is neither new nor about to go.
+	previews = 12
+	// The user "bench" with the password "password".
+	passwordFile = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
+	origin       = "https://app.test"
+	sideService  = "http://h0.default.svc"
+)
+
+type annotations = map[string]string
+
+// features are the annotations of the hosts that have any, by name.
+func features() map[string]annotations {
+	return map[string]annotations{
+		"cors":     {"enable-cors": "true", "cors-allow-origin": origin},
+		"basic":    {"auth-type": "basic", "auth-secret": "users"},
+		"auth":     {"auth-url": sideService + "/"},
+		"cached":   {"auth-url": sideService + "/", "auth-cache-key": "$http_authorization"},
+		"mirror":   {"mirror-target": sideService + "$request_uri"},
+		"rewrite":  {"rewrite-target": "/app"},
+		"limit":    {"limit-rps": "100000"},
+		"sticky":   {"affinity": "cookie"},
+		"buffered": {"proxy-buffering": "on"},
+	}
+}
+
+// site is the objects in the cluster. What changes gets names and addresses that were never used, so that a cache without a bound grows.
+type site struct {
+	api *cluster.Cluster
+	// names are those of the lasting Ingresses. Each has a Service and a Secret of its name.
+	names    []string
+	services []string
+	pods     map[string][]string
+	lastPod  int
+	newest   atomic.Int64 // number of the newest preview
+}
+
+func newSite(t testing.TB, api *cluster.Cluster) *site {
+	s := &site{api: api, names: slices.Sorted(maps.Keys(features())), pods: map[string][]string{}}
+	for i := range plainHosts {
+		s.names = append(s.names, fmt.Sprint("h", i))
+	}
+	s.services = append([]string{"kernel", "stream"}, s.names...)
+	for _, name := range s.services {
+		s.pods[name] = []string{s.newPod(), s.newPod(), s.newPod()}
+		product.Must(t, api.Service(t.Context(), name, s.pods[name]...))
+	}
+	s.balance(t, "kernel", kernelPort, annotations{})
+	s.balance(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
+	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
+	for _, name := range s.names {
+		s.createSecret(t, tlsSecret(name, issue(t, name)))
+		ingress := annotated(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
+		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
+		product.Must(t, api.Create(t.Context(), ingress))
+	}
+	for range previews {
+		s.addPreview(t)
+	}
+	return s
+}
+
+func annotated(i *networkingv1.Ingress, with annotations) *networkingv1.Ingress {
+	i.Annotations = annotations{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
+	for name, value := range with {
+		i.Annotations["nginx.ingress.kubernetes.io/"+name] = value
+	}
+	return i
+}
+
+// balance makes a Service a load balancer on a port of the VIP.
+func (s *site) balance(t testing.TB, name string, port int32, with annotations) {
+	services, class := s.api.Client.CoreV1().Services(cluster.Namespace), "headgate.io/load-balancer"
+	service, err := services.Get(t.Context(), name, metav1.GetOptions{})
+	product.Must(t, err)
+	with["headgate.io/allow-shared-ip"] = "web"
+	service.Annotations, service.Spec.Ports[0].Port = with, port
+	service.Spec.Type, service.Spec.LoadBalancerClass, service.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, &class, lab.Web4().String()
+	_, err = services.Update(t.Context(), service, metav1.UpdateOptions{})
+	product.Must(t, err)
+}
+
+func (s *site) newPod() string {
+	const addresses = 50_000
+	s.lastPod++
+	return cluster.Peer(s.lastPod % addresses)
+}
+
+// replacePod replaces the oldest endpoint of one Service.
+func (s *site) replacePod(t testing.TB, n int) {
+	name := s.services[n%len(s.services)]
+	s.pods[name] = append(s.pods[name][1:], s.newPod())
+	product.Must(t, s.api.Point(t.Context(), name, s.pods[name]...))
+}
+
+func preview(n int64) string { return fmt.Sprint("preview-", n) }
+
+// addPreview creates an Ingress with a Service and a regular expression of its own.
+func (s *site) addPreview(t testing.TB) {
+	name, regex := preview(s.newest.Load()+1), networkingv1.PathTypeImplementationSpecific
+	ingress := annotated(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
+	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = &regex
+	product.Must(t, s.api.Service(t.Context(), name, s.newPod()))
+	product.Must(t, s.api.Create(t.Context(), ingress))
+	s.newest.Add(1)
+}
+
+func (s *site) replacePreview(t testing.TB, _ int) {
+	s.addPreview(t)
+	product.Must(t, s.remove(t.Context(), preview(s.newest.Load()-previews)))
+}
+
+func (s *site) remove(ctx context.Context, name string) error {
+	if err := s.api.Remove(ctx, name); err != nil {
+		return err
+	}
+	if err := s.api.Client.DiscoveryV1().EndpointSlices(cluster.Namespace).Delete(ctx, name+"-1", metav1.DeleteOptions{}); err != nil {
+		return err
+	}
+	return s.api.Client.CoreV1().Services(cluster.Namespace).Delete(ctx, name, metav1.DeleteOptions{})
+}
+
+// addProfile creates an Ingress whose settings make both hosts reload nginx.
+func (s *site) addProfile(t testing.TB, n int) {
+	ingress := cluster.Ingress(fmt.Sprint("tuned-", n), "h0", "/")
+	product.Must(t, s.api.Create(t.Context(), annotated(ingress, annotations{"proxy-buffers-number": strconv.Itoa(5 + n)})))
+}
+
+// renew replaces the certificate of one host.
+func (s *site) renew(t testing.TB, n int) *tls.Certificate {
+	name := s.names[n%len(s.names)]
+	c := issue(t, name)
+	_, err := s.api.Client.CoreV1().Secrets(cluster.Namespace).Update(t.Context(), tlsSecret(name, c), metav1.UpdateOptions{})
+	product.Must(t, err)
+	return c
+}
+
+func issue(t testing.TB, name string) *tls.Certificate {
+	return product.Issue(t, nil, name, name+".test")
+}
+
+func tlsSecret(name string, c *tls.Certificate) *corev1.Secret {
+	return &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: name}, Type: corev1.SecretTypeTLS,
+		Data: map[string][]byte{corev1.TLSCertKey: product.CertificatePEM(c), corev1.TLSPrivateKeyKey: product.KeyPEM(c)},
+	}
+}
+
+func (s *site) createSecret(t testing.TB, secret *corev1.Secret) {
+	_, err := s.api.Client.CoreV1().Secrets(cluster.Namespace).Create(t.Context(), secret, metav1.CreateOptions{})
+	product.Must(t, err)
+}
