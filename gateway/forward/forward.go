@@ -74,8 +74,8 @@ type Desired struct {
 // Empty reports whether nothing is asked for.
 func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 }
 
-// Plan returns what the kernel has to do for a model.
-func Plan(m *model.Model) Desired {
+// Plan returns what the kernel has to do for a model. vips are the configured VIPs.
+func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	d := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
 	for _, a := range m.ServiceAddresses {
 		d.Addresses[a.Address] = a.Interface
@@ -90,7 +90,9 @@ func Plan(m *model.Model) Desired {
 			s.Sources = disjoint(stream.Sources, ip)
 			s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)] // enough for Check to refuse it
 		}
-		if _, pooled := d.Addresses[ip]; s.Local && !pooled && (!s.Restricted || ip.IsLoopback()) {
+		// A port of the process on a shared address needs rules, too: they keep its connections through a planned move.
+		_, pooled := d.Addresses[ip]
+		if s.Local && !pooled && !slices.Contains(vips, ip) && (!s.Restricted || ip.IsLoopback()) {
 			continue
 		}
 		if backends := stream.AllBackends(); !s.Local {

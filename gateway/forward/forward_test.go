@@ -33,13 +33,16 @@ func TestPlanOfProcessStreams(t *testing.T) {
 	}{
 		{model.Stream{Address: at("0.0.0.0:25")}, ""},
 		{model.Stream{Address: at("192.0.2.1:25")}, "false []"},
+		{model.Stream{Address: at("192.0.2.2:25")}, ""},
+		{model.Stream{Address: at("192.0.2.100:25")}, "false []"},
 		{model.Stream{Address: at("0.0.0.0:443"), ServerName: "a", Sources: []netip.Prefix{}}, ""},
 		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
 		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]"},
 	} {
 		c.stream.Retry = true
 		got := ""
-		for _, s := range Plan(&model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: at("192.0.2.1:1").Addr()}}}).Services {
+		m := &model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: at("192.0.2.1:1").Addr()}}}
+		for _, s := range Plan(m, netip.MustParseAddr("192.0.2.100")).Services {
 			got = fmt.Sprint(s.Restricted, s.Sources)
 		}
 		if got != c.want {

@@ -1,10 +1,12 @@
 package vip
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
 
+	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
 	"headgate/test/seed"
@@ -132,4 +134,32 @@ func startAtOnce(t *testing.T, proxy *lab.Proxy) {
 	time.Sleep(2 * time.Second) // time for a second owner that must not come
 	e.single(t, "a start at once", 1)
 	e.taken(t, owner, "a start at once")
+}
+
+// The stream process listens on the VIP itself, so the new owner's socket lookup takes its listener for the connection.
+func processPortMoves(t *testing.T, proxy *lab.Proxy) {
+	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	port := lab.Service(model.TCP, lab.Web4(), 993)
+	port.Local = true
+	for _, h := range e.Hosts {
+		h.Namespace.Sysctl(t, "net/ipv4/ip_nonlocal_bind", "1")
+		(&lab.Pods{Namespace: h.Namespace}).Listen(t, port.Address)
+	}
+	e.Start(t)
+	e.Serve(t, port)
+	var flows []*lab.Flow
+	for range 2 {
+		owner := e.Settled(t)
+		next := e.Other(owner)
+		flows = append(flows, connect(t, e.Client, netip.AddrPort{}, port))
+		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
+		netns.Eventually(t, lab.Patience, "the client sends to the new owner", func() bool {
+			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, lab.Interface, lab.Web4()), next.Namespace.HardwareAddr(t, lab.Interface))
+		})
+		for i, f := range flows {
+			if err := f.Ask(t.Context()); err != nil {
+				t.Fatalf("connection %d after the move to %s: %v", i, next.Name, err)
+			}
+		}
+	}
 }

@@ -72,6 +72,7 @@ func TestVIP(t *testing.T) {
 		{"services: access", serviceAccess},
 		{"services: forwarding, firewall, restart and removal", serviceHost},
 		{"services: failover", serviceFailover},
+		{"services: a port of a process on a VIP", processPortMoves},
 		{"services: three hosts, and affinity", serviceThreeHosts},
 		{"services: the standby host as a client", serviceFromStandby},
 		{"services: a pool on a second interface", serviceOnSecondInterface},

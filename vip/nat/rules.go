@@ -152,8 +152,10 @@ func (t *table) writeScreen() {
 	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
 	unknown := state(expr.CtStateBitNEW | expr.CtStateBitINVALID)
-	rule(unknown, syn(expr.CmpOpNeq), in(t.ip(destination, first), pooledSet), notIn(t.key(destination), kernelSet),
-		in(t.ip(destination, first), keptSet), mark(flows.Foreign))
+	// A process may listen on the address itself: at any port of a service address, and at the port of a service on a configured VIP.
+	for _, listens := range []part{in(t.ip(destination, first), pooledSet), in(t.key(destination), serviceSet)} {
+		rule(unknown, syn(expr.CmpOpNeq), listens, notIn(t.key(destination), kernelSet), in(t.ip(destination, first), keptSet), mark(flows.Foreign))
+	}
 	t.toService(rule, destination, screenMap, nil)
 	rule(in(t.ip(destination, first), pooledSet), goTo("closed"))
 	rule(unknown, mayBeReply(), in(t.ip(destination, first), sharedSet), syn(expr.CmpOpNeq), goTo("stray"))

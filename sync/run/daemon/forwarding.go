@@ -16,5 +16,5 @@ const kernelTimeout = time.Second
 func (d *daemon) forward(ctx context.Context, m *model.Model) {
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
-	d.kernel.Set(ctx, forward.Plan(m))
+	d.kernel.Set(ctx, forward.Plan(m, d.inForce.Load().options.VIPs...))
 }
