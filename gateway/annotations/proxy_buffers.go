@@ -45,7 +45,8 @@ func bufferFamily() []Annotation {
 	}, {
 		Name: "proxy-buffer-size",
 		Doc: "Memory for the header of an answer, and size of each buffer of proxy-buffers-number. An answer with a larger header " +
-			"gives 502. Rounded up to whole KiB, and to at least 32k.",
+			"gives 502. Rounded up to whole KiB. Sizes from 5k to 31k were meant to raise the default of ingress-nginx, and count as 32k. " +
+			"4k saves memory with many WebSockets.",
 		Values:  sizeValues(kib, maxBufferBytes),
 		Default: "32k",
 		Example: "64k",
@@ -161,5 +162,5 @@ func buffersOf(p *claim.Proxying) (size, number uint16) {
 	if number == 0 {
 		number = defaultBuffers
 	}
-	return max(size, model.MinBufferKiB), number
+	return model.Profile{BufferSize: size}.BufferKiB(), number
 }

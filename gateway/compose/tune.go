@@ -94,7 +94,7 @@ const (
 
 func tuneBuffers(to *model.Profile, p *claim.Proxying) {
 	if p.BufferSize > 0 {
-		to.BufferSize = usualAsZero(max(p.BufferSize, model.MinBufferKiB), model.MinBufferKiB)
+		to.BufferSize = usualAsZero(model.Profile{BufferSize: p.BufferSize}.BufferKiB(), model.DefaultBufferKiB)
 	}
 	if p.Buffers > 0 {
 		to.Buffers = usualAsZero(p.Buffers, usualBuffers)

@@ -55,12 +55,18 @@ type Profile struct {
 	Filters bool `json:",omitzero"`
 }
 
-// MinBufferKiB is the default size of a buffer for answers, and the smallest one. With 4 KiB, an answer of 128 KiB costs 70 system
-// calls and 2.5 times the CPU. An Ingress that asks for 8 or 16 KiB was written to raise the 4 KiB of ingress-nginx, and gets this size too.
-const MinBufferKiB = 32
+// DefaultBufferKiB is the size of a buffer for answers. With 4 KiB, an answer of 128 KiB costs 70 system calls and 2.5 times the CPU.
+const DefaultBufferKiB = 32
 
-// BufferKiB is the size of the buffer for the header of an answer, and of each of Buffers. Older releases stored smaller sizes.
-func (p Profile) BufferKiB() uint16 { return max(p.BufferSize, MinBufferKiB) }
+// BufferKiB is the size of the buffer for the header of an answer, and of each of Buffers. A size such as 8 or 16 KiB was written to raise
+// the 4 KiB of ingress-nginx, and must not lower the default. Up to 4 KiB is taken as written, which saves memory with many WebSockets.
+func (p Profile) BufferKiB() uint16 {
+	const ingressNginx = 4
+	if p.BufferSize > 0 && p.BufferSize <= ingressNginx {
+		return p.BufferSize
+	}
+	return max(p.BufferSize, DefaultBufferKiB)
+}
 
 // Streams reports that the peer gets a body as it comes, and not when it is whole.
 func (p Profile) Streams() bool {

@@ -219,7 +219,7 @@ func timeouts(w *writer, module literal) {
 
 // The defaults of nginx.conf: what a profile need not repeat.
 const (
-	defaultBufferKiB = number(model.MinBufferKiB)
+	defaultBufferKiB = number(model.DefaultBufferKiB)
 	defaultBuffers   = number(4)
 	defaultTempMiB   = number(1024)
 	defaultBodyKiB   = number(8)

@@ -454,8 +454,8 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 	}
 }
 
-// TestBuffersHoldLargeHeaders: 16 KiB of response headers pass with every protocol, also with the small buffers that older releases
-// stored. Much more needs a larger buffer.
+// TestBuffersHoldLargeHeaders: 16 KiB of response headers pass with every protocol, also with a size that was meant to raise
+// the default of older releases. Much more needs a larger buffer.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
 	const cookie = 4 << 10
@@ -473,12 +473,13 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 			dpProtocolRoute("/grpc", "d/a/80", model.Profile{Protocol: model.ProtocolGRPC}),
 			dpProtocolRoute("/fastcgi", "d/php/80", model.Profile{Protocol: model.ProtocolFastCGI}),
 			dpProtocolRoute("/large", "d/a/80", model.Profile{BufferSize: 64}),
+			dpProtocolRoute("/small", "d/a/80", model.Profile{BufferSize: 4}),
 		)},
 	})
 	for _, c := range []struct {
 		path          string
 		cookies, want int
-	}{{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502}, {"/large", 10, 200}} {
+	}{{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502}, {"/large", 10, 200}, {"/small", 1, 502}} {
 		for _, http2 := range []bool{false, true} {
 			got := p.do(dpRequest{host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2})
 			if n := len(got.header.Values("Set-Cookie")); got.status != c.want || c.want == 200 && n != c.cookies {
