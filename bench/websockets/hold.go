@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"runtime"
+
+	"headgate/bench/cluster"
+	"headgate/bench/load"
+)
+
+const (
+	holdCommand = "hold"
+	allIdle     = "IDLE"
+)
+
+// hold opens the WebSockets of a share, and keeps them until the process is ended. It keeps only their sockets, and no state of TLS.
+func hold(ctx context.Context, order string) error {
+	var s share
+	if err := json.Unmarshal([]byte(order), &s); err != nil {
+		return fmt.Errorf("decode the share: %w", err)
+	}
+	kept := make(chan net.Conn, 2*s.Sockets) // both ends of each
+	defer runtime.KeepAlive(kept)
+	l, err := (&net.ListenConfig{KeepAlive: -1}).Listen(ctx, "tcp", s.backend())
+	if err != nil {
+		return fmt.Errorf("listen: %w", err)
+	}
+	ended := make(chan error, 1) // the goroutine must end
+	go func() {
+		ended <- http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if conn, err := load.AcceptUpgrade(w); err == nil {
+				kept <- conn
+				echoOnce(conn, s.Message)
+			}
+		}))
+	}()
+	message := make([]byte, s.Message)
+	if err := cluster.Each(ctx, s.Sockets, func(ctx context.Context, _ int) error { return s.open(ctx, message, kept) }); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(os.Stdout, allIdle)
+	return errors.Join(err, <-ended)
+}
+
+// echoOnce sends a whole message back at once, so that it fills the proxy's buffer. The client notices a failure.
+func echoOnce(conn net.Conn, size int) {
+	message := make([]byte, size)
+	if _, err := io.ReadFull(conn, message); err == nil {
+		_, _ = conn.Write(message)
+	}
+}
+
+func (s share) open(ctx context.Context, message []byte, kept chan<- net.Conn) error {
+	host, port := s.name()+".test", map[bool]string{false: "80", true: "443"}[s.TLS]
+	conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", net.JoinHostPort(s.address(), port))
+	if err != nil {
+		return fmt.Errorf("connect: %w", err)
+	}
+	kept <- conn
+	if s.TLS {
+		//nolint:gosec // the names are made up
+		conn = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})
+	}
+	if err := load.Upgrade(conn, host); err != nil {
+		return err
+	}
+	return load.Echo(conn, message)
+}

@@ -1,0 +1,93 @@
+// Command websockets is `make bench-websockets`: the memory that nginx's workers need for 100,000 idle WebSockets, by what these have
+// carried before and by the size of the buffers. See docs/performance.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+)
+
+// plan is how much is measured.
+type plan struct {
+	headgate string
+	sockets  int
+	only     string
+}
+
+func main() {
+	if len(os.Args) == 3 && os.Args[1] == holdCommand {
+		_, _ = fmt.Fprintln(os.Stderr, hold(context.Background(), os.Args[2])) //nolint:forbidigo // a main makes the one
+		return
+	}
+	p := plan{sockets: 100_000}
+	if stage.Quick() {
+		p.sockets = 2000
+	}
+	os.Exit(stage.Program{ //nolint:forbidigo // main exits
+		Name: "bench-websockets", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Flags: func(flags *flag.FlagSet) {
+			flags.IntVar(&p.sockets, "sockets", p.sockets, "`number` of WebSockets")
+			flags.StringVar(&p.only, "only", "", "measure only the rows whose key has this `text`")
+		},
+		Run: stage.Told(&p, measure, report),
+	}.Main())
+}
+
+// row is one kind of WebSockets, and what the workers need for them.
+type row struct {
+	scheme  string // "ws" or "wss"
+	message int    // bytes that each has carried in both directions
+	small   bool   // the buffers have 4 KiB, as in ingress-nginx
+
+	Sockets int     `json:"sockets"`
+	MiB     float64 `json:"mib"`
+	KiBEach float64 `json:"kib_each"`
+}
+
+func (r *row) key() string {
+	return fmt.Sprintf("%s_%d_bytes_%s", r.scheme, r.message, map[bool]string{true: "4k", false: "default"}[r.small])
+}
+
+func measure(ctx context.Context, _ *stage.Stage, p plan) ([]*row, error) {
+	var rows []*row
+	for _, scheme := range []string{"ws", "wss"} {
+		for _, message := range []int{100, 64 << 10} {
+			for _, small := range []bool{false, true} {
+				r := &row{scheme: scheme, message: message, small: small, Sockets: p.sockets}
+				if !strings.Contains(r.key(), p.only) {
+					continue
+				}
+				if err := r.measure(ctx, p.headgate); err != nil {
+					return nil, fmt.Errorf("%s: %w", r.key(), err)
+				}
+				rows = append(rows, r)
+			}
+		}
+	}
+	return rows, nil
+}
+
+func report(ctx context.Context, out io.Writer, p plan, rows []*row) error {
+	heading := figure.Heading{
+		Command: stage.Command("bench-websockets"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Notes:    []string{"growth of the private memory of all workers, without the kernel's sockets; 4k: proxy-buffer-size and tls.bufferSize"},
+	}
+	var table figure.Table
+	table.Row("scheme, largest message, buffers", "WebSockets", "MiB", "KiB each")
+	result := map[string]*row{}
+	for _, r := range rows {
+		table.Row(r.key(), fmt.Sprint(r.Sockets), fmt.Sprint(r.MiB), fmt.Sprint(r.KiBEach))
+		result[r.key()] = r
+	}
+	table.Row()
+	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
+}
