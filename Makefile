@@ -29,7 +29,7 @@ FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation bench-gateway \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets
+	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -231,6 +231,12 @@ bench-websockets: ## measure the memory for 100,000 idle WebSockets (root, 12 Gi
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-websockets ./bench/websockets
 	@bin/bench-websockets
+
+bench-regex: ## measure how long bad regular expressions hold a worker (root; QUICK=1: short; NGINX=path: another nginx)
+	@scripts/install-deps.sh test
+	@$(MAKE) build
+	$(PLAIN) go build -o bin/bench-regex ./bench/regex
+	@bin/bench-regex
 
 bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)
 	@$(MAKE) build
