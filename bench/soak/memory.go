@@ -1,12 +1,13 @@
 package main
 
 import (
+	"fmt"
 	"maps"
+	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
-
-	"headgate/bench/stage"
 )
 
 // growth compares the resident memory of a process in two spans of time. Single readings would compare moments of its garbage collector.
@@ -36,13 +37,26 @@ func newSamples() *samples { return &samples{began: time.Now(), of: map[string][
 func (s *samples) take(t testing.TB, hosts []*host) {
 	for _, h := range hosts {
 		for role, pid := range h.processes(t) {
-			// A worker may just have ended.
-			if m, err := stage.MemoryOf(pid); err == nil && m.Resident() > 0 {
+			if bytes := resident(pid); bytes > 0 { // a worker may just have ended
 				name := h.Name + ": " + role
-				s.of[name] = append(s.of[name], sample{time.Since(s.began), pid, m.Resident()})
+				s.of[name] = append(s.of[name], sample{time.Since(s.began), pid, bytes})
 			}
 		}
 	}
+}
+
+// resident is the anonymous and shared memory of a process, or 0 if it has ended. Pages of files are left out: the kernel may drop them
+// at any time, which would hide a leak.
+func resident(pid int) (bytes int64) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // a process that has ended has none
+	for line := range strings.Lines(string(status)) {
+		var name string
+		var kib int64
+		if _, err := fmt.Sscan(line, &name, &kib); err == nil && (name == "RssAnon:" || name == "RssShmem:") {
+			bytes += kib << 10
+		}
+	}
+	return bytes
 }
 
 // growth compares the first span after from with the last one before to.

@@ -28,7 +28,7 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("%s of load; a client repeats a request only if its kept connection was closed before any answer", p.lasts),
-			fmt.Sprintf("memory: resident, mean of the first and of the last %s of the last %s; only host b is reloaded in that time", p.span(), p.lasts*2/3),
+			fmt.Sprintf("memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time", p.span(), p.lasts*2/3),
 		},
 	}
 	r := result{Minutes: figure.Round(p.lasts.Minutes(), 1), Events: f.events, Growth: map[string]float64{}}
