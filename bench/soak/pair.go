@@ -101,6 +101,11 @@ func output(cmd *exec.Cmd) error {
 // awaitReady waits until everything is served, and gives the proxy the priority that its unit does.
 func (h *host) awaitReady(t testing.TB) {
 	h.run(t, "status", "--wait")
+	// The stream process starts only once one of the hosts has given the load balancers their address.
+	product.Until(t, "the stream process runs", func() bool {
+		p := h.status(t).StreamProcess
+		return p != nil && p.PID != 0
+	})
 	if problems := h.status(t).Problems; len(problems) > 0 {
 		t.Fatalf("%s does not serve the site as it is written: %v", h.Name, problems)
 	}
