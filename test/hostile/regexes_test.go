@@ -76,7 +76,7 @@ func TestOneSlowMatch(t *testing.T) {
 		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
 	}
 	g.Write("slow.yaml", ingress("scan", "scan.test", free("/a*?"+scans+"[0-9]", "good"), free("/", "good"), regex)+
-		ingress("refer", "refer.test", free("/(a)a*?"+scans+`\1[0-9]`, "good"), free("/", "good"), regex)+
+		ingress("refer", "refer.test", free("/(a)a*?"+scans+`\g1[0-9]`, "good"), free("/", "good"), regex)+
 		snippet("search", `if ($uri ~ "`+scans+`[a-z]x?[0-9]") { return 403; }`)+
 		snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
 	g.Settle(g.t)

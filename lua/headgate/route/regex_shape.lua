@@ -1,7 +1,7 @@
 --- Reads a pattern far enough to bound the work that PCRE does not count. Its match limit counts
 -- steps, but one step may scan the whole subject, and the count begins anew at each starting point.
--- Only common syntax is read. Back references, recursion, Unicode properties, quoting and verbs are
--- not: their cost, or the meaning of what follows, would be a guess.
+-- Only common syntax is read. Recursion, Unicode properties, quoting and verbs are not: their cost,
+-- or the meaning of what follows, would be a guess.
 local concat, max = table.concat, math.max
 local find, match, sub = string.find, string.match, string.sub
 
@@ -12,9 +12,11 @@ local CALLOUT = "(?C)"
 local RUN = 64
 
 local OPENINGS = { "^%(%?[=!>]", "^%(%?<[=!]", "^%(%?P?<[%w_]+>", "^%(%?[-ims]*:", "^(%()[^?*]" }
+-- A back reference may scan the whole subject, as a repeat does.
+local REFERENCE = "^\\[1-9]%f[%D]"
 local ITEMS = {
     "^[^\\[({*+?]", "^\\[AbBdDfhHnrsStvVwWzZ]", "^\\%W", "^\\x%x%x", "^%(%?[-ims]+%)",
-    "^({)[^%s%d,]",
+    "^({)[^%s%d,]", REFERENCE,
 }
 local QUANTIFIERS = { "^[*+?][+?]?", "^{%d+,?%d*}[+?]?" }
 
@@ -59,7 +61,8 @@ function _M.of(pattern)
         end
         local quantifier = not opening and first_of(QUANTIFIERS, pattern, at + #item) or ""
         at = at + #item + #quantifier
-        repeats = repeats + (find(quantifier, "^[*+{]") and 1 or 0)
+        local scans = find(quantifier, "^[*+{]") or find(item, REFERENCE)
+        repeats = repeats + (scans and 1 or 0)
         most = max(most, repeats)
         if opening then
             item, depth, unwatched = opening .. CALLOUT, depth + 1, 0
@@ -70,7 +73,7 @@ function _M.of(pattern)
             if depth == 0 then
                 repeats, anchored = 0, false
             end
-        elseif quantifier ~= "" or unwatched >= RUN then
+        elseif scans or quantifier ~= "" or unwatched >= RUN then
             item, unwatched = CALLOUT .. item, 0
         else
             unwatched = unwatched + 1

@@ -88,7 +88,7 @@ describe("regex_time", function()
     end)
 
     it("watches each item of a pattern that it cannot read", function()
-        re.run("/path", "(a*)\\1", "jo")
+        re.run("/path", "(a*)(?1)", "jo")
         assert.is_nil(world.ran)
         assert.equal("joC", world.watched.options)
     end)
