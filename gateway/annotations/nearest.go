@@ -80,6 +80,9 @@ func (r *Reader) meantPrefix(prefix string) bool {
 		return prefix == r.prefix
 	}
 	has := func(word string) bool { return strings.Contains(prefix, word) }
-	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) ||
-		spelling.Distance(prefix, r.prefix) <= 2 || spelling.Distance(prefix, r.typed.prefix) <= 2
+	near := func(ours string) bool {
+		const slips = 2
+		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= slips && spelling.Distance(prefix, ours) <= slips
+	}
+	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || near(r.prefix) || near(r.typed.prefix)
 }

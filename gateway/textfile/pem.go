@@ -27,6 +27,12 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		if bytes.HasPrefix(bytes.TrimSpace(whole), []byte("#")) {
 			continue
 		}
+		if !bytes.Contains(whole, []byte("--")) { // the regexes would take a quarter of the time that a TLS Secret costs
+			if open != nil {
+				open = append(append(open, bytes.TrimSpace(whole)...), '\n')
+			}
+			continue
+		}
 		for line := range bytes.Lines(joinedBlocks.ReplaceAll(whole, []byte("-----\n-----BEGIN "))) {
 			mark := boundary.FindSubmatch(line)
 			if open == nil && mark == nil {
