@@ -1,6 +1,11 @@
 package compose
 
-import "headgate/gateway/model"
+import (
+	"maps"
+	"slices"
+
+	"headgate/gateway/model"
+)
 
 // Check asks for active health checks of the peers of one upstream.
 type Check struct {
@@ -9,13 +14,20 @@ type Check struct {
 	Check    model.HealthCheck
 }
 
-// checksOf lists the upstreams that ask for checks, in the order of the model.
-func checksOf(upstreams []*model.Upstream) []Check {
-	var checks []Check
-	for _, u := range upstreams {
-		if u.Check != nil {
-			checks = append(checks, Check{u.ID, u.Peers, *u.Check})
-		}
+// listChecks brings the list of checks up to date with the changed upstreams. It keeps the order of the model.
+func (b *Builder) listChecks() {
+	if len(b.changedUpstreams) == 0 {
+		return
 	}
-	return checks
+	b.checkList = mergeSorted(b.checkList, slices.Sorted(maps.Keys(b.changedUpstreams)),
+		func(c Check, id model.UpstreamID) int { return c.Upstream.Compare(id) },
+		func(id model.UpstreamID) (Check, bool) {
+			if u := b.changedUpstreams[id]; u != nil && u.Check != nil {
+				return Check{id, u.Peers, *u.Check}, true
+			}
+			return Check{}, false
+		})
+	if len(b.checkList) == 0 {
+		b.checkList = nil
+	}
 }

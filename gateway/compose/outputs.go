@@ -33,6 +33,7 @@ type outputs struct {
 
 	upstreams          map[model.UpstreamID]*upstreamOutput
 	upstreamList       []*model.Upstream
+	checkList          []Check
 	dirtyUpstreams     map[model.UpstreamID]struct{}
 	changedUpstreams   map[model.UpstreamID]*model.Upstream // nil: gone
 	upstreamsOfService index[snapshot.Key, model.UpstreamID]
@@ -109,6 +110,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	b.hostList = merge(b.hostList, b.changedHosts, (*model.Host).Key)
 	b.upstreamList = merge(b.upstreamList, b.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
 	b.backendList = merge(b.backendList, b.changedBackends, func(b *reach.Backend) model.UpstreamID { return b.Upstream })
+	b.listChecks()
 	empty(&b.changedBackends)
 	empty(&b.changedHosts)
 	empty(&b.changedUpstreams)
@@ -142,7 +144,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		ExternalNames:  slices.Sorted(maps.Keys(b.upstreamsOfName)),
 		Backends:       b.backendList,
 		Ways:           b.ways,
-		Checks:         checksOf(b.upstreamList),
+		Checks:         b.checkList,
 		PeerSecrets:    slices.SortedFunc(maps.Keys(b.peerSecretUsers), snapshot.Key.Compare),
 		ConfigMaps:     slices.SortedFunc(maps.Keys(b.hostsOfConfigMap), snapshot.Key.Compare),
 		UnknownRegexes: b.unknownRegexes(),
