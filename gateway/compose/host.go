@@ -2,14 +2,13 @@ package compose
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"iter"
 	"maps"
 	"slices"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -203,6 +202,5 @@ func appendChanged[T comparable](list []T, value T) []T {
 
 // hashOfTexts returns the first 128 bits of a SHA-256 in hexadecimal.
 func hashOfTexts(texts ...string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", texts))
-	return hex.EncodeToString(sum[:16])
+	return filter.Hash(fmt.Appendf(nil, "%q", texts))
 }

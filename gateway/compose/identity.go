@@ -2,8 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +9,7 @@ import (
 	"slices"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -102,10 +101,7 @@ func identityID(i *model.Identity) model.IdentityID {
 	if err != nil {
 		panic("compose: an identity cannot be written: " + err.Error()) // every field of it can
 	}
-	hash := sha256.New()
-	hash.Write(text)
-	hash.Write(i.Key)
-	return model.IdentityID(hex.EncodeToString(hash.Sum(nil)[:16]))
+	return model.IdentityID(filter.Hash(append(text, i.Key...)))
 }
 
 // dropUnused forgets the parts of profiles that no route has in the end.
