@@ -17,6 +17,7 @@ local collection_mt = { __index = collection }
 local WORD = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
 local DIGITS = 13
+local SWEPT_PER_YIELD = 250
 
 --- @tparam table o dict, meta: the shared dicts; counters: see shared/counters.lua; decode:
 --   function(string) value or nil, err; report: see report.lua; yield: function() that lets others
@@ -259,7 +260,7 @@ function _M:sweep()
                 c:forget(name)
                 self.report:fine(c.prefix .. name)
             end
-            if i % 1000 == 0 then
+            if i % SWEPT_PER_YIELD == 0 then
                 self.yield()
             end
         end

@@ -123,6 +123,13 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+func TestSmallRecordsAreSplitByNumber(t *testing.T) {
+	parts := split(make([]luastate.Record, 2*partRecords+1))
+	if len(parts) != 3 || len(parts[0]) != partRecords || len(parts[2]) != 1 {
+		t.Errorf("%d parts, the first of %d records", len(parts), len(parts[0]))
+	}
+}
+
 func TestPush(t *testing.T) {
 	var parts [][]byte
 	var headers []http.Header

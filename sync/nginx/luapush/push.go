@@ -10,9 +10,14 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// PartBytes is the largest part of a push, unless one record alone is larger: it stays below the
-// control socket's client_body_buffer_size, so that keys never spill to a temporary file.
-const PartBytes = 256 << 10
+// A worker applies a part without a pause, and its garbage collector works in proportion to the bytes.
+const (
+	// PartBytes is the largest part of a push, unless one record alone is larger. Even then it stays below the
+	// control socket's client_body_buffer_size, so that keys never spill to a temporary file.
+	PartBytes = 32 << 10
+	// partRecords is the most records in a part.
+	partRecords = 128
+)
 
 // Push is one change of the proxy's state. Records stand in the contract's order (B, P, R, D, X) and
 // hold exactly one R with Revision.
@@ -29,7 +34,7 @@ type Push struct {
 // wrapping one of the sentinel errors. After any error the state of the proxy is unknown: read it
 // again before the next push.
 func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
-	parts := split(p.Records, PartBytes)
+	parts := split(p.Records)
 	base := strconv.FormatUint(p.Base, 10)
 	if p.AnyBase {
 		base = "*"
@@ -37,7 +42,7 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 	committed := uint64(0)
 	for i, part := range parts {
 		a, err := c.call(ctx, request{
-			method: http.MethodPut, path: "/v1/state", body: part,
+			method: http.MethodPut, path: "/v1/state", body: encode(part),
 			header: http.Header{
 				"Content-Type":        {"application/octet-stream"},
 				"X-Headgate-Schema":   {strconv.Itoa(luastate.Schema)},
@@ -68,21 +73,27 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 	return committed, nil
 }
 
-// split encodes records into parts of at most most bytes each; a larger record gets a part of its own.
-func split(records []luastate.Record, most int) [][]byte {
-	var parts [][]byte
-	var part []byte
-	for _, r := range records {
-		before := len(part)
-		part = luastate.AppendRecord(part, r)
-		if before > 0 && len(part) > most {
-			last := append([]byte(nil), part[before:]...)
-			parts = append(parts, part[:before:before])
-			part = last
+// split cuts records into parts.
+func split(records []luastate.Record) [][]luastate.Record {
+	var parts [][]luastate.Record
+	for len(records) > 0 {
+		n, size := 1, records[0].Len()
+		for ; n < min(len(records), partRecords) && size+records[n].Len() <= PartBytes; n++ {
+			size += records[n].Len()
 		}
-	}
-	if len(part) > 0 {
-		parts = append(parts, part)
+		parts, records = append(parts, records[:n]), records[n:]
 	}
 	return parts
+}
+
+func encode(records []luastate.Record) []byte {
+	size := 0
+	for _, r := range records {
+		size += r.Len()
+	}
+	part := make([]byte, 0, size)
+	for _, r := range records {
+		part = luastate.AppendRecord(part, r)
+	}
+	return part
 }
