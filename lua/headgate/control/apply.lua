@@ -1,5 +1,6 @@
 --- Applies records to the shared dicts, for pushes and for the state log. They must come in this
 -- order: bodies, pointers, the commit, deletes, drops.
+local checksum = require "headgate.control.checksum"
 local record = require "headgate.control.record"
 local schema = require "headgate.control.schema"
 
@@ -17,7 +18,7 @@ local DIGITS = "^%d+$"
 
 --- Start applying.
 -- @tparam table o dict: state, meta: the small dict, revision: the number to commit (nil: whatever
---   the commit says), committed: true when the commit came in an earlier part
+--   the commit says), committed: true when the commit came in an earlier part; crc32: function
 -- @treturn table
 function _M.new(o)
     return setmetatable({
@@ -25,6 +26,8 @@ function _M.new(o)
         meta = o.meta,
         revision = o.revision,
         committed = o.committed or false,
+        crc32 = o.crc32,
+        change = 0, -- of the checksum
         added = {},
         pointed = false,
     }, mt)
@@ -33,6 +36,31 @@ end
 local function is_pointer(key)
     local _, slash = find(key, POINTER)
     return slash ~= nil and KINDS[key:sub(1, slash - 1)] == true
+end
+
+--- Count an entry that comes (1) or goes (-1) for the checksum.
+-- @tparam string pointer "" for a body
+-- @tparam string|nil hash nil: there is no such entry
+local function count(self, sign, pointer, hash)
+    if hash then
+        self.change = self.change + sign * self.crc32(pointer .. hash)
+    end
+end
+
+local function drop_body(self, hash)
+    count(self, -1, "", self.dict:ttl("body/" .. hash) and hash)
+    self.dict:delete("body/" .. hash)
+end
+
+--- Run work, which changes the dict, and keep the checksum.
+local function with_checksum(self, work, records)
+    local sum = checksum.take(self.dict, self.meta)
+    self.change = 0
+    local ok, kind, err = work(self, records)
+    if sum then
+        checksum.write(self.dict, self.meta, sum + self.change)
+    end
+    return ok, kind, err
 end
 
 local operations = {}
@@ -50,6 +78,7 @@ operations[record.BODY] = function(self, key, value)
     local ok, err = self.dict:safe_add("body/" .. key, value)
     if ok then
         self.added[#self.added + 1] = key
+        count(self, 1, "", key)
         return true
     end
     if err == "exists" then
@@ -66,10 +95,13 @@ operations[record.POINTER] = function(self, key, value)
     if not self.dict:ttl("body/" .. value) then
         return nil, "record", "pointer " .. key .. " to a body that was not sent"
     end
+    count(self, -1, key, self.dict:get(key))
     local ok, err = self.dict:safe_set(key, value)
     if not ok then
+        count(self, 1, key, self.dict:get(key))
         return nil, "memory", err
     end
+    count(self, 1, key, value)
     self.pointed = true
     return true
 end
@@ -92,6 +124,7 @@ operations[record.DELETE] = function(self, key)
     if not self.committed or not is_pointer(key) then
         return nil, "record", "a delete before the commit, or of an unknown kind"
     end
+    count(self, -1, key, self.dict:get(key))
     self.dict:delete(key)
     self.meta:incr("deletes", 1, 0) -- workers then look for what they hold and is gone (state.lua)
     return true
@@ -101,7 +134,7 @@ operations[record.DROP] = function(self, key)
     if not self.committed or not find(key, HASH) then
         return nil, "record", "a drop before the commit, or of no hash"
     end
-    self.dict:delete("body/" .. key)
+    drop_body(self, key)
     return true
 end
 
@@ -114,13 +147,7 @@ function _M:record(op, key, value)
     return operations[op](self, key, value)
 end
 
---- Apply every record of a string.
--- @tparam string records
--- @treturn[1] boolean true
--- @treturn[2] nil
--- @treturn[2] string kind of the failure
--- @treturn[2] string what is wrong
-function _M:all(records)
+local function apply_all(self, records)
     local at = 1
     while at <= #records do
         local op, key, value, next_at = record.parse(records, at)
@@ -136,16 +163,29 @@ function _M:all(records)
     return true
 end
 
+--- Apply every record of a string.
+-- @tparam string records
+-- @treturn[1] boolean true
+-- @treturn[2] nil
+-- @treturn[2] string kind of the failure
+-- @treturn[2] string what is wrong
+function _M:all(records)
+    return with_checksum(self, apply_all, records)
+end
+
+local function drop_added(self)
+    for _, hash in ipairs(self.added) do
+        drop_body(self, hash)
+    end
+    self.added = {}
+end
+
 --- Take back the bodies that were added: the push failed before it set a pointer, so nobody can
 -- refer to them.
 function _M:undo()
-    if self.pointed or self.committed then
-        return
+    if not self.pointed and not self.committed then
+        with_checksum(self, drop_added)
     end
-    for _, key in ipairs(self.added) do
-        self.dict:delete("body/" .. key)
-    end
-    self.added = {}
 end
 
 return _M

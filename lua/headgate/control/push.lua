@@ -58,7 +58,7 @@ function _M.new(o, reply)
 
     local function apply_part(push, body)
         local step = apply.new({
-            dict = dict, meta = meta, revision = push.revision,
+            dict = dict, meta = meta, revision = push.revision, crc32 = ngx.crc32_long,
             committed = push.part > 1 and meta:get("revision") == push.revision,
         })
         local ok, kind, err = step:all(body)

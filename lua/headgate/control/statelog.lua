@@ -58,7 +58,7 @@ local function apply_push(dicts, batches)
     if not ok then
         return nil, err
     end
-    local step = apply.new({ dict = dicts.dict, meta = dicts.meta })
+    local step = apply.new({ dict = dicts.dict, meta = dicts.meta, crc32 = dicts.crc32 })
     for _, payload in ipairs(batches) do
         local applied, kind, why = step:all(payload)
         if not applied then

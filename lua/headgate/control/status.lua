@@ -1,5 +1,6 @@
 --- GET /v1/state and /v1/keys: what the proxy holds, and which revision its workers use.
 local KINDS = require("headgate.control.apply").KINDS
+local checksum = require "headgate.control.checksum"
 local json = require "headgate.control.json"
 local report = require "headgate.control.report"
 local schema = require "headgate.control.schema"
@@ -49,7 +50,7 @@ function _M.new(o, reply)
         local head = encode({
             boot = meta:get("boot"), schema = schema.NUMBER, luaBuild = o.config.build,
             generation = o.config.generation, listeners = o.config.listeners,
-            revision = o.state:refresh(),
+            revision = o.state:refresh(), checksum = checksum.read(dict, meta),
             nginxVersion = o.nginx_version, masterPid = o.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "",

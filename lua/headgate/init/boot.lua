@@ -1,5 +1,6 @@
 --- Runs in the master at each start and reload. It detects a new state dict, gives it an ID and
 -- fills it from the state log.
+local checksum = require "headgate.control.checksum"
 local statelog = require "headgate.control.statelog"
 
 local _M = {}
@@ -21,9 +22,15 @@ function _M.start(o)
     if not ok then
         return nil, err
     end
+    if not mark then
+        checksum.write(o.dict, o.meta, 0)
+    end
     local loaded = statelog.load({
         path = o.state_log, dict = o.dict, meta = o.meta, open = o.open, crc32 = o.crc32,
     })
+    if not mark and loaded.from == "empty" then -- the loader may have flushed the dict
+        checksum.write(o.dict, o.meta, 0)
+    end
     ok, err = o.meta:safe_set("loaded", o.encode({
         from = loaded.from, revision = loaded.revision, error = loaded.error or "",
     }))

@@ -3,7 +3,7 @@ local fixture = require "spec.support.fixture"
 
 local function start(limit)
     local dict, meta = fixture.dict(limit), fixture.dict()
-    return apply.new({ dict = dict, meta = meta, revision = 3 }), dict, meta
+    return apply.new({ dict = dict, meta = meta, revision = 3, crc32 = fixture.crc32 }), dict, meta
 end
 
 local H1, H2 = fixture.hash(1), fixture.hash(2)

@@ -103,7 +103,7 @@ describe("hostile input", function()
     it("changes the dicts by whole records of known kinds alone", function()
         for _ = 1, ROUNDS do
             local dict, meta = fixture.dict(random(2) == 1 and random(4000) or nil), fixture.dict()
-            local step = apply.new({ dict = dict, meta = meta })
+            local step = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
             local ok, kind = step:all(damage(records(random(8))))
             if not ok then
                 assert.is_true(kind == "record" or kind == "memory" or kind == "schema")

@@ -1,4 +1,5 @@
 local boot = require "headgate.init.boot"
+local checksum = require "headgate.control.checksum"
 local fixture = require "spec.support.fixture"
 
 local function start(dict, meta)
@@ -17,6 +18,16 @@ describe("boot", function()
         meta:safe_set("revision", 7)
         assert.equal(0, start(dict, meta))
         assert.equal(7, meta:get("revision"))
+    end)
+
+    it("knows the checksum of a dict that a log without pushes has left empty", function()
+        local dict, meta = fixture.dict(), fixture.dict()
+        local file = { read = function() end, close = function() end }
+        assert(boot.start({
+            dict = dict, meta = meta, encode = fixture.encode, new_id = function() return "id" end,
+            state_log = "log", open = function() return file end,
+        }))
+        assert.equal(0, checksum.read(dict, meta))
     end)
 
     it("forgets the revision when a reload made the state dict anew", function()

@@ -24,6 +24,8 @@ type State struct {
 	Listeners *int `json:"listeners,omitempty"`
 	// Revision is the committed revision; 0 while nothing was pushed.
 	Revision uint64 `json:"revision"`
+	// Checksum is luastate.Checksum of the dict; nil if the proxy does not know it.
+	Checksum *uint32 `json:"checksum,omitempty"`
 	// NginxVersion is the proxy's version, as nginx prints it ("1.22.1").
 	NginxVersion string `json:"nginxVersion"`
 	// MasterPID is the process ID of the nginx master.
