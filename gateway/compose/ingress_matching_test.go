@@ -77,19 +77,12 @@ func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
 			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
 		})
 	}
-	r := b.Build(s, testNow)
-	if len(r.UnknownRegexes) == 0 {
-		return r
-	}
-	verdicts := map[string]string{}
-	for _, pattern := range r.UnknownRegexes {
-		verdicts[pattern] = ""
+	return buildJudged(b, s, func(pattern string) string {
 		if _, err := regexp.Compile(pattern); err != nil {
-			verdicts[pattern] = err.Error()
+			return err.Error()
 		}
-	}
-	b.LearnRegexes(verdicts)
-	return b.Build(s, testNow)
+		return ""
+	})
 }
 
 // answers tells "503" or the namespace and name of the Ingress that serves a path.

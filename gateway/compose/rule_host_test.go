@@ -109,11 +109,11 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		got, want := b.build(builder), b.build(compose.New(b.options))
 		state := encoder.Encode(got.Model)
 		same := func(x, y *luastate.Object) bool { return x.Pointer == y.Pointer && x.Hash == y.Hash }
-		if !slices.EqualFunc(state.Objects, luastate.NewEncoder().Encode(want.Model).Objects, same) || !slices.Equal(got.Problems, want.Problems) {
+		if !slices.EqualFunc(state.Objects(), luastate.NewEncoder().Encode(want.Model).Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
 		// The host, the page that the rule has left, and the two halves of the one that it has entered.
-		if fresh := slices.DeleteFunc(slices.Clone(state.Objects), func(o *luastate.Object) bool { return slices.Contains(last.Objects, o) }); len(fresh) > 4+1 {
+		if fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) }); len(fresh) > 4+1 {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
 		}
 		if step == 0 {
@@ -126,7 +126,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
-	for _, o := range state.Objects {
+	for _, o := range state.Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
 	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[place]

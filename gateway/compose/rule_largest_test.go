@@ -116,8 +116,8 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 			t.Errorf("%s: the routes were built more than once", name)
 		}
 		alone := luastate.NewEncoder().Encode(&model.Model{Settings: r.Model.Settings, Hosts: hosts[:1], Upstreams: r.Model.Upstreams})
-		if len(delta.Add) > len(alone.Objects) {
-			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.Add), len(alone.Objects))
+		if len(delta.Add) > len(alone.Objects()) {
+			t.Errorf("%s: %d bodies are pushed, and one host has %d", name, len(delta.Add), len(alone.Objects()))
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 			b.put(r)
 			got, want := b.build(builder), b.build(compose.New(b.options))
 			state := encoder.Encode(got.Model)
-			if diff := cmp.Diff(luastate.NewEncoder().Encode(want.Model).Objects, state.Objects); diff != "" {
+			if diff := cmp.Diff(luastate.NewEncoder().Encode(want.Model).Objects(), state.Objects()); diff != "" {
 				t.Fatalf("%d matches, step %d differs from a build from scratch:\n%s", matches, step, diff)
 			}
 			for i, host := range got.Model.Hosts {
@@ -152,7 +152,7 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 func heldRoutes(t *testing.T, hosts []*model.Host) int {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
-	for _, o := range luastate.NewEncoder().Encode(&model.Model{Hosts: hosts}).Objects {
+	for _, o := range luastate.NewEncoder().Encode(&model.Model{Hosts: hosts}).Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
 	held, err := luastate.Sum(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })

@@ -39,7 +39,7 @@ func longPaths(prefix string, count, length int) []string {
 // hostRecord is the body that the proxy gets for a host.
 func hostRecord(t *testing.T, r *Result, name string) string {
 	t.Helper()
-	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
+	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 		if o.Pointer == "host/"+name {
 			if len(o.Body) > luastate.MaxValueBytes {
 				t.Errorf("the record of %s has %d bytes: the proxy takes none of its changes any more", name, len(o.Body))
@@ -153,13 +153,18 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 
 // buildAccepted builds a world of which the proxy accepts every regular expression.
 func buildAccepted(b *Builder, s *snapshot.Snapshot) *Result {
+	return buildJudged(b, s, func(string) string { return "" })
+}
+
+// buildJudged builds again with the proxy's verdicts, if there are regular expressions to check.
+func buildJudged(b *Builder, s *snapshot.Snapshot, verdict func(pattern string) string) *Result {
 	r := b.Build(s, testNow)
 	if len(r.UnknownRegexes) == 0 {
 		return r
 	}
 	verdicts := map[string]string{}
 	for _, pattern := range r.UnknownRegexes {
-		verdicts[pattern] = ""
+		verdicts[pattern] = verdict(pattern)
 	}
 	b.LearnRegexes(verdicts)
 	return b.Build(s, testNow)
@@ -318,7 +323,7 @@ func TestPeersAreShared(t *testing.T) {
 	}
 	builder = New(Options{Sources: ourIngresses()})
 	r = builder.Build(world(40_000, "$host"), testNow)
-	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
+	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 		if len(o.Body) > luastate.MaxValueBytes || strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
 			t.Errorf("%s has %d bytes", o.Pointer, len(o.Body))
 		}

@@ -23,7 +23,7 @@ func TestSum(t *testing.T) {
 		Upstreams: []*model.Upstream{{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.1:80", 1), draining}}},
 	})
 	pointers, bodies := map[string]string{}, map[string][]byte{}
-	for _, o := range state.Objects {
+	for _, o := range state.Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
 	read := func(hash string) ([]byte, error) {

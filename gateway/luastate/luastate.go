@@ -20,24 +20,6 @@ const Schema = 1
 // settingsPointer leads to what Lua needs of the settings.
 const settingsPointer = "setting/global"
 
-// Object is one pointer and the body that it points to.
-type Object struct {
-	// Pointer is "host/<name>", "sni/<name>", "upstream/<id>", "cert/<id>" or "setting/<name>".
-	Pointer string
-	// Hash names the body: the first 128 bits of its SHA-256 as 32 hex digits; "" with Keep.
-	Hash string
-	// Body is JSON; nil with Keep. It may hold a private key: never log it.
-	Body []byte
-	// Keep says that whatever the proxy holds under Pointer stays; where it holds nothing, nothing is pushed.
-	Keep bool
-}
-
-// State is everything that is pushed, sorted by pointer; a pointer occurs once. No Object is changed once it stands in one:
-// the next State has it again, and is a new list of 8 bytes an Object.
-type State struct {
-	Objects []*Object
-}
-
 // Referring reports whether objects under this pointer refer to objects of other kinds: such
 // pointers (host/, sni/) are set after those that they refer to (upstream/, cert/, setting/).
 func Referring(pointer string) bool {
@@ -81,34 +63,36 @@ func (e *Encoder) Encode(m *model.Model) State {
 	if len(e.profiles.names) > maxProfileNames {
 		clear(e.profiles.names)
 	}
-	changed := e.certificates.encode(m.Certificates, certificateBefore, certificateObject)
+	var c changes
+	e.certificates.encode(&c, m.Certificates, certificateBefore, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
-	changed = e.hosts.encode(m.Hosts, hostBefore, func(h *model.Host) *Object {
-		if h.Listener != "" {
-			return rules.host(h)
+	e.hosts.encode(&c, m.Hosts, hostBefore, func(h *model.Host) *Object {
+		if h.Listener == "" {
+			return newObject(HostPointer(h), hostBody(h, e.profiles))
 		}
-		return newObject(HostPointer(h), hostBody(h, e.profiles))
-	}) || changed
+		hadPages := e.pages[h.Key()] != nil
+		o := rules.host(h)
+		c.more = c.more || hadPages || e.pages[h.Key()] != nil
+		return o
+	})
 	e.pages.forget(m.Hosts)
-	changed = e.snis.encode(m.Hosts, hostBefore, sniObject) || changed
-	changed = e.upstreams.encode(m.Upstreams, upstreamBefore, upstreamObject) || changed
-	changed = e.clients.encode(m.Clients, clientsBefore, clientsObject) || changed
-	changed = e.shared.encode(m.Shared, sharedBefore, sharedObject) || changed
-	changed = e.gateways.encode(m.Gateways) || changed
+	e.snis.encode(&c, m.Hosts, hostBefore, sniObject)
+	e.upstreams.encode(&c, m.Upstreams, upstreamBefore, upstreamObject)
+	e.clients.encode(&c, m.Clients, clientsBefore, clientsObject)
+	e.shared.encode(&c, m.Shared, sharedBefore, sharedObject)
+	c.more = e.gateways.encode(m.Gateways) || c.more
 	settings := newObject(settingsPointer, encodeSettings(m.Settings))
-	if changed || e.settings() != settings.Hash {
-		e.last = e.together(settings)
+	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
+		c.replaced = append(c.replaced, replacement{old, settings})
+	} else {
+		settings = old
 	}
-	return e.last
-}
-
-// settings is the hash of the last settings.
-func (e *Encoder) settings() string {
-	at, found := slices.BinarySearchFunc(e.last.Objects, settingsPointer, func(o *Object, p string) int { return strings.Compare(o.Pointer, p) })
-	if !found {
-		return ""
+	next, ok := e.last.replace(c.replaced)
+	if c.more || !ok {
+		next = e.together(settings)
 	}
-	return e.last.Objects[at].Hash
+	e.last = next
+	return next
 }
 
 // together makes one list of the sections, in the order of their pointers: as the lists of a model are mostly sorted,
@@ -125,11 +109,11 @@ func (e *Encoder) together(settings *Object) State {
 	named := slices.Concat(e.clients.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
 	slices.SortStableFunc(named, byPointer)
 	all := slices.Concat(e.certificates.objects, e.hosts.objects, named, snis, e.upstreams.objects)
-	if !rising(all, e.last.Objects) {
+	if !rising(all, e.last.Objects()) {
 		slices.SortStableFunc(all, byPointer)
 		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
 	}
-	return State{Objects: all}
+	return NewState(all...)
 }
 
 // rising reports whether the pointers are sorted, each once. It does not read objects that are neighbours in a sorted list, too.

@@ -158,7 +158,7 @@ func TestEncode(t *testing.T) {
 	m := testModel(2)
 	m.Hosts[1].Certificate = ""
 	var got []string
-	for _, o := range NewEncoder().Encode(m).Objects {
+	for _, o := range NewEncoder().Encode(m).Objects() {
 		got = append(got, o.Pointer)
 		if !o.Keep && (o.Hash != Hash(o.Body) || len(o.Hash) != 32) {
 			t.Errorf("%s: hash %q", o.Pointer, o.Hash)
@@ -203,7 +203,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 				next.Certificates[0] = &model.Certificate{ID: "d/c", Keep: rapid.Bool().Draw(t, "keep")}
 			}
 			m = &next
-			if diff := cmp.Diff(NewEncoder().Encode(m), e.Encode(m)); diff != "" {
+			if diff := cmp.Diff(NewEncoder().Encode(m).Objects(), e.Encode(m).Objects()); diff != "" {
 				t.Fatalf("-from scratch +incremental\n%s", diff)
 			}
 		}
@@ -215,7 +215,7 @@ func TestOrderOfListsDoesNotMatter(t *testing.T) {
 	want := NewEncoder().Encode(m)
 	seed.Rand(t).Shuffle(len(m.Hosts), func(i, j int) { m.Hosts[i], m.Hosts[j] = m.Hosts[j], m.Hosts[i] })
 	slices.Reverse(m.Certificates)
-	if diff := cmp.Diff(want, NewEncoder().Encode(m)); diff != "" {
+	if diff := cmp.Diff(want.Objects(), NewEncoder().Encode(m).Objects()); diff != "" {
 		t.Errorf("-want +got\n%s", diff)
 	}
 }
@@ -244,11 +244,11 @@ func TestRedacted(t *testing.T) {
 		t.Errorf("the key of a cookie: %s", got)
 	}
 	for _, body := range []string{`{"cookie":{"key":"very secret"`, `{"cookie": {"key": "very secret"}}`} {
-		if got := string(Redacted(State{Objects: []*Object{{Pointer: "upstream/x", Body: []byte(body)}}})); strings.Contains(got, "secret") {
+		if got := string(Redacted(NewState(&Object{Pointer: "upstream/x", Body: []byte(body)}))); strings.Contains(got, "secret") {
 			t.Errorf("shows %s as %s", body, got)
 		}
 	}
-	damaged := State{Objects: []*Object{{Pointer: "cert/x", Body: []byte("PRIVATE KEY")}}}
+	damaged := NewState(&Object{Pointer: "cert/x", Body: []byte("PRIVATE KEY")})
 	if got := string(Redacted(damaged)); strings.Contains(got, "PRIVATE") {
 		t.Errorf("shows a certificate that it cannot read: %s", got)
 	}
@@ -300,9 +300,9 @@ func TestPropertyRememberedEqualsFresh(t *testing.T) {
 			}
 			got := e.Encode(m)
 			if want := NewEncoder().Encode(m); !reflect.DeepEqual(got, want) { // cmp takes seconds for that many
-				t.Fatalf("remembered (-fresh +remembered):\n%s", cmp.Diff(want, got))
+				t.Fatalf("remembered (-fresh +remembered):\n%s", cmp.Diff(want.Objects(), got.Objects()))
 			}
-			if again := e.Encode(m); len(again.Objects) != len(got.Objects) || &again.Objects[0] != &got.Objects[0] {
+			if again := e.Encode(m); !slices.Equal(again.runs, got.runs) {
 				t.Fatal("the same model gives another list")
 			}
 		}
@@ -324,10 +324,10 @@ func TestEncoderKeepsItsOwnLists(t *testing.T) {
 	first := e.Encode(m)
 	m.Upstreams[1] = &model.Upstream{ID: "b", Peers: []model.Peer{peerOf("10.0.0.1:80", 1)}}
 	second := e.Encode(m)
-	if diff := cmp.Diff(NewEncoder().Encode(m), second); diff != "" {
+	if diff := cmp.Diff(NewEncoder().Encode(m).Objects(), second.Objects()); diff != "" {
 		t.Error(diff)
 	}
-	if cmp.Equal(first, second) {
+	if cmp.Equal(first.Objects(), second.Objects()) {
 		t.Error("the change is not seen")
 	}
 }
@@ -342,14 +342,14 @@ func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
 	}
 	state := NewEncoder().Encode(&model.Model{Hosts: []*model.Host{{Name: "h", Routes: []*model.Route{route}}}, Clients: []*model.Clients{clients}})
 	var pointers []string
-	for _, o := range state.Objects {
+	for _, o := range state.Objects() {
 		pointers = append(pointers, o.Pointer)
 	}
 	if want := []string{"host/h", "setting/clients-" + string(clients.ID), "setting/global"}; !slices.Equal(pointers, want) {
 		t.Fatalf("pointers %q, want %q", pointers, want)
 	}
 	var host struct{ Routes []map[string]any }
-	if err := json.Unmarshal(state.Objects[0].Body, &host); err != nil {
+	if err := json.Unmarshal(state.Objects()[0].Body, &host); err != nil {
 		t.Fatal(err)
 	}
 	if got := slices.Sorted(maps.Keys(host.Routes[0])); host.Routes[0]["unavailable"] != true || !slices.Equal(got, []string{"guarded", "source", "unavailable"}) {

@@ -68,7 +68,7 @@ func RedactedBody(pointer string, body []byte) []byte {
 func indented(s State, show func(*Object) Object) []byte {
 	var j jsonWriter
 	j.object(func() {
-		for _, o := range s.Objects {
+		for _, o := range s.Objects() {
 			shown := show(o)
 			j.field(shown.Pointer).object(func() {
 				if o.Keep {

@@ -40,7 +40,7 @@ func TestUnmarkedTextIsHidden(t *testing.T) {
 		}
 		// No hash may confirm a guess.
 		concealed := func(body []byte) string {
-			return string(Concealed(State{Objects: []*Object{newObject(strings.Replace(pointer, "0123", Hash(body), 1), body)}}, redact.Blank))
+			return string(Concealed(NewState(newObject(strings.Replace(pointer, "0123", Hash(body), 1), body)), redact.Blank))
 		}
 		if concealed(body) != concealed(other) {
 			t.Errorf("people see something that depends on the secret: %s", concealed(body))

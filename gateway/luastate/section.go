@@ -8,19 +8,29 @@ type section[T any] struct {
 	objects []*Object
 }
 
+// changes are what the sections have done to their objects.
+type changes struct {
+	replaced []replacement
+	more     bool // replaced does not list all of it
+}
+
 // inPlace is how many parts of a list that kept its length are encoded where they stand. Of more it is likely that
 // they were moved by one that came and one that went.
 const inPlace = 64
 
-// encode brings the section to a list, and reports whether anything changed. A part that is known by its pointer is not encoded
+// encode brings the section to a list, and notes what has changed. A part that is known by its pointer is not encoded
 // again, unless the list is not sorted by name.
-func (s *section[T]) encode(parts []*T, before func(a, b *T) bool, encode func(*T) *Object) (changed bool) {
+func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, encode func(*T) *Object) {
 	if len(parts) == len(s.parts) {
 		if places := s.differing(parts); len(places) <= inPlace {
 			for _, i := range places {
+				old := s.objects[i]
 				s.parts[i], s.objects[i] = parts[i], encode(parts[i])
+				if old != s.objects[i] {
+					c.replaced = append(c.replaced, replacement{old, s.objects[i]})
+				}
 			}
-			return len(places) > 0
+			return
 		}
 	}
 	objects := make([]*Object, len(parts))
@@ -37,7 +47,7 @@ func (s *section[T]) encode(parts []*T, before func(a, b *T) bool, encode func(*
 		}
 	}
 	s.parts, s.objects = slices.Clone(parts), objects
-	return true
+	c.more = true
 }
 
 // differing lists the places of parts that are not the remembered ones: at most inPlace of them and one more.

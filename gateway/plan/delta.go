@@ -45,15 +45,16 @@ func (d Delta) Empty() bool {
 // An object with Keep, or one that is too large, leaves its pointer as it is. If the pointer does not exist, nothing is pushed.
 func Changes(pointers map[string]string, bodies map[string]int, state luastate.State) Delta {
 	var d Delta
-	wanted := make(map[string]struct{}, len(state.Objects)) // hashes that stay
-	seen := 0                                               // pointers that stay
-	for _, o := range state.Objects {
+	objects := state.Objects()
+	wanted := make(map[string]struct{}, len(objects)) // hashes that stay
+	seen := 0                                         // pointers that stay
+	for _, o := range objects {
 		have, ok := pointers[o.Pointer]
 		if ok {
 			seen++
 		}
 		hash, keep := o.Hash, o.Keep
-		if tooLarge(o) {
+		if o.TooLarge() {
 			d.TooLarge = append(d.TooLarge, o.Pointer)
 			keep = true
 		}
@@ -74,7 +75,7 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 		}
 	}
 	if seen < len(pointers) {
-		d.Delete = gone(pointers, state)
+		d.Delete = gone(pointers, objects)
 	}
 	for hash := range bodies {
 		if _, ok := wanted[hash]; !ok {
@@ -85,10 +86,6 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 	return d
 }
 
-func tooLarge(o *luastate.Object) bool {
-	return len(o.Body) > luastate.MaxValueBytes || len(o.Pointer) > luastate.MaxKeyBytes
-}
-
 func (d *Delta) sort() {
 	slices.SortFunc(d.Add, func(a, b Body) int { return strings.Compare(a.Hash, b.Hash) })
 	slices.SortFunc(d.Set, func(a, b Pointer) int { return comparePointers(a.Name, b.Name) })
@@ -96,9 +93,9 @@ func (d *Delta) sort() {
 	slices.Sort(d.Drop)
 }
 
-func gone(pointers map[string]string, state luastate.State) []string {
-	want := make(map[string]struct{}, len(state.Objects))
-	for _, o := range state.Objects {
+func gone(pointers map[string]string, objects []*luastate.Object) []string {
+	want := make(map[string]struct{}, len(objects))
+	for _, o := range objects {
 		want[o.Pointer] = struct{}{}
 	}
 	var names []string

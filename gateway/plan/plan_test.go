@@ -44,8 +44,15 @@ func applied() Applied {
 func desired() Desired {
 	return Desired{
 		Config: config(), LuaBuild: "lua1", StateBytes: 1 << 20,
-		State: luastate.State{Objects: []*luastate.Object{object("host/a", "hash-a", "a"), object("upstream/u", "hash-u", "u")}},
+		State: luastate.NewState(object("host/a", "hash-a", "a"), object("upstream/u", "hash-u", "u")),
 	}
+}
+
+// put adds an object to the desired state, or replaces the one of its pointer.
+func put(d *Desired, o *luastate.Object) {
+	objects := append(slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Pointer == o.Pointer }), o)
+	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	d.State = luastate.NewState(objects...)
 }
 
 func TestReasons(t *testing.T) {
@@ -127,19 +134,19 @@ func TestDelta(t *testing.T) {
 		"unknown, and the same": {
 			func(a *Applied, _ *Desired) { a.Known = false }, Delta{}, true},
 		"an endpoint": {
-			func(_ *Applied, d *Desired) { d.State.Objects[1] = object("upstream/u", "hash-v", "v") },
+			func(_ *Applied, d *Desired) { put(d, object("upstream/u", "hash-v", "v")) },
 			Delta{Add: []Body{{"hash-v", []byte("v")}}, Set: []Pointer{{"upstream/u", "hash-v"}}, Drop: []string{"hash-u"}}, true},
 		"contract order": {
 			func(a *Applied, _ *Desired) { a.Pointers, a.Bodies = nil, nil },
 			Delta{Add: []Body{{"hash-a", []byte("a")}, {"hash-u", []byte("u")}},
 				Set: []Pointer{{"upstream/u", "hash-u"}, {"host/a", "hash-a"}}}, true},
 		"all gone, hosts first": {
-			func(_ *Applied, d *Desired) { d.State.Objects = nil },
+			func(_ *Applied, d *Desired) { d.State = luastate.State{} },
 			Delta{Delete: []string{"host/a", "upstream/u"}, Drop: []string{"hash-a", "hash-u"}}, true},
 		"a shared body is sent once and stays while one names it": {
 			func(_ *Applied, d *Desired) {
-				d.State.Objects = []*luastate.Object{object("host/b", "hash-a", "a"), object("host/c", "hash-n", "n"),
-					object("host/d", "hash-n", "n"), object("upstream/u", "hash-u", "u")}
+				d.State = luastate.NewState(object("host/b", "hash-a", "a"), object("host/c", "hash-n", "n"),
+					object("host/d", "hash-n", "n"), object("upstream/u", "hash-u", "u"))
 			},
 			Delta{Add: []Body{{"hash-n", []byte("n")}}, Set: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
 				Delete: []string{"host/a"}}, true},
@@ -150,19 +157,19 @@ func TestDelta(t *testing.T) {
 		"keep, there": {
 			func(a *Applied, d *Desired) {
 				a.Pointers["cert/c"], a.Bodies["hash-c"] = "hash-c", 5
-				d.State.Objects = append(d.State.Objects, &luastate.Object{Pointer: "cert/c", Keep: true})
+				put(d, &luastate.Object{Pointer: "cert/c", Keep: true})
 			}, Delta{}, false},
 		"keep, not there": {
 			func(_ *Applied, d *Desired) {
-				d.State.Objects = append(d.State.Objects, &luastate.Object{Pointer: "cert/c", Keep: true})
+				put(d, &luastate.Object{Pointer: "cert/c", Keep: true})
 			}, Delta{}, false},
 		"too large: what was there stays": {
 			func(_ *Applied, d *Desired) {
-				d.State.Objects[0] = object("host/a", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1))
+				put(d, object("host/a", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
 			}, Delta{TooLarge: []string{"host/a"}}, false},
 		"too large, not there": {
 			func(_ *Applied, d *Desired) {
-				d.State.Objects = append(d.State.Objects, object("upstream/w", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
+				put(d, object("upstream/w", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
 			}, Delta{TooLarge: []string{"upstream/w"}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -198,12 +205,12 @@ func TestRecordsStandInTheOrderOfTheContract(t *testing.T) {
 }
 
 func TestStateBytes(t *testing.T) {
-	large := func(n int) []*luastate.Object {
+	large := func(n int) luastate.State {
 		var os []*luastate.Object
 		for i := range n {
-			os = append(os, object(fmt.Sprintf("host/%d", i), fmt.Sprintf("%032d", i), strings.Repeat("x", 1<<16)))
+			os = append(os, object(fmt.Sprintf("host/%02d", i), fmt.Sprintf("%032d", i), strings.Repeat("x", 1<<16)))
 		}
-		return os
+		return luastate.NewState(os...)
 	}
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -211,11 +218,11 @@ func TestStateBytes(t *testing.T) {
 		resize bool
 	}{
 		"fits":                   {func(*Applied, *Desired) {}, 1 << 20, false},
-		"grows by doubling":      {func(_ *Applied, d *Desired) { d.State.Objects = large(30) }, 4 << 20, true},
-		"at the first start":     {func(a *Applied, d *Desired) { *a, d.State.Objects = Applied{}, large(30) }, 4 << 20, false},
+		"grows by doubling":      {func(_ *Applied, d *Desired) { d.State = large(30) }, 4 << 20, true},
+		"at the first start":     {func(a *Applied, d *Desired) { *a, d.State = Applied{}, large(30) }, 4 << 20, false},
 		"never shrinks":          {func(a *Applied, _ *Desired) { a.StateBytes = 8 << 20 }, 8 << 20, false},
 		"old and new beside":     {func(a *Applied, _ *Desired) { a.Bodies["old"] = 1 << 20 }, 2 << 20, true},
-		"refused, near the need": {func(a *Applied, d *Desired) { a.MemoryRefused, d.State.Objects = true, large(10) }, 2 << 20, true},
+		"refused, near the need": {func(a *Applied, d *Desired) { a.MemoryRefused, d.State = true, large(10) }, 2 << 20, true},
 		"refused, far from it":   {func(a *Applied, _ *Desired) { a.MemoryRefused = true }, 1 << 20, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -240,22 +247,10 @@ func TestHeldBytes(t *testing.T) {
 	}{
 		"as configured": {map[string]int{"1": 100, "2": 100}, 1 << 20, 1 << 20},
 		"needs more":    {map[string]int{"1": 900_000, "2": 900_000}, 1 << 20, 4 << 20},
-		"nothing held":  {nil, 0, slabPageBytes},
+		"nothing held":  {nil, 0, luastate.SlabPageBytes},
 	} {
 		if got := HeldBytes(pointers, tc.bodies, tc.least); got != tc.want {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
-		}
-	}
-}
-
-// The sizes of the slab: powers of two to half a page, then whole pages.
-func TestEntryBytes(t *testing.T) {
-	for _, tc := range []struct {
-		key, value int
-		want       int64
-	}{{11, 32, 128}, {37, 23, 128}, {37, 24, 256}, {37, 1943, 2048}, {37, 1944, 4096}, {37, 4096, 8192}} {
-		if got := entryBytes(tc.key, tc.value); got != tc.want {
-			t.Errorf("entryBytes(%d, %d) = %d, want %d", tc.key, tc.value, got, tc.want)
 		}
 	}
 }
@@ -265,20 +260,21 @@ func TestEntryBytes(t *testing.T) {
 func TestPropertyDeltaLeadsToState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pointers, bodies := map[string]string{}, map[string]int{}
-		var state, last luastate.State
+		var last luastate.State
 		for range rapid.IntRange(1, 8).Draw(t, "pushes") {
 			names := rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"cert/a", "host/", "host/a", "host/b", "setting/s",
 				"sni/a", "upstream/a", "upstream/b"}), 0, 8, rapid.ID[string]).Draw(t, "names")
 			slices.Sort(names)
-			state.Objects = nil
+			var objects []*luastate.Object
 			for _, n := range names {
 				if rapid.IntRange(0, 9).Draw(t, "keep") == 0 {
-					state.Objects = append(state.Objects, &luastate.Object{Pointer: n, Keep: true})
+					objects = append(objects, &luastate.Object{Pointer: n, Keep: true})
 					continue
 				}
 				b := rapid.SampledFrom([]string{"1", "2", "3", "4"}).Draw(t, "body")
-				state.Objects = append(state.Objects, object(n, "hash-"+b, b))
+				objects = append(objects, object(n, "hash-"+b, b))
 			}
+			state := luastate.NewState(objects...)
 			before := map[string]string{}
 			for k, v := range pointers {
 				before[k] = v
@@ -288,7 +284,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			if diff := cmp.Diff(d, fast); diff != "" {
 				t.Fatalf("looking only at what differs from the last state (-all +fast):\n%s", diff)
 			}
-			last = luastate.State{Objects: state.Objects}
+			last = state
 			check := func(step string) {
 				for n, h := range pointers {
 					if _, ok := bodies[h]; !ok {
@@ -307,7 +303,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			Delta{Drop: d.Drop}.Apply(pointers, bodies)
 			check("drops")
 			want := map[string]string{}
-			for _, o := range state.Objects {
+			for _, o := range state.Objects() {
 				if !o.Keep {
 					want[o.Pointer] = o.Hash
 				} else if h, ok := before[o.Pointer]; ok {
@@ -333,13 +329,15 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 
 func BenchmarkDiff(b *testing.B) {
 	a, d := applied(), desired()
-	a.Pointers, a.Bodies, d.State.Objects = map[string]string{}, map[string]int{}, nil
+	a.Pointers, a.Bodies = map[string]string{}, map[string]int{}
+	var objects []*luastate.Object
 	for i := range 40_000 {
 		o := object(fmt.Sprintf("upstream/%06d", i), fmt.Sprintf("%032x", i), "body")
 		a.Pointers[o.Pointer], a.Bodies[o.Hash] = o.Hash, 4
-		d.State.Objects = append(d.State.Objects, o)
+		objects = append(objects, o)
 	}
-	d.State.Objects[7].Hash = "other"
+	objects[7].Hash = "other"
+	d.State = luastate.NewState(objects...)
 	for b.Loop() {
 		Diff(a, d)
 	}

@@ -26,7 +26,7 @@ func TestMoment(t *testing.T) {
 			t.Errorf("applied %+v", m.Applied)
 		}
 		told := map[string]string{}
-		for _, o := range m.State.Objects {
+		for _, o := range m.State.Objects() {
 			told[o.Pointer] = luastate.Hash(o.Body)
 		}
 		if d := cmp.Diff(m.Applied.Pointers, told); d != "" {

@@ -61,15 +61,23 @@ type fakeNginx struct {
 	slow   time.Duration     // what nginx -t takes when nothing is loaded
 	pair   []string          // nginx -t accepts each of these texts, and not all together
 
-	reloads, tests int
-	events         []string
-	pushes         []time.Time
+	reloads, tests, listings int
+	events                   []string
+	pushes                   []time.Time
 }
 
 type dict struct {
 	pointers map[string]string
 	bodies   map[string]string
 	revision uint64
+}
+
+func (d dict) checksum() uint32 {
+	lengths := map[string]int{}
+	for hash, body := range d.bodies {
+		lengths[hash] = len(body)
+	}
+	return luastate.Checksum(d.pointers, lengths)
 }
 
 func newDict() dict { return dict{pointers: map[string]string{}, bodies: map[string]string{}} }
@@ -248,12 +256,14 @@ func (s session) State(context.Context) (luapush.State, error) {
 	return luapush.State{
 		Boot: fmt.Sprint("boot-", s.boots), Schema: luastate.Schema, LuaBuild: s.luaBuild, Generation: s.generation,
 		Revision: s.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: s.capacity}, Pusher: s.pusher, Workers: workers,
+		Checksum: new(s.dict.checksum()),
 	}, s.up()
 }
 
 func (s session) Keys(context.Context) (luapush.Keys, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.listings++
 	return luapush.Keys{Pointers: maps.Clone(s.dict.pointers), Bodies: slices.Collect(maps.Keys(s.dict.bodies))}, s.up()
 }
 

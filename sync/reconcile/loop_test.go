@@ -137,6 +137,28 @@ func TestDaemonRestarts(t *testing.T) {
 	})
 }
 
+func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
+	scenario(t, func(t *testing.T, w *world) {
+		restart := func(name string, tamper func(dict), events ...string) (listings int) {
+			w.stop()
+			w.change(func(n *fakeNginx) { n.listings = 0; tamper(n.dict) })
+			w.daemon(name)
+			w.start()
+			w.settle()
+			w.follow("a b", events...)
+			w.change(func(n *fakeNginx) { listings = n.listings })
+			return listings
+		}
+		w.serve("a b")
+		if got := restart("second", func(dict) {}); got != 0 {
+			t.Errorf("the keys were listed %d times, although the state log has them", got)
+		}
+		if restart("third", func(d dict) { clear(d.pointers) }, "push") == 0 {
+			t.Error("the keys were not listed")
+		}
+	})
+}
+
 // The host boots while the cluster is away: the state log alone makes a serving proxy, with the
 // profiles that its routes need.
 func TestBootFromTheStateLog(t *testing.T) {

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
@@ -248,6 +249,10 @@ func TestRealProxy(t *testing.T) {
 	}
 	if _, ok := keys.Pointers["host/h39.test"]; !ok || len(keys.Bodies) < 41 {
 		t.Errorf("%d pointers, %d bodies", len(keys.Pointers), len(keys.Bodies))
+	}
+	state, err := s.control.State(t.Context())
+	if want := luastate.Checksum(s.loop.cfg.StateLog.Held()); err != nil || state.Checksum == nil || *state.Checksum != want {
+		t.Errorf("the proxy's checksum is not that of the state log, %d: %+v, %v", want, state, err)
 	}
 
 	// kill -9 of the master: a new one serves the same from the state log, and nothing is pushed.

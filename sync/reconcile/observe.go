@@ -130,7 +130,7 @@ func (l *Loop) resync(ctx context.Context) error {
 		StateBytes: s.Dict.Capacity, MemoryRefused: l.applied.MemoryRefused,
 	}
 	if s.Schema == luastate.Schema {
-		if err := l.readKeys(ctx, &a); err != nil {
+		if err := l.readKeys(ctx, s, &a); err != nil {
 			return err
 		}
 	}
@@ -139,14 +139,20 @@ func (l *Loop) resync(ctx context.Context) error {
 	return nil
 }
 
-func (l *Loop) readKeys(ctx context.Context, a *plan.Applied) error {
+// readKeys finds out what the dict holds. It asks the proxy only if that differs from the state log, because a worker that lists
+// 100,000 keys stalls for tens of milliseconds, and holds the lock of the dict meanwhile.
+func (l *Loop) readKeys(ctx context.Context, s luapush.State, a *plan.Applied) error {
+	pointers, sizes := l.cfg.StateLog.Held()
+	if s.Checksum != nil && s.Revision > 0 && s.Revision == l.cfg.StateLog.Revision() && *s.Checksum == luastate.Checksum(pointers, sizes) {
+		a.Pointers, a.Bodies, a.Known = pointers, sizes, true
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	k, err := l.cfg.Control.Keys(ctx)
 	if err != nil {
 		return err
 	}
-	_, sizes := l.cfg.StateLog.Held()
 	a.Pointers, a.Bodies, a.Known = k.Pointers, make(map[string]int, len(k.Bodies)), true
 	for _, hash := range k.Bodies {
 		a.Bodies[hash] = sizes[hash]
@@ -168,29 +174,28 @@ func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 
 // keep fills in the objects marked Keep from the state log, if the proxy has lost them.
 func (l *Loop) keep(s luastate.State) luastate.State {
-	var held map[string]string
-	out := s
-	for i, o := range s.Objects {
+	lost := func(o *luastate.Object) bool {
 		if !o.Keep {
+			return false
+		}
+		_, there := l.applied.Pointers[o.Pointer]
+		return !there
+	}
+	if !slices.ContainsFunc(s.Kept(), lost) {
+		return s
+	}
+	held, _ := l.cfg.StateLog.Held()
+	objects := s.Objects()
+	for i, o := range objects {
+		if !lost(o) || held[o.Pointer] == "" {
 			continue
 		}
-		if _, there := l.applied.Pointers[o.Pointer]; there {
-			continue
-		}
-		if held == nil {
-			held, _ = l.cfg.StateLog.Held()
-			out.Objects = slices.Clone(s.Objects)
-		}
-		hash, ok := held[o.Pointer]
-		if !ok {
-			continue
-		}
-		body, err := l.cfg.StateLog.Body(hash)
+		body, err := l.cfg.StateLog.Body(held[o.Pointer])
 		if err != nil {
 			l.log.Warn("last good object not read from the state log", "pointer", o.Pointer, "err", err)
 			continue
 		}
-		out.Objects[i] = &luastate.Object{Pointer: o.Pointer, Hash: hash, Body: body}
+		objects[i] = &luastate.Object{Pointer: o.Pointer, Hash: held[o.Pointer], Body: body}
 	}
-	return out
+	return luastate.NewState(objects...)
 }

@@ -1,8 +1,6 @@
 package reconcile
 
 import (
-	"slices"
-	"strings"
 	"time"
 
 	"headgate/gateway/luastate"
@@ -87,9 +85,8 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed fun
 
 // bodyIn returns the body under a pointer if it has that hash.
 func bodyIn(s luastate.State, pointer, hash string) []byte {
-	at, found := slices.BinarySearchFunc(s.Objects, pointer, func(o *luastate.Object, p string) int { return strings.Compare(o.Pointer, p) })
-	if !found || s.Objects[at].Hash != hash {
-		return nil
+	if o := s.Find(pointer); o != nil && o.Hash == hash {
+		return o.Body
 	}
-	return s.Objects[at].Body
+	return nil
 }

@@ -279,19 +279,18 @@ func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 	}
 	away := maps.Clone(l.applied.Pointers)
 	maps.DeleteFunc(away, func(pointer, _ string) bool { return luastate.Referring(pointer) })
-	objects := make([]*luastate.Object, 0, len(s.Objects)+len(away))
-	for _, o := range s.Objects {
+	objects := s.Objects()
+	for i, o := range objects {
 		delete(away, o.Pointer)
 		if held[o.Pointer] {
-			o = &luastate.Object{Pointer: o.Pointer, Keep: true}
+			objects[i] = &luastate.Object{Pointer: o.Pointer, Keep: true}
 		}
-		objects = append(objects, o)
 	}
 	for pointer := range away {
 		objects = append(objects, &luastate.Object{Pointer: pointer, Keep: true})
 	}
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
-	return luastate.State{Objects: objects}
+	return luastate.NewState(objects...)
 }
 
 // lacks reports that the proxy does not run a profile.

@@ -145,7 +145,7 @@ func stateHolds(tb testing.TB, s string) {
 	m := hostileModel(s)
 	m.Settings = settings()
 	state := luastate.NewEncoder().Encode(m)
-	for _, o := range state.Objects {
+	for _, o := range state.Objects() {
 		if !strings.HasPrefix(o.Pointer, "host/") {
 			if !json.Valid(o.Body) {
 				tb.Errorf("%q: the body of %q is not JSON", cut(s, 80), o.Pointer)

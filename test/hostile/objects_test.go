@@ -122,7 +122,7 @@ func FuzzObjects(f *testing.F) {
 			t.Errorf("the objects change the configuration:\n%s", diff)
 		}
 		state := luastate.NewEncoder().Encode(result.Model)
-		for _, one := range state.Objects {
+		for _, one := range state.Objects() {
 			if strings.ContainsAny(one.Pointer, " \n") {
 				t.Errorf("pointer %q cannot be listed", one.Pointer)
 			}

@@ -363,7 +363,7 @@ func (p *dpProxy) records(revision uint64) []luastate.Record {
 	pointers, bodies := p.keys()
 	var add, set, late, del, drop []luastate.Record
 	used := map[string]bool{}
-	for _, o := range p.encoder.Encode(p.model).Objects {
+	for _, o := range p.encoder.Encode(p.model).Objects() {
 		had, known := pointers[o.Pointer]
 		delete(pointers, o.Pointer)
 		if o.Keep {

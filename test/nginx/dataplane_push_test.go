@@ -175,7 +175,7 @@ func (p *dpProxy) fullRecords(revision uint64) []luastate.Record {
 	rs := []luastate.Record{{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}}
 	var pointers []luastate.Record
 	seen := map[string]bool{}
-	for _, o := range p.encoder.Encode(p.model).Objects {
+	for _, o := range p.encoder.Encode(p.model).Objects() {
 		if !seen[o.Hash] {
 			rs = append(rs, luastate.Record{Op: luastate.OpBody, Key: o.Hash, Value: o.Body})
 		}

@@ -76,7 +76,7 @@ func FuzzDamagedObjects(f *testing.F) {
 				damage(chance, spec)
 			}
 			r := s.Build()
-			for _, o := range luastate.NewEncoder().Encode(r.Model).Objects {
+			for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 				if !o.Keep && !json.Valid(o.Body) {
 					t.Fatalf("%s is not JSON: %s", o.Pointer, o.Body)
 				}

@@ -27,12 +27,12 @@ func state(ctx context.Context, g *gathering) ([]byte, error) {
 	if err := json.Unmarshal(text, &objects); err != nil {
 		return nil, fmt.Errorf("read the daemon's state: %w", err)
 	}
-	var s luastate.State
+	var list []*luastate.Object
 	for _, pointer := range sortedKeys(objects) {
 		o := objects[pointer]
-		s.Objects = append(s.Objects, &luastate.Object{Pointer: pointer, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
+		list = append(list, &luastate.Object{Pointer: pointer, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
 	}
-	return luastate.Concealed(s, g.scrubber.hash), nil
+	return luastate.Concealed(luastate.NewState(list...), g.scrubber.hash), nil
 }
 
 func nginxConf(_ context.Context, g *gathering) ([]byte, error) {

@@ -96,10 +96,8 @@ func Handler(tell func(context.Context) (Moment, error)) http.Handler {
 }
 
 func only(s luastate.State, pointer string) luastate.State {
-	for _, o := range s.Objects {
-		if o.Pointer == pointer {
-			return luastate.State{Objects: []*luastate.Object{o}}
-		}
+	if o := s.Find(pointer); o != nil {
+		return luastate.NewState(o)
 	}
 	return luastate.State{}
 }

@@ -298,8 +298,8 @@ func (c *comparison) fetch(ctx context.Context, pointer, hash string) *object {
 }
 
 func bodiesOf(s luastate.State) map[string][]byte {
-	bodies := make(map[string][]byte, len(s.Objects))
-	for _, o := range s.Objects {
+	bodies := map[string][]byte{}
+	for _, o := range s.Objects() {
 		bodies[o.Pointer] = o.Body
 	}
 	return bodies

@@ -95,7 +95,7 @@ func serves(t *testing.T, folder string) *daemon {
 		Pointers: map[string]string{}, Bodies: map[string]int{}, Options: Options{Options: options}, Layout: layout,
 		StateDir: c.StateDir, LastGood: filepath.Join(c.StateDir, "last-good.json"),
 	}
-	for _, o := range state.Objects {
+	for _, o := range state.Objects() {
 		a.Pointers[o.Pointer], a.Bodies[o.Hash] = o.Hash, len(o.Body)
 	}
 	for _, p := range result.Problems {
@@ -354,8 +354,10 @@ func TestNoKeyLeaves(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.moment.State.Objects = append(d.moment.State.Objects, &luastate.Object{Pointer: "cert/shop/tls", Hash: luastate.Hash(body), Body: body},
+	objects := append(d.moment.State.Objects(), &luastate.Object{Pointer: "cert/shop/tls", Hash: luastate.Hash(body), Body: body},
 		&luastate.Object{Pointer: "cert/shop/odd", Hash: "x", Body: []byte(`"` + "c2VjcmV0" + `"`)})
+	slices.SortStableFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	d.moment.State = luastate.NewState(objects...)
 	for _, path := range []string{"/v1/applied", "/v1/applied?pointer=cert/shop/tls", "/v1/applied?pointer=cert/shop/odd", "/v1/applied?pointer=none"} {
 		if text := string(d.get(path)); strings.Contains(text, "c2VjcmV0") || strings.Contains(text, "PRIVATE KEY") {
 			t.Errorf("%s: %s", path, text)

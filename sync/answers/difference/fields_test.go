@@ -178,7 +178,7 @@ func pushed(t *testing.T, before, after *model.Model) []Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
 	answer := Answer{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: configOf(before), Identities: Identities(before.Identities)}
-	for _, o := range state.Objects {
+	for _, o := range state.Objects() {
 		answer.Pointers[o.Pointer], answer.Bodies[o.Hash] = o.Hash, len(o.Body)
 	}
 	var report Report
@@ -383,7 +383,7 @@ func TestWordsAreThoseOfAnnotations(t *testing.T) {
 		}
 		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: configOf(m)}
 		references := (&comparison{}).references(t.Context(), desired, model.Profile{})
-		for _, o := range desired.State.Objects {
+		for _, o := range desired.State.Objects() {
 			for _, part := range luastate.Describe(o.Pointer, o.Body, references) {
 				for _, s := range part.Settings {
 					if looksSo.MatchString(s.Name) && !known[s.Name] {
@@ -418,7 +418,7 @@ func TestLuaReadsEveryField(t *testing.T) {
 	}
 	found := map[string]map[string]bool{}
 	eachEdit(t, func(_ string, _, after *model.Model) {
-		for _, o := range luastate.NewEncoder().Encode(after).Objects {
+		for _, o := range luastate.NewEncoder().Encode(after).Objects() {
 			if o.Keep {
 				continue
 			}

@@ -107,7 +107,7 @@ func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 		return all
 	}
 	table, pointers, bodies := shop(), map[string]string{}, map[string][]byte{}
-	for _, o := range luastate.NewEncoder().Encode(table.Model).Objects {
+	for _, o := range luastate.NewEncoder().Encode(table.Model).Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
 	table.Model = luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })

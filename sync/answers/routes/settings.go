@@ -54,7 +54,7 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 		alone.Clients = t.Model.Clients[at : at+1]
 	}
 	bodies := map[string][]byte{}
-	for _, o := range luastate.NewEncoder().Encode(alone).Objects {
+	for _, o := range luastate.NewEncoder().Encode(alone).Objects() {
 		bodies[o.Pointer] = luastate.RedactedBody(o.Pointer, o.Body)
 	}
 	glossary := difference.Glossary{
