@@ -16,7 +16,7 @@ const (
 	// against 50 percent, for a second of CPU.
 	whileLoading = 25
 	// whenLoaded is for a heap that changes little: a collection costs more than many changes.
-	whenLoaded = 30
+	whenLoaded = 20
 )
 
 const (

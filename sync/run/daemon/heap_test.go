@@ -11,7 +11,7 @@ func TestGrowth(t *testing.T) {
 		live uint64
 		want int
 	}{
-		{0, 800}, {mib, 800}, {4 * mib, 800}, {10 * mib, 320}, {32 * mib, 100}, {64 * mib, 50}, {106 * mib, 30}, {1 << 40, 30},
+		{0, 800}, {mib, 800}, {4 * mib, 800}, {10 * mib, 320}, {32 * mib, 100}, {64 * mib, 50}, {106 * mib, 30}, {160 * mib, 20}, {1 << 40, 20},
 	} {
 		if got := growth(c.live); got != c.want {
 			t.Errorf("with %d bytes: %d percent, want %d", c.live, got, c.want)
