@@ -4,9 +4,11 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"strconv"
 	"syscall"
 	"time"
@@ -39,7 +41,8 @@ type Cluster struct {
 	URL        string
 	Kubeconfig string
 	Client     kubernetes.Interface
-	pid        int
+	dir        string
+	process    *stage.Process
 }
 
 // Stop stops the API server where it stands (SIGSTOP): it accepts connections and answers nobody.
@@ -48,8 +51,13 @@ func (c *Cluster) Stop() error { return c.signal(syscall.SIGSTOP) }
 // Continue lets it go on.
 func (c *Cluster) Continue() error { return c.signal(syscall.SIGCONT) }
 
+// End ends the API server and removes its files, so that another one can start.
+func (c *Cluster) End(ctx context.Context) error {
+	return errors.Join(c.process.Kill(ctx, syscall.SIGKILL), os.RemoveAll(c.dir))
+}
+
 func (c *Cluster) signal(sig syscall.Signal) error {
-	if err := syscall.Kill(c.pid, sig); err != nil {
+	if err := syscall.Kill(c.process.PID(), sig); err != nil {
 		return fmt.Errorf("signal the API server: %w", err)
 	}
 	return nil
@@ -76,7 +84,7 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{pid: p.PID()}
+	c := &Cluster{dir: dir, process: p}
 	if err := p.Await(ctx, apiTimeout, func(context.Context) error {
 		said, _ := p.Said("READY ")
 		if _, err := fmt.Sscan(said, &c.URL, &c.Kubeconfig); err != nil {

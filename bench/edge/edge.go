@@ -79,18 +79,33 @@ type Gateway struct {
 // Start starts the gateway and waits until complete is satisfied by its status and every worker has caught up
 // with the generation that is served.
 func Start(ctx context.Context, s *stage.Stage, c Config, complete func(admin.Status) error) (*Gateway, error) {
-	dir, err := s.Folder(c.Name)
+	g, err := New(s, c)
 	if err != nil {
 		return nil, err
-	}
-	g := &Gateway{config: c, dir: dir, stage: s}
-	if err := os.WriteFile(g.file(), g.text(), 0o600); err != nil {
-		return nil, fmt.Errorf("write the configuration: %w", err)
 	}
 	if err := g.Run(ctx); err != nil {
 		return nil, err
 	}
 	return g, g.Await(ctx, complete)
+}
+
+// New prepares a gateway that Run starts.
+func New(s *stage.Stage, c Config) (*Gateway, error) {
+	dir, err := s.Folder(c.Name)
+	if err != nil {
+		return nil, err
+	}
+	g := &Gateway{config: c, dir: dir, stage: s}
+	return g, g.Configure(c.More...)
+}
+
+// Configure replaces Config.More for the next Run.
+func (g *Gateway) Configure(more ...string) error {
+	g.config.More = more
+	if err := os.WriteFile(g.file(), g.text(), 0o600); err != nil {
+		return fmt.Errorf("write the configuration: %w", err)
+	}
+	return nil
 }
 
 func (g *Gateway) file() string { return filepath.Join(g.dir, "headgate.yaml") }

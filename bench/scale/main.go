@@ -1,48 +1,72 @@
-// Command scale is `make bench-scale`: what a large site costs: memory of daemon and proxy, the time of a full build,
-// of the first load and of a cold start without an API server, the CPU time of one changed Ingress, and how long a worker
-// is kept from its event loop while 100 changes a second arrive; from 1,000 to 50,000 routes. See docs/performance.md.
+// Command scale is `make bench-scale`: what a large site costs. It measures the memory of daemon and proxy; the time of a full build, of the
+// first load and of a cold start without an API server; the CPU time of one change; and how long a worker is kept from its event loop.
+// The usual site grows from 1,000 to 50,000 routes. The tenfold one has 100,000 routes and 20,000 certificates, and is compared with a
+// tenth of itself. See docs/performance.md.
 package main
 
 import (
-	"context"
 	"flag"
-	"io"
+	"fmt"
 	"os"
 
 	"headgate/bench/stage"
 )
 
+// The parts of the benchmark.
+const (
+	usualPart   = "usual"
+	tenfoldPart = "tenfold"
+)
+
 // plan is how much is measured.
 type plan struct {
 	headgate, testcluster string
-	ingresses             []int // sizes, rising; each Ingress has five paths
 	changes               int
-	only                  int // Ingresses of the one size that is measured; 0 for all
+	part                  string // "" for both
+	only                  int    // Ingresses of the one size that is measured; 0 for all
+}
+
+// sizes gives the numbers of Ingresses, rising; each has five paths. To fill the API server takes most of the time, so a quick run
+// does not reach the sizes that have budgets.
+func (p plan) sizes() (usual, tenfold []int) {
+	switch {
+	case p.only > 0 && p.part == tenfoldPart:
+		return nil, []int{p.only}
+	case p.only > 0:
+		return []int{p.only}, nil
+	case stage.Quick():
+		return []int{500}, nil
+	}
+	if p.part != tenfoldPart {
+		usual = []int{200, 2000, 6000, 10000}
+	}
+	if p.part != usualPart {
+		tenfold = []int{2000, 20000}
+	}
+	return usual, tenfold
+}
+
+func (p *plan) setPart(name string) error {
+	if name != usualPart && name != tenfoldPart {
+		return fmt.Errorf("write %s or %s", usualPart, tenfoldPart)
+	}
+	p.part = name
+	return nil
 }
 
 func main() {
-	p := plan{ingresses: []int{200, 2000, 6000, 10000}, changes: 50}
-	// To fill the API server takes most of the time: the budgets are those of the largest size, which a quick run does
-	// not reach.
+	p := plan{changes: 50}
 	if stage.Quick() {
-		p.ingresses, p.changes = []int{500}, 10
+		p.changes = 10
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-scale", Division: stage.AllShared,
 		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.changes, "changes", p.changes, "`Ingresses` that are changed, one at a time, at each size")
+			flags.IntVar(&p.changes, "changes", p.changes, "`Ingresses` that are changed, one at a time, at each size; four times as many endpoints are")
 			flags.IntVar(&p.only, "ingresses", 0, "measure one size, of so many `Ingresses`")
+			flags.Func("part", "measure one `site`: usual or tenfold", p.setPart)
 		},
-		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {
-			if p.only > 0 {
-				p.ingresses = []int{p.only}
-			}
-			f, err := measure(ctx, s, p)
-			if err != nil {
-				return err
-			}
-			return report(ctx, out, p, f)
-		},
+		Run: stage.Told(&p, measure, report),
 	}.Main())
 }

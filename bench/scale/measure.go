@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
@@ -29,9 +27,6 @@ const (
 	settle = 2 * time.Minute
 	// clients ask at a time when every host is touched.
 	clients = 16
-	// Changes of endpoints that arrive while a worker is watched.
-	changesPerSecond = 100
-	stallTime        = 5 * time.Second
 )
 
 // figures are those of one size.
@@ -42,71 +37,96 @@ type figures struct {
 	build     time.Duration // the longest of a restarted daemon: that of everything
 	push      time.Duration // of everything, in the first load
 	delta     time.Duration // CPU time of the daemon a changed Ingress
+	endpoint  time.Duration // the same for a changed endpoint
 	cold      time.Duration // from the start of daemon and proxy, API server stopped, until the first answer
 
 	daemon int64        // bytes that are resident
 	worker stage.Memory // with every host and certificate touched
-	stalls stalls
+
+	// The stalls of the worker: in the first load, while endpoints change, and in the steps of underLoad.
+	loading, churning, changing, scraping, pushing stalls
 }
 
-// stalls are what a worker saw while changes arrived.
-type stalls struct {
-	LateMs float64 `json:"maxLateMs"`
-	CPUMs  float64 `json:"maxCpuMs"`
-	Over20 int     `json:"over20"`
-	Turns  int     `json:"turns"`
-}
+// step measures some figures of a running gateway.
+type step func(context.Context, *edge.Gateway, *bed, plan, *figures) error
 
-func measure(ctx context.Context, s *stage.Stage, p plan) ([]figures, error) {
+// sites are the figures of the two parts, each by rising size.
+type sites struct{ usual, tenfold []figures }
+
+func measure(ctx context.Context, s *stage.Stage, p plan) (all sites, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
 	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
 	if err := cluster.ServeBackends(backends, g); err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return all, err //nolint:wrapcheck // it says what it did
+	}
+	usual, tenfold := p.sizes()
+	all.usual, err = measureSite(ctx, s, p, shape{perService: 2, perCertificate: 2}, usual,
+		touchAll, changeIngresses, changeEndpoints, watchChurn, memory, rebuild, coldStart)
+	if err != nil {
+		return all, err
+	}
+	all.tenfold, err = measureSite(ctx, s, p, shape{perService: 20, perCertificate: 1}, tenfold,
+		touchAll, changeIngresses, changeEndpoints, memory, rebuild, underLoad, coldStart)
+	return all, err
+}
+
+// measureSite lets a cluster of its own grow through the sizes.
+func measureSite(ctx context.Context, s *stage.Stage, p plan, form shape, sizes []int, steps ...step) ([]figures, error) {
+	if len(sizes) == 0 {
+		return nil, nil
 	}
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: p.testcluster})
 	if err != nil {
 		return nil, err //nolint:wrapcheck // it says what it did
 	}
-	site := &bed{Cluster: c}
+	site := &bed{Cluster: c, shape: form}
 	var all []figures
-	for i, n := range p.ingresses {
+	for _, n := range sizes {
 		if err := site.grow(ctx, n); err != nil {
 			return nil, fmt.Errorf("fill the cluster: %w", err)
 		}
-		f, err := measureSize(ctx, s, p, site, fmt.Sprintf("edge%d", i))
+		f, err := measureSize(ctx, s, p, site, steps)
 		if err != nil {
 			return nil, fmt.Errorf("at %d Ingresses: %w", n, err)
 		}
 		all = append(all, f)
 	}
-	return all, nil
+	return all, c.End(ctx) //nolint:wrapcheck // it says what it did
 }
 
 // measureSize starts a gateway of its own for one size.
-func measureSize(ctx context.Context, s *stage.Stage, p plan, site *bed, name string) (figures, error) {
-	f := figures{ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress}
-	start := time.Now()
-	g, err := edge.Start(ctx, s, edge.Config{
-		Name: name, Binary: p.headgate, Kubeconfig: site.Kubeconfig, HTTP: httpAddress, HTTPS: httpsAddress,
-		Metrics: metricsAddress, Workers: 1, KeepProxy: true, Within: settle,
-	}, holds(f.routes))
+func measureSize(ctx context.Context, s *stage.Stage, p plan, site *bed, steps []step) (figures, error) {
+	f := figures{ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress, endpoints: site.services() * endpointsPerService}
+	g, err := edge.New(s, edge.Config{
+		Name: fmt.Sprintf("edge%d-%d", site.perService, site.ingresses), Binary: p.headgate, Kubeconfig: site.Kubeconfig,
+		HTTP: httpAddress, HTTPS: httpsAddress, Metrics: metricsAddress, Workers: 1, KeepProxy: true, Within: settle,
+	})
 	if err != nil {
 		return f, err //nolint:wrapcheck // it says what it did
 	}
-	f.firstLoad = time.Since(start)
-	if f.push, err = longest(ctx, "headgate_nginx_push_duration_seconds"); err != nil {
-		return f, err
-	}
-	steps := []func(context.Context, *edge.Gateway, *bed, plan, *figures) error{
-		touchAll, changeIngresses, watchStalls, memory, rebuild, coldStart,
-	}
-	for _, step := range steps {
+	for _, step := range append([]step{firstLoad}, steps...) {
 		if err := step(ctx, g, site, p, &f); err != nil {
 			return f, err
 		}
 	}
 	return f, g.End(ctx) //nolint:wrapcheck // it says what it did
+}
+
+// firstLoad starts the gateway with an empty state.
+func firstLoad(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
+	err := f.loading.watch(ctx, g, func() error {
+		start := time.Now()
+		defer func() { f.firstLoad = time.Since(start) }()
+		if err := g.Run(ctx); err != nil {
+			return err //nolint:wrapcheck // it says what it did
+		}
+		return g.Await(ctx, holds(f.routes))
+	})
+	if err == nil {
+		f.push, err = longest(ctx, "headgate_nginx_push_duration_seconds")
+	}
+	return err
 }
 
 func holds(routes int) func(admin.Status) error {
@@ -131,12 +151,11 @@ func touchAll(ctx context.Context, _ *edge.Gateway, site *bed, _ plan, f *figure
 	g.SetLimit(clients)
 	for i := range site.ingresses {
 		g.Go(func() error { return touch(ctx, client, host(i)+".test") })
-		if hasCertificate(i) {
+		if site.hasCertificate(i) {
 			f.certificates++
 			g.Go(func() error { return handshake(ctx, host(i)+".test") })
 		}
 	}
-	f.endpoints = site.ingresses / ingressesPerService * endpointsPerService
 	return g.Wait() //nolint:wrapcheck // the two say what they did
 }
 
@@ -170,91 +189,6 @@ func handshake(ctx context.Context, name string) error {
 	return nil
 }
 
-// changeIngresses measures what one changed Ingress costs the daemon. On a busy machine two of them may meet in one
-// pass, so that passes are counted and not changes.
-func changeIngresses(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) error {
-	const pause = 100 * time.Millisecond // longer than any coalescing: each change is a pass of its own
-	before, err := stage.ProcessCPU(g.PID())
-	if err != nil {
-		return err //nolint:wrapcheck // it says what it did
-	}
-	status, err := g.Status(ctx)
-	if err != nil {
-		return err //nolint:wrapcheck // it says what it did
-	}
-	for i := range p.changes {
-		if err := change(ctx, site, i); err != nil {
-			return err
-		}
-		if err := stage.Wait(ctx, pause); err != nil {
-			return err //nolint:wrapcheck // Ctrl-C
-		}
-	}
-	var passes uint64
-	if err := g.Await(ctx, func(now admin.Status) error {
-		passes = now.Pushes - status.Pushes
-		if passes < uint64(max(1, p.changes/2)) {
-			return fmt.Errorf("%d changes led to %d pushes", p.changes, passes)
-		}
-		return holds(f.routes)(now)
-	}); err != nil {
-		return err //nolint:wrapcheck // it says what it did
-	}
-	after, err := stage.ProcessCPU(g.PID())
-	f.delta = (after - before) / time.Duration(passes) //nolint:gosec // as many as changes at most
-	return err                                         //nolint:wrapcheck // it says what it did
-}
-
-// change renames the last path of an Ingress.
-func change(ctx context.Context, site *bed, i int) error {
-	ingresses := site.Client.NetworkingV1().Ingresses(cluster.Namespace)
-	ingress, err := ingresses.Get(ctx, host(i), metav1.GetOptions{})
-	if err != nil {
-		return fmt.Errorf("read ingress %s: %w", host(i), err)
-	}
-	paths := ingress.Spec.Rules[0].HTTP.Paths
-	changed := &paths[len(paths)-1]
-	changed.Path = "/" + time.Now().Format("150405.000000")
-	prefix := networkingv1.PathTypePrefix
-	changed.PathType = &prefix
-	if _, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("change ingress %s: %w", host(i), err)
-	}
-	return nil
-}
-
-// watchStalls has the worker watch itself while endpoints change, and its hosts are asked for.
-func watchStalls(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	changes, ctx := errgroup.WithContext(ctx)
-	end := time.Now().Add(stallTime)
-	for n := range 4 { // one writer alone does not reach the pace
-		changes.Go(func() error { return site.churn(ctx, n, end) })
-	}
-	err := g.Control(ctx, fmt.Sprintf("/v1/stalls?ms=%d", stallTime.Milliseconds()), &f.stalls)
-	return errors.Join(err, changes.Wait())
-}
-
-func (s *bed) churn(ctx context.Context, n int, end time.Time) error {
-	const writers = 4
-	tick := time.NewTicker(time.Second * writers / changesPerSecond)
-	defer tick.Stop()
-	services := s.ingresses / ingressesPerService
-	for turn := 1; time.Now().Before(end); turn++ {
-		select {
-		case <-ctx.Done():
-			return ctx.Err() //nolint:wrapcheck // Ctrl-C
-		case <-tick.C:
-		}
-		i := (turn*writers + n) % services
-		if err := s.Point(ctx, fmt.Sprintf("s%d", i), peers(i, turn)...); err != nil {
-			return err //nolint:wrapcheck // it says what it did
-		}
-	}
-	return nil
-}
-
 func memory(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
 	status, err := g.Status(ctx)
 	if err != nil {
@@ -275,15 +209,19 @@ func memory(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) er
 
 // rebuild restarts the daemon: its first build is of everything.
 func rebuild(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
-	if err := errors.Join(g.Kill(ctx, syscall.SIGTERM), g.Run(ctx)); err != nil {
+	if err := restart(ctx, g, f); err != nil {
 		return err
-	}
-	if err := g.Await(ctx, holds(f.routes)); err != nil {
-		return err //nolint:wrapcheck // it says what it did
 	}
 	var err error
 	f.build, err = longest(ctx, "headgate_build_duration_seconds")
 	return err
+}
+
+func restart(ctx context.Context, g *edge.Gateway, f *figures) error {
+	if err := errors.Join(g.Kill(ctx, syscall.SIGTERM), g.Run(ctx)); err != nil {
+		return err
+	}
+	return g.Await(ctx, holds(f.routes)) //nolint:wrapcheck // it says what it did
 }
 
 // coldStart is a host that boots while the API server does not answer.

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"time"
 
@@ -15,18 +17,12 @@ const scrapeTimeout = 10 * time.Second
 // longest gives an upper bound of the longest observation of one of the daemon's histograms: their sum, which one
 // observation makes up nearly alone after a start.
 func longest(ctx context.Context, name string) (time.Duration, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+metricsAddress+"/metrics", nil)
+	text, err := scrape(ctx)
 	if err != nil {
-		return 0, fmt.Errorf("ask for metrics: %w", err)
+		return 0, err
 	}
-	client := &http.Client{Timeout: scrapeTimeout}
-	res, err := client.Do(req)
-	if err != nil {
-		return 0, fmt.Errorf("ask for metrics: %w", err)
-	}
-	defer func() { _ = res.Body.Close() }()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(res.Body)
+	families, err := parser.TextToMetricFamilies(bytes.NewReader(text))
 	if err != nil {
 		return 0, fmt.Errorf("read metrics: %w", err)
 	}
@@ -36,4 +32,22 @@ func longest(ctx context.Context, name string) (time.Duration, error) {
 	}
 	seconds := family.GetMetric()[0].GetHistogram().GetSampleSum()
 	return time.Duration(seconds * float64(time.Second)), nil
+}
+
+func scrape(ctx context.Context) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+metricsAddress+"/metrics", nil)
+	if err != nil {
+		return nil, fmt.Errorf("ask for metrics: %w", err)
+	}
+	client := &http.Client{Timeout: scrapeTimeout}
+	res, err := client.Do(req)
+	if err != nil {
+		return nil, fmt.Errorf("ask for metrics: %w", err)
+	}
+	defer func() { _ = res.Body.Close() }()
+	text, err := io.ReadAll(res.Body)
+	if err != nil {
+		return nil, fmt.Errorf("read metrics: %w", err)
+	}
+	return text, nil
 }

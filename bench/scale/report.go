@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -10,63 +11,129 @@ import (
 	"headgate/bench/stage"
 )
 
-// result is the last line: the figures of the largest size.
-type result struct {
-	DaemonRSS float64 `json:"daemon_rss_mib"`
-	Shared    float64 `json:"proxy_shared_mib"` // all that the worker shares with others
-	Zones     float64 `json:"proxy_zones_mib"`  // of it
-	Worker    float64 `json:"worker_rss_mib"`   // beyond that
-	BuildMs   float64 `json:"build_ms"`
-	DeltaMs   float64 `json:"delta_cpu_ms"`
-	ColdMs    float64 `json:"cold_start_ms"`
-	LoadMs    float64 `json:"first_load_ms"`
-	PushMs    float64 `json:"push_ms"`
-	StallMs   float64 `json:"stall_ms"`
+// stallBudget is the most milliseconds that a worker may compute between two turns of its event loop.
+const stallBudget = 5
+
+// row is one figure at all sizes. The last line has that of the largest size under its key.
+type row struct {
+	name, key string
+	of        func(figures) float64
+	budget    float64 // at the largest size; 0 means none
 }
 
 func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
 
 func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1) }
 
-func of(f figures) result {
-	return result{
-		DaemonRSS: mib(f.daemon), Shared: mib(f.worker.Zones + f.worker.Common), Zones: mib(f.worker.Zones), Worker: mib(f.worker.Own),
-		BuildMs: ms(f.build), DeltaMs: ms(f.delta),
-		ColdMs: ms(f.cold), LoadMs: ms(f.firstLoad), PushMs: ms(f.push), StallMs: figure.Round(f.stalls.CPUMs, 1),
+// costs are what grows with a site. The budgets are those of the usual one.
+func costs() []row {
+	return []row{
+		{"daemon, MiB", "daemon_rss_mib", func(f figures) float64 { return mib(f.daemon) }, 200},
+		{"shared, MiB", "proxy_shared_mib", func(f figures) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
+		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f figures) float64 { return mib(f.worker.Zones) }, 0},
+		{"worker, MiB", "worker_rss_mib", func(f figures) float64 { return mib(f.worker.Own) }, 45},
+		{"first load, ms", "first_load_ms", func(f figures) float64 { return ms(f.firstLoad) }, 0},
+		{"its push, ms", "push_ms", func(f figures) float64 { return ms(f.push) }, 0},
+		{"build, ms", "build_ms", func(f figures) float64 { return ms(f.build) }, 700},
+		{"cold start, ms", "cold_start_ms", func(f figures) float64 { return ms(f.cold) }, 1000},
+		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f figures) float64 { return ms(f.delta) }, 20},
+		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f figures) float64 { return figure.Milliseconds(f.endpoint) }, 1},
 	}
 }
 
-func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
+func stallRow(name, key string, of func(figures) float64) row {
+	return row{name + ", CPU ms", key, func(f figures) float64 { return figure.Round(of(f), 1) }, stallBudget}
+}
+
+func usualRows() []row {
+	return append(costs(), stallRow("stall", "stall_ms", func(f figures) float64 { return f.churning.CPUMs }))
+}
+
+func tenfoldRows(all []figures) []row {
+	rows := costs()
+	for i := range rows {
+		rows[i].budget = 0
+		if len(all) > 1 {
+			rows[i].budget = figure.Round(rows[i].of(all[0])*float64(all[1].routes)/float64(all[0].routes), 1)
+		}
+	}
+	return append(rows,
+		stallRow("stall in the first load", "load_stall_ms", func(f figures) float64 { return f.loading.CPUMs }),
+		stallRow("stall in changes", "change_stall_ms", func(f figures) float64 { return f.changing.CPUMs }),
+		stallRow("stall in a scrape", "scrape_stall_ms", func(f figures) float64 { return f.scraping.CPUMs }),
+		stallRow("stall in a full push", "push_stall_ms", func(f figures) float64 { return f.pushing.CPUMs }),
+		stallRow("longest stall", "stall_ms", func(f figures) float64 {
+			return max(f.loading.CPUMs, f.changing.CPUMs, f.scraping.CPUMs, f.pushing.CPUMs)
+		}),
+	)
+}
+
+func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-scale"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			"a gateway with one worker at each size, over a real API server on the same cores; Ingresses of one host with five paths",
 			"worker: pages that no other process has (what one more worker costs), once every host was asked for and every certificate was shown",
-			"shared: what of the worker's resident memory others have, too: nginx's zones (alone in parentheses), libraries, and what all workers have from the master",
-			"build: the first of a restarted daemon; change: CPU time of the daemon for one changed Ingress, its own and that of client-go",
-			fmt.Sprintf("stall: most computing of the worker between two turns of its event loop (and how late one was) in %s with %d changed upstreams a second", stallTime, changesPerSecond),
+			"shared: what of the worker's resident memory others have, too: nginx's zones, libraries, and what all workers have from the master",
+			"build: the first of a restarted daemon; changed: CPU time of the whole daemon for one change, with client-go",
 			"cold start: daemon and proxy killed, API server stopped; from the start of the daemon to the first answer",
-			"budgets at 50,000 routes: daemon 200 MiB, shared 64, worker 45, build 700 ms, change 20 ms, cold start 1,000 ms, stall 20 ms",
+			fmt.Sprintf("stall: most CPU time of the worker between two turns of its event loop, in %s with %d changed upstreams a second", churnTime, changesPerSecond),
+			fmt.Sprintf("tenfold: changes, scrape and full push meet %d requests a second; no cost may grow faster than the routes", requestsPerSecond),
+			"budgets are for 50,000 routes of the usual site, and 100,000 of the tenfold one",
 		},
 	}
-	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+	result := map[string]float64{}
+	record := func(prefix string, rows []row, sizes []figures) {
+		for _, r := range rows {
+			if len(sizes) > 0 {
+				result[prefix+r.key] = r.of(sizes[len(sizes)-1])
+			}
+		}
+	}
+	record("", usualRows(), all.usual)
+	record("tenfold_", tenfoldRows(all.tenfold), all.tenfold)
+	if len(all.tenfold) > 1 {
+		for _, r := range costs() {
+			result["tenfold_growth"] = max(result["tenfold_growth"], growth(r, all.tenfold))
+		}
+	}
+	return errors.Join(
+		heading.Write(out), writeTable(out, usualPart, usualRows(), all.usual), writeTable(out, tenfoldPart, tenfoldRows(all.tenfold), all.tenfold),
+		figure.Result(out, result),
+	)
+}
+
+// growth is how many times the figure of the smallest size that of the largest is.
+func growth(r row, sizes []figures) float64 {
+	return figure.Round(r.of(sizes[len(sizes)-1])/r.of(sizes[0]), 1)
+}
+
+func writeTable(out io.Writer, site string, rows []row, sizes []figures) error {
+	if len(sizes) == 0 {
+		return nil
 	}
 	var table figure.Table
-	table.Row("routes", "endpoints", "certificates", "daemon MiB", "shared MiB (zones)", "worker MiB", "first load ms", "push ms", "build ms", "change CPU ms", "cold start ms", "stall CPU (late) ms", "turns > 20 ms")
-	var last result
-	for _, f := range all {
-		last = of(f)
-		n := func(v float64) string { return fmt.Sprintf("%.1f", v) }
-		table.Row(fmt.Sprint(f.routes), fmt.Sprint(f.endpoints), fmt.Sprint(f.certificates), n(last.DaemonRSS), fmt.Sprintf("%.1f (%.1f)", last.Shared, last.Zones), n(last.Worker),
-			n(last.LoadMs), n(last.PushMs), n(last.BuildMs), n(last.DeltaMs), n(last.ColdMs), fmt.Sprintf("%.1f (%.1f)", f.stalls.CPUMs, f.stalls.LateMs), fmt.Sprint(f.stalls.Over20))
+	add := func(r row, last string) {
+		cells := []string{r.name}
+		for _, f := range sizes {
+			cells = append(cells, fmt.Sprint(r.of(f)))
+		}
+		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, sizes)), last)...)
 	}
-	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+	add(row{name: site + ": routes", of: func(f figures) float64 { return float64(f.routes) }}, "budget")
+	add(row{name: "endpoints", of: func(f figures) float64 { return float64(f.endpoints) }}, "")
+	add(row{name: "certificates", of: func(f figures) float64 { return float64(f.certificates) }}, "")
+	for _, r := range rows {
+		switch {
+		case r.budget == 0:
+			add(r, "")
+		case r.of(sizes[len(sizes)-1]) > r.budget:
+			add(r, fmt.Sprint(r.budget, ", missed"))
+		default:
+			add(r, fmt.Sprint(r.budget))
+		}
 	}
-	if _, err := io.WriteString(out, "\n"); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
-	}
-	return figure.Result(out, last) //nolint:wrapcheck // the writer's own words
+	table.Row()
+	return table.Write(out) //nolint:wrapcheck // the writer's own words
 }

@@ -18,21 +18,26 @@ import (
 	"headgate/bench/cluster"
 )
 
-const (
-	// A service for each two Ingresses, ten endpoints each, and a certificate for every other Ingress.
-	ingressesPerService = 2
-	endpointsPerService = 10
-)
+const endpointsPerService = 10
+
+// shape says how many Ingresses share a Service, and of how many one has a certificate.
+type shape struct{ perService, perCertificate int }
 
 // bed is the cluster and how much of it is filled.
 type bed struct {
 	*cluster.Cluster
+	shape
 	ingresses int
+	turn      int // of the last change of endpoints
 }
 
 func host(i int) string { return fmt.Sprintf("h%d", i) }
 
-func hasCertificate(i int) bool { return i%2 == 0 }
+func service(i int) string { return fmt.Sprintf("s%d", i) }
+
+func (s *bed) hasCertificate(i int) bool { return i%s.perCertificate == 0 }
+
+func (s *bed) services() int { return s.ingresses / s.perService }
 
 // grow fills the cluster up to so many Ingresses.
 func (s *bed) grow(ctx context.Context, ingresses int) error {
@@ -44,14 +49,14 @@ func (s *bed) grow(ctx context.Context, ingresses int) error {
 }
 
 func (s *bed) add(ctx context.Context, i int) error {
-	service := fmt.Sprintf("s%d", i/ingressesPerService)
-	if i%ingressesPerService == 0 {
-		if err := s.Service(ctx, service, peers(i/ingressesPerService, 0)...); err != nil {
+	backend := i / s.perService
+	if i%s.perService == 0 {
+		if err := s.Service(ctx, service(backend), peers(backend, 0)...); err != nil {
 			return err //nolint:wrapcheck // it says what it made
 		}
 	}
-	ingress := cluster.Ingress(host(i), service, cluster.FivePaths()...)
-	if hasCertificate(i) {
+	ingress := cluster.Ingress(host(i), service(backend), cluster.FivePaths()...)
+	if s.hasCertificate(i) {
 		secret, err := certificate(host(i))
 		if err != nil {
 			return err
@@ -67,11 +72,11 @@ func (s *bed) add(ctx context.Context, i int) error {
 }
 
 // peers are the endpoints of a service; another turn has others.
-func peers(service, turn int) []string {
+func peers(backend, turn int) []string {
 	const all = 50000
 	var list []string
 	for p := range endpointsPerService {
-		list = append(list, cluster.Peer((service*endpointsPerService+p+turn)%all))
+		list = append(list, cluster.Peer((backend*endpointsPerService+p+turn)%all))
 	}
 	return list
 }
