@@ -29,7 +29,7 @@ func Watch(ctx context.Context, changed func()) error {
 		}
 	}
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // the end that was asked for
+		return nil
 	}
 	return fmt.Errorf("watch nftables: %w", err)
 }
