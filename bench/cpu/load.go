@@ -38,6 +38,18 @@ func keptConnections() load {
 	return load{connect: inTurn(http1), requests: 1, warm: 3000, counted: 2000, during: wrk}
 }
 
+// keptOverTLS takes three times as long, unless the plan is quick, so that the handshakes at the start of a pair hardly count.
+func keptOverTLS() load {
+	l := keptConnections()
+	l.during = func(ctx context.Context, a side, d time.Duration) (served, error) {
+		if !a.plan.quick {
+			d *= 3
+		}
+		return wrk(ctx, a, d)
+	}
+	return l
+}
+
 // http2Streams sends requests over kept connections of HTTP/2.
 func http2Streams() load {
 	return load{connect: inTurn(http2), requests: 1, warm: 3000, counted: 2000}.inParallel(4, 8)

@@ -41,7 +41,7 @@ type plan struct {
 }
 
 func main() {
-	p := plan{quick: stage.Quick(), connections: 64, starts: 1, pairs: 7, seconds: 1, fixed: 20 * time.Second}
+	p := plan{quick: stage.Quick(), connections: 64, starts: 1, pairs: 5, seconds: 1, fixed: 20 * time.Second}
 	if p.quick {
 		p.pairs, p.fixed = 1, 2*time.Second
 	}

@@ -53,8 +53,12 @@ func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
 	if err != nil {
 		return err
 	}
+	warm := o.load.warm
+	if !p.counts(o.row) {
+		warm /= 3 // a pair has so many requests that the last traces to be compiled do not show
+	}
 	for _, a := range sides {
-		if err := o.load.exactly(ctx, a, o.load.warm+a.site.hosts-1); err != nil { // the first request for a host decodes it
+		if err := o.load.exactly(ctx, a, warm+a.site.hosts-1); err != nil { // the first request for a host decodes it
 			return fmt.Errorf("warm up the %s: %w", a.name, err)
 		}
 	}

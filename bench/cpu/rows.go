@@ -45,7 +45,7 @@ func table(id *identity) []row {
 	secure.tls = id
 	kept := keptConnections()
 	rows := []row{
-		{key: "control", what: "static nginx / a copy of itself", site: one, base: static, candidate: static, load: kept, quick: true},
+		{key: "control", what: "static nginx / a copy of itself", site: one, base: static, candidate: static, load: kept},
 		{key: "site_haproxy", what: "a web site / tuned HAProxy", site: web, base: tunedHAProxy, candidate: packaged, load: visits(), quick: true},
 		{key: "site_nginx", what: "a web site / tuned nginx", site: web, base: tunedNginx, candidate: packaged, load: visits(), quick: true},
 		{key: "metrics_1", what: "1 host", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, quick: true},
@@ -57,7 +57,7 @@ func table(id *identity) []row {
 			key: "upstreams_250", what: "1,000 endpoints in 250 upstreams, metrics off", site: site{hosts: 250, upstreams: 250, peers: 4},
 			base: static, candidate: bare, load: kept, budget: 1.00, quick: true,
 		},
-		{key: "tls_keepalive", what: "https over kept connections, metrics off", site: secure, base: static, candidate: bare, load: kept, quick: true},
+		{key: "tls_keepalive", what: "https over kept connections, metrics off", site: secure, base: static, candidate: bare, load: keptOverTLS(), quick: true},
 		{key: "http2", what: "HTTP/2 over kept connections, metrics off", site: secure, base: static, candidate: bare, load: http2Streams(), quick: true},
 		{key: "tls_handshake", what: "TLS handshakes, metrics off", site: secure, base: static, candidate: bare, load: handshakes(), budget: 1.05, quick: true},
 	}
