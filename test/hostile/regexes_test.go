@@ -77,6 +77,7 @@ func TestOneSlowMatch(t *testing.T) {
 	}
 	g.Write("slow.yaml", ingress("scan", "scan.test", free("/a*?"+scans+"[0-9]", "good"), free("/", "good"), regex)+
 		ingress("refer", "refer.test", free("/(a)a*?"+scans+`\g1[0-9]`, "good"), free("/", "good"), regex)+
+		ingress("repeat", "repeat.test", free("/((?!admin).)*$", "good"), regex)+
 		snippet("search", `if ($uri ~ "`+scans+`[a-z]x?[0-9]") { return 403; }`)+
 		snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
 	g.Settle(g.t)
@@ -85,6 +86,7 @@ func TestOneSlowMatch(t *testing.T) {
 		g.wants(host, long, want)
 		g.wants(host, "/aaa-0b", "200 good")
 	}
+	g.wants("repeat.test", long[:2000], "200 good")
 	g.wants("groups.test", long, "410")
 	g.wants("groups.test", "/a-0b", "410")
 	g.wants("groups.test", "/ax-0b", "200 good")

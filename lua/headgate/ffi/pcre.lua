@@ -13,6 +13,8 @@ extern headgate_callout pcre_callout;
 
 void *pcre2_match_context_create_8(void *memory);
 int pcre2_set_callout_8(void *context, headgate_callout callout, void *data);
+void *pcre2_jit_stack_create_8(size_t least, size_t most, void *memory);
+void pcre2_jit_stack_assign_8(void *context, void *callback, void *stack);
 void *pcre2_match_data_create_8(uint32_t pairs, void *memory);
 void pcre2_match_data_free_8(void *found);
 intptr_t *pcre2_get_ovector_pointer_8(void *found);
@@ -24,6 +26,9 @@ _M.NO_MATCH = -1
 -- Any other negative answer of a callout ends the run, and is its result.
 local STOPPED = -1000
 _M.STOPPED = STOPPED
+
+--- For the stack of the JIT. With callouts, a repeated group needs nearly twice as much of it.
+_M.STACK_BYTES = 128 * 1024
 
 local JIT = 4
 local ERROR_BYTES = 256
@@ -45,6 +50,8 @@ end
 local function watcher_2(C, callout)
     local context = C.pcre2_match_context_create_8(nil)
     C.pcre2_set_callout_8(context, callout, nil)
+    C.pcre2_jit_stack_assign_8(context, nil,
+        C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil))
     return function(regex, data, length)
         local found = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil)
         local count = C.pcre2_match_8(regex.regex, data, length, 0, 0, found, context)

@@ -4,6 +4,7 @@
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_balancer = require "ngx.balancer"
+local ngx_re = require "ngx.re"
 local process = require "ngx.process"
 local semaphore = require "ngx.semaphore"
 local ssl = require "ngx.ssl"
@@ -188,6 +189,7 @@ local own_tries = tries.new({
 _M.retry = own_tries.retry
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
+ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
 local regex_runs = regex_time.new({
     pcre = function(go_on) return pcre.new({ nginx = ffi.C, go_on = go_on }) end,
     data = span.data, place = handed.place, clocks = stall.CLOCKS,
@@ -318,6 +320,7 @@ local whole_router = by_listener(new_router(view:kind("host", rule_hosts.builder
 }))), true)
 local for_rules = {
     ngx = ngx, get = get, re = re, config = config, state = view, report = own_report,
+    restart_regexes = regex_runs.restart,
     rules = view:kind("setting", global_rules.build), router = whole_router,
 }
 --- header_filter_by_lua, where headers are set for all hosts.

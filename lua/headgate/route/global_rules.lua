@@ -88,6 +88,7 @@ local function with_request_rules(route, o, refused)
         if matches(rules.unlogged, "request_uri") == true then
             ngx.var.headgate_log = "0"
         end
+        o.restart_regexes() -- what decides about the log must not fail the request
         local why = blocked(rules)
         if not why then
             return route(scheme)
@@ -125,7 +126,8 @@ end
 
 --- Put the rules in front of a request phase.
 -- @tparam function route function(scheme), see request.lua
--- @tparam table o ngx, get, re, config, state, report; rules: the kind of build(); router: one
+-- @tparam table o ngx, get, re, config, state, report; restart_regexes: see regex_time.lua;
+--   rules: the kind of build(); router: one
 --   over whole hosts (router.build_whole_host)
 -- @tparam function|nil refused function(why) is called for blocked requests
 -- @treturn function

@@ -35,13 +35,13 @@ local function class(pattern, from)
     local at = match(pattern, "^%[%^?%]?()", from)
     while at do
         at = find(pattern, "[]\\[]", at)
-        local special = at and sub(pattern, at, at + 1)
-        if not at or find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]") then
+        local special = at and (match(pattern, "^%[:%^?%l+:%]", at) or sub(pattern, at, at + 1))
+        if not at or find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
             return nil
         elseif find(special, "^%]") then
             return sub(pattern, from, at)
         end
-        at = at + (find(special, "^\\") and 2 or 1)
+        at = at + ((find(special, "^\\") or #special > 2) and #special or 1)
     end
     return nil
 end

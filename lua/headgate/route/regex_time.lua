@@ -32,7 +32,7 @@ end
 --   place: see handover.lua; clocks: see stall.lua
 -- @treturn table run(subject, pattern, options) gives the compiled regex with its captures and
 --   their number; or nil, and an error unless there only is no match. timed(phase) wraps the first
---   phase of a request
+--   phase of a request; restart() gives the current one its whole time again
 function _M.new(o)
     local data_of, place, wall, cpu = o.data, o.place, o.clocks.wall, o.clocks.cpu
     -- Of one request: while it waits for something, others run, and it starts anew.
@@ -119,9 +119,13 @@ function _M.new(o)
         return nil, result == STOPPED and TOO_SLOW or "pcre_exec() failed: " .. result
     end
 
+    function self.restart()
+        request = 0
+    end
+
     function self.timed(phase)
         return function(scheme)
-            request = 0 -- the next request often has the place of the last
+            self.restart() -- the next request often has the place of the last
             return phase(scheme)
         end
     end

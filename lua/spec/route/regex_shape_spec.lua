@@ -8,6 +8,7 @@ describe("regex_shape", function()
             ["(?:a|b){2,3}c"] = "#(?:#a|b){2,3}#c",
             ["(?<n>[]\\]*]+)(?=\\x41?)"] = "#(?<n>##[]\\]*]+)(?=##\\x41?)",
             ["\\(*[^](]{a}"] = "##\\(*[^](]{a}",
+            ["a[[:^space:](]+b"] = "#a#[[:^space:](]+b",
             ["(a)b\\1"] = "#(#a)#b#\\1",
             [("a"):rep(66)] = "#" .. ("a"):rep(64) .. "#aa",
         }) do
@@ -18,7 +19,7 @@ describe("regex_shape", function()
     it("reads no syntax whose cost or meaning it cannot know", function()
         for _, pattern in ipairs({
             "\\12", "(?R)", "(?P=n)", "\\p{L}", "[\\p{L}]", "\\Qa(\\E", "\\c(", "(*SKIP)a",
-            "(?x) a", "(?#[)", "[[:alpha:]]", "a{,3}", "\\x{41}", "\\012+", "(?(1)a)", "(?C1)",
+            "(?x) a", "(?#[)", "[[.a.]]", "a{,3}", "\\x{41}", "\\012+", "(?(1)a)", "(?C1)",
             "[a", "a\\", "a***",
         }) do
             assert.is_nil(shape_of(pattern), pattern)
