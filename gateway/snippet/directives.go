@@ -88,7 +88,7 @@ func responseKinds() []kind {
 func settingKinds() []kind {
 	return []kind{
 		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", forAll(block.clientTimeout)},
-		{"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks, "The size is that of proxy_buffer_size, if that is set.", forAll(block.buffers)},
+		{"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks, "The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.", forAll(block.buffers)},
 		like("satisfy", "satisfy", "satisfy"),
 		like("client_max_body_size", "proxy-body-size", "request body limit"),
 		like("client_body_buffer_size", "client-body-buffer-size", "request body buffer"),
