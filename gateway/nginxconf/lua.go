@@ -39,6 +39,7 @@ func (c conf) lua(w *writer, generation name) {
 		"lua_shared_dict headgate_logins "+loginsBytes+";",
 		"lua_shared_dict headgate_verdicts "+verdictsBytes+";",
 		"lua_regex_match_limit 100000;",
+		"lua_malloc_trim 50000;", // after each 1,000 requests, the default, the buffers' pages fault in again at 1 % of a request's time
 		"lua_regex_cache_max_entries 65536;",
 	)
 	c.outboxes(w)

@@ -138,7 +138,8 @@ function _M.new(o)
         end
     end
 
-    local function run(r)
+    --- @tparam boolean|nil usual see request_head.lua; nil if filters may add headers
+    local function run(r, usual)
         local phase, route = r.phase, r.route
         local plan = route.plan
         if refused(r, plan) then
@@ -157,7 +158,7 @@ function _M.new(o)
         if plan.send then
             plan.send(r)
         end
-        phase.write_head(nil, r) -- filters may have added headers
+        phase.write_head(usual, r)
     end
 
     function self.run()
@@ -176,7 +177,7 @@ function _M.new(o)
             return false
         end
         requests[place()] = nil
-        run(r)
+        run(r, r.usual)
         return true
     end
 
