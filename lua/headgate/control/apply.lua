@@ -1,8 +1,10 @@
 --- Applies records to the shared dicts, for pushes and for the state log. They must come in this
 -- order: bodies, pointers, the commit, deletes, drops.
 local checksum = require "headgate.control.checksum"
+local dict_bytes = require "headgate.shared.dict_bytes"
 local record = require "headgate.control.record"
 local schema = require "headgate.control.schema"
+local span = require "headgate.ffi.span"
 
 local find = string.find
 local tonumber = tonumber
@@ -75,7 +77,7 @@ operations[record.BODY] = function(self, key, value)
     if self.committed or not find(key, HASH) then
         return nil, "record", "a body after the commit, or one whose key is not a hash"
     end
-    local ok, err = self.dict:safe_add("body/" .. key, value)
+    local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data(value), #value)
     if ok then
         self.added[#self.added + 1] = key
         count(self, 1, "", key)

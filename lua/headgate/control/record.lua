@@ -1,6 +1,10 @@
 --- Parses records, the operations of a push, on the control socket and in the state log.
 -- A record is op:u8 keyLength:u16 valueLength:u32 key value, big-endian.
+local ffi = require "ffi"
+local span = require "headgate.ffi.span"
+
 local byte, sub = string.byte, string.sub
+local BYTES = ffi.typeof("unsigned char *")
 
 local _M = {
     BODY = "B",
@@ -30,7 +34,8 @@ end
 -- @tparam number at where it starts, from 1
 -- @treturn[1] string operation, one of the constants of this module
 -- @treturn[1] string key
--- @treturn[1] string value
+-- @treturn[1] string value; that of an object's body is a text (span.lua) in s, because bodies
+--   are so alike that their strings would collide
 -- @treturn[1] number where the next record starts
 -- @treturn[2] nil
 -- @treturn[2] string what is wrong
@@ -54,7 +59,11 @@ function _M.parse(s, at)
     if next_at > #s + 1 then
         return nil, "record is cut short"
     end
-    return op, sub(s, key_at, value_at - 1), sub(s, value_at, next_at - 1), next_at
+    local key = sub(s, key_at, value_at - 1)
+    if op == _M.BODY and key ~= _M.SCHEMA_KEY then
+        return op, key, span.of(ffi.cast(BYTES, s) + (value_at - 1), value_bytes), next_at
+    end
+    return op, key, sub(s, value_at, next_at - 1), next_at
 end
 
 return _M

@@ -1,4 +1,4 @@
---- Copies a C structure from and to a shared dict without making a Lua string of it. With 5,000
+--- Copies bytes from and to a shared dict without making a Lua string of them. With 5,000
 -- busy routes, the strings of the metrics kept the garbage collector running all the time.
 -- resty.core.shdict declares the functions.
 local ffi = require "ffi"
@@ -7,7 +7,7 @@ local C = ffi.C
 
 local _M = {}
 
-local STRING, SAFE_SET = 4, 4
+local STRING, SAFE_SET, SAFE_ADD = 4, 4, 5
 local kind, unused = ffi.new("int[1]"), ffi.new("int[1]")
 local buffer, length = ffi.new("unsigned char *[1]"), ffi.new("size_t[1]")
 local number, message = ffi.new("double[1]"), ffi.new("char *[1]")
@@ -37,14 +37,22 @@ function _M.get(dict, key, into, size)
     return length[0] == size
 end
 
---- @treturn boolean false if the dict is full; it evicts nothing
-function _M.safe_set(dict, key, from, size)
-    local zone = zone_of(dict)
-    if not zone then
-        return (dict:safe_set(key, ffi.string(from, size)))
+--- Make the twin of a method of dicts that evicts nothing.
+-- @treturn function function(dict, key, from, size) gives true, or nil and the method's error
+local function storing(method, operation)
+    return function(dict, key, from, size)
+        local zone = zone_of(dict)
+        if not zone then
+            return dict[method](dict, key, ffi.string(from, size))
+        end
+        if C.ngx_http_lua_ffi_shdict_store(zone, operation, key, #key, STRING,
+            ffi.cast(BYTES, from), size, 0, 0, 0, message, unused) == 0 then
+            return true
+        end
+        return nil, ffi.string(message[0])
     end
-    return C.ngx_http_lua_ffi_shdict_store(zone, SAFE_SET, key, #key, STRING, ffi.cast(BYTES, from),
-        size, 0, 0, 0, message, unused) == 0
 end
+
+_M.safe_set, _M.safe_add = storing("safe_set", SAFE_SET), storing("safe_add", SAFE_ADD)
 
 return _M

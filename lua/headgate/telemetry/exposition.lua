@@ -15,7 +15,7 @@ local _M = {}
 -- One piece of output covers this many routes, upstreams or IDs: about 1,000 lines at most.
 local A_PIECE = 64
 local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
-local BUCKETS = metrics.BUCKETS
+local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
 -- What follows the labels of a bucket.
 local BOUND = {}
 for i = 1, BUCKETS do
@@ -44,30 +44,22 @@ end
 
 --- List all series, each with its labels and current values.
 local function list(dict, yield)
-    local routes, upstreams, all, n = {}, {}, {}, 0
+    local routes, upstreams = {}, {}
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
         if label then
             local text, of_upstream = labels_of(label)
             local to = of_upstream and upstreams or routes
-            local item = { id = id, labels = text }
-            n = n + 1
-            to[#to + 1], all[n] = item, item
+            -- One block for all would take a worker 10 ms to clear at 20,000 hosts.
+            local series = SERIES()
+            metrics.read(dict, id, series)
+            to[#to + 1] = { labels = text, series = series }
         end
         if id % A_PIECE == 0 then
             yield()
         end
     end
-    local series = ffi.new("headgate_series[?]", n)
-    for i = 1, n do
-        local item = all[i]
-        item.series = series[i - 1]
-        metrics.read(dict, item.id, item.series)
-        if i % A_PIECE == 0 then
-            yield()
-        end
-    end
-    return routes, upstreams, series
+    return routes, upstreams
 end
 
 -- A writer puts the lines of one item into the buffer.
@@ -91,11 +83,10 @@ local function write_histogram(buf, r, name, first)
     if total == 0 then
         return
     end
-    local prefix = name .. "_bucket{" .. r.labels .. ',le="'
     total = 0
     for b = 1, BUCKETS do
         total = total + slot[first + b - 1]
-        buf:put(prefix, BOUND[b], total, "\n")
+        buf:put(name, "_bucket{", r.labels, ',le="', BOUND[b], total, "\n")
     end
     -- nginx's clock counts milliseconds.
     buf:put(name, "_sum{", r.labels, "} ", floor(slot[first - 1] * 1000 + 0.5) / 1000, "\n")
@@ -229,8 +220,7 @@ end
 -- @tparam function print takes a piece of text; it may yield
 -- @tparam function yield lets others run
 function _M.write(o, print, yield)
-    -- o.series owns what the items point into.
-    o.routes, o.upstreams, o.series = list(o.dict, yield)
+    o.routes, o.upstreams = list(o.dict, yield)
     o.workers, o.websockets = metrics.workers(o.dict, o.alive)
     o.dropped = o.dict:get("dropped") or 0
     o.states = { "active", "reading", "writing", "waiting" }

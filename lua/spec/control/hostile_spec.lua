@@ -78,7 +78,7 @@ describe("hostile input", function()
             local s = random(2) == 1 and bytes(random(0, 40)) or damage(records(1))
             local op, key, value, next_at = record.parse(s, 1)
             if op then
-                assert.equal(s:sub(1, next_at - 1), fixture.record(op, key, value))
+                assert.equal(s:sub(1, next_at - 1), fixture.record(op, key, tostring(value)))
             else
                 assert.equal("string", type(key))
             end
