@@ -19,14 +19,14 @@ import (
 
 // recorded is the ratio of headgate as packaged to static nginx with Debian 12's nginx. Lower it after an improvement: the test
 // prints the ratio with -v.
-const recorded = 1.277
+const recorded = 1.062
 
 // builds has the ratio of each known build of nginx, in units of recorded. It differs with the compiler, LuaJIT and OpenSSL, from
 // which static nginx takes its request IDs.
 var builds = map[string]float64{
 	"nginx/1.22.1, OpenSSL 3.0, amd64":       1,
-	"nginx/1.26.3, OpenSSL 3.5, amd64":       1.072, // Debian 13
-	"openresty/1.31.1.1, OpenSSL 3.0, amd64": 0.974,
+	"nginx/1.26.3, OpenSSL 3.5, amd64":       1.068, // Debian 13
+	"openresty/1.31.1.1, OpenSSL 3.0, amd64": 1,
 }
 
 const (
