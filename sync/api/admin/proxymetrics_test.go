@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -61,5 +62,30 @@ func TestProxyMetrics(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestLargeProxyMetrics: they reach the client as the proxy wrote them, with and without compression.
+func TestLargeProxyMetrics(t *testing.T) {
+	text := strings.Repeat("# a comment, which a parser would drop\n", maxParsedBytes/30) + "headgate_proxy_workers 2\n"
+	m := NewMetrics(healthy)
+	m.Follow(func(context.Context) ([]byte, error) { return []byte(text), nil })
+	server := httptest.NewServer(http.HandlerFunc(m.answer))
+	defer server.Close()
+	for _, plain := range []bool{true, false} {
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, nil)
+		res, err := (&http.Transport{DisableCompression: plain, DisableKeepAlives: true}).RoundTrip(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(res.Body)
+		_ = res.Body.Close()
+		own, whole := strings.CutSuffix(string(body), text)
+		if err != nil || !whole || res.Uncompressed == plain || expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
+			t.Fatalf("%v; whole: %t, compressed: %t, %v", err, whole, res.Uncompressed, res.Header)
+		}
+		if !strings.Contains(own, "\nheadgate_proxy_up 1\n") || !strings.Contains(own, "\nheadgate_reconcile_ready 1\n") {
+			t.Errorf("the daemon's metrics are missing:\n%s", own)
+		}
 	}
 }
