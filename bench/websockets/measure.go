@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"headgate/bench/cluster"
@@ -18,8 +20,8 @@ import (
 	"headgate/test/product"
 )
 
-// A process needs two files for each WebSocket, and a hard limit of 20,000 is common in containers. Workers get their shares only roughly.
-const perHolder, perWorker = 9000, 6000
+// perHolder are the WebSockets of one process, and of one worker. Each takes two files, and two of a worker's 16,384 connections.
+const perHolder = 7500
 
 const ingressText = `---
 apiVersion: networking.k8s.io/v1
@@ -53,8 +55,14 @@ func (r *row) measure(ctx context.Context, binary string) (err error) {
 	if err != nil {
 		return err
 	}
-	for _, each := range shares {
-		if err := startHolder(ctx, s, each); err != nil {
+	workers, err := g.Workers(ctx)
+	if err != nil || len(workers) != len(shares) {
+		return fmt.Errorf("%d workers for %d shares: %w", len(workers), len(shares), err)
+	}
+	for i, each := range shares {
+		// nginx gives most connections to its first workers, even when those are full. So the others are stopped meanwhile.
+		others := slices.Concat(workers[:i], workers[i+1:])
+		if err := errors.Join(signal(others, syscall.SIGSTOP), startHolder(ctx, s, each), signal(others, syscall.SIGCONT)); err != nil {
 			return err
 		}
 	}
@@ -65,6 +73,13 @@ func (r *row) measure(ctx context.Context, binary string) (err error) {
 	grown := float64(after - before)
 	r.MiB, r.KiBEach = figure.Round(grown/(1<<20), 0), figure.Round(grown/(1<<10)/float64(r.Sockets), 1)
 	return allOpen(ctx, g, r.Sockets)
+}
+
+func signal(pids []int, sig syscall.Signal) (err error) {
+	for _, pid := range pids {
+		err = errors.Join(err, syscall.Kill(pid, sig))
+	}
+	return err
 }
 
 func (r *row) startGateway(ctx context.Context, s *stage.Stage, binary string, shares []share) (*edge.Gateway, error) {
@@ -80,7 +95,7 @@ func (r *row) startGateway(ctx context.Context, s *stage.Stage, binary string, s
 		return nil, fmt.Errorf("write the manifests: %w", err)
 	}
 	c := edge.Config{
-		Name: "edge", Binary: binary, Manifests: dir, HTTP: "0.0.0.0:80", HTTPS: "0.0.0.0:443", Workers: (r.Sockets + perWorker - 1) / perWorker,
+		Name: "edge", Binary: binary, Manifests: dir, HTTP: "0.0.0.0:80", HTTPS: "0.0.0.0:443", Workers: len(shares),
 	}
 	if r.small {
 		c.More = []string{"ingressDefaults: {proxyBufferSize: 4KiB}", "tls: {bufferSize: 4KiB}"}
