@@ -80,14 +80,13 @@ func (b *remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
 		return "", b.fail(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
 			"create it, in a namespace that headgate reads, or correct the URL")
 	}
-	port, why := findPort(service, claim.Backend{PortNumber: b.url.Port})
+	backend := claim.Backend{PortNumber: b.url.Port}
+	port, why := findPortOf(service, backend, "TCP")
+	if len(service.ClusterIPs) == 0 { // the name of a headless Service resolves to its pods, so the URL may have their port
+		port, why = findPort(service, backend)
+	}
 	if why != "" {
-		// The name of a headless Service resolves to its pods, so the URL has their port.
-		at := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool { return p.TargetNumber == b.url.Port && p.Protocol == "TCP" })
-		if at < 0 || len(service.ClusterIPs) > 0 {
-			return "", b.fail(problem.PortNotFound, why, "the URL needs the number")
-		}
-		port = service.Ports[at].Number
+		return "", b.fail(problem.PortNotFound, why, "the URL needs the number")
 	}
 	return b.useUpstream(upstreamRef{service: key, port: port}), ""
 }

@@ -300,9 +300,24 @@ func (u *upstreamBuild) sortedPeers() []model.Peer {
 	return peers
 }
 
-// findPort gives the port number of a service that a backend means, or says what to write instead.
+// findPort gives the port number of a service that a backend means, or says what to write instead. As in ingress-nginx, the backend may
+// name a targetPort.
 func findPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
-	return findPortOf(service, b, "TCP")
+	return findPortOrTarget(service, b, "TCP")
+}
+
+func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
+	port, why := findPortOf(service, b, protocol)
+	if why == "" {
+		return port, ""
+	}
+	for _, p := range service.Ports {
+		named := b.PortNumber != 0 && p.TargetNumber == b.PortNumber || b.PortName != "" && p.TargetName == b.PortName
+		if named && p.Protocol == protocol && p.Number != 0 {
+			return p.Number, ""
+		}
+	}
+	return 0, why
 }
 
 func findPortOf(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
