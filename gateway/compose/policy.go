@@ -68,8 +68,8 @@ type policy struct {
 }
 
 // policyOf joins what the configuration, the Service and the object say; the later wins. service may be nil, and so
-// may over.
-func (b *Builder) policyOf(service *snapshot.Service, over *claim.Balancing) policy {
+// may each of overs.
+func (b *Builder) policyOf(service *snapshot.Service, overs ...*claim.Balancing) policy {
 	d := &b.options.Defaults
 	p := policy{
 		upstream: model.Upstream{Algorithm: d.Algorithm, Ejection: d.Ejection, Budget: d.Budget},
@@ -80,7 +80,9 @@ func (b *Builder) policyOf(service *snapshot.Service, over *claim.Balancing) pol
 		p.upstream.ClientIP = service.ClientIP
 		p.lay(b.servicePolicies[service.Key])
 	}
-	p.lay(over)
+	for _, over := range overs {
+		p.lay(over)
+	}
 	if c := p.upstream.Cookie; c != nil && c.Persistent && service != nil {
 		c.Key = cookieKey(&service.Meta)
 	}
@@ -218,7 +220,7 @@ func (h *hostBuild) choosePolicy(over *claim.Balancing, service *snapshot.Servic
 		return c
 	}
 	own := h.policyOf(service, over)
-	if !reflect.DeepEqual(own, h.policyOf(service, nil)) {
+	if !reflect.DeepEqual(own, h.policyOf(service)) {
 		c.policy = policyName(over)
 		store(&h.overlays, c.policy, over)
 	}

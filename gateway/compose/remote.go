@@ -39,7 +39,7 @@ func (b *remoteBuild) find() (to model.Remote, why string) {
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
 	to.Host = host
-	if service, inCluster := serviceOfName(to.Host); inCluster {
+	if service, certain := serviceOfName(to.Host); certain {
 		to.Upstream, why = b.inCluster(service)
 	} else if !b.atGatewayPort() || !b.dialect.hasName(model.HostName(to.Host)) {
 		to.Upstream, why = b.outside(to.Host)
@@ -48,15 +48,6 @@ func (b *remoteBuild) find() (to model.Remote, why string) {
 		to.Host = "[" + to.Host + "]"
 	}
 	return to, why
-}
-
-// serviceOfName reads NAME.NAMESPACE.svc[.cluster.local], which only the DNS of the cluster could resolve.
-func serviceOfName(host string) (snapshot.Key, bool) {
-	labels := strings.Split(strings.TrimSuffix(host, ".cluster.local"), ".")
-	if len(labels) != 3 || labels[2] != "svc" {
-		return snapshot.Key{}, false
-	}
-	return snapshot.Key{Namespace: labels[1], Name: labels[0]}, true
 }
 
 func (b *remoteBuild) atGatewayPort() bool {
@@ -96,6 +87,11 @@ func (b *remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
 func (b *remoteBuild) outside(name string) (model.UpstreamID, string) {
 	b.seenServices = append(b.seenServices, keyOfName(name))
 	id := b.useUpstream(upstreamRef{service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: name}, port: b.url.Port, policy: byURL})
+	if key, meant := b.serviceMeantBy(name); meant {
+		if b.seenServices = append(b.seenServices, key); b.inputs.services[key] != nil {
+			return b.inCluster(key)
+		}
+	}
 	addresses, refused := b.addressesOf(name), refusals{}
 	for _, a := range addresses {
 		if b.atGatewayPort() && b.refuse.IsEdge(a) {

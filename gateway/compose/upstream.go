@@ -43,7 +43,8 @@ type upstreamOutput struct {
 	users    int              // hosts that send requests to it
 	upstream *model.Upstream
 	backend  *reach.Backend // nil where the peers are not endpoints
-	external string         // name to be resolved, or ""
+	names    []string       // to be resolved
+	followed []snapshot.Key // the Services that ExternalNames have led to, existing or not
 	peers    int            // that it asks for
 }
 
@@ -58,8 +59,13 @@ func (b *Builder) buildUpstreams() {
 	}
 	for id := range b.dirtyUpstreams {
 		out := b.upstreams[id]
-		if out.external != "" {
-			b.upstreamsOfName.remove(out.external, id)
+		for _, name := range out.names {
+			b.upstreamsOfName.remove(name, id)
+		}
+		for _, key := range out.followed {
+			if key != out.ref.service {
+				b.upstreamsOfService.remove(key, id)
+			}
 		}
 		if out.users == 0 {
 			b.peerShares.count(out, 0)
@@ -79,7 +85,8 @@ func (b *Builder) buildUpstreams() {
 
 func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Builder: b, service: b.serviceOf(out.ref), ref: out.ref, id: id}
-	u.policy = b.policyOf(u.service, out.over)
+	u.followAliases()
+	u.policy = b.policyOf(u.service, append(u.aliases, out.over)...)
 	u.build()
 	next := u.policy.upstream
 	next.ID, next.Peers, next.Reserve, next.Outside = id, u.sortedPeers(), u.reserve, u.outside
@@ -93,9 +100,12 @@ func (b *Builder) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	if !out.backend.Equal(u.backend) {
 		out.backend, b.changedBackends[id] = u.backend, u.backend
 	}
-	out.external = u.external
-	if out.external != "" {
-		b.upstreamsOfName.add(out.external, id)
+	out.names, out.followed = u.names, u.followed
+	for _, name := range out.names {
+		b.upstreamsOfName.add(name, id)
+	}
+	for _, key := range out.followed {
+		b.upstreamsOfService.add(key, id)
 	}
 	if out.ref.policy != byURL { // those are reported on the objects with the URL
 		b.notes.set("upstream", string(id), u.problems)
@@ -114,7 +124,9 @@ type upstreamBuild struct {
 	peers     map[netip.AddrPort]model.Peer
 	reserve   bool // the endpoints stand in for the address of the Service
 	outside   bool // some peers need not be pods
-	external  string
+	names     []string
+	followed  []snapshot.Key
+	aliases   []*claim.Balancing // annotations of the Services that have led to this one, the first of them last
 	problems  []problem.Problem
 }
 
@@ -224,65 +236,6 @@ func (u *upstreamBuild) addPeer(p model.Peer) {
 	if was, known := u.peers[p.Address]; !known || was.Draining {
 		u.peers[p.Address] = p
 	}
-}
-
-func (u *upstreamBuild) fromExternalName() {
-	u.outside = true
-	port := u.ref.port
-	if p := servicePort(u.service, port, u.ref.protocol()); p != nil && p.TargetNumber != 0 {
-		port = p.TargetNumber
-	}
-	name := strings.TrimSuffix(u.service.ExternalName, ".")
-	if a, err := netip.ParseAddr(name); err == nil {
-		u.addExternal([]netip.Addr{a}, port)
-		return
-	}
-	host, err := model.ParseHostName(name)
-	if err == nil && (host == model.AnyHost || host.Wildcard()) {
-		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
-	}
-	if err != nil {
-		u.noteService(problem.InvalidExternalName, err.Error()+"; its paths answer 503")
-		return
-	}
-	u.external = string(host)
-	answer := u.inputs.answers[u.external]
-	if answer == nil {
-		return // not asked yet: the name stands in Result.ExternalNames
-	}
-	if answer.Err != "" {
-		message := fmt.Sprintf("%q does not resolve: %s; its paths answer 503; write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
-			u.external, answer.Err)
-		if len(answer.Addresses) > 0 {
-			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", u.external, answer.Err)
-		}
-		u.noteService(problem.UnresolvedExternalName, message)
-		u.problems[len(u.problems)-1].Warning = len(answer.Addresses) > 0
-	}
-	u.addExternal(answer.Addresses, port)
-}
-
-func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
-	refused := refusals{}
-	for _, a := range addresses {
-		if !u.ref.takes(a) {
-			continue
-		}
-		if why := u.refuse.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed {
-			refused[a] = why
-			continue
-		}
-		u.addPeer(model.Peer{Address: netip.AddrPortFrom(a.Unmap(), port), Weight: 1})
-	}
-	if message := refused.message(); message != "" {
-		u.noteService(problem.AddressRefused, message)
-	}
-}
-
-func (u *upstreamBuild) noteService(reason problem.Reason, message string) {
-	u.problems = append(u.problems, problem.Problem{
-		Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.externalName", Reason: reason, Message: message,
-	})
 }
 
 // mostInReserve bounds the peers beside the address of a Service, which mostly is there so that these need not be known.

@@ -257,6 +257,8 @@ type Resolution struct {
 	Name      string
 	Addresses []netip.Addr
 	Err       string
+	// Unknown is set if Err is the answer of a DNS server that the name has no address, and not a failure to get an answer.
+	Unknown bool `json:",omitzero"`
 }
 
 // Verdict is the result of the active health check for one peer of an upstream.

@@ -6,6 +6,7 @@ package externalname
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -262,7 +263,7 @@ func (r *Resolver) absorb(s *state, found result) {
 	s.due = time.Now().Add(wait)
 	next := &snapshot.Resolution{Name: found.name, Addresses: merge(s.v4, s.v6)}
 	if err != nil {
-		next.Err = err.Error()
+		next.Err, next.Unknown = err.Error(), errors.Is(err, errNoSuchName) || errors.Is(err, errNoAddresses)
 	}
 	r.tell(s.resolution, next)
 	if s.resolution == nil || !equal(s.resolution, next) {

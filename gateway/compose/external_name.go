@@ -1,0 +1,144 @@
+package compose
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/foreign"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// maxAliases is how many Services of type ExternalName may stand in a row before one of the cluster.
+const maxAliases = 8
+
+// serviceOfName reads a name that the DNS of the cluster may have for a Service: NAME.NAMESPACE[.svc[.DOMAIN]]. It returns the zero key for
+// any other. The name is certain to be meant so if it ends in ".svc" or ".svc.cluster.local".
+func serviceOfName(host string) (key snapshot.Key, certain bool) {
+	labels := strings.SplitN(host, ".", 4)
+	if len(labels) < 2 || len(labels) > 2 && labels[2] != "svc" {
+		return snapshot.Key{}, false
+	}
+	return snapshot.Key{Namespace: labels[1], Name: labels[0]}, len(labels) == 3 || len(labels) == 4 && labels[3] == "cluster.local"
+}
+
+// serviceMeantBy returns the Service that a name stands for, which need not exist. A name that is not certain counts only if DNS says that it
+// does not know it: else anybody could make a Service answer in the place of auth.eu.svc.example.com.
+func (b *Builder) serviceMeantBy(name string) (snapshot.Key, bool) {
+	key, certain := serviceOfName(name)
+	answer := b.inputs.answers[name]
+	return key, certain || key != snapshot.Key{} && answer != nil && answer.Unknown && len(answer.Addresses) == 0
+}
+
+// followAliases replaces a Service of type ExternalName by the Service of the cluster that it names, which the DNS of the host does not
+// know. The upstream keeps its ID, and so counts for the namespace that asked for it. If the way is barred, no Service is left.
+func (u *upstreamBuild) followAliases() {
+	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.policy != byURL {
+		name := strings.ToLower(strings.TrimSuffix(u.service.ExternalName, "."))
+		key, meant := u.serviceMeantBy(name)
+		if !meant || key == u.options.Dashboard.Service {
+			return
+		}
+		u.followed = append(u.followed, key)
+		target := u.inputs.services[key]
+		if target == nil {
+			return
+		}
+		if _, certain := serviceOfName(name); !certain {
+			u.names = append(u.names, name)
+		}
+		port, reason, why := u.portAt(target)
+		if why != "" {
+			u.noteService(reason, why+"; until then its paths answer 503")
+			u.service = nil
+			return
+		}
+		u.aliases = slices.Insert(u.aliases, 0, u.servicePolicies[u.service.Key])
+		u.service, u.ref.service, u.ref.port = target, key, port
+	}
+}
+
+// portAt gives the port of the Service that an alias leads to, or says why it cannot be used.
+func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason, string) {
+	if len(u.aliases) == maxAliases {
+		return 0, problem.InvalidExternalName, fmt.Sprintf("more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", maxAliases)
+	}
+	if f := foreign.Closing(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
+		return 0, problem.ClosedForProtection, f.Why() + "; remove it there, or write another name"
+	}
+	port, why := findPortOrTarget(target, claim.Backend{PortNumber: u.externalPort()}, u.ref.protocol())
+	return port, problem.PortNotFound, why
+}
+
+// externalPort is the port at the host that the Service names.
+func (u *upstreamBuild) externalPort() uint16 {
+	if p := servicePort(u.service, u.ref.port, u.ref.protocol()); p != nil && p.TargetNumber != 0 {
+		return p.TargetNumber
+	}
+	return u.ref.port
+}
+
+func (u *upstreamBuild) fromExternalName() {
+	u.outside = true
+	port := u.externalPort()
+	name := strings.TrimSuffix(u.service.ExternalName, ".")
+	if a, err := netip.ParseAddr(name); err == nil {
+		u.addExternal([]netip.Addr{a}, port)
+		return
+	}
+	host, err := model.ParseHostName(name)
+	if err == nil && (host == model.AnyHost || host.Wildcard()) {
+		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
+	}
+	if err != nil {
+		u.noteService(problem.InvalidExternalName, err.Error()+"; its paths answer 503")
+		return
+	}
+	name = string(host)
+	u.names = append(u.names, name)
+	answer := u.inputs.answers[name]
+	if answer == nil {
+		return // not asked yet: the name stands in Result.ExternalNames
+	}
+	if answer.Err != "" {
+		message := fmt.Sprintf("%q does not resolve: %s; its paths answer 503; write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
+			name, answer.Err)
+		if key, certain := serviceOfName(name); certain {
+			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths answer 503; create it, in a namespace that headgate reads, or correct the name", name, key)
+		}
+		if len(answer.Addresses) > 0 {
+			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)
+		}
+		u.noteService(problem.UnresolvedExternalName, message)
+		u.problems[len(u.problems)-1].Warning = len(answer.Addresses) > 0
+	}
+	u.addExternal(answer.Addresses, port)
+}
+
+func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
+	refused := refusals{}
+	for _, a := range addresses {
+		if !u.ref.takes(a) {
+			continue
+		}
+		if why := u.refuse.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed {
+			refused[a] = why
+			continue
+		}
+		u.addPeer(model.Peer{Address: netip.AddrPortFrom(a.Unmap(), port), Weight: 1})
+	}
+	if message := refused.message(); message != "" {
+		u.noteService(problem.AddressRefused, message)
+	}
+}
+
+func (u *upstreamBuild) noteService(reason problem.Reason, message string) {
+	u.problems = append(u.problems, problem.Problem{
+		Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.externalName", Reason: reason, Message: message,
+	})
+}
