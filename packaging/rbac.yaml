@@ -60,7 +60,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: headgate-secrets}
 rules:
-  # Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that annotations name, are asked for; RBAC cannot say so.
+  # Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, are asked for; RBAC cannot say so.
   - {apiGroups: [""], resources: [secrets], verbs: [list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -11,6 +11,8 @@ import (
 type Listener struct {
 	// TLS is in the order of the object. SetTLS sets it.
 	TLS []TLS
+	// Spare are the entries that name only other hosts. The certificate of one may still be valid for a host of the claim.
+	Spare []TLS
 	// ClientCertificates is nil if clients are not asked for a certificate.
 	ClientCertificates *ClientCertificates
 	Ciphers            model.Ciphers

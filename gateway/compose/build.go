@@ -106,6 +106,8 @@ type Result struct {
 	// PeerSecrets are the Secrets that objects name for TLS to their peers or for authentication, sorted. A source that does not read all Secrets
 	// reads these.
 	PeerSecrets []snapshot.Key
+	// CertificateSecrets are the other Secrets that are named for certificates and may have type Opaque, sorted. They are read likewise.
+	CertificateSecrets []snapshot.Key
 	// ConfigMaps are those that objects name, sorted. A source need not read others.
 	ConfigMaps []snapshot.Key
 	// UnknownRegexes are to be checked by the proxy, sorted; until LearnRegexes their routes are held back:

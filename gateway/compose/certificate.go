@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const tlsSecretType = "kubernetes.io/tls"
+const tlsSecretType, opaqueSecretType = "kubernetes.io/tls", "Opaque"
 
 // certificate is what a TLS Secret holds. Of the parsed leaf only this is kept: at 5,000 certificates the rest takes 8 MB.
 type certificate struct {
@@ -25,7 +25,7 @@ type certificate struct {
 // parseCertificate reads a TLS Secret. The error names the key of the Secret and what to write, and never
 // holds any of its bytes.
 func parseCertificate(s *snapshot.Secret) (*certificate, error) {
-	if s.Type != tlsSecretType {
+	if s.Type != tlsSecretType && s.Type != opaqueSecretType {
 		return nil, fmt.Errorf("the Secret has type %q; write type %s", s.Type, tlsSecretType)
 	}
 	pair, err := pki.ParsePair(s.Data)

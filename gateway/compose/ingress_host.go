@@ -34,6 +34,7 @@ func (b *Builder) newIngressBuild(name model.HostName, shares map[upstreamRef]sh
 
 // buildIngressHosts builds the marked hosts and their aliases.
 func (b *Builder) buildIngressHosts(shares map[upstreamRef]shared) {
+	b.markBorrowers()
 	b.inputs.dirtyAliases()
 	copies := aliasRoutes{}
 	for name := range b.inputs.dirtyHosts {
@@ -57,6 +58,9 @@ func (b *Builder) buildIngressHosts(shares map[upstreamRef]shared) {
 // replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.
 func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
 	key := model.HostKey{Name: name}
+	if next != nil {
+		next.host.HSTS = next.host.HSTS || b.strictTransport(next.host)
+	}
 	b.servers.set(name, next)
 	b.notePassthrough(name, next)
 	mark(b.gaps.suspects, key, next != nil && (next.lost != nil || slices.ContainsFunc(next.host.Routes, func(r *model.Route) bool { return r.Withdrawn })))

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"fmt"
-	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
@@ -45,7 +44,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		}
 	}
 	if winner.version == nil {
-		return "", false
+		return h.borrowCertificate()
 	}
 	if oldest := h.entries[0]; winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
 		h.problems = append(h.problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
@@ -63,8 +62,17 @@ func (h *ingressBuild) reliesOnDefault(oldest *entry, c tlsClaim) bool {
 	if id == "" || id == certificateID(c.secret()) || oldest.parsed.Meta.Namespace == c.version.Meta.Namespace {
 		return false
 	}
-	cert, _ := h.lookUp(keyOfCertificate(id)) // a broken Secret is reported where it is served
-	return cert != nil && cert.covers(h.name)
+	return h.defaultCovers(h.name)
+}
+
+func (b *Builder) defaultCovers(name model.HostName) bool {
+	return b.defaultCertificate != nil && b.defaultCertificate.covers(name)
+}
+
+// strictTransport reports whether a host gets Strict-Transport-Security for the sake of the default certificate. Which names the host
+// of any name gets is not known, but clients ignore the header if the certificate is not valid (RFC 6797 section 8.1).
+func (b *Builder) strictTransport(host *model.Host) bool {
+	return host.Certificate == "" && (b.defaultCovers(host.Name) || host.Name == model.AnyHost && b.defaultCertificate != nil)
 }
 
 // refuseForAny notifies those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that
@@ -98,11 +106,12 @@ func (h *ingressBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
 		return tlsClaim{v, section, true}, true
 	}
 	for i := range v.Listener.TLS[:min(len(v.Listener.TLS), maxGuesses)] {
-		c := tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}
-		if c.section.Secret == "" {
-			continue
+		if c := (tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}); h.fits(c) {
+			return c, true
 		}
-		if cert, _ := h.lookUp(c.secret()); cert != nil && cert.covers(h.name) {
+	}
+	for i := range v.Listener.Spare[:min(len(v.Listener.Spare), maxGuesses)] {
+		if c := (tlsClaim{v, &v.Listener.Spare[i], false}); h.fits(c) {
 			return c, true
 		}
 	}
@@ -111,12 +120,21 @@ func (h *ingressBuild) tlsClaimOf(v *version) (tlsClaim, bool) {
 			return tlsClaim{v, &v.Listener.TLS[i], true}, true
 		}
 	}
-	if _, rest, found := strings.Cut(string(h.name), "."); found && !h.name.Wildcard() {
-		if section := v.Listener.TLSNaming(model.HostName("*." + rest)); section != nil {
+	if wildcard, found := wildcardOf(h.name); found {
+		if section := v.Listener.TLSNaming(wildcard); section != nil {
 			return tlsClaim{v, section, false}, true
 		}
 	}
 	return tlsClaim{}, false
+}
+
+// fits reports whether the Secret of a section has a certificate for the host.
+func (h *ingressBuild) fits(c tlsClaim) bool {
+	if c.section.Secret == "" {
+		return false
+	}
+	cert, _ := h.lookUp(c.secret())
+	return cert != nil && cert.covers(h.name)
 }
 
 // certificateOf gives the certificate of a section, or "" for the default one.

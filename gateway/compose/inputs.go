@@ -43,6 +43,7 @@ type inputs struct {
 
 	unsettled      map[*entry]struct{}
 	dirtyHosts     map[model.HostName]struct{}
+	dirtyWildcards map[model.HostName]struct{} // whose TLS may have changed
 	dirtyObjects   map[objectName]struct{}
 	dirtyServices  map[snapshot.Key]struct{}
 	dirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
@@ -265,6 +266,7 @@ func (in *inputs) link(e *entry) {
 		in.indexOf(e)[name] = slices.Insert(list, at, e)
 		in.dirtyHosts[name] = struct{}{}
 		in.linkAliases(e, &e.served.Hosts[i])
+		in.noteLender(e, name)
 	}
 }
 
@@ -285,6 +287,7 @@ func (in *inputs) unlink(e *entry) {
 	for i := range e.served.Hosts {
 		in.unlinkAliases(e, &e.served.Hosts[i])
 		name := e.served.Hosts[i].Name
+		in.noteLender(e, name)
 		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *entry) bool { return other == e })
 		if len(list) == 0 {
 			delete(in.indexOf(e), name)

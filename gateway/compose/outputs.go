@@ -56,7 +56,9 @@ type outputs struct {
 	peerShares      peerShares
 
 	secrets             parsedSecrets[*certificate]
-	certificateUsers    map[snapshot.Key]int // hosts, and the setting of the default certificate
+	certificateUsers    map[snapshot.Key]int      // hosts, and the setting of the default certificate
+	unlistedSecrets     map[snapshot.Key]struct{} // named by hosts, and missing or not of type kubernetes.io/tls
+	defaultCertificate  *certificate              // nil if there is none, or it is the generated one
 	kept                map[snapshot.Key]*model.Certificate
 	certificates        []*model.Certificate
 	certificatesChanged bool
@@ -99,6 +101,7 @@ func newOutputs() outputs {
 		servers:             newTLSServers(),
 		secrets:             parsedSecrets[*certificate]{},
 		certificateUsers:    map[snapshot.Key]int{},
+		unlistedSecrets:     map[snapshot.Key]struct{}{},
 		kept:                map[snapshot.Key]*model.Certificate{},
 		certificatesChanged: true,
 	}
@@ -148,6 +151,8 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		PeerSecrets:    slices.SortedFunc(maps.Keys(b.peerSecretUsers), snapshot.Key.Compare),
 		ConfigMaps:     slices.SortedFunc(maps.Keys(b.hostsOfConfigMap), snapshot.Key.Compare),
 		UnknownRegexes: b.unknownRegexes(),
+
+		CertificateSecrets: b.certificateSecrets(),
 	}
 }
 
@@ -158,6 +163,7 @@ func (b *Builder) use(u unit, out *hostOutput) {
 	}
 	for _, key := range out.secrets {
 		b.hostsOfSecret.add(key, u)
+		mark(b.unlistedSecrets, key, !b.inputs.listsSecret(key))
 	}
 	for _, key := range out.configMaps {
 		b.hostsOfConfigMap.add(key, u)

@@ -3,6 +3,7 @@ package compose
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -27,6 +28,22 @@ func (b *Builder) readSecret(key snapshot.Key) (*certificate, error) {
 	}
 	b.memory.certificates[key] = parsed.value
 	return parsed.value, nil
+}
+
+// listsSecret reports whether a Secret is known to be among those that a source reads unasked.
+func (in *inputs) listsSecret(key snapshot.Key) bool {
+	secret := in.secrets[key]
+	return secret != nil && secret.Type == tlsSecretType
+}
+
+// certificateSecrets is Result.CertificateSecrets.
+func (b *Builder) certificateSecrets() []snapshot.Key {
+	maps.DeleteFunc(b.unlistedSecrets, func(key snapshot.Key, _ struct{}) bool { return b.hostsOfSecret[key] == nil })
+	keys := slices.Collect(maps.Keys(b.unlistedSecrets))
+	if id := b.options.Settings.DefaultCertificate; id != "" && !b.inputs.listsSecret(keyOfCertificate(id)) {
+		keys = append(keys, keyOfCertificate(id))
+	}
+	return sortedUnique(slices.DeleteFunc(keys, func(key snapshot.Key) bool { return b.peerSecretUsers[key] > 0 }), snapshot.Key.Compare)
 }
 
 // checkCertificates collects the certificates that hosts use, and reports which are broken or out of time.

@@ -29,7 +29,7 @@ func Kinds() []Kind {
 	}, {
 		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
 		Selector: "type=kubernetes.io/tls", // keeps others, such as helm's releases, out of memory
-		Why:      "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that annotations name, are asked for; RBAC cannot say so.",
+		Why:      "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, are asked for; RBAC cannot say so.",
 		List:     listOf(always(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
 	}, {
 		Name: "ConfigMap", Version: "v1", Resource: "configmaps", Namespaced: true, Feature: NamedConfigMaps, ByName: true,

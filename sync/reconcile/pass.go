@@ -179,7 +179,8 @@ type asking struct {
 
 // waitForNamed holds a pass back for Secrets and ConfigMaps that are named for the first time.
 func (l *Loop) waitForNamed(r *compose.Result) bool {
-	secrets := l.waitFor(l.cfg.Secrets, &l.asking.secrets, r.PeerSecrets)
+	// Certificates come last: where too many Secrets are named, those that are not issued yet must not crowd out passwords.
+	secrets := l.waitFor(l.cfg.Secrets, &l.asking.secrets, slices.Concat(r.PeerSecrets, r.CertificateSecrets))
 	return l.waitFor(l.cfg.ConfigMaps, &l.asking.configMaps, r.ConfigMaps) || secrets
 }
 
@@ -188,6 +189,7 @@ func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
 		return false
 	}
 	known := source.Want(wanted)
+	wanted = slices.SortedFunc(slices.Values(wanted), snapshot.Key.Compare)
 	isGiven := func(key snapshot.Key) bool {
 		_, given := slices.BinarySearchFunc(a.given, key, snapshot.Key.Compare)
 		return given

@@ -64,7 +64,7 @@ func breakSecret(s *snapshot.Secret, fault, seed string, leafDER, caDER []byte) 
 	switch fault {
 	case "":
 	case "type":
-		s.Type = "Opaque"
+		s.Type = "kubernetes.io/ssh-auth"
 	case "no-key":
 		delete(s.Data, "tls.key")
 	case "other-key":

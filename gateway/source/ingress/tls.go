@@ -22,13 +22,14 @@ func (in *parser) readTLS() {
 				in.note(in.Warning(field, problem.InvalidHost, err.Error()+"; the entry is ignored"))
 			case !in.servesCovered(name):
 				in.note(in.Warning(field, problem.TLSHostUnused, fmt.Sprintf(
-					"no rule of this Ingress is for host %q, so its TLS is not used; add a rule or remove the host", h)))
+					"no rule of this Ingress is for host %q; add a rule or remove the host", h)))
 			default:
 				section.Hosts = append(section.Hosts, name)
 			}
 		}
 		// An entry whose hosts are all unusable must not turn into one for every host.
 		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
+			in.Listener.Spare = append(in.Listener.Spare, section)
 			continue
 		}
 		sections = append(sections, section)

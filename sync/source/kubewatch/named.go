@@ -34,7 +34,7 @@ func keeps(key string, value []byte) bool {
 }
 
 // Want sets the Secrets to read besides those of type kubernetes.io/tls, such as generic ones for proxy-ssl-secret. Those of type Opaque are
-// watched one by one, up to maxNamed, of which each namespace gets a fair share in order of name. It reports whether each has been read or
+// watched one by one, up to maxNamed, of which each namespace gets a fair share in the order of the list. It reports whether each has been read or
 // found missing; Changed signals when that becomes true.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
