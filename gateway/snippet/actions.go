@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/redact"
 )
 
-const movedPermanently, found, firstError = 301, 302, 400
+const movedPermanently, found, firstError, notFound = 301, 302, 400, 404
 
 var absoluteURL = regexp.MustCompile(`^(https?://|\$scheme)`)
 
@@ -73,6 +73,29 @@ func (b block) answer(d directive) (err error) {
 	}
 	b.act(a)
 	return nil
+}
+
+const singlePage = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
+
+// tryFiles finds no file, as in ingress-nginx, so that only its last argument counts. block.location applies it.
+func (b block) tryFiles(d directive) error {
+	if b.level != inLocation || statusWithoutFiles(d) == 0 {
+		return errors.New(`the gateway has no files; for a single-page application write "` + singlePage + `"`)
+	}
+	b.summarize("answer %d, because there are no files", statusWithoutFiles(d))
+	return nil
+}
+
+// statusWithoutFiles returns the error that a try_files ends in, and 0 for any other directive.
+func statusWithoutFiles(d directive) int {
+	if d.Name != "try_files" || len(d.Args) == 0 {
+		return 0
+	}
+	text, isStatus := strings.CutPrefix(d.Args[len(d.Args)-1], "=")
+	if status, _ := parseStatus(text); isStatus && status >= firstError {
+		return status
+	}
+	return 0
 }
 
 func withoutQuery(target string) string {

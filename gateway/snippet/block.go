@@ -61,7 +61,16 @@ func (b block) fail(d directive, err error) {
 		err = fmt.Errorf("line %d: %s: %w", d.Line, mention(d, known), err)
 	}
 	shared := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
-	b.failures = append(b.failures, failure{b.src, err, shared})
+	dispensable := errors.As(err, new(harmless)) && (b.src.global || b.standsAlone(d))
+	b.failures = append(b.failures, failure{b.src, err, shared, dispensable})
+}
+
+// standsAlone reports whether no other directive is lost with this one, as it would be in a block or after a missing semicolon.
+func (b block) standsAlone(d directive) bool {
+	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
+		_, known := b.kinds[arg]
+		return known || guardName.MatchString(arg)
+	})
 }
 
 func (b block) translate(d directive) error {
@@ -116,10 +125,17 @@ func (b block) location(d directive) error {
 	// A location whose content cannot be translated is served as if it did not exist.
 	lost := slices.ContainsFunc(b.failures[failed:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
 	l.Proxies = l.Match != "@" && !answersAll(d.Block) && (lost || slices.ContainsFunc(d.Block, expectsBackend))
+	for _, one := range d.Block {
+		status := statusWithoutFiles(one)
+		l.Proxies = l.Proxies && status == 0
+		if status != 0 && (status != notFound || l.Match == "@") { // a location without a backend answers 404, after its lists of addresses
+			inner.act(model.Action{Verb: model.DoAnswer, Status: status})
+		}
+	}
 	b.scope.Locations = append(b.scope.Locations, l)
 	switch {
 	case b.outside(l):
-		return remark("it lies outside the paths of this Ingress, and a snippet affects only those; add the path, or move the location to the Ingress that has it")
+		return remark("it lies outside the paths of this Ingress, and a snippet affects only those, or for the oldest Ingress of a host also what no rule matches; add the path, or move the location to the Ingress that has it")
 	case l.Proxies && !lost && !slices.ContainsFunc(d.Block, named("proxy_pass")):
 		return remark(`the backend gets the requests that it admits, while ingress-nginx answers 404; add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// harmless is the error of a directive whose loss cannot change who is admitted. In a global snippet it closes nothing.
+// harmless is the error of a directive whose loss cannot change who is admitted. It closes nothing.
 type harmless string
 
 func (h harmless) Error() string { return string(h) }
@@ -23,6 +23,8 @@ type failure struct {
 	err error
 	// shared is set if other snippets may depend on the directive: it sets variables or the path.
 	shared bool
+	// dispensable is set if nobody is admitted for lack of it.
+	dispensable bool
 }
 
 const (
@@ -40,7 +42,7 @@ func (x *translation) report() {
 			f.Remark = true
 		case s.typed:
 			f.Invalid, f.Closes = true, s.restricts
-		case (!s.global || !errors.As(failed.err, new(harmless))) && (s.restricts || failed.shared && x.Rules.Restricts):
+		case !failed.dispensable && (s.restricts || failed.shared && x.Rules.Restricts):
 			f.Closes, f.Message = true, f.Message+closed
 		default:
 			f.Message += servedWithout
