@@ -39,7 +39,9 @@ type Claim struct {
 	// Hosts are sorted and hold each key once. Either all of them have a listener, or none.
 	Hosts []Host
 	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
-	Root    *Path
+	Root *Path
+	// Rest are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
+	Rest    *Filters
 	Streams []Stream
 	// Addresses is nil for a claim that needs none of its own.
 	Addresses *Addresses

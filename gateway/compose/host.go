@@ -175,6 +175,9 @@ func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 		seen[last] = struct{}{}
 		all = append(all, last)
 	}
+	if h.Rest != nil && h.Rest.Profile != standard && !slices.Contains(all, h.Rest.Profile) {
+		all = append(all, h.Rest.Profile)
+	}
 	return all
 }
 

@@ -110,6 +110,7 @@ func (h *ingressBuild) build() hostOutput {
 		host.Passthrough, h.problems = true, slices.Delete(h.problems, beforeCertificate, afterCertificate)
 	}
 	h.shareHost(host, candidates)
+	host.Rest = h.restOf(host, candidates)
 	out := h.output(host)
 	out.server, out.passthrough, out.lost = h.handshake.wish, passed, h.lostPaths(candidates)
 	out.protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != h.commonChecks })

@@ -83,6 +83,9 @@ func hostSize(v *version, host *claim.Host) stateSize {
 	if host.Fallback != nil {
 		size.served += int64(host.Fallback.Filters.Bytes)
 	}
+	if v.Rest != nil && answeringFilters(v.Rest.List) != nil {
+		size.served += int64(v.Rest.Bytes)
+	}
 	if v.Root != nil {
 		size.served += int64(perRoute + v.Root.Filters.Bytes)
 	}

@@ -28,6 +28,10 @@ func describeHost(f fields, o References) []Part {
 			h.add(Part{Name: "path regex " + pattern, Settings: filter.Settings{}.Add("goes before prefixes shorter than", at(under, i), ""), Ordered: true}, n)
 		}
 	}
+	if rest := read[fields](f, fieldRest); rest != nil {
+		settings := slices.DeleteFunc(describeRoute(rest, o), func(s filter.Setting) bool { return s.Name == "backend" })
+		h.parts = append(h.parts, Part{Name: "other paths", Settings: settings})
+	}
 	return h.parts
 }
 

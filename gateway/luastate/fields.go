@@ -13,6 +13,7 @@ const (
 	fieldUnder   = "under"
 	fieldRegex   = "regex"
 	fieldRoutes  = "routes"
+	fieldRest    = "rest"
 
 	// Of a route.
 	fieldBackends    = "backends"

@@ -35,7 +35,7 @@ func markOf(pointer string) mark {
 
 var bodyMarks = marks{ //nolint:gochecknoglobals // never changed, and needed for every body
 	"host": object("name", marks{
-		"regex": harmless, "elder": object("under", nil), "pages": pageNames, "routes": routeMark(),
+		"regex": harmless, "elder": object("under", nil), "pages": pageNames, "routes": routeMark(), "rest": routeMark(),
 		"rules": matchMark("regex", nil),
 	}),
 	"upstream": object("algorithm peers draining down", marks{"hash": hashParts, "cookie": object("name path domain sameSite mark", marks{"key": randomKey})}),

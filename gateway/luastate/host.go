@@ -19,7 +19,7 @@ const (
 // hostBody writes what the router needs of one host:
 //
 //	{"name", "exact": {path: n}, "prefix": {path: n}, "lengths": [longest prefix first],
-//	 "regex": [[pattern, n, literal, joins]], "routes": [route], "hsts": true, "passthrough": true}
+//	 "regex": [[pattern, n, literal, joins]], "routes": [route], "rest": route, "hsts": true, "passthrough": true}
 //
 // Routes that are the same, as those of one Ingress to one Service mostly are, stand there once. literal is how many bytes of the pattern
 // write the text that it begins with (model.LiteralStart), and joins 1 for one of model.Joins: what is 0 at the end is left out. n counts routes from 1, as Lua does. Prefixes stand without their trailing slash, so that "/" is "".
@@ -65,6 +65,9 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 		}
 		if len(regexes) > 0 {
 			j.field(fieldRegex).array(len(regexes), func(i int) { encodeRegex(&j, regexes[i]) })
+		}
+		if h.Rest != nil {
+			encodeRoute(j.field(fieldRest), h.Rest, names)
 		}
 		j.field(fieldRoutes)
 		j.buf = append(append(append(j.buf, '['), routes.buf...), ']')

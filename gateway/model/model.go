@@ -146,6 +146,9 @@ type Host struct {
 	// Routes are in matching order: the first that matches wins. Exact before longer prefix before
 	// shorter; regexes in ingress-nginx's order (longer pattern first). On a Gateway's listener: by the precedence of Gateway API.
 	Routes []*Route
+	// Rest gets the requests that no route matches, and may be nil. It has no match and no backend: what it does not redirect or
+	// answer gets 404.
+	Rest *Route `json:",omitempty"`
 }
 
 // PathType says how PathMatch.Value is compared with the normalised request path.

@@ -99,6 +99,11 @@ func dumpHost(w io.Writer, h *model.Host) {
 	for _, r := range h.Routes {
 		dumpRoute(w, r)
 	}
+	if h.Rest != nil {
+		rest := *h.Rest
+		rest.Match.Path.Type = "rest"
+		dumpRoute(w, &rest)
+	}
 }
 
 func dumpRoute(w io.Writer, r *model.Route) {

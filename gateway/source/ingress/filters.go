@@ -29,6 +29,7 @@ func (in *parser) readFilters() {
 	in.Listener.Passthrough, in.Listener.Ciphers = v.Passthrough, v.Ciphers
 	in.forFilters().Read(all.Kinds())
 	in.addSnippets()
+	in.Rest = in.filters
 }
 
 func (in *parser) forFilters() *filter.Ingress {

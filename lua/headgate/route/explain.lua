@@ -6,11 +6,13 @@ local find, pairs, ipairs = string.find, pairs, ipairs
 local _M = {}
 
 --- The rule of a host that leads to a route.
--- @treturn string|nil type: "exact", "prefix" or "regex"
+-- @treturn string|nil type: "exact", "prefix", "regex" or "rest"
 -- @treturn string|nil path, as it stands in the host; prefixes without their trailing slash
 local function rule(host, route)
     if route.rule then
         return route.rule.type, route.rule.path
+    elseif route.rest then
+        return "rest", ""
     end
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
@@ -74,6 +76,13 @@ function _M.watch(o)
         seen.route = route and describe(host, route)
         o.publish(seen)
         return route, captures, err
+    end
+
+    function router.rest(_, host)
+        local route = o.router:rest(host)
+        seen.route = route and describe(host, route)
+        o.publish(seen)
+        return route
     end
 
     function router.closing(_, route, path)

@@ -138,7 +138,7 @@ function _M.new(o)
     --- Answer if the route is closed, refuses this client, or redirects.
     local function answered(route, captures, path, stamp)
         if route.unavailable == true then
-            answer(route.invalid and 500 or 503)
+            answer(route.rest and 404 or route.invalid and 500 or 503)
             return true
         end
         if route.clients then
@@ -415,7 +415,10 @@ function _M.new(o)
             if err then
                 o.report:failed("host/" .. (host.id or host.name), "regex: " .. err)
             end
-            return answer(err and 503 or 404)
+            route = not err and router:rest(host)
+            if not route then
+                return answer(err and 503 or 404)
+            end
         end
         -- A peer that does not resolve dot segments would serve "/admin/../open" without the rule
         -- for "/admin".

@@ -154,11 +154,16 @@ local function renumber(decoded, places)
 end
 
 --- The indexes that lead from paths to the positions of routes. hsts takes no extra memory here.
-local function paths_of(decoded)
+-- @tparam function build makes the route for the rest of the host
+local function paths_of(decoded, build)
+    local rest = decoded.rest and build(decoded.name, decoded.rest)
+    if rest then
+        rest.rest = true
+    end
     return {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
         regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
-        index = regexes.index(decoded.regex), passthrough = decoded.passthrough,
+        index = regexes.index(decoded.regex), passthrough = decoded.passthrough, rest = rest,
     }
 end
 
@@ -170,10 +175,12 @@ local MOST_SHARED = 32
 --- Make a key for the paths of a host. It holds each path with its length, so it is unique.
 -- @treturn string|nil nil: they are not to be shared
 local function name_of(decoded)
-    if decoded.regex or decoded.passthrough then
+    local rest = decoded.rest or NONE
+    if decoded.regex or decoded.passthrough or rest.stepped then
         return nil
     end
-    local parts = {}
+    local parts, to = {}, rest.redirect
+    parts[1] = to and "R" .. to.status .. (to.keepSlash and "/" or "") .. (to.withPort and ":" or "")
     for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
         for path, place in pairs(paths) do
             parts[#parts + 1] = kind .. place .. ":" .. #path .. ":" .. path
@@ -188,7 +195,7 @@ end
 
 local function shared_paths(decoded)
     local name = name_of(decoded)
-    local paths = name and known_paths[name] or paths_of(decoded)
+    local paths = name and known_paths[name] or paths_of(decoded, _M.build_route)
     if name then
         known_paths[name] = paths
     end
@@ -217,7 +224,7 @@ function _M.build_whole_host(decoded)
         return #decoded
     end })
     renumber(decoded, places)
-    decoded.paths = paths_of(decoded)
+    decoded.paths = paths_of(decoded, _M.build_whole_route)
     return decoded
 end
 
@@ -418,6 +425,12 @@ function _M:match(host, path)
     if paths.regex then
         return match_regex(self, host, path)
     end
+end
+
+--- Find the route for what match() finds none for. It has no backend.
+-- @treturn table|nil
+function _M.rest(_, host)
+    return host.paths.rest
 end
 
 --- Find the rule for a path, without choosing among its backends.

@@ -136,7 +136,7 @@ func everything(certificate []byte) *model.Model {
 		Hosts: []*model.Host{
 			{Name: "a.test", TLS: true, HSTS: true, Passthrough: true, Certificate: "shop/tls", Routes: []*model.Route{
 				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken, stepped,
-			}},
+			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}},
 		},
 		Upstreams: []*model.Upstream{
 			{

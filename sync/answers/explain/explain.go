@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -107,9 +108,12 @@ type Host struct {
 	TLS  bool   `json:"tls"`
 }
 
+// restOfHost is the Match.Type of a request that no rule matches, and that the annotations of the oldest Ingress of its host answer.
+const restOfHost = "rest"
+
 // Match is the rule that the path meets.
 type Match struct {
-	Type string `json:"type"` // "exact", "prefix", "regex"
+	Type string `json:"type"` // "exact", "prefix", "regex", or "rest" for what no rule matches
 	Path string `json:"path"`
 	// When are the conditions on method, headers and query.
 	When string `json:"when,omitempty"`
@@ -308,6 +312,9 @@ func (e *explainer) route() {
 		if h := e.modelHost(); h != nil {
 			e.Host.TLS = h.TLS || e.Gateway != nil && e.asked.scheme == model.HTTPS
 		}
+	}
+	if r.Route != nil && r.Route.Type == restOfHost && e.seen.Status == http.StatusNotFound {
+		r.Route = nil // it has had no answer either
 	}
 	v := r.Route
 	if v == nil {

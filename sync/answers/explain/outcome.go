@@ -191,6 +191,9 @@ func (e *explainer) noEndpoints() {
 }
 
 func (m Match) String() string {
+	if m.Type == restOfHost {
+		return "none; the oldest Ingress of the host answers"
+	}
 	if m.Type == string(model.PathRegex) {
 		m.Type = "regular expression"
 	}

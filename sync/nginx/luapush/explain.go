@@ -91,7 +91,7 @@ type RouterView struct {
 
 // RouteView is a route as the router has it.
 type RouteView struct {
-	// Type and Path are the rule: "exact", "prefix" or "regex".
+	// Type and Path are the rule: "exact", "prefix" or "regex". Type is "rest" for model.Host.Rest.
 	Type, Path string
 	// When are its other conditions, as model.Conditions prints them.
 	When string

@@ -22,7 +22,7 @@ local text = require "headgate.pdk.text"
 local _M = { skippable = skippable }
 
 local NONE = {}
-local UNAVAILABLE = 503
+local NOT_FOUND, UNAVAILABLE = 404, 503
 
 --- The state of a request, with the variables of auth_request_set once auth-url has answered.
 local function state_of(conf, r)
@@ -90,7 +90,7 @@ function _M.new(pdk)
     function hooks.choose(conf, r)
         if conf.noBackend then
             r:note("no rule answers the request, and the path has no backend")
-            return r:answer(UNAVAILABLE)
+            return r:answer(r.route.rest and NOT_FOUND or UNAVAILABLE)
         end
     end
 
