@@ -66,7 +66,7 @@ function _M.watch(o)
             seen.refusal = listener
         end
         o.publish(seen)
-        return host, broken, refusal
+        return host, broken, refusal, listener
     end
 
     function router.match(_, host, path)

@@ -5,6 +5,7 @@ local admits = require("headgate.http.address_list").admits
 local forwarded_host = require "headgate.http.forwarded_host"
 local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
+local health = require "headgate.route.health"
 local is_plain_name = require("headgate.route.protection.readings").is_plain_name
 local pool_for = require("headgate.upstream.balancer").pool
 local previous_load = require "headgate.route.previous_load"
@@ -71,6 +72,7 @@ function _M.new(o)
     local distrust, body_length, bodies = o.distrust, o.body, o.bodies
     local trace, read_path, loose = o.trace, o.path, o.loose
     local send_redirect = redirect.sender(o)
+    local answered_health = health.new(o)
     local serve
 
     local function set_uri(path)
@@ -381,7 +383,7 @@ function _M.new(o)
         if header ~= name or name == "" then
             name_host(name, header)
         end
-        local host, broken, refusal = router:host(name, stamp)
+        local host, broken, refusal, listener = router:host(name, stamp)
         if not host then
             if trace then
                 trace(nil)
@@ -392,7 +394,14 @@ function _M.new(o)
                 return answer(refusal)
             end
             -- Before the first push, no host is known. That push may have come since the lookup.
-            return answer((broken or stamp == 0 or state:committed() == 0) and 503 or 404)
+            if broken or stamp == 0 or state:committed() == 0 then
+                return answer(503)
+            elseif listener or not answered_health() then
+                return answer(404)
+            end
+            return
+        elseif host.name == "" and not listener and answered_health(host) then
+            return
         end
         if misdirected and host.paths.passthrough and misdirected(get, name) then
             return answer(421)

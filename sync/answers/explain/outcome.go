@@ -25,6 +25,8 @@ func (e *explainer) outcome() {
 	switch r := e.seen.Router; {
 	case r == nil:
 		e.refused()
+	case r.Route == nil && e.Status == http.StatusOK:
+		e.Outcome, e.Hints = Answer, append(e.Hints, r.Notes...)
 	case r.Host == nil && len(r.Notes) > 0:
 		e.answeredByStep(r.Notes[0])
 	case r.Refusal != "":
