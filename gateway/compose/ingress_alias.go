@@ -156,8 +156,7 @@ func (h *ingressBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput 
 	own := h.newIngressBuild(a.Name, nil)
 	own.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *entry) bool { return e.served.Meta.Namespace != namespace })
 	if certificate, _ := own.chooseCertificate(); certificate != "" {
-		out.host.Certificate, out.host.TLS = certificate, true
-		out.host.HSTS = out.host.HSTS || a.Redirect
+		out.host.Certificate, out.host.TLS, out.host.HSTS = certificate, true, true
 	}
 	h.problems = append(h.problems, own.problems...)
 	out.secrets = sortedUnique(append(own.seenSecrets, out.secrets...), snapshot.Key.Compare)

@@ -104,8 +104,11 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		w.classless = pick(t, "classless", nil, &snapshot.Classless{}, &snapshot.Classless{All: true},
 			&snapshot.Classless{Served: []snapshot.Key{{Namespace: "m", Name: "i"}, {Namespace: "n", Name: "i"}, {Namespace: "n", Name: "j"}}})
 	case "answer":
-		key := snapshot.Key{Name: pick(t, "name", "up.example", "down.example")}
+		key := snapshot.Key{Name: pick(t, "name", "up.example", "down.example", "u.n.svc.example")}
 		change(w.answers, key, remove, func() *snapshot.Resolution {
+			if pick(t, "unknown", false, true) {
+				return &snapshot.Resolution{Name: key.Name, Err: "no such host", Unknown: true}
+			}
 			return &snapshot.Resolution{
 				Name:      key.Name,
 				Addresses: []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(rapid.IntRange(1, 3).Draw(t, "address"))})},
@@ -216,7 +219,8 @@ func someService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 	}
 	s.ClientIP = pick(t, "clientIP", 0, 0, 3*time.Hour)
 	if s.Type == snapshot.ServiceExternalName {
-		s.ExternalName = pick(t, "externalName", "up.example", "Down.Example.", "bad_name", "192.0.2.9", "127.0.0.1")
+		s.ExternalName = pick(t, "externalName", "up.example", "Down.Example.", "bad_name", "192.0.2.9", "127.0.0.1",
+			"s.n.svc", "t.m.svc.cluster.local", "u.n.svc.example")
 	}
 	return s
 }

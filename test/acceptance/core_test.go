@@ -47,6 +47,12 @@ func core() map[string]func(*testing.T, *gateway) {
 		"the host table of the Kubernetes documentation":           kubernetesHostTable,
 		"several slices, dual conditions":                          sliceSemantics,
 		"a Secret that breaks keeps its last good certificate":     secretBreaks,
+		"names of the cluster":                                     clusterNames,
+		"certificates that no entry names for the host":            borrowedCertificates,
+		"a backend names the targetPort":                           targetPort,
+		"the rest of a host follows its oldest Ingress":            restOfHost,
+		"try_files and charset close no snippet":                   harmlessBesideBan,
+		"unknown hosts answer healthz":                             healthOfUnknownHosts,
 	}
 }
 

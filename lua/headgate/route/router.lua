@@ -180,7 +180,9 @@ local function name_of(decoded)
         return nil
     end
     local parts, to = {}, rest.redirect
-    parts[1] = to and "R" .. to.status .. (to.keepSlash and "/" or "") .. (to.withPort and ":" or "")
+    if to then
+        parts[1] = "R" .. to.status .. (to.keepSlash and "/" or "") .. (to.withPort and ":" or "")
+    end
     for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
         for path, place in pairs(paths) do
             parts[#parts + 1] = kind .. place .. ":" .. #path .. ":" .. path

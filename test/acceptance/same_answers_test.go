@@ -1,0 +1,137 @@
+package acceptance
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// The cases of this file are objects that work with ingress-nginx, and its answers.
+
+func clusterNames(_ *testing.T, g *gateway) {
+	alias := func(name, to string) string {
+		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: ExternalName, externalName: %s, ports: [{port: 80}]}}", name, to)
+	}
+	g.apply(join(g.service("echo"), product.Service{Name: "two", Namespace: "u"}.At(g.echo("two").address),
+		alias("across", "two.u.svc.cluster.local"), alias("domain", "two.u.svc.k8s.example.test"),
+		ingress("across", "across.test", "/", "Prefix", "across"), ingress("domain", "domain.test", "/", "Prefix", "domain"),
+		ingress("auth", "auth.test", "/", "Prefix", "echo", annotations("auth-url", "http://across.default.svc.cluster.local/")),
+		ingress("auth-domain", "auth-domain.test", "/", "Prefix", "echo", annotations("auth-url", "http://two.u.svc.k8s.example.test/"))))
+	g.wants("http://across.test/", "200 two")
+	g.explainSays("http://across.test/", g.echo("two").address)
+	g.wants("http://auth.test/", "200 echo")
+	for host, want := range map[string]string{"domain.test": "two", "auth-domain.test": "echo"} {
+		g.await(host+" is served once DNS has denied the name", func() bool { return g.ask(request{url: "http://" + host}).echoed.Name == want })
+	}
+
+	g.apply(join(g.service("echo"), alias("alias", "echo.default.svc.cluster.local"), g.edgeGateway(),
+		"{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, "+
+			"spec: {parentRefs: [{name: edge}], hostnames: [route.test], rules: [{backendRefs: [{name: alias, port: 80}]}]}}"))
+	g.wants("http://route.test/", "200 echo")
+	g.wants("http://stranger.test/healthz", "404") // the listener has every name
+}
+
+func borrowedCertificates(t *testing.T, g *gateway) {
+	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").address),
+		strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1),
+		tlsSecret(t, "wild", "wild", "*.example.test", "*.www.example.test"),
+		ingress("opaque", "opaque.test", "/", "Prefix", "echo", tlsSection("opaque", "opaque.test")),
+		ingress("shop", "shop.example.test", "/", "Prefix", "echo", tlsSection("wild", "example.test")),
+		ingress("wildcard", "*.www.example.test", "/", "Prefix", "echo", tlsSection("wild", "*.www.example.test")),
+		ingress("b", "b.www.example.test", "/", "Prefix", "echo"),
+		ingress("c", "c.www.example.test", "/", "Prefix", "echo", "namespace: u")))
+	for host, want := range map[string]string{"opaque.test": "opaque", "shop.example.test": "wild", "b.www.example.test": "wild"} {
+		g.wants("http://"+host+"/", "308")
+		if a := g.wants("https://"+host+"/", "200 echo"); a.leaf != want || a.header.Get("Strict-Transport-Security") == "" {
+			t.Errorf("%s shows the certificate %q, want %q with HSTS: %v", host, a.leaf, want, a.header)
+		}
+		g.explainSays("https://"+host+"/", `"default/`+want+`"`)
+	}
+	g.wants("http://c.www.example.test/", "200 echo")
+	if a := g.wants("https://c.www.example.test/", "200 echo"); a.leaf != "headgate default certificate" {
+		t.Errorf("a host of another namespace shows the certificate %q", a.leaf)
+	}
+}
+
+func TestHSTSWithTheDefaultCertificate(t *testing.T) {
+	t.Parallel()
+	g := start(t, "defaultCertificate: default/fallback\nhsts: {enabled: true}\n")
+	g.apply(join(g.service("echo"), tlsSecret(t, "fallback", "fallback", "*.example.test"),
+		ingress("app", "app.example.test", "/", "Prefix", "echo", annotations("force-ssl-redirect", "true")),
+		ingress("other", "other.test", "/", "Prefix", "echo")))
+	for host, want := range map[string]string{"app.example.test": "max-age=31536000; includeSubDomains", "other.test": ""} {
+		if got := g.wants("https://"+host+"/", "200 echo").header.Get("Strict-Transport-Security"); got != want {
+			t.Errorf("%s: Strict-Transport-Security is %q, want %q", host, got, want)
+		}
+	}
+}
+
+func targetPort(_ *testing.T, g *gateway) {
+	g.apply(join(product.Service{Name: "echo", Port: 8000, PortFields: "targetPort: 80"}.At(g.echo("echo").address),
+		ingress("port", "port.test", "/", "Prefix", "echo")))
+	g.wants("http://port.test/", "200 echo")
+	g.explainSays("http://port.test/", "default/echo/8000")
+}
+
+func restOfHost(t *testing.T, g *gateway) {
+	app := func(name string, more ...string) string {
+		return ingress(name, name+".test", "/app", "Prefix", "echo", more...)
+	}
+	g.apply(join(g.service("echo"), app("plain"), app("tls", tlsSection("", "tls.test")),
+		app("root", annotations("configuration-snippet", "rewrite ^/$ /app/ redirect;")),
+		app("moved", annotations("permanent-redirect", "https://new.test/")),
+		app("force", annotations("force-ssl-redirect", "true")),
+		app("old", annotations("server-snippet", "rewrite ^/old/(.*) /app/$1 last;")),
+		app("closed", annotations("server-snippet", "rewrite ^/old/(.*) /app/$1 last;", "allowlist-source-range", "192.0.2.0/24"))))
+	for url, want := range map[string]string{
+		"http://root.test/": "302 http://root.test/app/", "http://moved.test/x": "301 https://new.test/",
+		"http://tls.test/x": "308 https://tls.test", "http://force.test/x": "308 https://force.test",
+	} {
+		status, location, _ := strings.Cut(want, " ")
+		if got := g.wants(url, status).header.Get("Location"); !strings.HasPrefix(got, location) {
+			t.Errorf("%s leads to %q, want %s", url, got, location)
+		}
+		g.mentions(g.Output("explain", url), location, "the oldest Ingress of the host answers")
+	}
+	for _, url := range []string{"http://plain.test/", "http://root.test/x", "https://tls.test/x"} {
+		g.wants(url, "404")
+		g.explainSays(url, "PathNotFound")
+	}
+	if a := g.wants("http://old.test/old/x", "200 echo"); a.echoed.URI != "/app/x" {
+		t.Errorf("the backend got %s", a.echoed.URI)
+	}
+	g.wants("http://closed.test/old/x", "403")
+}
+
+func harmlessBesideBan(_ *testing.T, g *gateway) {
+	g.apply(join(g.service("echo"), ingress("cloud", "cloud.test", "/", "Prefix", "echo", annotations("server-snippet", `
+		large_client_header_buffers 4 32k; charset utf-8;
+		location = /.well-known/pki-validation { try_files $uri =404; }
+		location ^~ /known { location /known/acme { try_files $uri $uri/ =404; } return 301 /index.php; }
+		location /gone { try_files $uri =410; }
+		location /config/ { return 404; }`))))
+	for path, want := range map[string]string{
+		"/": "200 echo", "/config/a": "404", "/.well-known/pki-validation": "404", "/known/acme/a": "404", "/known/dav": "301", "/gone": "410",
+	} {
+		g.wants("http://cloud.test"+path, want)
+	}
+	g.explainSays("http://cloud.test/.well-known/pki-validation", "because there are no files")
+}
+
+func healthOfUnknownHosts(_ *testing.T, g *gateway) {
+	named := join(g.service("echo"), ingress("all", "all.test", "/", "Prefix", "echo"), ingress("app", "app.test", "/app", "Prefix", "echo"))
+	g.apply(named)
+	g.wants("http://"+g.HTTP+"/healthz", "200")
+	g.wants("https://stranger.test/healthz?probe=1", "200")
+	g.mentions(g.Output("explain", "http://stranger.test/healthz"), "200", "the gateway itself answers /healthz")
+	g.wants("http://stranger.test/healthzone", "404")
+	g.wants("http://all.test/healthz", "200 echo")
+	g.wants("http://app.test/healthz", "404")
+	g.apply(join(named, ingress("any", "", "/", "Prefix", "echo")))
+	g.wants("http://stranger.test/healthz", "200")
+	g.wants("http://stranger.test/health", "200 echo")
+	g.apply(join(named, ingress("any", "", "/healthz", "Prefix", "echo")))
+	g.wants("http://stranger.test/healthz", "200 echo")
+}
