@@ -314,6 +314,7 @@ func requireEqual(t *rapid.T, got, want *Result) {
 			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
 			"checks": slices.Concat(r.Checks), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
 			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
+			"certificate secrets": slices.Concat(r.CertificateSecrets),
 		}
 	}
 	if want := routesProfiles(got.Model); !slices.Equal(got.Model.Profiles, want) {
@@ -331,7 +332,11 @@ func requireEqual(t *rapid.T, got, want *Result) {
 func routesProfiles(m *model.Model) []model.Profile {
 	used := map[string]model.Profile{}
 	for _, h := range m.Hosts {
-		for _, r := range h.Routes {
+		routes := h.Routes
+		if h.Rest != nil {
+			routes = append(slices.Clip(routes), h.Rest)
+		}
+		for _, r := range routes {
 			if r.Profile != m.Settings.DefaultProfile {
 				used[r.Profile.Name()] = r.Profile
 			}

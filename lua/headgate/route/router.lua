@@ -156,15 +156,16 @@ end
 --- The indexes that lead from paths to the positions of routes. hsts takes no extra memory here.
 -- @tparam function build makes the route for the rest of the host
 local function paths_of(decoded, build)
-    local rest = decoded.rest and build(decoded.name, decoded.rest)
-    if rest then
-        rest.rest = true
-    end
-    return {
+    local paths = {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
         regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
-        index = regexes.index(decoded.regex), passthrough = decoded.passthrough, rest = rest,
+        index = regexes.index(decoded.regex), passthrough = decoded.passthrough,
     }
+    if decoded.rest then -- a ninth field above would double the table of every host
+        paths.rest = build(decoded.name, decoded.rest)
+        paths.rest.rest = true
+    end
+    return paths
 end
 
 -- Indexes that hosts share: most have only "/", or come from one template.

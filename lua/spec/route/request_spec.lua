@@ -36,6 +36,7 @@ local function run(o)
         router = {
             host = function(_, name) out.host = name return o.host, o.broken end,
             match = function() return o.route, o.captures, o.err end,
+            rest = function() return o.rest end,
         },
         upstreams = o.upstreams or { get = function() return o.upstream end },
         settings = { get = function() return o.settings end },
@@ -192,8 +193,10 @@ describe("request", function()
     end)
 
     it("answers 404 and 503", function()
-        local var = { host = "h", http_host = "h" }
+        local var = { host = "h", http_host = "h", uri = "/" }
         assert.equal(404, run({ var = var }).status)
+        local rest = { unavailable = true, rest = true }
+        assert.equal(404, run({ var = var, host = HOST, rest = rest }).status)
         assert.equal(503, run({ var = var, broken = true }).status)
         assert.equal(404, run({ var = var, host = HOST }).status)
         assert.equal(503, run({ var = var, host = HOST, err = "limit" }).status)
