@@ -264,11 +264,8 @@ func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol strin
 	if why == "" {
 		return port, ""
 	}
-	for _, p := range service.Ports {
-		named := b.PortNumber != 0 && p.TargetNumber == b.PortNumber || b.PortName != "" && p.TargetName == b.PortName
-		if named && p.Protocol == protocol && p.Number != 0 {
-			return p.Number, ""
-		}
+	if p := service.PortWithTarget(b.PortNumber, b.PortName, protocol); p != nil {
+		return p.Number, ""
 	}
 	return 0, why
 }

@@ -180,6 +180,16 @@ type Service struct {
 	Foreign map[string]string `json:",omitempty"`
 }
 
+// PortWithTarget returns the first port whose targetPort has the number or the name, or nil.
+func (s *Service) PortWithTarget(number uint16, name, protocol string) *ServicePort {
+	for i, p := range s.Ports {
+		if p.Protocol == protocol && p.Number != 0 && (number != 0 && p.TargetNumber == number || name != "" && p.TargetName == name) {
+			return &s.Ports[i]
+		}
+	}
+	return nil
+}
+
 // Family is an IP address family.
 type Family string
 

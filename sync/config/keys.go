@@ -70,7 +70,7 @@ func generalKeys() []Key {
 		{"sslRedirect", "true or false", "Redirect http to https (308) for hosts with TLS. An annotation can change it for an Ingress.", "", ByReload},
 		{"noTLSRedirectLocations", "list of path prefixes", "Paths that are never redirected to https.", "", ByReload},
 		{"guardLoosePaths", "true or false", "Answer 400 where a path would meet a further check if letter case and a trailing slash did not count: /ADMIN beside a protected /admin. Turn it on for backends that route so, such as Express and ASP.NET. A more specific rule that matches the slash still gets it.", "", ByReload},
-		{"hsts.enabled", "true or false", "Send Strict-Transport-Security on https answers of hosts with TLS.", "", ByReload},
+		{"hsts.enabled", "true or false", "Send Strict-Transport-Security on https answers of hosts with TLS, or with a valid defaultCertificate.", "", ByReload},
 		{"hsts.maxAge", "0s–315360000s, whole seconds", "max-age of the header.", "", ByReload},
 		{"hsts.includeSubdomains", "true or false", "Add includeSubDomains to the header.", "", ByReload},
 		{"hsts.preload", "true or false", "Add preload to the header.", "", ByReload},

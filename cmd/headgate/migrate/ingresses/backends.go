@@ -37,6 +37,9 @@ func (t *translation) port(p path) snapshot.ServicePort {
 				return port
 			}
 		}
+		if port := service.PortWithTarget(b.PortNumber, b.PortName, "TCP"); port != nil && service.Type != snapshot.ServiceExternalName {
+			return *port
+		}
 	}
 	return snapshot.ServicePort{Name: b.PortName, Number: b.PortNumber}
 }
