@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
 
 	"headgate/cmd/headgate/migrate/ingresses"
 	"headgate/gateway/snapshot"
@@ -83,8 +84,10 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		if c.Kubeconfig == "" {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
-		if err := listIngresses(cmd.Context(), c, add); err != nil {
-			return failed(err)
+		for _, kind := range []string{"Ingress", "Service"} {
+			if err := listObjects(cmd.Context(), c, kind, add); err != nil {
+				return failed(err)
+			}
 		}
 	}
 	return f.translate(cmd.OutOrStdout(), input)
@@ -118,8 +121,8 @@ func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []by
 	return file, content, err
 }
 
-// listIngresses hands each Ingress and Service of the cluster to add, as a manifest.
-func listIngresses(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
+// listObjects hands each object of a kind in the cluster to add, as a manifest. A custom resource that is not installed has none.
+func listObjects(ctx context.Context, c config.Config, kindName string, add func(name string, content []byte)) error {
 	rest, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: version})
 	if err != nil {
 		return err
@@ -132,19 +135,26 @@ func listIngresses(ctx context.Context, c config.Config, add func(name string, c
 	if len(c.Namespaces) == 0 {
 		c.Namespaces = []string{metav1.NamespaceAll}
 	}
-	for _, resource := range []schema.GroupVersionResource{{Group: "networking.k8s.io", Version: "v1", Resource: "ingresses"}, {Version: "v1", Resource: "services"}} {
-		for _, namespace := range c.Namespaces {
-			list, err := client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
+	discovery, err := kubernetes.NewForConfig(rest)
+	if err != nil {
+		return fmt.Errorf("use %s: %w", c.Kubeconfig, err)
+	}
+	kind, _ := snapshot.KindNamed(kindName) // callers name known kinds
+	resource := schema.GroupVersionResource{Group: kind.Group, Version: kubewatch.ServedVersion(ctx, discovery, kind), Resource: kind.Resource}
+	if resource.Version == "" {
+		return nil
+	}
+	for _, namespace := range c.Namespaces {
+		list, err := client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return fmt.Errorf("list %s: %w", kind.Resource, err)
+		}
+		for _, item := range list.Items {
+			content, err := item.MarshalJSON()
 			if err != nil {
-				return fmt.Errorf("list %s: %w", resource.Resource, err)
+				return fmt.Errorf("read %s: %w", kind.Resource, err)
 			}
-			for _, item := range list.Items {
-				content, err := item.MarshalJSON()
-				if err != nil {
-					return fmt.Errorf("read %s: %w", resource.Resource, err)
-				}
-				add(item.GetNamespace()+"/"+item.GetName(), content)
-			}
+			add(item.GetNamespace()+"/"+item.GetName(), content)
 		}
 	}
 	return nil

@@ -1,0 +1,241 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/net/http/httpguts"
+	"golang.org/x/term"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"headgate/cmd/headgate/text"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/comparison"
+	"headgate/sync/config"
+	"headgate/sync/source/manifests"
+)
+
+type compareFlags struct {
+	plan                  comparison.Plan
+	options               comparison.Options
+	before, after         string
+	logs, headers, ignore []string
+	output                output
+}
+
+const compareHelp = `compare sends the same requests to two gateways of any make, and shows how their answers differ, grouped by cause and object.
+It compares status, redirects, certificate, cookies' attributes, headers and bodies. It asks the old gateway twice: what
+varies between those answers is noise. Built-in error pages, self-signed placeholder certificates and headers such as Date
+and Server do not count.
+
+ADDRESS is an IP address or a name, with the ports 80 and 443. Write other ports as 192.0.2.10:30080,30443, and a single
+scheme as http://192.0.2.10:8080 or https://192.0.2.10. Requests go only to these two addresses, with the name of their host
+in SNI and Host. No redirect is followed. The values of queries and cookies, and bodies, are never printed.
+
+Requests are made from all hosts and paths of Ingresses, HTTPRoutes and GRPCRoutes, over http and https. The objects are read
+from files, folders or - (standard input); without those, from the configured cluster or folders. With --access-log, the
+requests of the log are sent instead. It may have the format of ingress-nginx or headgate, nginx's combined format, or JSON.
+For a line without a host, the objects say which hosts lead to its upstream; otherwise give --host.
+
+The requests reach your applications, each at least three times, and without a body.
+
+Exit codes:
+  0  the answers are alike
+  1  answers differ
+  2  a gateway or the cluster does not answer, or the comparison was interrupted
+  3  wrong usage, a file that cannot be read, or no request to send`
+
+func newCompare() *cobra.Command {
+	f := &compareFlags{output: textOutput}
+	cmd := &cobra.Command{
+		Use:   "compare --old ADDRESS --new ADDRESS [FILE...]",
+		Short: "Send the same requests to two gateways and show the differences",
+		Long:  compareHelp,
+		Example: `  headgate compare --old 192.0.2.50 --new 192.0.2.10 --class nginx
+  kubectl get ingresses -A -o yaml | headgate compare --old 192.0.2.50 --new 192.0.2.10 -
+  headgate compare --old 192.0.2.50 --new 192.0.2.10 --access-log access.log --host shop.example.com
+  headgate compare --old node1:30080,30443 --new 192.0.2.10 ./site --ignore header:Vary -o json`,
+		RunE: f.run,
+	}
+	configFlags(cmd, "kubeconfig", "manifests", "namespaces")
+	flags := cmd.Flags()
+	flags.StringVar(&f.before, "old", "", "`address` of the gateway that serves today")
+	flags.StringVar(&f.after, "new", "", "`address` of the gateway that is to replace it")
+	flags.StringArrayVar(&f.logs, "access-log", nil, "send the requests of this `file`; - is standard input; may be given several times")
+	flags.IntVar(&f.plan.MaxFromLog, "max-requests", 2000, "`number` of different requests to take from access logs; 0 means all")
+	flags.StringSliceVar(&f.plan.Hosts, "host", nil, "ask only for these `names`; also the host of log lines that have none")
+	flags.StringSliceVar(&f.plan.Classes, "class", nil, "use only the objects of these Ingress or Gateway `classes`; - stands for none")
+	flags.StringSliceVar(&f.plan.Methods, "methods", []string{http.MethodGet, http.MethodHead}, "the only `methods` that are sent")
+	flags.StringArrayVarP(&f.headers, "header", "H", nil, "add a header to each request, as `'Name: value'`; may be given several times")
+	flags.StringSliceVar(&f.ignore, "ignore", nil, fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", comparison.Causes()))
+	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
+	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
+	outputFlag(cmd, &f.output)
+	return cmd
+}
+
+func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
+	if err := f.parse(files); err != nil {
+		return usageError(err)
+	}
+	if err := f.makePlan(cmd, files); err != nil {
+		return err
+	}
+	screen, isFile := cmd.ErrOrStderr().(*os.File)
+	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(screen.Fd()))}
+	began := time.Now()
+	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
+	f.options.Progress(0, f.plan.Len())
+	report, err := comparison.Run(cmd.Context(), &f.plan, f.options)
+	bar.End()
+	if errors.Is(err, comparison.ErrNoCommonScheme) {
+		return usageError(err)
+	}
+	if err != nil {
+		return &exitError{exitUnreachable, err}
+	}
+	if err := printWithFaults(cmd, f.output, report, text.Comparison, report.Different); err != nil {
+		return err
+	}
+	switch {
+	case cmd.Context().Err() != nil:
+		return &exitError{exitUnreachable, errors.New("interrupted")}
+	case report.Alike == 0:
+		return &exitError{exitUnreachable, errors.New("neither gateway answered a request; check the addresses and ports")}
+	}
+	return nil
+}
+
+func (f *compareFlags) parse(files []string) (err error) {
+	o := &f.options
+	if o.Old, err = comparison.ParseAddress(f.before); err != nil {
+		return fmt.Errorf("--old: %w", err)
+	}
+	if o.New, err = comparison.ParseAddress(f.after); err != nil {
+		return fmt.Errorf("--new: %w", err)
+	}
+	if o.Ignore, err = comparison.ParseIgnore(f.ignore); err != nil {
+		return fmt.Errorf("--ignore: %w", err)
+	}
+	switch {
+	case !(o.Rate >= 0.01 && o.Rate <= 10000): //nolint:staticcheck // this form refuses NaN
+		return fmt.Errorf("--rate %v: write 0.01 to 10000", o.Rate)
+	case o.Timeout <= 0:
+		return fmt.Errorf("--timeout %s: write a time such as 10s", o.Timeout)
+	case f.plan.MaxFromLog < 0:
+		return fmt.Errorf("--max-requests %d: write 0 or more", f.plan.MaxFromLog)
+	case slices.Contains(files, "-") && slices.Contains(f.logs, "-"):
+		return errors.New("standard input can hold the objects or the log, not both")
+	}
+	for i, method := range f.plan.Methods {
+		if f.plan.Methods[i] = strings.ToUpper(method); !httpguts.ValidHeaderFieldName(method) || f.plan.Methods[i] == http.MethodConnect {
+			return fmt.Errorf("--methods %q: write methods such as GET,HEAD,OPTIONS", method)
+		}
+	}
+	for i, host := range f.plan.Hosts {
+		if f.plan.Hosts[i] = strings.ToLower(host); !comparison.IsHostName(f.plan.Hosts[i]) {
+			return fmt.Errorf("--host %q: write a name such as shop.example.com", host)
+		}
+	}
+	o.Header = http.Header{}
+	for _, header := range f.headers {
+		name, value, found := strings.Cut(header, ":")
+		if !found || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) || strings.EqualFold(name, "Host") {
+			return errors.New("--header: write 'Name: value'; for Host, use --host") // the value may be a secret
+		}
+		o.Header.Add(name, strings.TrimSpace(value))
+	}
+	return nil
+}
+
+// makePlan returns an error with an exit code.
+func (f *compareFlags) makePlan(cmd *cobra.Command, files []string) error {
+	c, err := loadConfig(cmd, config.NoSource)
+	if err != nil {
+		return err
+	}
+	objects, err := f.objects(cmd, c, files)
+	if err != nil {
+		return err
+	}
+	f.plan.AnnotationPrefix = c.AnnotationsPrefix
+	f.plan.AddObjects(objects)
+	if len(f.logs) == 0 {
+		f.plan.FromObjects()
+	}
+	for _, name := range f.logs {
+		if err := f.readLog(cmd.InOrStdin(), name); err != nil {
+			return usageError(err)
+		}
+	}
+	if f.plan.Len() == 0 {
+		const advice = "no request to send: give files with Ingresses or routes, --kubeconfig or --access-log, and check --host and --class"
+		return usageError(errors.New(strings.Join(append([]string{advice}, f.plan.Notes()...), "\n")))
+	}
+	return nil
+}
+
+func (f *compareFlags) readLog(stdin io.Reader, name string) error {
+	if name == "-" {
+		return f.plan.FromLog("stdin", stdin)
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return fmt.Errorf("--access-log: %w", err)
+	}
+	defer func() { _ = file.Close() }()
+	return f.plan.FromLog(name, file)
+}
+
+// objects reads the files, or else the configured source.
+func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []string) (*snapshot.Snapshot, error) {
+	all := &snapshot.Snapshot{}
+	merge := func(s *snapshot.Snapshot) {
+		all.Ingresses, all.Faults = append(all.Ingresses, s.Ingresses...), append(all.Faults, s.Faults...)
+		all.HTTPRoutes, all.GRPCRoutes = append(all.HTTPRoutes, s.HTTPRoutes...), append(all.GRPCRoutes, s.GRPCRoutes...)
+		all.Gateways, all.ListenerSets = append(all.Gateways, s.Gateways...), append(all.ListenerSets, s.ListenerSets...)
+	}
+	add := func(name string, content []byte) { merge(manifests.Decode(name, content)) }
+	if len(files) == 0 {
+		if c.Kubeconfig != "" && !cmd.Flags().Changed("manifests") {
+			return all, f.fromCluster(cmd.Context(), c, add)
+		}
+		files = c.Manifests
+	}
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil && info.IsDir() {
+			s, err := manifests.Read(manifests.Config{Folders: []string{file}}, time.Now())
+			if err != nil {
+				return nil, usageError(err)
+			}
+			merge(s)
+			continue
+		}
+		name, content, err := readFileOrStdin(cmd, file)
+		if err != nil {
+			return nil, usageError(err)
+		}
+		add(name, content)
+	}
+	return all, nil
+}
+
+func (f *compareFlags) fromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
+	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
+		err := listObjects(ctx, c, kind, add)
+		if kind != "Ingress" && apierrors.IsForbidden(err) {
+			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")
+		} else if err != nil {
+			return &exitError{exitUnreachable, err}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,27 @@
+package text
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestComparison(t *testing.T) { printAll(t, "sync/answers/comparison", "comparison", Comparison) }
+
+func TestBar(t *testing.T) {
+	var log, screen strings.Builder
+	inLog, onScreen := Bar{W: &log}, Bar{W: &screen, Overwrite: true}
+	for done := range 201 {
+		inLog.Show(done, 200, time.Duration(done)*time.Second)
+		onScreen.Show(done, 200, time.Duration(done)*time.Second)
+	}
+	inLog.End()
+	onScreen.End()
+	const half = "[===============               ] 100 of 200, 1m40s left"
+	if got := log.String(); strings.Count(got, "\n") != 11 || !strings.Contains(got, half+"\n") || strings.Contains(got, eraseLine) {
+		t.Errorf("in a log:\n%s", got)
+	}
+	if got := screen.String(); strings.Contains(got, "\n") || !strings.Contains(got, half) || !strings.HasSuffix(got, "200 of 200"+eraseLine) {
+		t.Errorf("on a terminal: %q", got)
+	}
+}

@@ -1,0 +1,175 @@
+package comparison
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// longestLine is far above what nginx accepts as a request.
+const longestLine = 1 << 20
+
+// FromLog adds the requests of an access log, which may be compressed with gzip. It reads the combined format, those of ingress-nginx
+// and headgate, and JSON. Of requests that differ only in the values of their query, it keeps the first. name stands in messages.
+func (p *Plan) FromLog(name string, log io.Reader) error {
+	buffered := bufio.NewReader(log)
+	log = buffered
+	if magic, _ := buffered.Peek(2); bytes.Equal(magic, []byte{0x1f, 0x8b}) { // the scanner gets any error again
+		unpacked, err := gzip.NewReader(buffered)
+		if err != nil {
+			return fmt.Errorf("read %s: %w", name, err)
+		}
+		log = unpacked
+	}
+	lines := bufio.NewScanner(log)
+	lines.Buffer(nil, longestLine)
+	leftOut := map[string]int{}
+	for lines.Scan() {
+		if line := strings.TrimSpace(lines.Text()); line != "" {
+			leftOut[p.addLine(line)]++
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	delete(leftOut, "")
+	for _, why := range slices.Sorted(maps.Keys(leftOut)) {
+		p.Note("%s: lines left out %s: %d", name, why, leftOut[why])
+	}
+	return nil
+}
+
+// addLine returns why a line is left out, or "".
+func (p *Plan) addLine(line string) string {
+	e, ok := parseLine(line)
+	if !ok {
+		return "because they are not requests in a known format"
+	}
+	if !slices.Contains(p.Methods, e.method) {
+		return "because --methods does not have their method"
+	}
+	path, _, _ := strings.Cut(e.target, "?")
+	if decoded, err := url.PathUnescape(path); err == nil {
+		path = decoded
+	}
+	hosts := p.hostsFor(e, path)
+	if len(hosts)+len(p.Hosts) == 0 {
+		return "because their host is unknown (give --host, or the objects)"
+	}
+	for _, host := range hosts {
+		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: p.objectFor(host, path)}
+		shape := "logged " + r.String()
+		if p.seen[shape] {
+			continue
+		}
+		if p.MaxFromLog > 0 && len(p.requests) >= p.MaxFromLog {
+			return "because of --max-requests"
+		}
+		p.add(r)
+		p.seen[shape] = true
+	}
+	return ""
+}
+
+// hostsFor finds the hosts of a line, which most formats do not log. It does not try every host, because a query may hold a token
+// that no other application must get.
+func (p *Plan) hostsFor(e entry, path string) []string {
+	if e.host != "" {
+		if len(p.Hosts) > 0 && !slices.Contains(p.Hosts, e.host) {
+			return nil
+		}
+		return []string{e.host}
+	}
+	rules := p.byUpstream[withoutPort(e.upstream)]
+	if len(rules) == 0 && len(p.Hosts) > 0 {
+		return p.Hosts
+	}
+	if e.upstream == "" {
+		rules = p.rules
+	}
+	var hosts []string
+	for _, r := range rules {
+		if !r.matches(path) {
+			continue
+		}
+		for _, name := range p.namesFor(r.host) {
+			if !slices.Contains(hosts, name) {
+				hosts = append(hosts, name)
+			}
+		}
+		if e.upstream == "" && len(hosts) > 1 {
+			return nil
+		}
+	}
+	return hosts
+}
+
+// entry is one line of a log. Only method and target are always known.
+type entry struct{ method, target, scheme, host, upstream string }
+
+var (
+	// textLine is the combined format, which may begin with the host and may go on as that of ingress-nginx. Anything may precede it,
+	// such as the prefix of kubectl logs.
+	textLine = regexp.MustCompile(`(?:^([A-Za-z][\w.-]*(?::\d+)?) )?\S+ \S+ \S+ \[[^\]]+\] "([A-Z]+) (\S+)(?: HTTP/[\d.]+)?" \d{3} ` +
+		`(?:\S+ "[^"]*" "[^"]*" \d+ [\d.]+ \[-?([^\]]*)\])?`)
+	// escaped is how nginx logs a byte that is not printable ASCII.
+	escaped     = regexp.MustCompile(`\\x([0-9A-Fa-f]{2})`)
+	validTarget = regexp.MustCompile(`^/[^\x00-\x20\x7f]*$`)
+)
+
+func parseLine(line string) (e entry, ok bool) {
+	if m := textLine.FindStringSubmatch(line); m != nil {
+		e = entry{host: m[1], method: m[2], target: escaped.ReplaceAllString(m[3], "%$1"), upstream: m[4]}
+	} else if start := strings.IndexByte(line, '{'); start >= 0 {
+		e = parseJSON(line[start:])
+	}
+	if !strings.HasPrefix(e.target, "/") { // the absolute form of RFC 9112 section 3.2.2
+		if u, err := url.Parse(e.target); err == nil && u.Host != "" {
+			e.scheme, e.host, e.target = u.Scheme, u.Host, u.RequestURI()
+		}
+	}
+	if e.scheme != plain && e.scheme != secure {
+		e.scheme = ""
+	}
+	e.host, _ = splitPorts(strings.ToLower(e.host))
+	if e.host = strings.TrimSuffix(e.host, "."); e.host == "_" {
+		e.host = ""
+	}
+	return e, e.method != "" && validTarget.MatchString(e.target) && (e.host == "" || hostName.MatchString(e.host))
+}
+
+// parseJSON knows the keys of headgate, those of the example in ingress-nginx's manual, and the names of nginx's variables.
+func parseJSON(line string) entry {
+	var fields map[string]any
+	if json.Unmarshal([]byte(line), &fields) != nil {
+		return entry{}
+	}
+	first := func(keys ...string) string {
+		for _, key := range keys {
+			if text, _ := fields[key].(string); text != "" && text != "-" {
+				return text
+			}
+		}
+		return ""
+	}
+	e := entry{
+		method: first("method", "request_method"), target: first("request_uri", "path", "uri"), scheme: first("scheme"),
+		host: first("vhost", "http_host", "host"), upstream: first("upstream", "proxy_upstream_name"),
+	}
+	e.target = strings.ReplaceAll(e.target, " ", "%20") // $uri is decoded
+	if words := strings.Fields(first("request")); len(words) > 1 {
+		e.method, e.target = words[0], words[1]
+	}
+	if query := first("request_query", "args", "query_string"); query != "" && !strings.Contains(e.target, "?") {
+		e.target += "?" + query
+	}
+	return e
+}

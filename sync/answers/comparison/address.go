@@ -1,0 +1,76 @@
+package comparison
+
+import (
+	"errors"
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// Address says where a gateway listens. A port of 0 leaves that scheme out.
+type Address struct {
+	Host        string // an IP address or a name
+	HTTP, HTTPS uint16
+}
+
+const (
+	plain  = "http"
+	secure = "https"
+)
+
+var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
+
+// ParseAddress reads HOST, HOST:HTTP,HTTPS, or an address for one scheme: HOST:HTTP, http://HOST[:PORT] or https://HOST[:PORT].
+func ParseAddress(text string) (Address, error) {
+	invalid := errors.New("write an address such as 192.0.2.10, with other ports 192.0.2.10:30080,30443, or for one scheme https://192.0.2.10:8443")
+	scheme, rest, hasScheme := strings.Cut(strings.ToLower(text), "://")
+	if !hasScheme {
+		scheme, rest = "", scheme
+	}
+	host, list := splitPorts(strings.TrimSuffix(rest, "/"))
+	if _, err := netip.ParseAddr(host); err != nil && !hostName.MatchString(host) {
+		return Address{}, invalid
+	}
+	var ports []uint16
+	for _, word := range list {
+		port, err := strconv.ParseUint(word, 10, 16)
+		if err != nil || port == 0 {
+			return Address{}, invalid
+		}
+		ports = append(ports, uint16(port))
+	}
+	switch n := len(ports); {
+	case !hasScheme && n == 0:
+		return Address{host, 80, 443}, nil
+	case !hasScheme && n == 2:
+		return Address{host, ports[0], ports[1]}, nil
+	case n > 1:
+	case scheme == secure || !hasScheme && ports[0] == 443:
+		return Address{Host: host, HTTPS: append(ports, 443)[0]}, nil
+	case scheme == plain || !hasScheme:
+		return Address{Host: host, HTTP: append(ports, 80)[0]}, nil
+	}
+	return Address{}, invalid
+}
+
+// splitPorts takes the list of ports, and the brackets of IPv6, off a host.
+func splitPorts(text string) (host string, ports []string) {
+	host = text
+	if _, err := netip.ParseAddr(text); err != nil {
+		if colon := strings.LastIndexByte(text, ':'); colon > strings.LastIndexByte(text, ']') {
+			host, ports = text[:colon], strings.Split(text[colon+1:], ",")
+		}
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(host, "["), "]"), ports
+}
+
+func (a Address) port(scheme string) uint16 {
+	if scheme == secure {
+		return a.HTTPS
+	}
+	return a.HTTP
+}
+
+// IsHostName reports whether a text in lower case can be the host of a request.
+func IsHostName(text string) bool { return hostName.MatchString(text) }

@@ -1,0 +1,215 @@
+package comparison
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// answer is what is compared of a response.
+type answer struct {
+	failure     string // why there is no response
+	status      int
+	certificate fact
+	facts       map[aspect]fact
+}
+
+// aspect is one thing in which answers can differ, such as one header.
+type aspect struct {
+	cause   Cause
+	subject string
+}
+
+// fact is what an answer has for an aspect. value is compared and may hold secrets; shown is printed. The zero value means none.
+type fact struct{ value, shown string }
+
+const (
+	// longestBody is how much of a body is compared.
+	longestBody = 1 << 20
+	// longestShown is how many characters of a header are printed.
+	longestShown = 200
+	// builtIn stands for the body of a redirect, and for an error page of the gateway.
+	builtIn = "a built-in page"
+)
+
+var (
+	// ownHeaders describe a connection, a moment or the product, or are compared in another way.
+	ownHeaders = regexp.MustCompile(`^(age|alt-svc|connection|content-length|date|keep-alive|location|server|server-timing|set-cookie|transfer-encoding|via|` +
+		`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
+	// secretHeaders are compared, but their values are not shown.
+	secretHeaders = regexp.MustCompile(`authorization|^x-.*auth|cookie|token|secret|session|key|passw|jwt|csrf|xsrf|signature|query|args`)
+	// builtInPage is the error page of nginx, HAProxy, headgate, Traefik, Envoy, or the default backend of ingress-nginx.
+	builtInPage = regexp.MustCompile(`^(?s:<html>\s*<head><title>\d{3} [^<]*</title></head>\s*<body[^>]*>\s*<center><h1>.*|<html><body><h1>\d{3} .{0,200}|` +
+		`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|404 page not found|default backend - 404|no healthy upstream|no available server|)\s*$`)
+)
+
+// reading collects the facts of one response.
+type reading struct {
+	facts   map[aspect]fact
+	secrets secrets
+}
+
+func read(r request, sent secrets, response *http.Response, from Address) answer {
+	in := reading{facts: map[aspect]fact{}, secrets: sent}
+	in.cookies(response.Header.Values("Set-Cookie"))
+	if location := response.Header.Get("Location"); location != "" {
+		in.redirect(absolute(location, r, from))
+	}
+	in.body(response)
+	if r.scheme == plain {
+		response.Header.Del("Strict-Transport-Security") // clients ignore it there (RFC 6797 section 8.1)
+	}
+	in.headers(response.Header)
+	a := answer{status: response.StatusCode, facts: in.facts}
+	if response.TLS != nil {
+		a.certificate = certificate(response.TLS.PeerCertificates, r.host)
+	}
+	return a
+}
+
+func (in *reading) set(cause Cause, subject, value, shown string) {
+	shown = in.secrets.hide(shown)
+	if letters := []rune(shown); len(letters) > longestShown {
+		shown = string(letters[:longestShown]) + hidden
+	}
+	in.facts[aspect{cause, subject}] = fact{"=" + value, shown} // an empty value is not the same as none
+}
+
+// cookies compares names and attributes. Values and the time of Expires differ by nature.
+func (in *reading) cookies(lines []string) {
+	byName := map[string][]string{}
+	for _, line := range lines {
+		pair, rest, _ := strings.Cut(line, ";")
+		name, content, _ := strings.Cut(pair, "=")
+		if strings.Trim(content, "=") == "" && content != "" || !strings.Contains(pair, "=") {
+			name, content = hidden, pair
+		}
+		in.secrets.add(strings.Trim(content, `" `))
+		var attributes []string
+		for attribute := range strings.SplitSeq(rest, ";") {
+			key, text, _ := strings.Cut(strings.TrimSpace(attribute), "=")
+			switch key = strings.ToLower(key); key {
+			case "expires", "secure", "httponly", "partitioned":
+				attributes = append(attributes, key)
+			case "domain", "samesite", "max-age":
+				attributes = append(attributes, key+"="+strings.ToLower(text))
+			case "path":
+				attributes = append(attributes, key+"="+text)
+			}
+		}
+		slices.Sort(attributes)
+		name = strings.TrimSpace(name)
+		byName[name] = append(byName[name], strings.Join(append([]string{name + "=" + hidden}, attributes...), "; "))
+	}
+	for name, cookies := range byName {
+		slices.Sort(cookies)
+		text := strings.Join(cookies, ", ")
+		in.set(Cookie, name, text, text)
+	}
+}
+
+// absolute resolves a Location as a client would. It drops the port at which the gateway is asked, which may differ between the two.
+func absolute(location string, r request, from Address) string {
+	base := &url.URL{Scheme: r.scheme, Host: r.host}
+	base.Path, _, _ = strings.Cut(r.target, "?")
+	u, err := base.Parse(location)
+	if err != nil {
+		return location
+	}
+	usual := Address{HTTP: 80, HTTPS: 443}
+	if port := u.Port(); port == strconv.Itoa(int(usual.port(u.Scheme))) || port == strconv.Itoa(int(from.port(u.Scheme))) && u.Hostname() == r.host {
+		u.Host = strings.TrimSuffix(u.Host, ":"+port)
+	}
+	u.Path = cmp.Or(u.Path, "/") // RFC 3986 section 6.2.3
+	return u.String()
+}
+
+// redirect makes a fact of each parameter, so that a random state does not hide a wrong redirect_uri.
+func (in *reading) redirect(location string) {
+	rest, fragment, _ := strings.Cut(location, "#")
+	page, query, _ := strings.Cut(rest, "?")
+	in.set(Redirect, "", hideQuery(page), hideQuery(location))
+	values := map[string]string{}
+	for _, p := range parameters(query) {
+		decoded, err := url.QueryUnescape(p.value)
+		if err != nil {
+			decoded = p.value
+		}
+		values["parameter "+strings.TrimPrefix(p.name+"="+hidden, "=")] += decoded + "&"
+	}
+	if fragment != "" {
+		values["fragment"] = fragment
+	}
+	for subject, text := range values {
+		in.set(Redirect, subject, text, hideQuery(location))
+	}
+}
+
+// body takes all pages that gateways make themselves as equal.
+func (in *reading) body(response *http.Response) {
+	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") || response.StatusCode == http.StatusSwitchingProtocols {
+		return // it has no end
+	}
+	content, err := io.ReadAll(io.LimitReader(response.Body, longestBody))
+	text := fmt.Sprintf("%d bytes", len(content))
+	digest := fmt.Sprintf("%x", sha256.Sum256(content))
+	switch status := response.StatusCode; {
+	case err != nil:
+		text, digest = "incomplete: "+failure(err), "incomplete"
+	case status/100 == 3 && response.Header.Get("Location") != "",
+		status >= 400 && (builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)):
+		text, digest = builtIn, builtIn
+	case response.Uncompressed:
+		response.Header.Set("Content-Encoding", "gzip") // the transport has removed it
+	}
+	in.facts[aspect{Body, ""}] = fact{digest, text}
+}
+
+func (in *reading) headers(header http.Header) {
+	for name, values := range header {
+		lower := strings.ToLower(name)
+		if ownHeaders.MatchString(lower) {
+			continue
+		}
+		text := strings.Join(values, ", ")
+		compared := text
+		switch lower {
+		case "expires":
+			compared = "" // it moves with the clock
+		case "vary", "allow", "cache-control", "strict-transport-security", "access-control-allow-headers", "access-control-allow-methods", "access-control-expose-headers":
+			words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return strings.ContainsRune(",; ", r) })
+			slices.Sort(words)
+			compared = strings.Join(slices.Compact(words), " ")
+		}
+		if secretHeaders.MatchString(lower) {
+			text = hidden
+		}
+		in.set(Header, name, compared, text)
+	}
+}
+
+// certificate takes all placeholders as equal: each gateway makes its own for the hosts that have no certificate.
+func certificate(chain []*x509.Certificate, host string) fact {
+	leaf := chain[0] // crypto/tls refuses a server without one
+	covers := leaf.VerifyHostname(host) == nil
+	if !covers && bytes.Equal(leaf.RawIssuer, leaf.RawSubject) {
+		return fact{"placeholder", "self-signed, and not for this host"}
+	}
+	digest := sha256.Sum256(leaf.Raw)
+	text := fmt.Sprintf("for %s, issued by %q, until %s, SHA-256 %x, chain of %d",
+		strings.Join(leaf.DNSNames[:min(3, len(leaf.DNSNames))], " "), leaf.Issuer.CommonName, leaf.NotAfter.Format(time.DateOnly), digest[:4], len(chain))
+	if !covers {
+		text += "; not for this host"
+	}
+	return fact{fmt.Sprintf("%x %d", digest, len(chain)), text}
+}

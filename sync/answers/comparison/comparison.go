@@ -1,0 +1,149 @@
+// Package comparison sends the same requests to two gateways of any make, and reports how their answers differ. The requests come from
+// Ingresses and routes, or from an access log. It connects only to the two addresses, follows no redirect, and keeps the values of
+// queries and cookies out of its report. `headgate compare` runs it.
+package comparison
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Options say whom to ask, and how. All but Header, Ignore and Progress are required.
+type Options struct {
+	Old, New Address
+	// Rate is the most requests per second, to both gateways together.
+	Rate float64
+	// Timeout bounds one request with its body.
+	Timeout time.Duration
+	// Header is added to each request.
+	Header http.Header
+	Ignore Ignore
+	// Progress is called after each comparison, by one goroutine at a time.
+	Progress func(done, total int)
+}
+
+// ErrNoCommonScheme means that the addresses and the requests have neither http nor https in common.
+var ErrNoCommonScheme = errors.New("the two addresses and the requests have no scheme in common; give both ports, as in 192.0.2.10:30080,30443")
+
+const (
+	// workers is how many requests may be under way.
+	workers = 8
+	// rechecks is how often both gateways are asked again when a difference may be chance.
+	rechecks = 3
+)
+
+// Run compares the gateways. If ctx ends, it reports what it has compared so far. Any error but ErrNoCommonScheme means that a
+// gateway accepts no connection.
+func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
+	schemes := p.commonSchemes(o.Old, o.New)
+	if len(schemes) == 0 {
+		return Report{}, ErrNoCommonScheme
+	}
+	r := run{Options: o, before: connect(ctx, o.Old, schemes, o.Timeout), after: connect(ctx, o.New, schemes, o.Timeout)}
+	defer r.before.close()
+	defer r.after.close()
+	if len(r.before.transports) == 0 {
+		return Report{}, fmt.Errorf("the old gateway does not answer: %w", r.before.closed[schemes[0]])
+	}
+	if len(r.after.transports) == 0 {
+		return Report{}, fmt.Errorf("the new gateway does not answer: %w", r.after.closed[schemes[0]])
+	}
+	if o.Old == o.New {
+		p.Note("both addresses are the same, so this proves nothing")
+	}
+	requests := slices.DeleteFunc(slices.Clone(p.requests), func(q request) bool { return !slices.Contains(schemes, q.scheme) })
+	report := summarize(requests, r.all(ctx, requests), o.Ignore)
+	if left := len(requests) - report.Requests; left > 0 {
+		p.Note("interrupted; requests that were not compared: %d", left)
+	}
+	report.Notes = append([]string{}, p.notes...)
+	return report, nil
+}
+
+func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
+	for _, scheme := range []string{plain, secure} {
+		switch {
+		case !slices.ContainsFunc(p.requests, func(r request) bool { return r.scheme == scheme }):
+		case a.port(scheme) == 0 || b.port(scheme) == 0:
+			p.Note("%s is not compared, because an address has no port for it", scheme)
+		default:
+			schemes = append(schemes, scheme)
+		}
+	}
+	return schemes
+}
+
+type run struct {
+	Options
+	before, after *gateway
+	turns         <-chan time.Time // each request waits for one
+}
+
+// all returns a verdict for each request, or nil for those that the end of ctx has cut off.
+func (r *run) all(ctx context.Context, requests []request) []*verdict {
+	ticker := time.NewTicker(time.Duration(float64(time.Second) / r.Rate))
+	defer ticker.Stop()
+	r.turns = ticker.C
+	verdicts := make([]*verdict, len(requests))
+	next := make(chan int)
+	var (
+		group sync.WaitGroup
+		mu    sync.Mutex // guards done and the calls of Progress
+		done  int
+	)
+	for range workers {
+		group.Go(func() {
+			for i := range next {
+				v := r.one(ctx, requests[i])
+				if ctx.Err() != nil {
+					continue
+				}
+				verdicts[i] = &v
+				mu.Lock()
+				if done++; r.Progress != nil {
+					r.Progress(done, len(requests))
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	for i := 0; i < len(requests) && ctx.Err() == nil; i++ {
+		next <- i
+	}
+	close(next)
+	group.Wait()
+	return verdicts
+}
+
+// one asks the old gateway before and after the new one, so that what changes with time shows as noise.
+func (r *run) one(ctx context.Context, q request) verdict {
+	olds := []answer{r.ask(ctx, r.before, q)}
+	var news []answer
+	for round := 0; ; round++ {
+		news = append(news, r.ask(ctx, r.after, q))
+		olds = append(olds, r.ask(ctx, r.before, q))
+		v := judge(olds, news)
+		// A request that may change something is not repeated.
+		if !v.doubtful || round == rechecks || q.method != http.MethodGet && q.method != http.MethodHead ||
+			!slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) }) {
+			return v
+		}
+	}
+}
+
+func (r *run) ask(ctx context.Context, g *gateway, q request) answer {
+	if err := g.closed[q.scheme]; err != nil {
+		return answer{failure: failure(err)} // behind a firewall, each try would wait for the time-out
+	}
+	select {
+	case <-r.turns:
+		return g.ask(ctx, q, r.Header)
+	case <-ctx.Done():
+		return answer{failure: "interrupted"}
+	}
+}

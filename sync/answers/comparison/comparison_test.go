@@ -1,0 +1,335 @@
+package comparison
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/big"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// selfSigned always makes the same certificate for a name.
+func selfSigned(t *testing.T, name string) tls.Certificate {
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, NotAfter: time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+}
+
+// serve starts a gateway. It chooses among the certificates by SNI; the first is its default.
+func serve(t *testing.T, handler http.HandlerFunc, names ...string) Address {
+	open, secured := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
+	secured.TLS, secured.Config.ErrorLog = &tls.Config{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // the probe of a port ends before a handshake
+	for _, name := range names {
+		secured.TLS.Certificates = append(secured.TLS.Certificates, selfSigned(t, name))
+	}
+	secured.StartTLS()
+	t.Cleanup(open.Close)
+	t.Cleanup(secured.Close)
+	port := func(s *httptest.Server) uint16 { return netip.MustParseAddrPort(s.Listener.Addr().String()).Port() }
+	return Address{"127.0.0.1", port(open), port(secured)}
+}
+
+// reply answers with headers in the form "Name: value".
+func reply(status int, body string, headers ...string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		for _, header := range headers {
+			name, value, _ := strings.Cut(header, ": ")
+			w.Header().Add(name, strings.ReplaceAll(value, "RANDOM", rand.Text()))
+		}
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, strings.ReplaceAll(body, "RANDOM", rand.Text()))
+	}
+}
+
+// inTurn plays pods that answer differently.
+func inTurn(handlers ...http.HandlerFunc) http.HandlerFunc {
+	var turn atomic.Int64
+	return func(w http.ResponseWriter, r *http.Request) { handlers[int(turn.Add(1)-1)%len(handlers)](w, r) }
+}
+
+func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+
+func options(before, after Address) Options {
+	return Options{Old: before, New: after, Rate: 10000, Timeout: time.Minute}
+}
+
+func compared(t *testing.T, o Options, requests ...request) Report {
+	t.Helper()
+	p := &Plan{}
+	for _, r := range requests {
+		p.add(r)
+	}
+	report, err := Run(t.Context(), p, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+func titles(r Report) string {
+	var list []string
+	for _, d := range r.Differences {
+		list = append(list, d.Title())
+	}
+	return strings.Join(list, "; ")
+}
+
+func get(scheme, target string) request {
+	return request{method: "GET", scheme: scheme, host: "shop.test", target: target}
+}
+
+func TestWhatDiffers(t *testing.T) {
+	const nginx404 = "<html>\r\n<head><title>404 Not Found</title></head>\r\n<body>\r\n<center><h1>404 Not Found</h1></center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n"
+	ok, a, b := reply(200, "ok"), reply(200, "a"), reply(200, "b")
+	to := func(location string) http.HandlerFunc { return reply(302, "RANDOM", "Location: "+location) }
+	with := func(headers ...string) http.HandlerFunc { return reply(200, "ok", headers...) }
+	for name, c := range map[string]struct {
+		before, after http.HandlerFunc
+		want          string
+	}{
+		"the product's own headers":    {with("Server: a", "X-Request-Id: 1"), with("Server: b", "Via: c"), ""},
+		"only the status is reported":  {with("X-Team: a"), reply(503, "busy"), "status 200 -> 503"},
+		"no answer":                    {ok, hangUp, "no-answer 200 -> connection closed"},
+		"a status that the old has":    {inTurn(ok, reply(429, "")), ok, ""},
+		"a status that the old lacks":  {inTurn(ok, reply(429, "")), reply(404, ""), "status 200 -> 404"},
+		"a body":                       {a, b, "body"},
+		"a random body":                {reply(200, "RANDOM"), reply(200, "RANDOM"), ""},
+		"another pod of the old":       {inTurn(a, a, b), b, ""},
+		"another pod of the new":       {a, inTurn(b, a), ""},
+		"built-in pages":               {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
+		"headgate's page":              {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
+		"HSTS over http":               {with("Strict-Transport-Security: max-age=1"), ok, ""},
+		"a redirect without a path":    {to("https://shop.test/"), to("https://shop.test"), ""},
+		"the page of an application":   {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
+		"headers":                      {with("X-Team: a", "X-Frame-Options: DENY"), with("X-Team: b", "Vary: Origin"), "header Vary; header X-Frame-Options; header X-Team"},
+		"the order within a header":    {with("Vary: Origin, Accept"), with("Vary: accept", "Vary: origin"), ""},
+		"a random header":              {with("X-Nonce: RANDOM"), with("X-Nonce: RANDOM"), ""},
+		"a random header that is lost": {with("X-Nonce: RANDOM"), ok, "header X-Nonce"},
+		"the value of a cookie":        {with("Set-Cookie: id=1; Path=/; Expires=a"), with("Set-Cookie: id=2; expires=b; path=/"), ""},
+		"the attributes of a cookie":   {with("Set-Cookie: id=1; Secure"), with("Set-Cookie: id=1"), "cookie id"},
+		"a relative redirect":          {to("http://shop.test:80/login"), to("login"), ""},
+		"another redirect":             {to("/login?a=1"), to("/signin?b=1"), "redirect"},
+		"a random parameter":           {to("/login?state=RANDOM&rd=%2Fa"), to("/login?state=RANDOM&rd=/a"), ""},
+		"a parameter beside it":        {to("/login?state=RANDOM&rd=a"), to("/login?state=RANDOM&rd=b"), "redirect parameter rd=…"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := compared(t, options(serve(t, c.before), serve(t, c.after)), get(plain, "/"))
+			if got := titles(r); got != c.want || r.Alike+r.Different != 1 || (r.Alike == 1) != (c.want == "") {
+				t.Errorf("%q, want %q: %+v", got, c.want, r)
+			}
+		})
+	}
+}
+
+func TestCertificatesAreChosenByName(t *testing.T) {
+	ok := reply(200, "ok")
+	for _, c := range []struct{ before, after, want string }{
+		{"fake.old", "fake.new", ""},
+		{"fake.old shop.test", "fake.new shop.test", ""},
+		{"fake.old shop.test", "fake.new", "certificate"},
+	} {
+		o := options(serve(t, ok, strings.Fields(c.before)...), serve(t, ok, strings.Fields(c.after)...))
+		if got := titles(compared(t, o, get("", "/"))); got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
+
+func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
+	third := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("a third server got a request") })
+	elsewhere := fmt.Sprintf("127.0.0.1:%d", third.HTTP)
+	var mu sync.Mutex
+	got := map[string]int{}
+	record := func(side string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			mu.Lock()
+			defer mu.Unlock()
+			got[side+" "+r.Host+r.RequestURI+r.Header.Get("Cookie")]++
+			reply(302, "", "Location: http://"+elsewhere, "Set-Cookie: a=b")(w, r)
+		}
+	}
+	t.Setenv("HTTP_PROXY", "http://"+elsewhere)
+	targets := []string{"//" + elsewhere + "/a%2Fb", "/a/../%41|?", "/"}
+	want := map[string]int{}
+	var requests []request
+	for _, target := range targets {
+		requests = append(requests, get(plain, target))
+		want["old shop.test"+target], want["new shop.test"+target] = 2, 1
+	}
+	compared(t, options(serve(t, record("old")), serve(t, record("new"))), requests...)
+	mu.Lock()
+	defer mu.Unlock()
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestNoSecretIsReported(t *testing.T) {
+	leak := func(side string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			own := "SECRET" + side + "own"
+			reply(302, r.RequestURI,
+				"Location: https://user:"+own+"@"+side+".test/"+url.QueryEscape(r.RequestURI)+";jsessionid="+own+"?code="+own+"&"+own+"=#"+own,
+				"Link: </next?page="+own+">; rel=next", "X-Auth-Request: "+own,
+				"X-Echo: "+side+r.URL.Query().Get("token")+" "+r.RequestURI+" "+r.Header.Get("Cookie")+" SECRETcookie"+side,
+				"Set-Cookie: "+side+"=SECRETcookie"+side+"; "+own, "Set-Cookie: SECRETnameless"+side, "Set-Cookie: SECRETpadded"+side+"==",
+			)(w, r)
+		}
+	}
+	broken := func(w http.ResponseWriter, r *http.Request) {
+		if c, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nSECRETline\r\n\r\n")
+			_ = c.Close()
+		}
+	}
+	for _, after := range []http.HandlerFunc{leak("b"), reply(200, ""), broken} {
+		o := options(serve(t, leak("a")), serve(t, after))
+		o.Header = http.Header{"Cookie": {"a=SECRETone; b=SECRETtwo"}}
+		r := compared(t, o, get(plain, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
+		text, err := json.Marshal(r)
+		if err != nil || r.Different != 1 || strings.Contains(string(text), "SECRET") || !strings.Contains(string(text), "/x?token=…") {
+			t.Errorf("%s, %v", text, err)
+		}
+	}
+}
+
+// closedPort reserves a port of loopback that refuses connections.
+func closedPort(t *testing.T) uint16 {
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Close(socket) })
+	bindErr := syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+	name, err := syscall.Getsockname(socket)
+	if err = errors.Join(bindErr, err); err != nil {
+		t.Fatal(err)
+	}
+	return uint16(name.(*syscall.SockaddrInet4).Port)
+}
+
+func TestPorts(t *testing.T) {
+	redirecting := func() Address {
+		var port atomic.Uint32
+		a := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			reply(308, "", fmt.Sprintf("Location: https://shop.test:%d/", port.Load()))(w, r)
+		})
+		port.Store(uint32(a.HTTPS))
+		return a
+	}
+	before, after := redirecting(), redirecting()
+	closed := closedPort(t)
+	if r := compared(t, options(before, after), get("", "/")); r.Alike != 2 {
+		t.Errorf("each redirects to its own port: %+v", r)
+	}
+	if r := compared(t, options(before, Address{after.Host, closed, after.HTTPS}), get("", "/")); titles(r) != "no-answer 308 -> connection refused" {
+		t.Errorf("one port is closed: %+v", r)
+	}
+	if r := compared(t, options(before, Address{Host: after.Host, HTTPS: after.HTTPS}), get("", "/")); r.Requests != 1 || len(r.Notes) != 1 {
+		t.Errorf("one scheme: %+v", r)
+	}
+	p := &Plan{}
+	p.add(get(plain, "/"))
+	if _, err := Run(t.Context(), p, options(before, Address{after.Host, closed, closed})); err == nil || !strings.HasPrefix(err.Error(), "the new gateway") {
+		t.Errorf("all ports are closed: %v", err)
+	}
+	if _, err := Run(t.Context(), p, options(before, Address{Host: after.Host, HTTPS: after.HTTPS})); !errors.Is(err, ErrNoCommonScheme) {
+		t.Errorf("no common scheme: %v", err)
+	}
+}
+
+// refusing answers without a network, so that the clock of synctest can run.
+type refusing struct{ requests atomic.Int64 }
+
+func (r *refusing) RoundTrip(*http.Request) (*http.Response, error) {
+	r.requests.Add(1)
+	return nil, io.EOF
+}
+
+func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wire, transport := &refusing{}, &http.Transport{}
+		transport.RegisterProtocol(plain, wire)
+		g := &gateway{timeout: time.Second, transports: map[string]*http.Transport{plain: transport}}
+		done := 0
+		r := run{Options: Options{Rate: 20, Progress: func(n, _ int) { done = n }}, before: g, after: g}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second+time.Millisecond)
+		defer cancel()
+		requests := slices.Repeat([]request{get(plain, "/")}, 1000)
+		report := summarize(requests, r.all(ctx, requests), nil)
+		if sent := wire.requests.Load(); sent != 200 || done == 0 || report.Requests != done || report.Unanswered != done {
+			t.Errorf("%d requests in 10 s, progress %d: %+v", sent, done, report)
+		}
+	})
+}
+
+func TestReport(t *testing.T) {
+	before := reply(200, "RANDOM", "X-Team: a", "Vary: Origin")
+	after := func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/cart":
+			reply(302, "", "Location: /login?next=cart")(w, r)
+		case strings.HasPrefix(r.URL.Path, "/v1"):
+			reply(200, "", "X-Team: b")(w, r)
+		default:
+			reply(200, "RANDOM", "X-Team: a")(w, r)
+		}
+	}
+	p := planOf(Plan{}, objects)
+	p.FromObjects()
+	o := options(serve(t, before, "fake.old", "blog.test"), serve(t, after, "fake.new"))
+	var err error
+	if o.Ignore, err = ParseIgnore([]string{"header:vary"}); err != nil {
+		t.Fatal(err)
+	}
+	report, err := Run(t.Context(), p, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := json.MarshalIndent(report, "", "  ")
+	if *update && err == nil {
+		err = os.WriteFile("testdata/report.json", got, 0o600)
+	}
+	want, readErr := os.ReadFile("testdata/report.json")
+	if diff := cmp.Diff(string(want), string(got)); diff != "" || errors.Join(err, readErr) != nil {
+		t.Errorf("%v (-want +got; -update rewrites):\n%s", errors.Join(err, readErr), diff)
+	}
+}
+
+func TestParseIgnore(t *testing.T) {
+	for word, valid := range map[string]bool{"body": true, "cookie:id": true, "header": true, "headers": false, "header:": false, "status:404": false} {
+		if _, err := ParseIgnore([]string{word}); (err == nil) != valid {
+			t.Errorf("%s: %v", word, err)
+		}
+	}
+}

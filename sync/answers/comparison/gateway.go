@@ -1,0 +1,108 @@
+package comparison
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// gateway sends requests to one address, whatever their host.
+type gateway struct {
+	Address
+	timeout    time.Duration
+	transports map[string]*http.Transport // by scheme, for the ports that are open
+	closed     map[string]error           // by scheme, for the others
+}
+
+// connect tries the ports of the schemes. A name is resolved only here, because DNS may change during a move.
+func connect(ctx context.Context, a Address, schemes []string, timeout time.Duration) *gateway {
+	g := &gateway{Address: a, timeout: timeout, transports: map[string]*http.Transport{}, closed: map[string]error{}}
+	dialer := net.Dialer{Timeout: timeout}
+	for _, scheme := range schemes {
+		probe, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(a.Host, strconv.Itoa(int(a.port(scheme)))))
+		if err != nil {
+			g.closed[scheme] = err
+			continue
+		}
+		remote := probe.RemoteAddr().String()
+		_ = probe.Close() // nothing was written
+		// A Transport follows no redirect and keeps no cookie, and this one uses no proxy.
+		g.transports[scheme] = &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return dialer.DialContext(ctx, "tcp", remote)
+			},
+			TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // certificates are compared, not trusted
+			TLSHandshakeTimeout:    timeout,
+			MaxIdleConns:           2 * workers,
+			MaxIdleConnsPerHost:    workers,
+			MaxResponseHeaderBytes: 1 << 20,
+		}
+	}
+	return g
+}
+
+func (g *gateway) close() {
+	for _, t := range g.transports {
+		t.CloseIdleConnections()
+	}
+}
+
+// ask sends a request with further headers. A failure is an answer, too.
+func (g *gateway) ask(ctx context.Context, r request, more http.Header) answer {
+	ctx, cancel := context.WithTimeout(ctx, g.timeout)
+	defer cancel()
+	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {madeUp}, "Accept": {"*/*"}}}
+	maps.Copy(out.Header, more)
+	maps.Copy(out.Header, r.header)
+	response, err := g.transports[r.scheme].RoundTrip(out.WithContext(ctx))
+	if err != nil {
+		return answer{failure: failure(err)}
+	}
+	defer func() { _ = response.Body.Close() }()
+	return read(r, secretsOf(r.target, out.Header), response, g.Address)
+}
+
+// url keeps the target as it is written.
+func (r request) url() *url.URL {
+	path, query, hasQuery := strings.Cut(r.target, "?")
+	u := &url.URL{Scheme: r.scheme, Host: r.host, Opaque: path, RawQuery: query, ForceQuery: hasQuery}
+	if strings.HasPrefix(path, "//") { // as Opaque, it would be sent as the name of a host
+		u.Opaque, u.Path, u.RawPath = "", path, path
+		if decoded, err := url.PathUnescape(path); err == nil {
+			u.Path = decoded
+		}
+	}
+	return u
+}
+
+// failure names an error in fixed words, because the text of an error may quote the request or the answer.
+func failure(err error) string {
+	var (
+		network net.Error
+		op      *net.OpError
+		record  tls.RecordHeaderError
+	)
+	switch {
+	case errors.As(err, &network) && network.Timeout():
+		return "timed out"
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "connection refused"
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+		return "connection closed"
+	case errors.As(err, &record):
+		return "the port does not speak TLS"
+	case errors.As(err, &op):
+		return fmt.Sprint(op.Err)
+	}
+	return "not valid HTTP"
+}

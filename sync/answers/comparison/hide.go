@@ -1,0 +1,101 @@
+package comparison
+
+import (
+	"cmp"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// hidden stands for a value that is not shown.
+const hidden = "…"
+
+var (
+	userInfo      = regexp.MustCompile(`//[^/?#\s]*@`)
+	pathParameter = regexp.MustCompile(`(;[\w.-]+=)[^;/?#\s]+`)
+	// encodedQuery is the query of a URL that is itself a part of a path.
+	encodedQuery = regexp.MustCompile(`(?i)(%(?:25)*3F)[^?]*`)
+	// queryInText finds the queries of the URLs in a header, such as Link or Refresh.
+	queryInText   = regexp.MustCompile(`\?[^\s>"]+`)
+	parameterName = regexp.MustCompile(`^[\w.\[\]%-]{1,40}$`)
+)
+
+// parameter is one part of a query. A part that does not look like name=value may be a token: it has no name, and is all value.
+type parameter struct{ name, value string }
+
+func parameters(query string) (list []parameter) {
+	for part := range strings.SplitSeq(query, "&") {
+		name, value, _ := strings.Cut(part, "=")
+		if strings.Trim(value, "=") == "" || !parameterName.MatchString(name) {
+			name, value = "", part
+		}
+		if part != "" {
+			list = append(list, parameter{name, value})
+		}
+	}
+	return list
+}
+
+// hideQuery hides the values of a URL's query and path parameters, its fragment and its password.
+func hideQuery(link string) string {
+	link, _, hasFragment := strings.Cut(link, "#")
+	link, query, hasQuery := strings.Cut(link, "?")
+	link = userInfo.ReplaceAllString(link, "//"+hidden+"@")
+	link = pathParameter.ReplaceAllString(link, "${1}"+hidden)
+	link = encodedQuery.ReplaceAllString(link, "${1}"+hidden)
+	if hasQuery {
+		var parts []string
+		for _, p := range parameters(query) {
+			parts = append(parts, strings.TrimPrefix(p.name+"="+hidden, "="))
+		}
+		link += "?" + strings.Join(parts, "&")
+	}
+	if hasFragment {
+		link += "#" + hidden
+	}
+	return link
+}
+
+// secrets are the values of queries, cookies and credentials. An answer may repeat them anywhere.
+type secrets []string
+
+// secretsOf returns those of a request.
+func secretsOf(target string, header http.Header) (s secrets) {
+	_, query, _ := strings.Cut(target, "?")
+	for name, values := range header {
+		if secretHeaders.MatchString(strings.ToLower(name)) {
+			query += "&" + strings.NewReplacer(";", "&", " ", "&").Replace(strings.Join(values, "&"))
+		}
+	}
+	for _, p := range parameters(query) {
+		s.add(p.value)
+	}
+	return s
+}
+
+// add keeps a value as it is, decoded and encoded.
+func (s *secrets) add(value string) {
+	decoded, _ := url.QueryUnescape(value) // "" is dropped below
+	for _, form := range []string{value, decoded, url.QueryEscape(value), url.QueryEscape(decoded), url.PathEscape(decoded)} {
+		if form != "" && !slices.Contains(*s, form) {
+			*s = append(*s, form)
+		}
+	}
+	// A value that contains another must be hidden first.
+	slices.SortFunc(*s, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
+}
+
+// hide replaces each secret, and the values of each query. A short secret counts only as a whole word, or 1 would spoil every number.
+func (s secrets) hide(text string) string {
+	const short = 4
+	for _, secret := range s {
+		if len(secret) >= short {
+			text = strings.ReplaceAll(text, secret, hidden)
+		} else if word, err := regexp.Compile(`\b` + regexp.QuoteMeta(secret) + `\b`); err == nil {
+			text = word.ReplaceAllLiteralString(text, hidden)
+		}
+	}
+	return queryInText.ReplaceAllStringFunc(text, hideQuery)
+}

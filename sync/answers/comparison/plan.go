@@ -1,0 +1,180 @@
+package comparison
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Plan collects the requests to send. Set its fields, add the objects, and then call FromObjects or FromLog.
+type Plan struct {
+	// Methods are the only ones that are sent.
+	Methods []string
+	// Hosts limits the requests to these names; nil means all.
+	Hosts []string
+	// Classes limits the objects to these IngressClasses and GatewayClasses, where "-" stands for none; nil means all.
+	Classes []string
+	// AnnotationPrefix is that of ingress-nginx's annotations, without the slash.
+	AnnotationPrefix string
+	// MaxFromLog limits the requests that FromLog adds; 0 means no limit.
+	MaxFromLog int
+
+	rules              []*rule
+	byHost, byUpstream map[string][]*rule
+	requests           []request
+	seen               map[string]bool
+	notes              []string
+}
+
+// request is sent to both gateways. Its target and header may hold secrets.
+type request struct {
+	method, scheme, host string
+	target               string // path and query, as they go on the wire
+	header               http.Header
+	object               string // "" if no object has a rule for it
+}
+
+// String hides the values of the query and of the headers.
+func (r request) String() string {
+	text := r.method + " " + r.scheme + "://" + r.host + hideQuery(r.target)
+	if len(r.header) > 0 {
+		text += " with " + strings.Join(slices.Sorted(maps.Keys(r.header)), ", ")
+	}
+	return text
+}
+
+// madeUp is the label for a wildcard, and the path element below a prefix. It tells who reads a log where the request came from.
+const madeUp = "headgate-compare"
+
+// Len is the number of requests.
+func (p *Plan) Len() int { return len(p.requests) }
+
+// Notes say what is left out.
+func (p *Plan) Notes() []string { return p.notes }
+
+// Note adds a sentence to the report, once.
+func (p *Plan) Note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(p.notes, text) {
+		p.notes = append(p.notes, text)
+	}
+}
+
+// FromObjects adds requests for each path of each host, for a path below each prefix, and for the root of each host.
+func (p *Plan) FromObjects() {
+	for _, r := range p.rules {
+		hosts := p.namesFor(r.host)
+		if len(hosts) == 0 {
+			continue
+		}
+		targets, methods := r.targets(), p.methodsFor(r)
+		if len(targets) == 0 {
+			p.Note("%s: no path could be made for %q; use --access-log to compare it", r.object, r.path)
+		}
+		for _, host := range hosts {
+			for _, target := range targets {
+				for _, method := range methods {
+					p.add(request{method: method, host: host, target: target, header: r.header, object: r.object})
+				}
+			}
+		}
+	}
+	for _, r := range p.rules {
+		for _, host := range p.namesFor(r.host) {
+			for _, method := range p.methodsFor(&rule{}) {
+				p.add(request{method: method, host: host, target: "/", object: cmp.Or(p.objectFor(host, "/"), r.object)})
+			}
+		}
+	}
+}
+
+// namesFor returns the names under which a host of a rule is asked.
+func (p *Plan) namesFor(host string) []string {
+	if len(p.Hosts) > 0 {
+		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.servedAs(name) != host })
+	}
+	name := strings.Replace(cmp.Or(host, "*.invalid"), "*", madeUp, 1)
+	if !hostName.MatchString(name) {
+		p.Note("%q is not a host name, and is not asked", host)
+		return nil
+	}
+	return []string{name}
+}
+
+// servedAs returns the host of the rules that apply to a name: the name itself, the longest wildcard, or "".
+func (p *Plan) servedAs(name string) string {
+	for host := name; ; {
+		if len(p.byHost[host]) > 0 {
+			return host
+		}
+		_, parent, found := strings.Cut(strings.TrimPrefix(host, "*."), ".")
+		if !found {
+			return ""
+		}
+		host = "*." + parent
+	}
+}
+
+func (p *Plan) methodsFor(r *rule) []string {
+	switch {
+	case r.method == "":
+		// Beside GET, HEAD would double the time and show little more.
+		return slices.DeleteFunc(slices.Clone(p.Methods), func(m string) bool { return m == http.MethodHead && slices.Contains(p.Methods, http.MethodGet) })
+	case slices.Contains(p.Methods, r.method):
+		return []string{r.method}
+	}
+	p.Note("%s: its matches for %s are not asked; --methods allows them", r.object, r.method)
+	return nil
+}
+
+func (r *rule) targets() []string {
+	paths := []string{r.path}
+	if r.isRegex {
+		paths = samples(r.path)
+	} else if !r.exact {
+		paths = append(paths, strings.TrimSuffix(r.path, "/")+"/"+madeUp)
+	}
+	var targets []string
+	for _, path := range paths {
+		// With RawPath, what the author has encoded is not encoded again.
+		u := url.URL{Path: cmp.Or(path, "/"), RawPath: path, RawQuery: r.query.Encode()}
+		if decoded, err := url.PathUnescape(u.Path); err == nil {
+			u.Path = decoded
+		}
+		if strings.HasPrefix(u.Path, "/") {
+			targets = append(targets, u.RequestURI())
+		}
+	}
+	return targets
+}
+
+// objectFor returns the object with the longest path that matches, or "". That is a guess, because gateways differ in their precedence.
+func (p *Plan) objectFor(host, path string) string {
+	best := &rule{}
+	for _, r := range p.byHost[p.servedAs(host)] {
+		if len(r.path) > len(best.path) && len(r.header)+len(r.query) == 0 && r.matches(path) {
+			best = r
+		}
+	}
+	return best.object
+}
+
+// add adds a request once. One without a scheme is added for both.
+func (p *Plan) add(r request) {
+	if r.scheme == "" {
+		for _, r.scheme = range []string{plain, secure} {
+			p.add(r)
+		}
+		return
+	}
+	if p.seen == nil {
+		p.seen = map[string]bool{}
+	}
+	if key := fmt.Sprint(r.method, r.scheme, "://", r.host, r.target, r.header); !p.seen[key] {
+		p.seen[key] = true
+		p.requests = append(p.requests, r)
+	}
+}

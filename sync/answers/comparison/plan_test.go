@@ -1,0 +1,179 @@
+package comparison
+
+import (
+	"bytes"
+	"compress/gzip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/sync/source/manifests"
+)
+
+const objects = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: web
+  namespace: shop
+  annotations: {nginx.ingress.kubernetes.io/from-to-www-redirect: "true"}
+spec:
+  ingressClassName: nginx
+  tls: [{hosts: [shop.test, spare.test]}]
+  rules:
+    - host: shop.test
+      http: {paths: [{path: /cart, pathType: Exact, backend: {service: {name: web, port: {name: http}}}}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: api, namespace: shop}
+spec:
+  rules:
+    - host: "*.api.test"
+      http: {paths: [{path: "/v1(/|$)(.*)", pathType: ImplementationSpecific, backend: {service: {name: api, port: {number: 80}}}}]}
+    - http: {paths: [{path: /café, pathType: Prefix, backend: {service: {name: cafe, port: {number: 80}}}}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, namespace: blog}
+spec:
+  gatewayClassName: envoy
+  listeners: [{name: a, port: 80, protocol: HTTP, hostname: blog.test}, {name: b, port: 80, protocol: HTTP, hostname: other.test}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: posts, namespace: blog}
+spec:
+  parentRefs: [{name: edge, sectionName: a}]
+  rules:
+    - matches:
+        - {path: {type: Exact, value: /feed}, headers: [{name: x-beta, value: "yes"}], queryParams: [{name: page, type: RegularExpression, value: '\d+'}]}
+        - {path: {type: Exact, value: /new}, method: POST}
+      backendRefs: [{name: posts, port: 80}]
+`
+
+func planOf(p Plan, text string) *Plan {
+	if p.AnnotationPrefix = "nginx.ingress.kubernetes.io"; p.Methods == nil {
+		p.Methods = []string{"GET", "HEAD"}
+	}
+	p.AddObjects(manifests.Decode("objects.yaml", []byte(text)))
+	return &p
+}
+
+// listed returns the requests for https as they are sent, and the notes.
+func listed(p *Plan) (lines []string) {
+	for _, r := range p.requests {
+		if r.scheme == secure {
+			lines = append(lines, strings.Join(strings.Fields(r.method+" "+r.host+r.target+" "+r.header.Get("X-Beta")+" "+r.object), " "))
+		}
+	}
+	return append(lines, p.Notes()...)
+}
+
+func TestFromObjects(t *testing.T) {
+	const post = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
+	for name, c := range map[string]struct {
+		plan Plan
+		want []string
+	}{
+		"by class": {Plan{Classes: []string{"nginx"}}, []string{
+			"GET shop.test/cart Ingress shop/web", "GET www.shop.test/cart Ingress shop/web", "GET spare.test/ Ingress shop/web",
+			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web",
+		}},
+		"wildcards and regular expressions": {Plan{Classes: []string{"-"}}, []string{
+			"GET headgate-compare.api.test/v1/ Ingress shop/api", "GET headgate-compare.api.test/v1/x Ingress shop/api", "GET headgate-compare.api.test/v1 Ingress shop/api",
+			"GET headgate-compare.invalid/caf%C3%A9 Ingress shop/api", "GET headgate-compare.invalid/caf%C3%A9/headgate-compare Ingress shop/api",
+			"GET headgate-compare.api.test/ Ingress shop/api", "GET headgate-compare.invalid/ Ingress shop/api",
+		}},
+		"by host": {Plan{Hosts: []string{"eu.api.test"}, Methods: []string{"HEAD"}}, []string{
+			"HEAD eu.api.test/v1/ Ingress shop/api", "HEAD eu.api.test/v1/x Ingress shop/api", "HEAD eu.api.test/v1 Ingress shop/api", "HEAD eu.api.test/ Ingress shop/api",
+		}},
+		"a route": {Plan{Classes: []string{"envoy"}}, []string{"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", post}},
+		"other methods": {Plan{Hosts: []string{"blog.test"}, Methods: []string{"POST"}}, []string{
+			"POST blog.test/feed?page=1 yes HTTPRoute blog/posts", "POST blog.test/new HTTPRoute blog/posts", "POST blog.test/ HTTPRoute blog/posts",
+		}},
+	} {
+		p := planOf(c.plan, objects)
+		p.FromObjects()
+		if diff := cmp.Diff(c.want, listed(p)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+func TestFromLog(t *testing.T) {
+	line := func(request, rest string) string {
+		return `198.51.100.7 - - [26/Dec/2026:10:00:00 +0000] "` + request + ` HTTP/1.1" 200 5 "-" "curl/8"` + rest + "\n"
+	}
+	const unknown = "log: lines left out because their host is unknown (give --host, or the objects): 1"
+	shop := Plan{Hosts: []string{"shop.test"}}
+	for name, c := range map[string]struct {
+		plan Plan
+		log  string
+		want []string
+	}{
+		"ingress-nginx": {Plan{}, "[pod/controller-1/controller] " + line("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
+			[]string{"GET shop.test/cart?id=1 Ingress shop/web", "GET www.shop.test/cart?id=1 Ingress shop/web"}},
+		"an unknown upstream": {Plan{}, line("GET /cart", " 80 0.002 [upstream-default-backend] [] - - - - ab12"), []string{unknown}},
+		"headgate": {Plan{}, line("HEAD /v1/users", " 80 0.002 [shop/api/80#1f] [] 10.244.0.5:80 5 0.002 200 ab12"),
+			[]string{"HEAD headgate-compare.api.test/v1/users Ingress shop/api"}},
+		"headgate's JSON": {Plan{}, `{"scheme":"https","method":"GET","host":"shop.test","path":"/cart","status":200}` + "\n" +
+			`{"scheme":"http","method":"GET","host":"shop.test","path":"/plain"}`, []string{"GET shop.test/cart Ingress shop/web"}},
+		"ingress-nginx's JSON":     {Plan{}, `{"vhost":"a.test:443","path":"/a b","request_query":"q=1","method":"GET"}`, []string{"GET a.test/a%20b?q=1"}},
+		"combined with --host":     {shop, line(`GET /caf\xC3\xA9`, ""), []string{"GET shop.test/caf%C3%A9"}},
+		"combined with its host":   {shop, "shop.test:443 " + line("GET /a", "") + "b.test " + line("GET /b", ""), []string{"GET shop.test/a"}},
+		"a path of one host":       {Plan{}, line("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
+		"a path of several hosts":  {Plan{}, line("GET /cart?token=1", ""), []string{unknown}},
+		"the absolute form":        {Plan{}, line("GET https://b.test:8443/x?y=1", ""), []string{"GET b.test/x?y=1"}},
+		"only other query values":  {shop, line("GET /?a=1", "") + line("GET /?a=2", "") + line("GET /?b=1", ""), []string{"GET shop.test/?a=1", "GET shop.test/?b=1"}},
+		"more than --max-requests": {Plan{Hosts: shop.Hosts, MaxFromLog: 2}, line("GET /a", "") + line("GET /b", ""), []string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"}},
+		"other lines": {shop, line("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + line(`\x16\x03`, ""), []string{
+			"log: lines left out because --methods does not have their method: 1", "log: lines left out because they are not requests in a known format: 2",
+		}},
+	} {
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		if _, err := w.Write([]byte(c.log)); err != nil || w.Close() != nil {
+			t.Fatal(err)
+		}
+		for _, log := range []string{c.log, packed.String()} {
+			p := planOf(c.plan, objects)
+			if err := p.FromLog("log", strings.NewReader(log)); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(c.want, listed(p)); diff != "" {
+				t.Errorf("%s (-want +got):\n%s", name, diff)
+			}
+		}
+	}
+}
+
+func TestSamples(t *testing.T) {
+	for pattern, want := range map[string][]string{
+		`/(shop|blog)/[0-9]{2,}$`: {"/shop/11", "/blog/11"},
+		`/(?!admin(/|$))(.+)`:     {"/x"},
+		`(?i)/Files/?`:            {"/files", "/files/"},
+		`/[^/]+\.(css|js)`:        {"/x.css", "/x.js"},
+		`/(a)\1`:                  nil,
+		`/(?!`:                    {"/"},
+	} {
+		if got := samples(pattern); !slices.Equal(got, want) {
+			t.Errorf("%s: %q, want %q", pattern, got, want)
+		}
+	}
+}
+
+func TestParseAddress(t *testing.T) {
+	for text, want := range map[string]Address{
+		"192.0.2.10": {"192.0.2.10", 80, 443}, "Node1:30080,30443": {"node1", 30080, 30443},
+		"2001:db8::1": {"2001:db8::1", 80, 443}, "[::1]": {"::1", 80, 443}, "[::1]:1,2": {"::1", 1, 2},
+		"a:8080": {"a", 8080, 0}, "a:443": {"a", 0, 443}, "http://a/": {"a", 80, 0}, "https://a": {"a", 0, 443}, "https://a:8443": {"a", 0, 8443},
+		"": {}, "a:": {}, "a:0": {}, "a:70000": {}, "a:1,2,3": {}, "https://a:1,2": {}, "ftp://a": {}, "http://a/b": {}, "user@a": {},
+	} {
+		if got, err := ParseAddress(text); got != want || (err == nil) != (want != Address{}) {
+			t.Errorf("%q: %v, %v; want %v", text, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,255 @@
+package comparison
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+)
+
+// rule is one path of one host name, whatever the kind of its object.
+type rule struct {
+	object  string // "Ingress shop/web"
+	host    string // may be a wildcard; "" stands for every host
+	path    string
+	exact   bool
+	isRegex bool
+	matcher *regexp.Regexp // nil for a regular expression that only PCRE knows
+	// upstreams are its backends as "namespace/service/port".
+	upstreams []string
+
+	// A request matches only with these.
+	method string
+	header http.Header
+	query  url.Values
+}
+
+func (r *rule) setRegex() { r.isRegex, r.matcher = true, anchored(r.path) }
+
+func (r *rule) matches(path string) bool {
+	switch {
+	case r.isRegex:
+		return r.matcher != nil && r.matcher.MatchString(path)
+	case r.exact:
+		return path == r.path
+	}
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(r.path, "/")+"/")
+}
+
+// AddObjects reads the hosts and paths of Ingresses, HTTPRoutes and GRPCRoutes. The Gateways of the routes must be in the same snapshot.
+func (p *Plan) AddObjects(s *snapshot.Snapshot) {
+	for _, f := range s.Faults {
+		if !f.Warning {
+			p.Note("%s has a mistake, so its paths may be missing; headgate render shows it", f.Origin)
+		}
+	}
+	for _, in := range s.Ingresses {
+		if p.wants(cmp.Or(value(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], "-")) {
+			p.addIngress(in)
+		}
+	}
+	for _, route := range s.HTTPRoutes {
+		for _, host := range p.routeHosts(s, route.Namespace, route.Spec.Hostnames, route.Spec.ParentRefs) {
+			p.addHTTPRoute(route, host)
+		}
+	}
+	for _, route := range s.GRPCRoutes {
+		for _, host := range p.routeHosts(s, route.Namespace, route.Spec.Hostnames, route.Spec.ParentRefs) {
+			p.addRule(rule{object: "GRPCRoute " + route.String(), host: host, path: "/", exact: true})
+		}
+	}
+}
+
+func (p *Plan) wants(class string) bool {
+	return len(p.Classes) == 0 || slices.Contains(p.Classes, class)
+}
+
+func (p *Plan) addRule(r rule) {
+	if p.byHost == nil {
+		p.byHost, p.byUpstream = map[string][]*rule{}, map[string][]*rule{}
+	}
+	r.host = strings.ToLower(r.host)
+	p.rules, p.byHost[r.host] = append(p.rules, &r), append(p.byHost[r.host], &r)
+	for _, upstream := range r.upstreams {
+		// ingress-nginx logs namespace-service-port.
+		for _, name := range []string{strings.ReplaceAll(upstream, "/", "-"), withoutPort(upstream)} {
+			p.byUpstream[name] = append(p.byUpstream[name], &r)
+		}
+	}
+}
+
+// withoutPort shortens headgate's name of an upstream, which has the number of a port also where an Ingress has its name.
+func withoutPort(upstream string) string {
+	if slash := strings.LastIndexByte(upstream, '/'); slash >= 0 {
+		return upstream[:slash]
+	}
+	return upstream
+}
+
+func (p *Plan) addIngress(in *snapshot.Ingress) {
+	annotation := func(name string) string { return in.Annotations[p.AnnotationPrefix+"/"+name] }
+	base := rule{object: "Ingress " + in.String(), path: "/"}
+	if name := annotation("canary-by-header"); name != "" {
+		base.header = http.Header{name: {cmp.Or(annotation("canary-by-header-value"), sample(annotation("canary-by-header-pattern")), "always")}}
+	}
+	fallback := base
+	fallback.upstreams = upstreamsOf(in.Namespace, in.Spec.DefaultBackend)
+	if len(in.Spec.Rules) == 0 && in.Spec.DefaultBackend != nil {
+		p.addRule(fallback)
+	}
+	for _, r := range in.Spec.Rules {
+		hosts := append([]string{r.Host}, strings.Fields(strings.ReplaceAll(annotation("server-alias"), ",", " "))...)
+		if annotation("from-to-www-redirect") == "true" && r.Host != "" {
+			hosts = append(hosts, strings.TrimPrefix("www."+r.Host, "www.www."))
+		}
+		for _, base.host = range hosts {
+			if fallback.host = base.host; r.HTTP == nil || in.Spec.DefaultBackend != nil {
+				p.addRule(fallback)
+			}
+			for _, path := range value(r.HTTP).Paths {
+				p.addRule(ingressRule(base, in.Namespace, path))
+			}
+		}
+	}
+	// A name that has only a certificate is asked, too.
+	for _, tls := range in.Spec.TLS {
+		for _, host := range tls.Hosts {
+			if len(p.byHost[strings.ToLower(host)]) == 0 {
+				p.addRule(rule{object: base.object, host: host, path: "/", exact: true})
+			}
+		}
+	}
+}
+
+func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
+	r.path, r.exact = cmp.Or(path.Path, "/"), value(path.PathType) == networkingv1.PathTypeExact
+	r.upstreams = upstreamsOf(namespace, &path.Backend)
+	// The annotations do not decide this: in ingress-nginx, use-regex of one Ingress holds for all paths of its host.
+	if strings.ContainsAny(r.path, `\^$*+?()[]{}|`) {
+		r.setRegex()
+	}
+	return r
+}
+
+func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []string {
+	service := value(backend).Service
+	if service == nil {
+		return nil
+	}
+	return []string{namespace + "/" + service.Name + "/" + cmp.Or(service.Port.Name, strconv.Itoa(int(service.Port.Number)))}
+}
+
+// routeHosts returns the names of a route, or else those of its listeners. It returns none for a route of another class.
+func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, own []gatewayv1.Hostname, parents []gatewayv1.ParentReference) []string {
+	wanted := len(p.Classes) == 0
+	var hosts []string
+	for _, parent := range parents {
+		class, names := listenersOf(s, namespace, parent)
+		if p.wants(class) {
+			wanted, hosts = true, append(hosts, names...)
+		}
+	}
+	if !wanted {
+		return nil
+	}
+	if len(own) > 0 {
+		hosts = nil
+		for _, name := range own {
+			hosts = append(hosts, string(name))
+		}
+	}
+	if len(hosts) == 0 {
+		return []string{""}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// listenersOf returns the class of a Gateway or ListenerSet, and the host names of the listeners that the reference selects.
+func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentReference) (class string, hosts []string) {
+	key := snapshot.Key{Namespace: cmp.Or(string(value(ref.Namespace)), namespace), Name: string(ref.Name)}
+	add := func(name gatewayv1.SectionName, host *gatewayv1.Hostname) {
+		if ref.SectionName == nil || *ref.SectionName == name {
+			hosts = append(hosts, string(value(host)))
+		}
+	}
+	for _, set := range s.ListenerSets {
+		if set.Key == key && value(ref.Kind) == "ListenerSet" {
+			class, _ = listenersOf(s, key.Namespace, gatewayv1.ParentReference{Namespace: set.Spec.ParentRef.Namespace, Name: set.Spec.ParentRef.Name})
+			for _, l := range set.Spec.Listeners {
+				add(l.Name, l.Hostname)
+			}
+		}
+	}
+	for _, g := range s.Gateways {
+		if g.Key == key && cmp.Or(value(ref.Kind), "Gateway") == "Gateway" {
+			class = string(g.Spec.GatewayClassName)
+			for _, l := range g.Spec.Listeners {
+				add(l.Name, l.Hostname)
+			}
+		}
+	}
+	return class, hosts
+}
+
+func (p *Plan) addHTTPRoute(route *snapshot.HTTPRoute, host string) {
+	for _, r := range orZero(route.Spec.Rules) {
+		base := rule{object: "HTTPRoute " + route.String(), host: host}
+		for _, b := range r.BackendRefs {
+			base.upstreams = append(base.upstreams, fmt.Sprintf("%s/%s/%d", cmp.Or(string(value(b.Namespace)), route.Namespace), b.Name, value(b.Port)))
+		}
+		for _, match := range orZero(r.Matches) {
+			p.addRule(routeRule(base, match))
+		}
+	}
+}
+
+func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
+	path := value(match.Path)
+	r.path, r.exact, r.method = cmp.Or(value(path.Value), "/"), value(path.Type) == gatewayv1.PathMatchExact, string(value(match.Method))
+	if value(path.Type) == gatewayv1.PathMatchRegularExpression {
+		r.setRegex()
+	}
+	r.header, r.query = http.Header{}, url.Values{}
+	for _, h := range match.Headers {
+		if value(h.Type) == gatewayv1.HeaderMatchRegularExpression {
+			h.Value = sample(h.Value)
+		}
+		r.header.Set(string(h.Name), h.Value)
+	}
+	for _, q := range match.QueryParams {
+		if value(q.Type) == gatewayv1.QueryParamMatchRegularExpression {
+			q.Value = sample(q.Value)
+		}
+		r.query.Set(string(q.Name), q.Value)
+	}
+	return r
+}
+
+// sample returns one text that the pattern matches, or "".
+func sample(pattern string) string { return cmp.Or(samples(pattern)...) }
+
+// value returns the zero value for nil.
+func value[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
+}
+
+// orZero gives an empty list one zero entry, which is the default of rules and matches in Gateway API.
+func orZero[T any](list []T) []T {
+	if len(list) == 0 {
+		return make([]T, 1)
+	}
+	return list
+}

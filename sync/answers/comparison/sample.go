@@ -1,0 +1,119 @@
+package comparison
+
+import (
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+const (
+	// alternatives is how many branches of a regular expression get a sample.
+	alternatives = 4
+	// longestSample keeps nested repetitions small.
+	longestSample = 1024
+)
+
+// samples returns texts that a regular expression matches from their start: for each branch, one without the optional parts and
+// one with them.
+func samples(pattern string) []string {
+	pattern = withoutLookarounds(pattern)
+	tree, err := syntax.Parse(pattern, syntax.Perl)
+	matcher := anchored(pattern)
+	if err != nil || matcher == nil {
+		return nil
+	}
+	var found []string
+	for branch := range alternatives {
+		for repeats := range 2 {
+			s := sampler{branch: branch, repeats: repeats}
+			s.write(tree)
+			if text := s.text.String(); matcher.MatchString(text) && !slices.Contains(found, text) {
+				found = append(found, text)
+			}
+		}
+	}
+	return found
+}
+
+// anchored compiles a pattern as ingress-nginx uses a path: anchored at the start, and in any case. It returns nil for what only PCRE knows.
+func anchored(pattern string) *regexp.Regexp {
+	matcher, _ := regexp.Compile("(?i)^(?:" + withoutLookarounds(pattern) + ")") // nil says enough
+	return matcher
+}
+
+var lookaround = regexp.MustCompile(`\(\?<?[!=]`)
+
+// withoutLookarounds removes the assertions that Go's regexp lacks. A sample may then miss its rule; both gateways still get the same.
+func withoutLookarounds(pattern string) string {
+	for {
+		at := lookaround.FindStringIndex(pattern)
+		if at == nil {
+			return pattern
+		}
+		end := at[1]
+		for depth := 1; depth > 0 && end < len(pattern); end++ {
+			switch pattern[end] {
+			case '\\':
+				end++
+			case '(':
+				depth++
+			case ')':
+				depth--
+			}
+		}
+		pattern = pattern[:at[0]] + pattern[min(end, len(pattern)):]
+	}
+}
+
+type sampler struct {
+	branch, repeats int
+	text            strings.Builder
+}
+
+func (s *sampler) write(re *syntax.Regexp) {
+	if s.text.Len() > longestSample {
+		return
+	}
+	times := 1
+	switch re.Op {
+	case syntax.OpLiteral:
+		text := string(re.Rune)
+		if re.Flags&syntax.FoldCase != 0 {
+			text = strings.ToLower(text)
+		}
+		s.text.WriteString(text)
+	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
+		s.text.WriteByte('x')
+	case syntax.OpCharClass:
+		s.text.WriteRune(member(re.Rune))
+	case syntax.OpAlternate:
+		s.write(re.Sub[s.branch%len(re.Sub)])
+		return
+	case syntax.OpStar, syntax.OpQuest:
+		times = s.repeats
+	case syntax.OpRepeat:
+		if times = re.Min; re.Max != 0 {
+			times = max(times, s.repeats)
+		}
+	default:
+	}
+	for range times {
+		for _, sub := range re.Sub {
+			s.write(sub)
+		}
+	}
+}
+
+// member picks a character of a class, which is a list of ranges. It prefers those that need no encoding.
+func member(ranges []rune) rune {
+	for _, r := range "x1abcdefghijklmnopqrstuvwyz023456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_/." {
+		for bounds := range slices.Chunk(ranges, 2) {
+			if bounds[0] <= r && r <= bounds[1] {
+				return r
+			}
+		}
+	}
+	return append(ranges, unicode.ReplacementChar)[0]
+}
