@@ -68,7 +68,7 @@ func family() []annotations.Annotation {
 		Values: pair, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
 		Parse: replacement(func(h *Filter) *Replacement { return &h.CookieDomain }),
 	}, {
-		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that endpoints set.",
+		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that endpoints set. Attributes in the new text, as in `/ \"/; Secure\"`, follow the whole path.",
 		Values: pair, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
 		Parse: replacement(func(h *Filter) *Replacement { return &h.CookiePath }),
 	}, {

@@ -16,6 +16,16 @@ local function replace_prefix(rule, r, text)
     return sub(text, 1, #from) == from and rule.to(r) .. sub(text, #from + 1) or nil
 end
 
+--- The new text may add attributes, as in "/; Secure". The rest of the path belongs before them.
+local function replace_path(rule, r, path)
+    local from, to = rule.from(r), rule.to(r)
+    if sub(path, 1, #from) ~= from then
+        return nil
+    end
+    local attributes = match(to, "%s*;.*") or ""
+    return sub(to, 1, #to - #attributes) .. sub(path, #from + 1) .. attributes
+end
+
 local function replace_domain(rule, r, text)
     local dot, domain = match(text, "^(%.?)(.-)%s*$")
     return lower(domain) == lower(match(rule.from(r), "^%.?(.*)"))
@@ -25,7 +35,7 @@ end
 local function rewrite_cookie(conf, r, cookie)
     return (gsub(cookie, "(;%s*(%a+)%s*=%s*)([^;]*)", function(head, name, value)
         name = lower(name)
-        local new = name == "path" and conf.path and replace_prefix(conf.path, r, value)
+        local new = name == "path" and conf.path and replace_path(conf.path, r, value)
             or name == "domain" and conf.domain and replace_domain(conf.domain, r, value)
         return new and head .. new
     end))
