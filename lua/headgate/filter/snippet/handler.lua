@@ -127,6 +127,11 @@ function _M.new(pdk)
         if s.status and (r.is_page and r.forwarded or s.diverted) and ngx.status < 300 then
             ngx.status = s.status
         end
+        -- As in ingress-nginx, where enable-cors overwrites the variable if it allows all origins.
+        -- To echo the origin instead would let any site read answers with credentials.
+        if r.cors == "*" then
+            s.values.http_origin = "*"
+        end
         response.filter(r, s.scope)
     end
 
