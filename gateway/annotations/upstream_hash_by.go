@@ -34,7 +34,7 @@ func hashFamily() []Annotation {
 		Name: "upstream-hash-by",
 		Doc: "Picks the endpoint by a consistent hash of the request. Requests with the same value reach the same endpoint; when endpoints come or " +
 			"go, only their share moves. nginx variables, written $name or ${name}, can be combined with each other and with text. If " +
-			"all of them are empty, the request gets any endpoint.",
+			"all of them are empty, the request gets any endpoint. With compat.ingressNginx.sameEndpoints, it gets the one that ingress-nginx picks.",
 		Values: fmt.Sprintf("text with at least one of $%s, $http_NAME, $cookie_NAME or $arg_NAME; at most %d bytes and %d parts",
 			strings.Join(hashVariables(), ", $"), maxHashBytes, maxHashParts),
 		Default: "load-balance picks the endpoint",
@@ -155,7 +155,9 @@ func cutVariable(s string) (model.HashPart, string, error) {
 func hashPart(name string) (model.HashPart, bool) {
 	lower := strings.ToLower(name)
 	switch lower {
-	case "binary_remote_addr", "the_real_ip":
+	case "binary_remote_addr":
+		return model.HashPart{Kind: model.HashVariable, Name: lower}, true
+	case "the_real_ip":
 		return model.HashPart{Kind: model.HashVariable, Name: "remote_addr"}, true
 	case "best_http_host":
 		return model.HashPart{Kind: model.HashHeader, Name: "host"}, true

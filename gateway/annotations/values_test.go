@@ -146,7 +146,7 @@ func TestParseHashBy(t *testing.T) {
 		"$http_X_User_Id":        {part(model.HashHeader, "x-user-id")},
 		"$cookie_Session":        {part(model.HashCookie, "Session")},
 		"$arg_q:$arg_Q":          {part(model.HashArgument, "q"), part(model.HashLiteral, ":"), part(model.HashArgument, "Q")},
-		"$binary_remote_addr":    {part(model.HashVariable, "remote_addr")},
+		"$binary_remote_addr":    {part(model.HashVariable, "binary_remote_addr")},
 		"$the_real_ip":           {part(model.HashVariable, "remote_addr")},
 		"$best_http_host":        {part(model.HashHeader, "host")},
 		"$host;}{\"'\\ location": {part(model.HashVariable, "host"), part(model.HashLiteral, ";}{\"'\\ location")},

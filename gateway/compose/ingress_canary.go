@@ -137,7 +137,7 @@ func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Cana
 	if service == nil {
 		return canary.Canary{}, false
 	}
-	balancing := canaryBalancing(c, main)
+	balancing := withWrittenPort(canaryBalancing(c, main), c.path.Backend, port)
 	choice := h.choosePolicy(balancing, service)
 	if choice.cookie && main.matching != byPattern {
 		r.CookiePath = cookiePath(main.value)

@@ -25,6 +25,8 @@ type Defaults struct {
 	Budget    model.RetryBudget
 	// ServiceUpstream sends requests to the addresses of Services instead of their endpoints.
 	ServiceUpstream bool
+	// SameEndpoints is model.Upstream.SameEndpoints of all upstreams with a cookie or a hash.
+	SameEndpoints bool `json:",omitzero"`
 	// Timeouts are 5 s, 60 s and 60 s where they are zero.
 	Timeouts model.Timeouts
 	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
@@ -86,7 +88,33 @@ func (b *Builder) policyOf(service *snapshot.Service, overs ...*claim.Balancing)
 	if c := p.upstream.Cookie; c != nil && c.Persistent && service != nil {
 		c.Key = cookieKey(&service.Meta)
 	}
+	// ingress-nginx forms subsets in the order of the EndpointSlices, which differs between its own pods.
+	u := &p.upstream
+	if u.SameEndpoints = d.SameEndpoints && (u.Cookie != nil || len(u.Hash) > 0 && u.Subset == 0); !u.SameEndpoints {
+		u.Hash = addressAsText(u.Hash)
+	}
 	return p
+}
+
+// addressAsText hashes $binary_remote_addr as $remote_addr, so that clients keep their endpoints across upgrades.
+func addressAsText(parts []model.HashPart) []model.HashPart {
+	parts = slices.Clone(parts)
+	for i, part := range parts {
+		if part == (model.HashPart{Kind: model.HashVariable, Name: "binary_remote_addr"}) {
+			parts[i].Name = "remote_addr"
+		}
+	}
+	return parts
+}
+
+// withWrittenPort notes in a sticky cookie how the backend names its port, unless it does so by its number.
+func withWrittenPort(over *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
+	if over == nil || !over.Affinity || backend.PortNumber == port {
+		return over
+	}
+	named := *over
+	named.Cookie.Port = backend.Port()
+	return &named
 }
 
 // cookieKey is what every host that reads the same cluster knows, and no client: made of the UID of the Service.

@@ -147,7 +147,7 @@ func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
 			why+"; the path answers 503"))
 		return upstreamRef{}, false, why
 	}
-	choice := h.choosePolicy(c.path.Settings.Balancing, service)
+	choice := h.choosePolicy(withWrittenPort(c.path.Settings.Balancing, ref, port), service)
 	return upstreamRef{service: key, port: port, policy: choice.policy}, choice.cookie, ""
 }
 

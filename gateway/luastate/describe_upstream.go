@@ -29,6 +29,7 @@ func describeUpstream(f fields) []Part {
 	w = w.Add("load-balance", algorithm, string(model.RoundRobin))
 	w = w.Add("upstream-hash-by", hashBy(read[[][]string](f, fieldHash)), "")
 	w = w.Add("upstream-hash-by-subset-size", filter.Number(read[int64](f, fieldSubset), ""), "")
+	w = w.Add("compat.ingressNginx.sameEndpoints", strconv.FormatBool(read[bool](f, fieldSame)), "false")
 	w = append(w, describeCookie(f)...)
 	w = w.Add("sessionAffinityConfig.clientIP.timeoutSeconds", filter.Number(read[int64](f, fieldClientIP), ""), "")
 	w = append(w, describeLimits(read[fields](f, fieldLimits))...)
@@ -95,6 +96,7 @@ func describeCookie(f fields) filter.Settings {
 	}
 	w = w.Add("session-cookie-secure", secure, "")
 	w = w.Add("mark of the canary in the cookie", read[string](c, fieldMark), "")
+	w = w.Add("port of the backend in cookies of ingress-nginx", read[string](c, fieldBackendPort), "")
 	return w.Add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](c, fieldChangeOnFailure)), "false")
 }
 

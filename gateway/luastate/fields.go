@@ -47,6 +47,7 @@ const (
 	fieldAlgorithm   = "algorithm"
 	fieldHash        = "hash"
 	fieldSubset      = "subset"
+	fieldSame        = "sameEndpoints"
 	fieldCookie      = "cookie"
 	fieldClientIP    = "clientIP"
 	fieldLimits      = "limits"
@@ -72,6 +73,7 @@ const (
 	fieldSecure          = "secure"
 	fieldChangeOnFailure = "changeOnFailure"
 	fieldMark            = "mark"
+	fieldBackendPort     = "port"
 
 	// Of its limits, ejection and retry budget.
 	fieldPeer      = "peer"

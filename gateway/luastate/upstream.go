@@ -9,7 +9,7 @@ import (
 
 // encodeUpstream leaves out what is the default, everything but the peers:
 //
-//	{"algorithm", "hash": [[kind, name]], "subset": n, "cookie": {…}, "clientIP": seconds, "limits": {…},
+//	{"algorithm", "hash": [[kind, name]], "subset": n, "sameEndpoints": true, "cookie": {…}, "clientIP": seconds, "limits": {…},
 //	 "ejection": {…}, "budget": {…}, "slowStartMs": ms, "peers": ["10.0.0.1:80"], "weights": [w] (left out when
 //	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms}
 //
@@ -47,6 +47,9 @@ func encodeAlgorithm(j *jsonWriter, u *model.Upstream) {
 		})
 	}
 	j.positive(fieldSubset, int64(u.Subset))
+	if u.SameEndpoints {
+		j.yes(fieldSame)
+	}
 }
 
 func encodeCookie(j *jsonWriter, c *model.Cookie) {
@@ -71,6 +74,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 			j.field(fieldSecure).bool(*c.Secure)
 		}
 		j.nonEmpty(fieldMark, c.Mark)
+		j.nonEmpty(fieldBackendPort, c.Port)
 		if c.ChangeOnFailure {
 			j.yes(fieldChangeOnFailure)
 		}

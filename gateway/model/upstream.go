@@ -22,6 +22,8 @@ type Upstream struct {
 	Hash []HashPart
 	// Subset, when > 0, makes ConsistentHash choose a group of that many peers and then one of them at random.
 	Subset int
+	// SameEndpoints makes ConsistentHash pick the peers that ingress-nginx picks, and writes Cookie as ingress-nginx reads it.
+	SameEndpoints bool `json:",omitzero"`
 	// Cookie binds clients to peers by a cookie; nil does not. It goes before Algorithm.
 	Cookie *Cookie
 	// ClientIP binds clients to peers by their address until they were idle for so long (Service
@@ -102,6 +104,9 @@ type Cookie struct {
 	ChangeOnFailure bool
 	// Mark (hex digits) begins the values of a canary, whose cookie has the same name as that of its main upstream.
 	Mark string `json:",omitzero"`
+	// Port is the port of the backend as the Ingress writes it, if that is not the number in the UpstreamID. The cookies of
+	// ingress-nginx depend on it.
+	Port string `json:",omitzero"`
 }
 
 // SameSite is the attribute of a cookie; "" leaves it out.

@@ -112,8 +112,10 @@ func profile(u config.Upstreams) model.Profile {
 
 // defaults are what the configuration says for upstreams and routes; what is the model's default is left zero, so that
 // it takes no room in the state.
-func defaults(u config.Upstreams) compose.Defaults {
+func defaults(c config.Config) compose.Defaults {
+	u := c.Upstreams
 	d := compose.Defaults{
+		SameEndpoints:   c.Compat.IngressNginx.SameEndpoints,
 		Algorithm:       model.Algorithm(u.LoadBalance),
 		ServiceUpstream: u.ServiceUpstream,
 		Timeouts: model.Timeouts{
@@ -248,7 +250,7 @@ func Build(c config.Config) compose.Options {
 		Listeners:           Listeners(c),
 		DefaultMaxBodyBytes: int64(c.MaxBodySize),
 		RuleMaxBodyBytes:    int64(c.HTTPRouteMaxBodySize),
-		Defaults:            defaults(c.Upstreams),
+		Defaults:            defaults(c),
 		Reach:               c.Reach.Mode,
 		Reconnect:           time.Duration(c.Reach.ConnectTimeout),
 		ProfileName:         nginxconf.ProfileName,

@@ -17,6 +17,8 @@ type IngressNginx struct {
 	ConfigMap   string `mapstructure:"configMap"`
 	TCPServices string `mapstructure:"tcpServices"`
 	UDPServices string `mapstructure:"udpServices"`
+	// SameEndpoints binds clients to the endpoints that ingress-nginx picks.
+	SameEndpoints bool `json:",omitzero" mapstructure:"sameEndpoints"`
 }
 
 // ConfigMaps returns the ConfigMaps that are read whether or not an object names them, sorted.

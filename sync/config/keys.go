@@ -45,6 +45,7 @@ func generalKeys() []Key {
 		{"compat.ingressNginx.configMap", "namespace/name", "The ConfigMap of ingress-nginx (its flag --configmap). It is watched, and its keys apply wherever this file says nothing.", "ingress-nginx/ingress-nginx-controller", ByRestart},
 		{"compat.ingressNginx.tcpServices", "namespace/name", "The ConfigMap of TCP ports of ingress-nginx (its flag --tcp-services-configmap), watched.", "ingress-nginx/tcp-services", ByRestart},
 		{"compat.ingressNginx.udpServices", "namespace/name", "The ConfigMap of UDP ports of ingress-nginx (its flag --udp-services-configmap), watched.", "ingress-nginx/udp-services", ByRestart},
+		{"compat.ingressNginx.sameEndpoints", "true or false", "Pick the pods that ingress-nginx picks for upstream-hash-by, and set session cookies that it understands, so that [both can serve side by side](../operations/health-and-balancing.md#beside-ingress-nginx).", "", ByReload},
 		{"listeners.http", "list of address:port", "Where the proxy accepts http. 0.0.0.0 is all of IPv4, [::] all of IPv6.", "", ByReload},
 		{"listeners.https", "list of address:port", "Where the proxy accepts https.", "", ByReload},
 		{"listeners.http2", "true or false", "Offer HTTP/2 on the https listeners.", "", ByReload},

@@ -292,7 +292,7 @@ for_pdk.builtin = {
     upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
     own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
     authorities = config.authorities, session_name = connection.session_name,
-    cookie_mark = cookie.mark_of,
+    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for,
 }
 local own_filters = filters.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,

@@ -26,14 +26,16 @@ end
 --   algorithm. The last argument picks by the algorithm, for clients without a usable binding
 function _M.new(decoded, upstream, o)
     local kind, get = kind_of(decoded), o.get
-    local previous = o.previous
+    local previous, same = o.previous, decoded.sameEndpoints
     return kind.new({
         kind = kind, id = upstream.id, ready = upstream.runtime.ready,
         draining = upstream.runtime.draining,
         previous = previous and previous.kind == kind and previous or nil,
-        key = decoded.hash and hash_key.new(decoded.hash, get) or nil,
+        key = decoded.hash and hash_key.new(decoded.hash, get, same) or nil,
         cookie = decoded.cookie, timeout = decoded.clientIP,
-        jar = decoded.cookie and sticky_cookie.new(decoded.cookie, { get = get, ngx = o.ngx }),
+        jar = decoded.cookie and sticky_cookie.new(decoded.cookie, {
+            get = get, ngx = o.ngx, id = upstream.id, compatible = same,
+        }),
         get = get, ngx = o.ngx, random = o.random, now = o.now, crc32 = o.crc32, dict = o.dict,
     })
 end

@@ -50,7 +50,7 @@ local CONNECT = 5
 local function options(o, decoded)
     return {
         random = o.random, now = o.now, load = o.peers.load, subset = decoded.subset,
-        hash = o.crc32,
+        hash = o.crc32, ketama = decoded.sameEndpoints,
     }
 end
 

@@ -8,9 +8,12 @@
 -- are built in milliseconds. Maglev moves keys needlessly and needs a table of a hundred times the
 -- peers; jump hash can only remove its last peer; rendezvous hash scans all peers for every
 -- request.
+--
+-- Where ingress-nginx must pick the same peers, the points are those of ketama.lua, with one probe.
 local bit = require "bit"
 local ffi = require "ffi"
 local eligible = require "headgate.upstream.algorithm.eligible"
+local ketama = require "headgate.upstream.ketama"
 
 local band, bxor, rshift, tobit = bit.band, bit.bxor, bit.rshift, bit.tobit
 local byte, floor, max, min = string.byte, math.floor, math.max, math.min
@@ -81,8 +84,13 @@ local function point_counter(peers)
     end
 end
 
-local function same(peers, previous)
-    if not previous or #previous.peers ~= #peers then
+local function ketama_points()
+    return ketama.POINTS
+end
+
+local function same(self, previous)
+    local peers = self.peers
+    if not previous or previous.ketama ~= self.ketama or #previous.peers ~= #peers then
         return false
     end
     for i = 1, #peers do
@@ -112,7 +120,7 @@ end
 
 --- Fill points, owners and the index of slots.
 local function build(self, hash)
-    local peers, counter = self.peers, point_counter(self.peers)
+    local peers, counter = self.peers, self.ketama and ketama_points or point_counter(self.peers)
     local count = 0
     for i = 1, #peers do
         count = count + counter(peers[i])
@@ -126,8 +134,10 @@ local function build(self, hash)
     for i = 1, #peers do
         local first, step = hash(peers[i].address), fnv(peers[i].address)
         self.seeds[i] = step
+        local p = 0
         for j = 1, counter(peers[i]) do
-            local p = place(mix(tobit(first + multiply(step, j))))
+            p = self.ketama and ketama.point(first, p)
+                or place(mix(tobit(first + multiply(step, j))))
             places[at], at = p, at + 1
             local slot = floor(p / RING * slots) + 1
             starts[slot] = starts[slot] + 1
@@ -156,15 +166,17 @@ end
 --   which order, decides on who wins
 -- @tparam table|nil previous the one that this replaces: equal peers are not built again
 -- @tparam function hash function(string) number of 32 bits
+-- @tparam boolean|nil as_ketama true for the ring of ingress-nginx; hash must be CRC-32
 -- @treturn table with owner(key), winner(key, ctx)
-function _M.new(peers, previous, hash)
+function _M.new(peers, previous, hash, as_ketama)
     local self = setmetatable({
         peers = peers, hash = hash, weights = {}, seeds = {}, chosen = {}, round = 0,
+        ketama = as_ketama or false,
     }, mt)
     for i = 1, #peers do
         self.weights[i], self.chosen[i] = peers[i].weight, 0
     end
-    if same(peers, previous) then
+    if same(self, previous) then
         self.count, self.slots, self.starts = previous.count, previous.slots, previous.starts
         self.points, self.owners = previous.points, previous.owners
         self.seeds = previous.seeds
@@ -189,10 +201,13 @@ local function distance(from, to)
     return d < 0 and d + RING or d
 end
 
---- Where a key probes first, and how far it goes on each time (double hashing).
-local function probes(h)
+--- Where a key probes first, how far it goes on each time (double hashing), and how often.
+local function probes(self, h)
+    if self.ketama then
+        return h, 0, 1
+    end
     local first = mix(h)
-    return place(first), place(mix(tobit(first + GOLDEN)))
+    return place(first), place(mix(tobit(first + GOLDEN))), PROBES
 end
 
 local function forward(where, step)
@@ -203,8 +218,8 @@ end
 --- The number of the peer that wins if all are available.
 local function plain_winner(self, h)
     local points, best, least = self.points, 0, RING
-    local where, step = probes(h)
-    for _ = 1, PROBES do
+    local where, step, times = probes(self, h)
+    for _ = 1, times do
         local i = following(self, where)
         local d = distance(where, points[i])
         if d < least then
@@ -229,8 +244,8 @@ end
 local function careful_winner(self, h, ctx, all)
     local points, owners, count = self.points, self.owners, self.count
     local best, least = nil, RING
-    local where, step = probes(h)
-    for _ = 1, PROBES do
+    local where, step, times = probes(self, h)
+    for _ = 1, times do
         local i, left = following(self, where), count
         while left > 0 and not admitted(self, owners[i], h, ctx, all) do
             i, left = i + 1, left - 1

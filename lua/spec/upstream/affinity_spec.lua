@@ -4,6 +4,10 @@ local fixture = require "spec.support.fixture"
 
 local random = crowd.random()
 
+local function md5(text)
+    return ("%08x"):format(fixture.crc32(text)):rep(4)
+end
+
 --- A gateway with one upstream, and clients that keep their cookies.
 local function gateway(decoded)
     local g = { var = {}, now = 1000, jumped = 0, turn = 0, dict = nil, known = {} }
@@ -14,7 +18,7 @@ local function gateway(decoded)
             local h = ("%08x"):format(fixture.crc32(key .. text))
             return h .. h .. h:sub(1, 4)
         end,
-        encode_base64 = function(s) return s end,
+        encode_base64 = function(s) return s end, md5 = md5,
     }
     g.values = {}
     g.dict = {

@@ -1,6 +1,7 @@
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
+local ffi = require "ffi"
 local work = require "spec.support.work"
 local new_balancer = require("headgate.upstream.algorithm.chash").new
 
@@ -33,6 +34,29 @@ local function chance_peers(random, n, weights)
     end
     table.sort(list, function(a, b) return a[1] < b[1] end)
     return crowd.peers(list)
+end
+
+--- The address that ingress-nginx picks for each key, by the definition of its ring.
+local function by_definition(peers)
+    local points, out = {}, {}
+    for _, peer in ipairs(peers) do
+        local point = 0
+        for _ = 1, 160 do
+            local bytes = ffi.string(ffi.new("uint32_t[1]", point), 4)
+            point = crowd.hash(peer.address .. bytes)
+            points[#points + 1] = { point, peer.address }
+        end
+    end
+    for i, key in ipairs(KEYS) do
+        local hash, least = crowd.hash(key), math.huge
+        for _, point in ipairs(points) do
+            local distance = (point[1] - hash) % 2 ^ 32
+            if distance < least then
+                out[i], least = point[2], distance
+            end
+        end
+    end
+    return out
 end
 
 local function without(list, at)
@@ -298,5 +322,19 @@ describe("chash", function()
         list[1].blocked = true
         list[2].blocked = true
         assert.equal(list[3], b:pick({ key = "x" }))
+    end)
+end)
+
+describe("the ring of ingress-nginx", function()
+    it("picks its peers, whatever their weights and the ring before", function()
+        local peers = chance_peers(crowd.random(), 5, 4)
+        assert.same(by_definition(peers), owners(chash.new(peers, new(peers), crowd.hash, true)))
+    end)
+
+    it("gives the keys of a blocked peer to those that get them once it is gone", function()
+        local peers = crowd.pods(4)
+        peers[2].blocked = true
+        assert.same(by_definition(without(peers, 2)),
+            owners(chash.new(peers, nil, crowd.hash, true)))
     end)
 end)

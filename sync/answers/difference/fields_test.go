@@ -140,11 +140,11 @@ func everything(certificate []byte) *model.Model {
 		},
 		Upstreams: []*model.Upstream{
 			{
-				ID: "shop/new/80", Algorithm: model.ConsistentHash, Subset: 3, ClientIP: time.Hour,
+				ID: "shop/new/80", Algorithm: model.ConsistentHash, Subset: 3, SameEndpoints: true, ClientIP: time.Hour,
 				Hash: []model.HashPart{{Kind: model.HashVariable, Name: "uri"}, {Kind: model.HashHeader, Name: "x-user"}, {Kind: model.HashLiteral, Name: "-"}},
 				Cookie: &model.Cookie{
 					Name: "route", Persistent: true, Key: "very secret", Path: "/shop", Domain: "a.test", Expires: time.Hour, MaxAge: time.Minute,
-					SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: &secure, ChangeOnFailure: true,
+					SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: &secure, ChangeOnFailure: true, Port: "http",
 				},
 				Limits:   model.Limits{PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30},
 				Ejection: model.Ejection{Failures: 5, Base: 6 * time.Second, Max: 70 * time.Second, Statuses: []uint16{502, 503}},

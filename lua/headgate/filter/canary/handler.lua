@@ -42,7 +42,7 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
-    local read, mark_of = pdk.get, pdk.builtin.cookie_mark
+    local read, mark_of, is_for = pdk.get, pdk.builtin.cookie_mark, pdk.builtin.cookie_is_for
 
     local function get(name)
         return read(name, in_place)
@@ -68,9 +68,24 @@ function _M.new(pdk)
         return nil
     end
 
+    --- A session that began on a canary has its mark, or ingress-nginx's hash of its backend.
+    local function began_on(canary, r, session)
+        local upstream = r:upstream(canary.upstream)
+        return upstream and (canary.mark and mark_of(session) == canary.mark
+            or is_for(upstream, session))
+    end
+
     local function stays_on_main(conf, r)
         local session = conf.session_variable and get(conf.session_variable) or ""
-        return session ~= "" and not mark_of(session) and r:upstream(r.route.backend or "")
+        if session == "" or mark_of(session) then
+            return false
+        end
+        for i = 1, session:find("|", 1, true) and #conf.list or 0 do
+            if began_on(conf.list[i], r, session) then
+                return false
+            end
+        end
+        return r:upstream(r.route.backend or "")
     end
 
     local function pick(conf, r)
@@ -82,7 +97,7 @@ function _M.new(pdk)
         for i = 1, #list do
             local canary = list[i]
             if r:upstream(canary.upstream) then
-                if canary.mark and mark_of(get(canary.session_variable) or "") == canary.mark then
+                if canary.mark and began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end
                 local wanted, by = asked_for(canary, r)

@@ -1,5 +1,8 @@
 --- The cookie of a sticky session: its value is read from requests, and Set-Cookie (RFC 6265
 -- section 4.1) is written. Values of clients are compared and hashed, never sent back.
+--
+-- A value of ingress-nginx is "<key>|<hash of its name for the upstream>". Those are always read,
+-- and a compatible cookie is also written so.
 local in_place = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber
@@ -9,20 +12,45 @@ local _M = {}
 local mt = { __index = _M }
 
 local NAME = "INGRESSCOOKIE"
--- Ours have 16 bytes, those of ingress-nginx some 60, which serve as keys, too.
+-- Ours have 16 bytes, those of ingress-nginx some 60.
 local MAX_VALUE_BYTES = 128
 local MARK_END = 9
 local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
 --- @tparam table cookie as pushed: name, path, domain, expires, maxAge (seconds), sameSite,
---   conditionalNone, secure
--- @tparam table o get: see variable.lua; ngx: with var, time and http_time
--- @treturn table with read(), send(value)
+--   conditionalNone, secure, mark, port
+-- @tparam table o get: see variable.lua; ngx: with var, time, http_time and md5; id: of the
+--   upstream; compatible: write values that ingress-nginx understands
+-- @treturn table with compatible, backend(), read(), send(value)
 function _M.new(cookie, o)
     local name = cookie.name or NAME
     return setmetatable({
         cookie = cookie, name = name, variable = "cookie_" .. name, get = o.get, ngx = o.ngx,
+        id = o.id, compatible = o.compatible,
     }, mt)
+end
+
+--- ingress-nginx's name for the upstream: "namespace-service-port".
+function _M:backend()
+    local namespace, service, port = match(self.id, "^([^/]*)/([^/]*)/([^#]*)")
+    return concat({ namespace, service, self.cookie.port or port }, "-")
+end
+
+--- How the values of ingress-nginx end for this upstream.
+local function ending(self)
+    if not self.ending then
+        local md5, backend = self.ngx.md5, self:backend()
+        self.ending = "|" .. md5(md5(backend) .. backend)
+    end
+    return self.ending
+end
+
+--- Is a value one of ingress-nginx for this upstream?
+-- @tparam table upstream of balancer.builder(), with or without a cookie
+function _M.is_for(upstream, value)
+    local self = upstream.affinity and upstream.affinity.jar
+    local bar = self and value:find("|", 1, true)
+    return bar and value:sub(bar) == ending(self)
 end
 
 --- A canary shares the cookie with its main upstream. Its values begin with "~" and its mark.
@@ -33,10 +61,14 @@ end
 
 --- The value that the client sent; of several the first, as nginx has it.
 -- @return text (span.lua); nil when there is none, or one that is too long or of another upstream
+-- @treturn boolean|nil true if it is the key in a value of ingress-nginx
 function _M:read()
     local value = self.get(self.variable, in_place)
     if value and #value > 0 and #value <= MAX_VALUE_BYTES then
-        local mark = self.cookie.mark
+        local mark, bar = self.cookie.mark, value:find("|", 1, true)
+        if bar then
+            return value:sub(1, bar - 1), true
+        end
         if _M.mark_of(value) == mark then
             return mark and value:sub(MARK_END + 1) or value
         end
@@ -92,9 +124,14 @@ end
 -- @tparam string value of cookie-octets
 function _M:send(value)
     local cookie, ngx = self.cookie, self.ngx
-    local t, n = { self.name, cookie.mark and "=~" .. cookie.mark or "=", value }, 3
+    local t, n = { self.name }, 1
     local function add(name, attribute)
         t[n + 1], t[n + 2], n = name, attribute, n + 2
+    end
+    if self.compatible then
+        add("=", value .. ending(self))
+    else
+        add(cookie.mark and "=~" .. cookie.mark or "=", value)
     end
     if cookie.expires then
         add("; Expires=", ngx.http_time(ngx.time() + cookie.expires))

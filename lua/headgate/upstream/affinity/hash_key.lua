@@ -19,9 +19,10 @@ local VARIABLES = {
 
 --- @tparam table parts list of {kind, name}: "literal", "variable", "header", "cookie", "argument"
 -- @tparam function get see variable.lua
+-- @tparam boolean|nil always true gives a key to requests that have none of the values, too
 -- @treturn table with read(); an error for a kind that is not known
-function _M.new(parts, get)
-    local self = { get = get, count = #parts, literals = {}, variables = {} }
+function _M.new(parts, get, always)
+    local self = { get = get, count = #parts, literals = {}, variables = {}, always = always }
     for i, part in ipairs(parts) do
         local kind, name = part[1], part[2]
         if kind == "literal" then
@@ -40,10 +41,10 @@ local key = buffer.new()
 -- @return text (span.lua) that lasts until the next call; nil when the request has none of the
 --   values
 function _M:read()
-    local get, variables, found = self.get, self.variables, false
+    local get, variables, found = self.get, self.variables, self.always
     if self.count == 1 and variables[1] then
         local value = get(variables[1], span.of)
-        return value and #value > 0 and value or nil
+        return value and #value > 0 and value or found and "" or nil
     end
     key:reset()
     for i = 1, self.count do

@@ -8,22 +8,26 @@ local _M = {}
 local mt = { __index = _M }
 
 --- @tparam table o kind, id, ready, draining, previous, jar: see upstream/affinity/cookie.lua,
---   cookie: with key, which is secret; ngx: hmac_sha1, encode_base64
+--   cookie: with key, which is secret; ngx: hmac_sha1, encode_base64, md5
 -- @treturn table with pick(upstream, ctx, pick)
 function _M.new(o)
     local ngx, secret, previous = o.ngx, o.cookie.key or o.id, o.previous
+    local backend = o.jar:backend()
     return setmetatable({
         kind = o.kind, jar = o.jar, key = o.key, change = o.cookie.changeOnFailure,
         secret = secret, ready = o.ready, draining = o.draining,
         directory = previous and previous.secret == secret and previous.directory
             or directory.new(function(address) return directory.hash(ngx, secret, address) end),
+        -- The names that ingress-nginx gives to the peers.
+        compatible = previous and previous.compatible
+            or directory.new(function(address) return ngx.md5(backend .. address) end),
     }, mt)
 end
 
 --- Pick the peer of the session, or begin one.
 function _M:pick(upstream, ctx, pick)
-    local peers, name = self.directory:peers(self), self.jar:read()
-    local own = name and peers[name]
+    local name, compatible = self.jar:read()
+    local own = name and (compatible and self.compatible or self.directory):peers(self)[name]
     if own then
         ctx.any = false
         if eligible(own, ctx) then
@@ -33,7 +37,9 @@ function _M:pick(upstream, ctx, pick)
     local peer = hashed.pick(self, upstream, ctx, pick)
     -- Without changeOnFailure, a session returns to its peer. It always does if that was only full.
     if peer and (not own or self.change and not own.full) then
-        self.jar:send(self.directory.names[peer.address])
+        local written = self.jar.compatible and self.compatible or self.directory
+        written:peers(self)
+        self.jar:send(written.names[peer.address])
     end
     return peer
 end

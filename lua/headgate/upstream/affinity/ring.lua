@@ -18,15 +18,16 @@ end
 --- @tparam table ready, draining: lists of peers
 -- @tparam table|nil previous the one that this replaces: what stays equal is not built again
 -- @tparam function crc32
-function _M.new(ready, draining, previous, crc32)
-    local self = { crc32 = crc32, ready = ready, leaving = {} }
+-- @tparam boolean|nil ketama see chash.lua
+function _M.new(ready, draining, previous, crc32, ketama)
+    local self = { crc32 = crc32, ketama = ketama, ready = ready, leaving = {} }
     -- If all peers are draining, none is preferred.
     if #ready > 0 and #draining > 0 then
         for _, p in ipairs(draining) do
             self.leaving[p.address] = true
         end
     end
-    self.all = chash.new(joined(ready, draining), previous and previous.all, crc32)
+    self.all = chash.new(joined(ready, draining), previous and previous.all, crc32, ketama)
     if not next(self.leaving) then
         self.staying = self.all
     else
@@ -38,7 +39,7 @@ end
 --- The ring of the ready peers, which is built at its first use.
 local function staying(self)
     if not self.staying then
-        self.staying = chash.new(self.ready, self.before, self.crc32)
+        self.staying = chash.new(self.ready, self.before, self.crc32, self.ketama)
         self.before = nil
     end
     return self.staying

@@ -11,7 +11,7 @@ local mt = { __index = _M }
 function _M.new(peers, previous, options)
     return setmetatable({
         peers = peers, random = options.random,
-        ring = chash.new(peers, previous and previous.ring, options.hash),
+        ring = chash.new(peers, previous and previous.ring, options.hash, options.ketama),
         draws = weighted_random.new(peers, nil, options),
         subset = options.subset and min(options.subset, #peers) or 1,
     }, mt)
