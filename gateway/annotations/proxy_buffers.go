@@ -141,8 +141,8 @@ func bufferFamily() []Annotation {
 		},
 	}, {
 		Name: "proxy-body-size",
-		Doc: "Maximum size of a request body; a larger one gets 413. 0 means no limit. A chunked body, whose size is not known in " +
-			"advance, is cut off at the next of 1m, 16m and 256m, or not at all above that.",
+		Doc: "Maximum size of a request body; a larger one gets 413, even if its size is not known in advance. 0 means no limit. " +
+			"For gRPC, and with proxy-request-buffering off, each new value costs a reload.",
 		Values:  sizeValues(0, maxBodyBytes),
 		Default: "the setting maxBodySize (1MiB)",
 		Example: "8m",

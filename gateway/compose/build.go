@@ -194,7 +194,7 @@ func New(o Options) *Builder {
 	b.shareRegexVerdicts()
 	b.options.Listeners = sortedListeners(o.Listeners)
 	b.profile = o.Settings.DefaultProfile
-	b.profile.BodyClass = bodyClass(o.DefaultMaxBodyBytes)
+	b.profile.BodyClass = model.ExactBody(o.DefaultMaxBodyBytes)
 	b.options.Defaults = o.Defaults.complete(b.profile)
 	b.inputs = newInputs()
 	b.outputs = newOutputs()

@@ -131,7 +131,7 @@ func TestPointersStay(t *testing.T) {
 func TestRejectProfile(t *testing.T) {
 	o := composetest.Defaults()
 	o.ProfileName = func(p model.Profile) string { return string(p.BodyClass) }
-	o.DefaultMaxBodyBytes = 2 << 20
+	o.DefaultMaxBodyBytes = 16 << 20
 	b := compose.New(o)
 	s := cluster(1)
 	b.Build(s, composetest.Now())

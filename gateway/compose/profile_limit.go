@@ -70,10 +70,13 @@ func (p *profileWishes) unuse(all []wanted) {
 }
 
 // wish notes that a route asks for a profile, and says why it does not get it, or "". Profiles that differ from the default
-// only in the body cap or in having filters are few, and free.
+// only in a common body cap or in having filters are few, and free.
 func (h *hostBuild) wish(c *candidate, p model.Profile) string {
 	usual := p
-	usual.BodyClass, usual.Steps = h.profile.BodyClass, false
+	usual.Steps = false
+	if p.BodyClass.Shared() || h.isConfiguredBody(p.BodyClass.Bytes()) {
+		usual.BodyClass = h.profile.BodyClass
+	}
 	if usual == h.profile {
 		return ""
 	}

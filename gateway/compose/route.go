@@ -96,6 +96,7 @@ func (h *hostBuild) open(c *candidate, r *model.Route) bool {
 		r.Unavailable = h.addFilters(c, r)
 	}
 	if r.Unavailable == "" {
+		r.Profile.BodyClass = h.bodyClass(r)
 		r.Unavailable = h.wish(c, r.Profile)
 	}
 	if r.Unavailable == "" {
@@ -163,20 +164,6 @@ func (h *hostBuild) profileRejected(c *candidate, p model.Profile) string {
 	h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.ConfigRejected, fmt.Sprintf(
 		"nginx does not accept the settings of this path: %s; it answers 503; take back the last change of its annotations", why)))
 	return "nginx does not accept the settings of the path"
-}
-
-// bodyClass is the smallest class that is not below a limit in bytes.
-func bodyClass(maxBytes int64) model.BodyClass {
-	const mib = 1 << 20
-	switch {
-	case maxBytes <= 0 || maxBytes > 256*mib:
-		return model.BodyUnlimited
-	case maxBytes > 16*mib:
-		return model.Body256M
-	case maxBytes > mib:
-		return model.Body16M
-	}
-	return model.Body1M
 }
 
 // withoutSlash cuts slashes off the end: Kubernetes ignores them in a prefix.

@@ -32,13 +32,42 @@ func (h *hostBuild) tune(r *model.Route, v *claim.Settings) {
 	}
 	if p.MaxBody != nil {
 		r.MaxBodyBytes = *p.MaxBody
-		r.Profile.BodyClass = bodyClass(*p.MaxBody)
 	}
 	TuneProfile(&r.Profile, p)
+	r.Profile.BodyClass = h.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	if r.Profile.Streams() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
 	}
+}
+
+// bodyClass is the cap that nginx puts on the bodies of a route. Most limits share a class, so that they need few profiles and change without
+// a reload: Lua refuses a larger body of unknown length when nginx has read it. The cap is the limit itself where the peer gets the body
+// before that, where a retry would follow the refusal, and where the limit is that of the configuration.
+func (b *Builder) bodyClass(r *model.Route) model.BodyClass {
+	limit, usual := r.MaxBodyBytes, b.options.DefaultMaxBodyBytes
+	if b.isConfiguredBody(limit) || limit == 0 || r.Profile.Streams() || r.Profile.Supervised {
+		return model.ExactBody(limit)
+	}
+	class := sharedBodyClass(limit)
+	if limit < usual && class == sharedBodyClass(usual) {
+		return model.ExactBody(usual) // so that the default profile serves it
+	}
+	return class
+}
+
+// sharedBodyClass is the smallest class that is not below a limit in bytes.
+func sharedBodyClass(limit int64) model.BodyClass {
+	for _, class := range []model.BodyClass{model.Body1M, model.Body16M, model.Body256M} {
+		if limit <= class.Bytes() {
+			return class
+		}
+	}
+	return model.BodyUnlimited
+}
+
+func (b *Builder) isConfiguredBody(limit int64) bool {
+	return limit == b.options.DefaultMaxBodyBytes || limit == b.options.RuleMaxBodyBytes
 }
 
 // bodyMinutes is the shortest of a few times that is not below the time-outs: each is a profile of its own.

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"reflect"
+	"strconv"
 )
 
 // Profile is a combination of native nginx directives that Lua cannot set per request. Equal profiles
@@ -180,8 +181,8 @@ func (p Profile) Pool() string {
 	return "_" + string(p.Protocol)
 }
 
-// BodyClass is the native cap for request bodies of unknown length: the smallest class that is not
-// below Route.MaxBodyBytes.
+// BodyClass is the native cap for request bodies of unknown length: a class that is not below Route.MaxBodyBytes,
+// or a number of bytes (see ExactBody).
 type BodyClass string
 
 // The body classes.
@@ -203,5 +204,21 @@ func (c BodyClass) Bytes() int64 {
 		return 256 << 20
 	case BodyUnlimited:
 	}
-	return 0
+	bytes, _ := strconv.ParseUint(string(c), 10, 63) // 0 unless it is a number
+	return int64(bytes)
+}
+
+// ExactBody is the class that stands for exactly so many bytes; 0 means no limit.
+func ExactBody(bytes int64) BodyClass {
+	for _, c := range []BodyClass{Body1M, Body16M, Body256M, BodyUnlimited} {
+		if c.Bytes() == bytes {
+			return c
+		}
+	}
+	return BodyClass(strconv.FormatInt(bytes, 10))
+}
+
+// Shared reports whether c is one of the four classes that serve many limits.
+func (c BodyClass) Shared() bool {
+	return c == Body1M || c == Body16M || c == Body256M || c == BodyUnlimited
 }

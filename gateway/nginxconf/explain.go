@@ -87,7 +87,10 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 			"proxy_next_upstream off;",
 		)
 		const peer = "proxy_pass http://headgate_explained$headgate_target;"
-		w.block(func() { w.lines(bodyCap(c.settings.DefaultProfile.BodyClass), peer) }, "location /")
+		w.block(func() {
+			bodyCap(w, c.settings.DefaultProfile.BodyClass)
+			w.lines(peer)
+		}, "location /")
 		for _, p := range c.profiles {
 			w.block(func() {
 				if p.PeerHost || p.Tuning.Headers {
@@ -97,7 +100,8 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 				if p.Steps {
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")
 				}
-				w.lines(bodyCap(p.BodyClass), peer)
+				bodyCap(w, p.BodyClass)
+				w.lines(peer)
 			}, "location", literal("@"+p.Name()))
 		}
 	}, "server")

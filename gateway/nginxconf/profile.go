@@ -286,7 +286,7 @@ func (c conf) requestBody(w *writer, p profile) {
 	if space := c.settings.BodySpaceBytes; p.BodyClass == model.BodyUnlimited && !p.Streams() && space > 0 {
 		w.directive("client_max_body_size", number(space)) // nothing else stops a chunked body before the disk is full
 	} else {
-		w.lines(bodyCap(p.BodyClass))
+		bodyCap(w, p.BodyClass)
 	}
 	if pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute); p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
 		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
@@ -296,17 +296,16 @@ func (c conf) requestBody(w *writer, p profile) {
 	}
 }
 
-func bodyCap(c model.BodyClass) literal {
-	switch c {
-	case model.Body16M:
-		return "client_max_body_size 16m;"
-	case model.Body256M:
-		return "client_max_body_size 256m;"
-	case model.BodyUnlimited:
-		return "client_max_body_size 0;"
-	case model.Body1M:
+func bodyCap(w *writer, c model.BodyClass) {
+	const mib = 1 << 20
+	var size value
+	switch bytes := number(c.Bytes()); {
+	case c == model.BodyUnlimited, bytes%mib != 0:
+		size = bytes
+	default:
+		size = join{max(1, bytes/mib), literal("m")} // a class that is not known never means no limit
 	}
-	return "client_max_body_size 1m;"
+	w.directive("client_max_body_size", size)
 }
 
 func onOff(name literal, on bool) literal { //nolint:revive // flag-parameter: a directive is on or off

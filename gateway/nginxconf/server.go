@@ -54,11 +54,15 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 const refusedPage = literal("error_page 502 = @headgate_refused;")
 
 // refusedRetry restores the original error. When the balancer refuses a retry, nginx always answers 502
-// (ngx_http_upstream_connect, NGX_BUSY), so the balancer marks the refusals that followed a timeout (TIMED_OUT in Lua).
+// (ngx_http_upstream_connect, NGX_BUSY), so the balancer marks the refusals that followed a timeout (TIMED_OUT in Lua), and those
+// of a body that is too large (TOO_LARGE).
 func refusedRetry(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
 		"    return 504;",
+		"}",
+		`if ($headgate_peer ~ "l-$") {`,
+		"    return 413;",
 		"}",
 		"return 502;",
 	)

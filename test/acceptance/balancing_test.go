@@ -246,6 +246,9 @@ func bodySize(t *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("small", "small.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k")),
 		ingress("large", "large.test", "/", "Prefix", "echo", annotations("proxy-body-size", "8m")),
+		ingress("streamed", "streamed.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "proxy-request-buffering", "off")),
+		ingress("filtered", "filtered.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "enable-cors", "true")),
+		ingress("paged", "paged.test", "/", "Prefix", "echo", annotations("proxy-body-size", "1k", "custom-http-errors", "404")),
 		ingress("free", "free.test", "/", "Prefix", "echo", annotations("proxy-body-size", "0")),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	post("small.test", 1024, http.StatusOK)
@@ -255,11 +258,17 @@ func bodySize(t *testing.T, g *gateway) {
 	post("large.test", 8<<20, http.StatusOK)
 	post("large.test", 8<<20+1, http.StatusRequestEntityTooLarge)
 	post("free.test", 9<<20, http.StatusOK)
-	// Nobody knows how long a body in chunks will be: it is cut off at the next class of sizes.
-	for host, want := range map[string]int{"usual.test": http.StatusRequestEntityTooLarge, "small.test": http.StatusRequestEntityTooLarge, "free.test": http.StatusOK} {
-		if status := g.send(host, "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", 2<<20, strings.Repeat("x", 2<<20))); status != want {
-			t.Errorf("POST of 2 MiB in chunks to %s: %d, want %d", host, status, want)
+	chunks := func(host string, bytes int, want int) {
+		t.Helper()
+		if status := g.send(host, "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", bytes, strings.Repeat("x", bytes))); status != want {
+			t.Errorf("POST of %d bytes in chunks to %s: %d, want %d", bytes, host, status, want)
 		}
+	}
+	chunks("usual.test", 2<<20, http.StatusRequestEntityTooLarge)
+	chunks("free.test", 2<<20, http.StatusOK)
+	for _, host := range []string{"small.test", "streamed.test", "filtered.test", "paged.test"} {
+		chunks(host, 1025, http.StatusRequestEntityTooLarge)
+		chunks(host, 1024, http.StatusOK)
 	}
 }
 

@@ -396,7 +396,10 @@ func TestBodyLimits(t *testing.T) {
 		{"/small", 1001, false, 413},
 		{"/big/a%2Fb//c", 2 << 20, false, 200},
 		{"/big", 2<<20 + 1, false, 413},
-		{"/big", 10 << 20, true, 200}, // a length that nobody told is capped by the class
+		{"/small", 1000, true, 200},
+		{"/small", 1001, true, 413},
+		{"/big", 2 << 20, true, 200},
+		{"/big", 2<<20 + 1, true, 413},
 		{"/big", 17 << 20, true, 413},
 		{"/open", 20 << 20, false, 200},
 		{"/open", 20 << 20, true, 200},

@@ -77,6 +77,18 @@ local function refused(r, plan)
     return plan.access and plan.access(r)
 end
 
+--- Read a body of unknown length, so that the router can refuse it: after the balancer's refusal,
+-- error_page would get a 502. lua-nginx-module 0.10.26 cannot do that for HTTP/2.
+-- @treturn boolean|nil true if the request was answered
+local function measure_body(r)
+    if r.route.maxBody and r.body_length() < 0 and not r:streams() and not r.explaining then
+        if not r:reserve_body(-1) then
+            return r:answer(507)
+        end
+        pcall(r.phase.ngx.req.read_body)
+    end
+end
+
 --- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
 --   metatable: of pdk/request.lua
 -- @treturn table begin(r) and run_early(r), for the router; and the phases run(), error(status),
@@ -147,6 +159,9 @@ function _M.new(o)
         end
         if route.origin then
             return phase.elsewhere(route, r.captures, r.path)
+        end
+        if r.intercepts and next(r.intercepts) and measure_body(r) then
+            return
         end
         r.stamp = o.state:stamp() -- a filter may have waited
         if plan.choose and plan.choose(r)

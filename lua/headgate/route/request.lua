@@ -16,6 +16,7 @@ local rewrite = require "headgate.http.rewrite"
 local span = require "headgate.ffi.span"
 local spelling = require "headgate.http.spelling"
 local split = require "headgate.route.split"
+local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local find, gsub, lower = string.find, string.gsub, string.lower
 local in_place, store = span.of, span.store
@@ -38,6 +39,12 @@ local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other ac
 --- The argument of proxy_pass: the pool, and perhaps the target of the request.
 local function with(pool, target)
     return target and pool .. target or pool
+end
+
+--- A route for one body of unknown length, whose policy tells the balancer the limit.
+local function for_unknown_length(route)
+    local policy = with_body_limit(route.policy, route.maxBody)
+    return setmetatable({ policy = policy }, { __index = route })
 end
 
 --- Is a Host header another spelling of the name that nginx routes by?
@@ -304,6 +311,9 @@ function _M.new(o)
         end
         if o.metrics and not usual and not handover.upstream() then
             o.metrics:opened()
+        end
+        if length < 0 and route.maxBody then
+            route = for_unknown_length(route)
         end
         return hand_over(route, upstream, id, target, r)
     end

@@ -10,6 +10,7 @@ local random = require "headgate.upstream.algorithm.random"
 local round_robin = require "headgate.upstream.algorithm.round_robin"
 local REFUSED = require("headgate.upstream.peers").REFUSED
 local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT
+local TOO_LARGE = require("headgate.upstream.peers").TOO_LARGE
 
 local byte, format, gmatch = string.byte, string.format, string.gmatch
 local rep, sub = string.rep, string.sub
@@ -26,12 +27,19 @@ local POOLS = 64
 local LENGTHS = 8
 -- Of a name such as "07_http".
 local SHARD_DIGITS, UNDERSCORE = 2, byte("_")
-local LATE = TIMED_OUT .. REFUSED
 local DEFAULT_POLICY = { tries = 3 }
 -- ngx_core.h; ngx has no name for it.
 local BUSY = -3
 -- The status of a try whose connection was refused or broke, and of one that took too long.
 local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
+local CONTENT_TOO_LARGE = 413
+-- How the mark of a refused request ends, by the status that its client is to get, and the reverse.
+local ENDINGS = {
+    [GATEWAY_TIMEOUT] = TIMED_OUT .. REFUSED, [CONTENT_TOO_LARGE] = TOO_LARGE .. REFUSED,
+}
+local STATUSES = {
+    [TIMED_OUT .. REFUSED] = GATEWAY_TIMEOUT, [TOO_LARGE .. REFUSED] = CONTENT_TOO_LARGE,
+}
 -- This many refused connections of a request do not count as tries. Without a limit, 2000 refusing
 -- peers would block the worker for seconds.
 local FREE_TRIES = 8
@@ -85,10 +93,9 @@ function _M.pool(upstream, own)
     return name
 end
 
---- nginx reports 502 whenever the balancer refuses a retry, even after a timeout. Correct that.
+--- nginx reports 502 whenever the balancer refuses a try, even after a timeout. Correct that.
 function _M.real_status(get, status)
-    local late = status == BAD_GATEWAY and sub(get("headgate_peer"), -#LATE) == LATE
-    return late and GATEWAY_TIMEOUT or status
+    return status == BAD_GATEWAY and STATUSES[sub(get("headgate_peer"), -2)] or status
 end
 
 local function make(algorithm, peers, previous, opts)
@@ -226,6 +233,20 @@ function _M.parse_policy(text)
     }
 end
 
+--- Add to a policy how many bytes a body of unknown length may have. nginx.conf has only an upper
+-- bound for it (model.BodyClass), so the balancer checks it when nginx has read the body.
+-- @tparam string|nil policy see parse_policy()
+function _M.with_body_limit(policy, bytes)
+    return format("%s;%d", policy or "", bytes)
+end
+
+--- Read a policy that may have a limit for the body, which becomes its field max_body.
+local function parse_with_body_limit(text)
+    local rest, bytes = text:match("^(.*);(%d+)$")
+    local policy = _M.parse_policy(rest or text)
+    return bytes and setmetatable({ max_body = tonumber(bytes) }, { __index = policy }) or policy
+end
+
 --- The addresses in $upstream_addr ("10.0.0.1:80, 10.0.0.2:80 : ").
 -- @treturn table set of them
 -- @treturn string|nil the last one
@@ -308,7 +329,7 @@ function _M.new(o)
         local text = get("headgate_policy") or ""
         local policy = policies[text]
         if not policy then
-            policy = _M.parse_policy(text)
+            policy = parse_with_body_limit(text)
             policies[text] = policy
         end
         return policy
@@ -328,22 +349,26 @@ function _M.new(o)
         end
     end
 
-    --- Give up. nginx answers 502 for this code, and 500 for any other. After a timeout, an
-    -- error_page of nginx.conf turns it into 504.
+    --- Give up. nginx answers 502 for this code, and 500 for any other. An error_page of
+    -- nginx.conf turns it into 504 or 413.
     local function refuse(mark, status)
-        local why = status == GATEWAY_TIMEOUT and TIMED_OUT or ""
-        ngx.var.headgate_peer = mark .. why .. REFUSED
+        ngx.var.headgate_peer = mark .. (ENDINGS[status] or REFUSED)
         return ngx.exit(BUSY)
     end
 
     local function first(upstream)
         local runtime = upstream.runtime
+        local policy = policy_of(runtime)
+        local length = policy.max_body and tonumber(get("content_length"))
+        if length and length > policy.max_body then
+            ngx.log(ngx.ERR, "client sent too large chunked body: ", length, " bytes")
+            return refuse(get("headgate_peer") or "", CONTENT_TOO_LARGE)
+        end
         ctx.tried, ctx.key = nil, nil
         local peer = take(upstream, ctx)
         if not peer then
             return
         end
-        local policy = policy_of(runtime)
         local short = upstream.reconnect and reconnect_of(upstream, policy)
         if short or policy.connect then
             api.set_timeouts(short or policy.connect, policy.send, policy.read)

@@ -11,7 +11,7 @@ local ipairs, pairs = ipairs, pairs
 
 local _M = {
     ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
-    NO_HTTP = requests.NO_HTTP,
+    TOO_LARGE = requests.TOO_LARGE, NO_HTTP = requests.NO_HTTP,
 }
 local mt = { __index = _M }
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out

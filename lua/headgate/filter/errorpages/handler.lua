@@ -2,7 +2,7 @@
 -- (errorpages.Filter). It gets the same headers as in ingress-nginx.
 local _M = {}
 
-local BAD_GATEWAY, UNAVAILABLE, GATEWAY_TIMEOUT = 502, 503, 504
+local BAD_GATEWAY, UNAVAILABLE = 502, 503
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
@@ -60,8 +60,8 @@ function _M.new(pdk)
 
     -- For profiles that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
     function hooks.header(_, r)
-        if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) == GATEWAY_TIMEOUT then
-            ngx.status = GATEWAY_TIMEOUT
+        if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
+            ngx.status = r:real_status(BAD_GATEWAY)
         end
     end
 

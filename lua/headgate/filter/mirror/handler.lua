@@ -155,7 +155,8 @@ function _M.new(pdk)
         copy.streamed = r:streams() and (length < 0 or length > READ_AHEAD)
         if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
-            if not ok then
+            -- The balancer refuses a body that has turned out too large.
+            if not ok or copy.length > (r.route.maxBody or copy.length) then
                 return finish(conf, copy, err)
             end
         end

@@ -20,6 +20,8 @@ _M.ADMITTED = "+"
 _M.REFUSED = "-"
 --- Precedes REFUSED when the last try timed out. nginx.conf looks for both.
 _M.TIMED_OUT = "t"
+--- Precedes REFUSED when the body is too large, so that there was no try.
+_M.TOO_LARGE = "l"
 --- nginx's status of what is not HTTP/1, which it takes for HTTP/0.9.
 _M.NO_HTTP = NO_HTTP
 
