@@ -261,12 +261,16 @@ func (b *Builder) LearnRegexes(verdicts map[string]string) {
 // the next Build on: nginx -t did not accept it. why says what nginx said. The default profile, "", is
 // never rejected: nothing could be served without it. Without Options.ProfileName nothing is.
 func (b *Builder) RejectProfile(profileName, why string) {
-	if profileName == "" || b.options.ProfileName == nil {
-		return
-	}
-	b.memory.rejected[profileName] = why
+	b.RejectProfileOfChanges(profileName, why)
 	for u := range b.units {
 		b.inputs.markUnit(u)
+	}
+}
+
+// RejectProfileOfChanges is RejectProfile for the hosts that are built again anyway. It is for a Builder whose model is not served.
+func (b *Builder) RejectProfileOfChanges(profileName, why string) {
+	if profileName != "" && b.options.ProfileName != nil {
+		b.memory.rejected[profileName] = why
 	}
 }
 

@@ -17,7 +17,7 @@ var order = strings.Fields(`
 
 	vip vip/speaker vip/election
 
-	gateway/compose/composetest gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
+	gateway/compose/composetest gateway/judge gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
 	gateway/ipam gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
 	gateway/redact gateway
 
@@ -60,7 +60,7 @@ var libraries = map[string]string{
 	"github.com/hashicorp/memberlist":  "sync/gossip",
 	"github.com/mdlayher":              "sync/backend vip",
 	"github.com/miekg/dns":             "sync/answers/check sync/backend/externalname",
-	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/api/admin",
+	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin",
 	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
 	"github.com/spf13/cobra":           "cmd",
 	"github.com/spf13/pflag":           "cmd",

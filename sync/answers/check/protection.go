@@ -3,13 +3,13 @@ package check
 import (
 	"context"
 	"errors"
-	"regexp/syntax"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/judge"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
@@ -90,25 +90,11 @@ func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.Ing
 	// A second round is for the regexes of last good versions.
 	for range 2 {
 		if len(result.UnknownRegexes) > 0 {
-			builder.LearnRegexes(guessVerdicts(result.UnknownRegexes))
+			builder.LearnRegexes(judge.GuessRegexes(result.UnknownRegexes))
 			result = builder.Build(s, r.Host.Now())
 		}
 	}
 	return result, c.IngressDefaults, nil
-}
-
-// guessVerdicts rejects the patterns that no PCRE accepts either. Only the proxy can judge the others.
-func guessVerdicts(patterns []string) map[string]string {
-	verdicts := map[string]string{}
-	for _, pattern := range patterns {
-		verdicts[pattern] = ""
-		_, err := syntax.Parse(pattern, syntax.Perl)
-		wrong, _ := errors.AsType[*syntax.Error](err)
-		if wrong != nil && slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}, wrong.Code) {
-			verdicts[pattern] = string(wrong.Code)
-		}
-	}
-	return verdicts
 }
 
 // readCluster lists once what the daemon watches.

@@ -1,0 +1,262 @@
+package judge_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/judge"
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/snapshot"
+)
+
+// proxy refuses the pattern /(?<, and whatever has the cipher BOGUS.
+type proxy struct {
+	down  bool
+	tests int
+}
+
+func (p *proxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+	if p.down {
+		return nil, errors.New("down")
+	}
+	verdicts := judge.GuessRegexes(patterns)
+	for _, pattern := range patterns {
+		if strings.Contains(pattern, "(?<") {
+			verdicts[pattern] = "subpattern name expected"
+		}
+	}
+	return verdicts, nil
+}
+
+func (p *proxy) Refused(_ context.Context, m *model.Model) (map[string]string, error) {
+	p.tests++
+	refused := map[string]string{}
+	for _, s := range m.HostTLS.Servers {
+		if s.List == "BOGUS" {
+			refused[s.ID] = "no cipher match"
+		}
+	}
+	return refused, nil
+}
+
+// court is a cluster with a Judge. Objects are named as in composetest.World.
+type court struct {
+	*composetest.World
+	t     *testing.T
+	proxy *proxy
+	judge *judge.Judge
+	// unwatched are the objects that only a lookup finds.
+	unwatched map[string]snapshot.Object
+}
+
+func newCourt(t *testing.T) *court {
+	c := &court{World: composetest.NewWorld(), t: t, proxy: &proxy{}, unwatched: map[string]snapshot.Object{}}
+	c.Options.ProfileName = nginxconf.ProfileName
+	c.Spec("IngressClass us", "controller: headgate.io/ingress")
+	c.Spec("IngressClass them", "controller: example.com/other")
+	c.Spec("Service shop/web", "ports: [{port: 80}]")
+	c.Spec("Service blog/web", "ports: [{port: 80}]")
+	c.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: web, port: 80, protocol: HTTP, hostname: '*.shop.test'}]")
+	c.Apply("Ingress shop/first", ingress("", "shop.test", "/"))
+	c.judge = judge.New(judge.Config{
+		Options: c.Options, StrictPathTypes: true, Proxy: c.proxy,
+		Lookup: func(_ context.Context, kind string, key snapshot.Key) snapshot.Object {
+			return c.unwatched[kind+" "+key.String()]
+		},
+	})
+	return c
+}
+
+// ingress takes annotations as "name: value, ...", without their prefix.
+func ingress(annotations, host string, paths ...string) string {
+	var list []string
+	for _, path := range paths {
+		list = append(list, fmt.Sprintf("{path: %q, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}", path))
+	}
+	if annotations != "" {
+		annotations = "nginx.ingress.kubernetes.io/" + strings.ReplaceAll(annotations, ", ", ", nginx.ingress.kubernetes.io/")
+	}
+	return fmt.Sprintf("{metadata: {annotations: {%s}}, spec: {ingressClassName: us, rules: [{host: %s, http: {paths: [%s]}}]}}",
+		annotations, host, strings.Join(list, ", "))
+}
+
+func route(host, rule string) string {
+	return fmt.Sprintf("spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [{%s}]}", host, rule)
+}
+
+func (c *court) review(name, text string) judge.Verdict {
+	c.t.Helper()
+	kindName, rest, _ := strings.Cut(name, " ")
+	namespace, short, _ := strings.Cut(rest, "/")
+	kind, _ := snapshot.KindNamed(kindName)
+	api := kind.New()
+	if err := yaml.UnmarshalStrict([]byte(text), api); err != nil {
+		c.t.Fatal(err)
+	}
+	o, err := kind.Trim(api)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, UID: "new"}
+	change := judge.Change{Kind: kind, New: o, Old: kind.Find(c.Snapshot, o.Metadata().Key)}
+	if change.Old != nil {
+		*o.Metadata() = *change.Old.Metadata()
+	}
+	state := judge.State{Objects: c.Snapshot, Served: c.Build()}
+	state.Served.Model.HostTLS = model.HostTLS{} // a daemon would have rejected what nginx refuses
+	c.judge.Follow(c.t.Context(), state, composetest.Now())
+	return c.judge.Review(c.t.Context(), state, change, composetest.Now())
+}
+
+// expect takes the problems as "refuse REASON" and "warn REASON", those of other objects followed by their name.
+func (c *court) expect(name, text string, want ...string) judge.Verdict {
+	c.t.Helper()
+	v := c.review(name, text)
+	var got []string
+	for _, p := range v.Problems {
+		line := map[bool]string{false: "refuse ", true: "warn "}[p.Warning] + string(p.Reason)
+		if p.Object.String() != name {
+			line += " " + p.Object.String()
+		}
+		got = append(got, line)
+	}
+	slices.Sort(got)
+	if slices.Sort(want); !slices.Equal(slices.Compact(got), want) {
+		c.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, text, v.Problems)
+	}
+	return v
+}
+
+func TestNewIngresses(t *testing.T) {
+	c := newCourt(t)
+	plain := ingress("", "new.test", "/")
+	edited := func(from, to string) string { return strings.Replace(plain, from, to, 1) }
+	for _, one := range [][]string{
+		{plain},
+		{ingress("whitelist-source-range: nonsense", "new.test", "/"), "refuse InvalidAnnotation"},
+		{ingress("no-such-thing: x", "new.test", "/"), "warn UnknownAnnotation"},
+		{ingress(`configuration-snippet: "access_by_lua_block { ngx.exit(403) }"`, "new.test", "/"), "refuse Unsupported"},
+		{ingress("use-regex: 'true'", "new.test", "/a/(.*)")},
+		{ingress("use-regex: 'true'", "new.test", "/(?<)"), "refuse InvalidRegex"},
+		{ingress("ssl-ciphers: HIGH", "new.test", "/")},
+		{ingress("ssl-ciphers: BOGUS", "new.test", "/"), "refuse ConfigRejected"},
+		{ingress("", "shop.test", "/"), "refuse PathConflict"},
+		{ingress("", "shop.test", "/other")},
+		{edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "refuse InvalidPath"},
+		{edited(`"/", pathType: ImplementationSpecific`, `"/.well-known/acme-challenge/a_B-1", pathType: Exact`)},
+
+		// What may be created later.
+		{edited("name: web", "name: later"), "warn BackendNotFound"},
+		{edited("number: 80", "number: 81"), "warn PortNotFound"},
+		{edited("rules:", "tls: [{hosts: [new.test], secretName: later}], rules:"), "warn SecretNotFound"},
+		{ingress("auth-type: basic, auth-secret: later", "new.test", "/"), "warn SecretNotFound"},
+		{ingress("auth-tls-secret: shop/later", "new.test", "/"), "warn SecretNotFound"},
+		{ingress("proxy-ssl-secret: shop/later, backend-protocol: HTTPS", "new.test", "/"), "warn SecretNotFound"},
+		{ingress("custom-headers: shop/later", "new.test", "/"), "warn InvalidConfigMap"},
+		{ingress("auth-url: 'http://later.shop.svc.cluster.local/'", "new.test", "/"), "warn BackendNotFound"},
+		{ingress("canary: 'true', canary-weight: '5'", "new.test", "/"), "warn CanaryUnmatched"},
+
+		// Another controller's.
+		{strings.Replace(ingress("whitelist-source-range: nonsense", "shop.test", "/"), "Name: us", "Name: them", 1)},
+		{strings.Replace(edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "Name: us", "Name: them", 1)},
+	} {
+		c.expect("Ingress shop/zz", one[0], one[1:]...)
+	}
+	// Nothing of all those stays.
+	c.expect("Ingress blog/other", plain)
+}
+
+func TestGatewayAPI(t *testing.T) {
+	c := newCourt(t)
+	const web = "backendRefs: [{name: web, port: 80}]"
+	for _, one := range [][]string{
+		{route("a.shop.test", web)},
+		{route("other.test", web), "refuse NoMatchingListenerHostname"},
+		{route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex"},
+		{route("a.shop.test", "backendRefs: [{name: web, port: 80, kind: Bucket}]"), "refuse InvalidKind"},
+		{route("a.shop.test", "backendRefs: [{name: later, port: 80}]"), "warn BackendNotFound"},
+		{route("a.shop.test", "backendRefs: [{name: web, namespace: blog, port: 80}]"), "warn RefNotPermitted"},
+		{strings.Replace(route("other.test", "backendRefs: [{name: web, kind: Bucket}]"), "edge", "theirs", 1)},
+	} {
+		c.expect("HTTPRoute shop/new", one[0], one[1:]...)
+	}
+	https := func(class, ref, more string) string {
+		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" + ref + "}]}}]" + more + "}"
+	}
+	c.expect("Gateway shop/new", https("us", "name: later", ""), "warn InvalidCertificateRef")
+	c.expect("Gateway shop/new", https("us", "name: later, kind: Bucket", ""), "refuse InvalidCertificateRef")
+	c.expect("Gateway shop/new", https("them", "name: later, kind: Bucket", ""))
+	c.expect("Gateway shop/new", https("us", "name: later", ", tls: {backend: {clientCertificateRef: {name: later}}, "+
+		"frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}}"),
+		"warn InvalidCertificateRef", "warn InvalidClientCertificateRef", "warn InvalidCACertificateRef", "warn NoValidCACertificate")
+
+	// A route does not keep the owner of a Gateway from changing it.
+	c.Apply("HTTPRoute shop/old", route("a.shop.test", web))
+	c.expect("Gateway shop/edge", "spec: {gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, hostname: other.test}]}",
+		"warn NoMatchingListenerHostname HTTPRoute shop/old")
+	// Its last valid rules do not excuse a mistake.
+	c.expect("HTTPRoute shop/old", route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex")
+}
+
+func TestAnEditThatMakesNothingWorse(t *testing.T) {
+	c := newCourt(t)
+	const name, broken = "Ingress shop/broken", "whitelist-source-range: nonsense"
+	c.Apply(name, ingress(broken, "new.test", "/"))
+	c.expect(name, ingress(broken, "new.test", "/", "/more"), "warn InvalidAnnotation")
+	c.expect(name, ingress("whitelist-source-range: other", "new.test", "/"), "warn InvalidAnnotation")
+	c.expect(name, ingress("", "new.test", "/"))
+	c.expect(name, ingress(broken+", denylist-source-range: nonsense", "new.test", "/"), "warn InvalidAnnotation", "refuse InvalidAnnotation")
+
+	c.Apply(name, ingress("", "shop.test", "/"))
+	c.expect(name, ingress("", "shop.test", "/before", "/"), "warn PathConflict")
+	c.expect(name, ingress("", "shop.test", "/", "/twice", "/twice"), "warn PathConflict", "refuse PathConflict")
+
+	c.Apply(name, ingress("ssl-ciphers: BOGUS", "new.test", "/"))
+	c.expect(name, ingress("ssl-ciphers: BOGUS", "new.test", "/", "/more"), "warn ConfigRejected")
+	c.expect("Ingress shop/new", ingress("ssl-ciphers: BOGUS", "other.test", "/"), "refuse ConfigRejected")
+	if c.proxy.tests != 1 {
+		t.Errorf("nginx has tested one list of ciphers %d times", c.proxy.tests)
+	}
+
+	c.expect("Ingress shop/first", ingress(broken, "shop.test", "/"), "refuse InvalidAnnotation")
+}
+
+func TestOtherNamespacesStayHidden(t *testing.T) {
+	c := newCourt(t)
+	c.Apply("Ingress blog/younger", ingress("no-such-thing: x", "shop.test", "/blog"))
+	c.Apply("Ingress shop/younger", ingress("no-such-thing: x", "shop.test", "/cart"))
+	c.expect("Ingress shop/first", ingress("", "shop.test", "/", "/blog", "/cart"), "warn PathConflict Ingress shop/younger")
+}
+
+func TestObjectsThatAreNotWatchedYet(t *testing.T) {
+	c := newCourt(t)
+	secret := func(name, users string) {
+		c.unwatched["Secret shop/"+name] = &snapshot.Secret{
+			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(users)},
+		}
+	}
+	secret("good", "ann:{PLAIN}word")
+	secret("bad", "nonsense")
+	c.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: good", "new.test", "/"))
+	c.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: bad", "new.test", "/"), "refuse InvalidUsers")
+}
+
+func TestWhileTheProxyIsDown(t *testing.T) {
+	c := newCourt(t)
+	c.proxy.down = true
+	doubtful := ingress("use-regex: 'true'", "new.test", "/(?<)")
+	if v := c.expect("Ingress shop/new", doubtful); len(v.Unchecked) != 1 {
+		t.Errorf("unchecked: %q", v.Unchecked)
+	}
+	c.expect("Ingress shop/new", ingress("use-regex: 'true'", "new.test", "/(a"), "refuse InvalidRegex")
+	c.proxy.down = false
+	c.expect("Ingress shop/new", doubtful, "refuse InvalidRegex")
+}
