@@ -91,6 +91,7 @@ func validate(c *Config) []*FieldError {
 	v.lossGuard(&c.LossGuard)
 	v.metrics(&c.Metrics)
 	v.dashboard(&c.Dashboard)
+	v.webhook(c)
 	v.accessLog(&c.AccessLog)
 	v.tracing(&c.Tracing)
 	v.gossip(&c.Gossip)

@@ -45,6 +45,7 @@ func TestKeysReachTheirSettings(t *testing.T) {
 		global-auth-cache-key|$http_authorization|globalAuth.cacheKey
 		global-auth-cache-duration|200 1m|globalAuth.cacheDuration
 		global-auth-always-set-cookie|true|globalAuth.alwaysSetCookie
+		strict-validate-path-type|false|webhook.strictPathTypes
 		limit-req-status-code|429|limitReqStatusCode
 		limit-conn-status-code|429|limitConnStatusCode
 		enable-modsecurity|true|ingressDefaults.enableModSecurity

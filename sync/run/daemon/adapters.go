@@ -4,14 +4,17 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/podreach"
 	"headgate/sync/nginx/luapush"
+	"headgate/sync/reconcile"
 )
 
 // loopBuilder is the loop's Builder. Before each build it looks up which addresses are the host's own and the
@@ -44,6 +47,27 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()
 	return b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now))
+}
+
+// askedProxy implements judge.Proxy.
+type askedProxy struct {
+	*luapush.Client
+	d *daemon
+}
+
+// privateTestPort is the first of the loopback ports that nginx -t binds for a moment in place of those of a private gateway. It is above
+// the ephemeral range, and nginx -t ignores a port that is in use.
+const privateTestPort = 61080
+
+// Refused implements judge.Proxy.
+func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
+	f := p.d.inForce.Load()
+	layout, suspects := f.layout, *m
+	layout.Private, suspects.Listeners = false, slices.Clone(f.options.Listeners) // the settings are in the public servers
+	for i := 0; p.d.private && i < len(suspects.Listeners); i++ {
+		suspects.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
+	}
+	return reconcile.Refused(ctx, &suspects, layout, p.d.proxy.Test)
 }
 
 // timedControl tells the metrics how long each acknowledged push took.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"headgate/gateway/judge"
 	"headgate/sync/answers/explain"
 	"headgate/sync/config"
 	"headgate/sync/host/account"
@@ -25,16 +26,34 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {
 		return e, err
 	}
+	err = runPrivately(ctx, c, version, func(ctx context.Context, d *daemon) (err error) {
+		e, err = d.explain.answer(ctx, q)
+		return err
+	})
+	return e, err
+}
+
+// WithProxy runs such a gateway without any objects, so that use can ask its proxy.
+func WithProxy(ctx context.Context, c config.Config, version string, use func(judge.Proxy)) error {
+	c.Manifests, c.Compat, c.AccessLog.Path = nil, config.Compat{}, ""
+	return runPrivately(ctx, c, version, func(_ context.Context, d *daemon) error {
+		use(askedProxy{d.control, d})
+		return nil
+	})
+}
+
+// runPrivately calls use once the manifests are served.
+func runPrivately(ctx context.Context, c config.Config, version string, use func(context.Context, *daemon) error) (err error) {
 	dir, err := os.MkdirTemp("", "headgate-") // short: the paths of unix sockets are limited
 	if err != nil {
-		return e, fmt.Errorf("make a folder: %w", err)
+		return fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
-		return e, fmt.Errorf("open the folder to nginx: %w", err)
+		return fmt.Errorf("open the folder to nginx: %w", err)
 	}
 	c.Kubeconfig, c.Metrics.Listen, c.Status.Enabled = "", "", false
-	c.Dashboard.Listen, c.Standalone = "", false
+	c.Dashboard.Listen, c.Webhook.Listen, c.Standalone = "", "", len(c.Manifests) == 0
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
 	c.Proxy.Mode, c.Proxy.StopWithDaemon, c.Proxy.WorkerProcesses = config.Managed, true, 1
 
@@ -45,7 +64,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 	if other {
 		end, err := a.Share()
 		if err != nil {
-			return e, err
+			return err
 		}
 		defer end()
 		c.Proxy.User = a.Name // the folders that nginx writes to belong to this user
@@ -57,7 +76,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 		d.paths.PID, d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "nginx.pid"), filepath.Join(d.paths.ProxyDir, "error.log")
 	}
 	if err := d.open(ctx); err != nil {
-		return e, err
+		return err
 	}
 	ended := make(chan error, 1) // so that it ends also when nobody waits
 	running, stop := context.WithCancel(ctx)
@@ -67,9 +86,9 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 		err = errors.Join(err, <-ended)
 	}()
 	if err := d.awaitReady(ctx); err != nil {
-		return e, err
+		return err
 	}
-	return d.explain.answer(ctx, q)
+	return use(ctx, d)
 }
 
 // awaitReady returns once everything that was read is served.

@@ -18,15 +18,16 @@ func (d document) item(i int, raw []byte) document {
 	return inner
 }
 
-var pathStep = regexp.MustCompile(`[^.\[\]]+|\[\d+\]`)
+var pathStep = regexp.MustCompile(`[^.\[\]]+|\[[^\[\]]+\]`)
 
-// lineOf finds the line of a field such as "spec.rules[0].host", or of its nearest ancestor that is there.
+// lineOf finds the line of a field such as "spec.rules[0].host" or "metadata.annotations[a.io/b]", or of its nearest ancestor that is there.
 func (d document) lineOf(field string) int {
 	line, node := d.line, d.node
 	for _, step := range pathStep.FindAllString(field, -1) {
-		if index, ok := strings.CutPrefix(step, "["); ok {
-			i, err := strconv.Atoi(strings.TrimSuffix(index, "]"))
-			if err != nil || node == nil || node.Kind != yaml.SequenceNode || i >= len(node.Content) {
+		step = strings.Trim(step, "[]")
+		if node != nil && node.Kind == yaml.SequenceNode {
+			i, err := strconv.Atoi(step)
+			if err != nil || i < 0 || i >= len(node.Content) {
 				return line
 			}
 			node = node.Content[i]

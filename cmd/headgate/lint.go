@@ -1,0 +1,158 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/text"
+	"headgate/gateway/judge"
+	"headgate/sync/answers/lint"
+	"headgate/sync/config"
+	"headgate/sync/run/daemon"
+)
+
+type lintFlags struct {
+	format, gatewayClass string
+	strict               bool
+}
+
+func newLint() *cobra.Command {
+	f := &lintFlags{}
+	cmd := &cobra.Command{
+		Use:   "lint [FILE...]",
+		Short: "Check Ingresses, routes and Gateways as the admission webhook would, without a cluster",
+		Long: `lint gives the verdicts of the admission webhook for files and folders of manifests, with file and line. Without a
+file, or for -, it reads standard input. What would be closed or left out is an error. The rest is a warning, and so is
+a Service, Secret or grant that the files do not hold. The objects count as created in the order of the files.
+
+Give the configuration of the edge hosts for their exact verdicts. Without one, the Ingress classes headgate and nginx are
+judged. Ingresses without a class always are, and a Gateway that the files do not hold is assumed to admit its routes.
+
+If nginx with Lua is installed, lint starts it on unix sockets to check regular expressions and cipher lists.
+Otherwise a note says what was not checked.
+
+Exit codes:
+  0  no errors; there may be warnings
+  1  there are errors, or with --strict: warnings
+  3  wrong usage or configuration, or an input that cannot be read`,
+		Example: `  headgate lint ingress.yaml deploy/
+  helm template shop ./chart | headgate lint
+  headgate lint --config headgate.yaml -o github deploy/`,
+		RunE: f.run,
+	}
+	configFlags(cmd, "ingress-class")
+	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
+	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")
+	cmd.Flags().StringVarP(&f.format, "output", "o", string(textOutput), "`format` of the output: text, json or github")
+	return cmd
+}
+
+func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
+	as, printer := textOutput, text.Lint
+	switch f.format {
+	case string(textOutput):
+	case string(jsonOutput):
+		as = jsonOutput
+	case "github":
+		printer = text.LintForGitHub
+	default:
+		return usageError(fmt.Errorf("-o %q: write text, json or github", f.format))
+	}
+	c, err := loadConfig(cmd, config.NoSource)
+	if err != nil {
+		return err
+	}
+	c.TakeOverIngressNginx = c.TakeOverIngressNginx || !saysWhichClass(cmd)
+	files, err := lintInputs(cmd.InOrStdin(), args)
+	if err != nil {
+		return usageError(err)
+	}
+	report := lint.Run(cmd.Context(), files, lint.Options{
+		Config: c, GatewayClass: f.gatewayClass,
+		WithProxy: func(ctx context.Context, c config.Config, use func(judge.Proxy)) error {
+			return daemon.WithProxy(ctx, c, version, use)
+		},
+	}, time.Now())
+	faults := report.Errors
+	if f.strict {
+		faults += report.Warnings
+	}
+	return printWithFaults(cmd, as, report, printer, faults)
+}
+
+// saysWhichClass reports whether a configuration file or a flag decides which Ingresses are ours.
+func saysWhichClass(cmd *cobra.Command) bool {
+	file, _ := configFile(cmd)                   // loadConfig has found it
+	sets, _ := cmd.Flags().GetStringArray("set") // likewise
+	return file != "" || cmd.Flags().Changed("ingress-class") || slices.ContainsFunc(sets, func(s string) bool {
+		return strings.HasPrefix(s, "takeOverIngressNginx=") || strings.HasPrefix(s, "ingressClass=")
+	})
+}
+
+// lintInputs reads each file once. Empty input is an error, because it is what a failed helm leaves in a pipe.
+func lintInputs(stdin io.Reader, args []string) ([]lint.File, error) {
+	if len(args) == 0 {
+		args = []string{"-"}
+	}
+	var files []lint.File
+	seen := map[string]bool{}
+	for _, arg := range args {
+		names, err := manifestsIn(arg)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if seen[name] {
+				continue
+			}
+			seen[name] = true
+			f := lint.File{Name: name}
+			if name == "-" {
+				f.Name = lint.Stdin
+				f.Content, err = io.ReadAll(stdin)
+			} else {
+				f.Content, err = os.ReadFile(name) //nolint:gosec // the user names it
+			}
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, f)
+		}
+	}
+	if !slices.ContainsFunc(files, func(f lint.File) bool { return len(bytes.TrimSpace(f.Content)) > 0 }) {
+		return nil, errors.New("the input is empty: name files or folders of manifests, or pipe them in")
+	}
+	return files, nil
+}
+
+// manifestsIn lists the manifests below a folder, without hidden ones. Anything else stands for itself.
+func manifestsIn(path string) ([]string, error) {
+	if info, _ := os.Stat(path); path == "-" || info == nil || !info.IsDir() { // reading it reports the error
+		return []string{filepath.Clean(path)}, nil
+	}
+	var names []string
+	err := fs.WalkDir(os.DirFS(path), ".", func(name string, entry fs.DirEntry, err error) error {
+		hidden := name != "." && strings.HasPrefix(filepath.Base(name), ".")
+		switch {
+		case err != nil:
+			return fmt.Errorf("read the folder %s: %w", path, err)
+		case hidden && entry.IsDir():
+			return fs.SkipDir
+		case !hidden && !entry.IsDir() && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name)):
+			names = append(names, filepath.Join(path, name))
+		}
+		return nil
+	})
+	return names, err
+}

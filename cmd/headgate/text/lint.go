@@ -1,0 +1,59 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/lint"
+)
+
+// Lint prints findings as compilers do, so that editors can jump to them.
+func Lint(w io.Writer, r lint.Report) error {
+	p := page{control: ' '}
+	for _, f := range r.Findings {
+		template := ""
+		if f.Template != "" {
+			template = " (from " + f.Template + ")"
+		}
+		p.line(fmt.Sprintf("%s:%d:", f.File, f.Line), "%s: %s [%s]%s", f.Severity, findingText(f), f.Reason, template)
+	}
+	for _, note := range r.Notes {
+		p.line("note:", "%s", note)
+	}
+	p.text.WriteString(lintSummary(r))
+	return p.write(w)
+}
+
+// LintForGitHub prints workflow commands, which GitHub Actions shows at the lines of a pull request.
+func LintForGitHub(w io.Writer, r lint.Report) error {
+	data := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
+	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
+	var b strings.Builder
+	for _, f := range r.Findings {
+		place := fmt.Sprintf("file=%s,line=%d", property.Replace(f.File), f.Line)
+		if f.File == lint.Stdin && f.Template != "" { // a line of Helm's output is none of the template
+			place = "file=" + property.Replace(f.Template)
+		}
+		fmt.Fprintf(&b, "::%s %s,title=%s::%s\n", f.Severity, place, property.Replace(f.Reason), data.Replace(findingText(f)))
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintf(&b, "::notice::%s\n", data.Replace(note))
+	}
+	_, err := io.WriteString(w, b.String()+lintSummary(r))
+	return err
+}
+
+func findingText(f lint.Finding) string {
+	text := problem.Text(f.Field, f.Message)
+	if f.Name == "" {
+		return text
+	}
+	return fmt.Sprintf("%s %s: %s", f.Kind, snapshot.Key{Namespace: f.Namespace, Name: f.Name}, text)
+}
+
+func lintSummary(r lint.Report) string {
+	return fmt.Sprintf("objects judged: %d; errors: %d; warnings: %d\n", r.Objects, r.Errors, r.Warnings)
+}

@@ -1,0 +1,143 @@
+package lint
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
+	"headgate/sync/config"
+)
+
+const (
+	assumedClass = "assumed-by-lint"
+	// firstAssumedPort is where the ports of assumed listeners begin. Each has its own, so that they cause no conflicts.
+	firstAssumedPort = 40000
+)
+
+// assumptions stand in for what only the cluster has. Assumed objects have no Origin.
+type assumptions struct {
+	*snapshot.Snapshot
+	config    config.Config
+	listeners map[string]snapshot.Key // the assumed Gateway for each listener that routes name
+	ports     gatewayv1.PortNumber
+	warnings  []problem.Problem
+}
+
+// assume adds our classes to s, and a Gateway that admits everything for each parent that is missing. Without them, nothing of a
+// chart would be judged.
+func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
+	a := &assumptions{Snapshot: s, config: c, listeners: map[string]snapshot.Key{}, ports: firstAssumedPort}
+	controller := cmp.Or(c.ControllerNames...)
+	a.add("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
+	if c.TakeOverIngressNginx {
+		a.add("IngressClass", &snapshot.IngressClass{Meta: clusterWide("nginx"), Controller: controller})
+	}
+	for _, name := range []string{gatewayClass, assumedClass} {
+		a.add(gatewayapi.KindGatewayClass, &snapshot.GatewayClass{
+			Meta: clusterWide(name), Spec: gatewayv1.GatewayClassSpec{ControllerName: gatewayv1.GatewayController(controller)},
+		})
+	}
+	for _, r := range s.HTTPRoutes {
+		a.attach(gatewayapi.KindHTTPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
+	}
+	for _, r := range s.GRPCRoutes {
+		a.attach(gatewayapi.KindGRPCRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
+	}
+	for _, r := range s.TLSRoutes {
+		a.attach(gatewayapi.KindTLSRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.TLSProtocolType)
+	}
+	for _, r := range s.TCPRoutes {
+		a.attach(gatewayapi.KindTCPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.TCPProtocolType)
+	}
+	for _, r := range s.UDPRoutes {
+		a.attach(gatewayapi.KindUDPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.UDPProtocolType)
+	}
+	return a
+}
+
+func clusterWide(name string) snapshot.Meta { return snapshot.Meta{Key: snapshot.Key{Name: name}} }
+
+// add leaves an object of the files alone.
+func (a *assumptions) add(kindName string, o snapshot.Object) {
+	kind, _ := snapshot.KindNamed(kindName)
+	if key := o.Metadata().Key; kind.Find(a.Snapshot, key) == nil {
+		kind.Patch(a.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
+	}
+}
+
+// attach points each reference to a missing parent at a listener of an assumed Gateway.
+func (a *assumptions) attach(routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) {
+	for i := range refs {
+		ref := &refs[i]
+		parent := gatewayapi.ParentKey(route.Namespace, *ref)
+		kind, _ := snapshot.KindNamed(parent.Kind)
+		if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||
+			ref.Group != nil && *ref.Group != snapshot.GatewayGroup {
+			continue
+		}
+		a.warnings = append(a.warnings, problem.Problem{
+			Object: problem.ObjectOf(routeKind, route), Field: fmt.Sprintf("spec.parentRefs[%d]", i), Reason: problem.NoMatchingParent, Warning: true,
+			Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the route; add its manifest to check that", parent),
+		})
+		written := fmt.Sprintln(parent, protocol, valueOf(ref.SectionName), valueOf(ref.Port))
+		listener, known := a.listeners[written]
+		if !known {
+			listener = a.newGateway(parent.Key, protocol)
+			a.listeners[written] = listener
+		}
+		*ref = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(listener.Namespace)), Name: gatewayv1.ObjectName(listener.Name)}
+	}
+}
+
+func valueOf[T any](field *T) (value T) {
+	if field != nil {
+		return *field
+	}
+	return value
+}
+
+func (a *assumptions) newGateway(parent snapshot.Key, protocol gatewayv1.ProtocolType) snapshot.Key {
+	a.ports++
+	listener := gatewayv1.Listener{
+		Name: "assumed", Port: a.ports, Protocol: protocol,
+		AllowedRoutes: &gatewayv1.AllowedRoutes{Namespaces: &gatewayv1.RouteNamespaces{From: new(gatewayv1.NamespacesFromAll)}},
+	}
+	if protocol == gatewayv1.TLSProtocolType {
+		listener.TLS = &gatewayv1.ListenerTLSConfig{Mode: new(gatewayv1.TLSModePassthrough)}
+	}
+	key := snapshot.Key{Namespace: parent.Namespace, Name: fmt.Sprint("assumed-", a.ports)}
+	a.add(gatewayapi.KindGateway, &snapshot.Gateway{
+		Meta: snapshot.Meta{Key: key}, Spec: gatewayv1.GatewaySpec{GatewayClassName: assumedClass, Listeners: []gatewayv1.Listener{listener}},
+	})
+	return key
+}
+
+// apply takes back the refusals that follow from not knowing the cluster and the edge hosts, and adds the warnings about assumptions.
+func (a *assumptions) apply(problems []problem.Problem) []problem.Problem {
+	namespaces, _ := snapshot.KindNamed("Namespace")
+	for _, p := range problems {
+		switch p.Reason {
+		case problem.PackageMissing, problem.ClassNotFound: // this is no edge host; Report.Notes names the objects of other classes
+			continue
+		case problem.AllocationFailed:
+			p.Warning = p.Warning || !a.config.LoadBalancer.Enabled()
+		case problem.Reason(gatewayv1.RouteReasonNotAllowedByListeners):
+			labelsUnknown := namespaces.Find(a.Snapshot, snapshot.Key{Name: p.Object.Namespace}) == nil
+			p.Warning = p.Warning || labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
+		default:
+		}
+		a.warnings = append(a.warnings, p)
+	}
+	return a.warnings
+}
+
+func selectsNamespaces(g *snapshot.Gateway) bool {
+	return slices.ContainsFunc(g.Spec.Listeners, func(l gatewayv1.Listener) bool {
+		return valueOf(valueOf(l.AllowedRoutes).Namespaces).Selector != nil
+	})
+}

@@ -1,0 +1,42 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/nginx/nginxproc"
+)
+
+// Refused searches the profiles and TLS servers of a model without hosts as the loop would, but loads nothing. It says why nginx does
+// not accept them, by name or ID. test is Proxy.Test.
+func Refused(ctx context.Context, m *model.Model, layout nginxconf.Layout, test func(context.Context, nginxproc.Conf) error) (map[string]string, error) {
+	refused := map[string]string{}
+	try := func(profiles []model.Profile, servers []*model.TLSServer) error {
+		part := *m
+		part.Profiles, part.HostTLS.Servers = profiles, servers
+		c, err := nginxconf.Render(&part, layout)
+		if err != nil {
+			return err
+		}
+		for name, why := range c.Refused {
+			refused[name] = why
+		}
+		return test(ctx, confOf(c))
+	}
+	err := try(m.Profiles, m.HostTLS.Servers)
+	if _, isRefusal := errors.AsType[*nginxproc.ConfError](err); !isRefusal {
+		return refused, err
+	}
+	if err := try(nil, nil); err != nil {
+		return nil, fmt.Errorf("the configuration without any profile: %w", err)
+	}
+	err = errors.Join(
+		bisect(m.Profiles, func(some []model.Profile) error { return try(some, nil) },
+			func(p model.Profile, why string) { refused[nginxconf.ProfileName(p)] = why }),
+		bisect(m.HostTLS.Servers, func(some []*model.TLSServer) error { return try(nil, some) },
+			func(s *model.TLSServer, why string) { refused[s.ID] = why }))
+	return refused, err
+}
