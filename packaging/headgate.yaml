@@ -28,5 +28,8 @@
 # Addresses for Services of type LoadBalancer with the class headgate.io/load-balancer.
 #loadBalancer: {pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
 
+# The admission webhook, on a VIP. Register it with: headgate webhook install
+#webhook: {listen: "192.0.2.10:9443"}
+
 # What to write into the status of each Ingress: the address that clients use.
 #publish: {addresses: [192.0.2.10]}

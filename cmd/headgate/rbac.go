@@ -32,7 +32,7 @@ ready for kubectl apply. Each rule has its reason beside it.
 Without namespaces, the roles apply to the whole cluster. With them (--namespaces, or the key of the configuration),
 there is a Role in each namespace, and headgate can read nothing in any other; the configuration must then list the
 same ones. IngressClasses and nodes belong to no namespace and keep small ClusterRoles. With status.enabled
-false, headgate gets no permission to write. defaultCertificate adds the one Secret that it names.
+false, headgate gets no permission to write. defaultCertificate and the webhook each add one Secret by name.
 
 For Gateway API, the default roles only allow reading GatewayClasses. --gateway-api and --gateway-services each add a role,
 which stays in the cluster when the others are applied again.

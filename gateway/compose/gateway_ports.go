@@ -148,7 +148,7 @@ func (g *gatewayBuild) checkPort(l *placedListener, a netip.AddrPort, f *claim.L
 	scheme := schemeOf(l.Protocol)
 	// A socket on any address keeps a program from listening on all of them. Rules of the kernel for a VIP do not.
 	reserved := slices.IndexFunc(g.options.HostPorts, func(p HostPort) bool { return p.Port == l.Port })
-	if reserved >= 0 && g.configuredAt(a) < 0 && (scheme != "" || !l.own && !slices.Contains(g.options.VIPs, a.Addr())) {
+	if reserved >= 0 && g.configuredAt(a) < 0 && (scheme != "" || !l.own && (g.options.HostPorts[reserved].OnVIPs || !slices.Contains(g.options.VIPs, a.Addr()))) {
 		f.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, g.options.HostPorts[reserved].Setting)
 	}
 	if at := g.configuredAt(a); at >= 0 && !l.own {

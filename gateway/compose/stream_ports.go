@@ -16,6 +16,8 @@ type HostPort struct {
 	Port uint16
 	// Setting is the key of the configuration that names it.
 	Setting string
+	// OnVIPs is set if they need it on the VIPs, too.
+	OnVIPs bool `json:",omitempty"`
 }
 
 // addressesOf lists where a stream is to be served.
@@ -58,7 +60,7 @@ func (s *streamBuild) listenerAddresses(e *entry, c *claim.Stream) []netip.Addr 
 		return addresses
 	}
 	vips := slices.DeleteFunc(slices.Clone(s.options.VIPs), func(vip netip.Addr) bool {
-		return !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return overlapping(a, vip) })
+		return s.options.HostPorts[at].OnVIPs || !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return overlapping(a, vip) })
 	})
 	if len(vips) == 0 {
 		s.report(e, c, problem.PortConflict, "the edge hosts need port %d themselves (%s), and there is no VIP to serve it on; write another port",

@@ -27,12 +27,13 @@ import (
 
 // Paths are the files of one daemon and its proxy (docs/reference/files.md).
 type Paths struct {
-	StateLog string // pushed state; holds keys
-	Applied  string // which nginx.conf was applied last
-	Streams  string // the table of the stream process
-	Guard    string // how much was served
-	LastGood string // versions that are served in place of a newer, broken one
-	Gateways string // folder of the objects of Gateway API as they were read last
+	StateLog    string // pushed state; holds keys
+	Applied     string // which nginx.conf was applied last
+	Streams     string // the table of the stream process
+	Guard       string // how much was served
+	LastGood    string // versions that are served in place of a newer, broken one
+	Gateways    string // folder of the objects of Gateway API as they were read last
+	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
 	PID           string
@@ -52,14 +53,15 @@ type Paths struct {
 func PathsOf(c config.Config) Paths {
 	run := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }
 	p := Paths{
-		StateLog: filepath.Join(c.StateDir, "state.log"),
-		Applied:  filepath.Join(c.StateDir, "applied.json"),
-		LastGood: filepath.Join(c.StateDir, "last-good.json"),
-		Gateways: filepath.Join(c.StateDir, "gateway-api"),
-		Streams:  filepath.Join(c.StateDir, "streams.json"),
-		Guard:    filepath.Join(c.StateDir, "lossguard.json"),
-		Bodies:   filepath.Join(c.StateDir, "bodies"),
-		Conf:     run("nginx.conf"), PID: run("nginx.pid"), Temp: run("temp"),
+		StateLog:    filepath.Join(c.StateDir, "state.log"),
+		Applied:     filepath.Join(c.StateDir, "applied.json"),
+		LastGood:    filepath.Join(c.StateDir, "last-good.json"),
+		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
+		Streams:     filepath.Join(c.StateDir, "streams.json"),
+		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
+		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
+		Bodies:      filepath.Join(c.StateDir, "bodies"),
+		Conf:        run("nginx.conf"), PID: run("nginx.pid"), Temp: run("temp"),
 		ProxyDir: run("proxy"), ControlSocket: run("proxy", "control.sock"), ErrorQueue: run("proxy", "errors.queue"),
 		ErrorLog: run("error.log"), Output: run("nginx.out"),
 		Lua: run("lua"), TLS: run("tls"), Binary: run("nginx.binary"),
@@ -207,13 +209,15 @@ func ClusterSigns(h kubewatch.Health) lossguard.Signs {
 	return lossguard.Signs{Healthy: h.Healthy && h.Kubeconfig == "", Elsewhere: true, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
 }
 
-// Secrets are those that are read whatever the namespaces: the default certificate.
+// Secrets are those that are read whatever the namespaces: the default certificate, and the keys of the webhook.
 func Secrets(c config.Config) []snapshot.Key {
-	namespace, name, found := strings.Cut(c.DefaultCertificate, "/")
-	if !found {
-		return nil
+	var keys []snapshot.Key
+	for _, text := range []string{c.DefaultCertificate, c.Webhook.WatchedSecret()} {
+		if namespace, name, found := strings.Cut(text, "/"); found {
+			keys = append(keys, snapshot.Key{Namespace: namespace, Name: name})
+		}
 	}
-	return []snapshot.Key{{Namespace: namespace, Name: name}}
+	return keys
 }
 
 // Build gives the options of the translation. The addresses that are refused because they are the host's own

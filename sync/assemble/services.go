@@ -32,6 +32,9 @@ func hostPorts(c config.Config) []compose.HostPort {
 		{Port: uint16(c.VIP.FlowPort), Setting: "vip.flowPort"},
 		{Port: uint16(c.Reach.VXLANPort), Setting: "reach.vxlanPort"},
 	}
+	if a, on := c.Webhook.Address(); on {
+		ports = append(ports, compose.HostPort{Port: a.Port(), Setting: "webhook.listen", OnVIPs: true})
+	}
 	for _, port := range c.ReservedPorts {
 		ports = append(ports, compose.HostPort{Port: uint16(port), Setting: "reservedPorts"})
 	}

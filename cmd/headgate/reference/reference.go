@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/snippet"
 	"headgate/lua"
 	"headgate/sync/answers/services"
+	"headgate/sync/answers/webhook"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
 	"headgate/sync/run/vipd"
@@ -230,7 +231,7 @@ process (process_…) are included.
 | metric | type | label | meaning |
 |---|---|---|---|
 `)
-	for _, m := range append(admin.MetricDocs(), services.MetricDocs()...) {
+	for _, m := range slices.Concat(admin.MetricDocs(), services.MetricDocs(), webhook.MetricDocs()) {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Kind, code(m.Label), cell(m.Help))
 	}
 	b.WriteString(`

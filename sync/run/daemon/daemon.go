@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/internal/statefile"
 	"headgate/sync/answers/apply"
+	"headgate/sync/answers/webhook"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/audit"
@@ -74,6 +75,8 @@ type daemon struct {
 	trail  *audit.Trail
 	site   dashboard.Site
 	apply  apply.Service
+	// webhook is nil while it is off.
+	webhook *webhook.Server
 
 	inventory  *inventory
 	programmed *programmed.Host
@@ -143,6 +146,7 @@ func (d *daemon) build(ctx context.Context) error {
 	}
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.openDashboard(ctx)
+	d.openWebhook()
 	d.buildLoop(binary)
 	d.buildAPI()
 	return nil

@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/source/gatewayapi"
 	"headgate/gateway/source/ingress"
+	"headgate/sync/answers/webhook"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
@@ -62,6 +63,11 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.problems.Observe(p.Result.Problems)
 		kept := builder.LastGood()
 		d.lastGood.Keep(kept)
+		if d.webhook != nil {
+			d.webhook.Passed(webhook.Pass{
+				Options: &f.options, StrictPathTypes: f.config.Webhook.StrictPathTypes, Result: p.Result, Objects: p.Objects, Classless: kept.Classless,
+			})
+		}
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
 		d.overlay.Applied(p.Result.Problems)

@@ -57,7 +57,7 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 // run starts everything and stops it in this order, each stage once the one before has ended:
 //
 //  1. the loop, so that nobody touches the proxy any more, and the word to systemd that we are stopping;
-//  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that;
+//  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that, and the webhook;
 //  3. what the loop works with: the source and its guard, the resolver, the health checks, the state log (a last fsync), the last good versions;
 //  4. the proxy, which goes on serving until here and, unless told otherwise, beyond;
 //  5. the admin socket, the dashboard and the metrics, so that a stop that hangs can be looked into.
@@ -71,7 +71,7 @@ func (d *daemon) run(ctx context.Context) error {
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
 	stages.Go(first, g, endSecond, d.loop.Run, d.meterTraffic, d.notifySystemd, d.settleMemory)
-	stages.Go(second, g, endThird, d.traces.Run, d.source.writer)
+	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.serveWebhook)
 	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.overlay.Run, d.resolver.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
 	stages.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
 	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveAdmin, d.serveDashboard)

@@ -45,6 +45,8 @@ type source struct {
 	rescan func(context.Context) error
 	// secrets and configMaps read those that Ingresses name; nil where all are read.
 	secrets, configMaps reconcile.Named
+	// lookup reads one of those once; nil likewise.
+	lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 }
 
 // guarded puts the guard in front of what is read.
@@ -126,6 +128,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		relist:     cluster.Relist,
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),
+		lookup:     cluster.Lookup,
 
 		setControllers: cluster.SetControllers,
 	}

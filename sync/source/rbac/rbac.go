@@ -19,6 +19,8 @@ type Options struct {
 	Features []snapshot.Feature
 	// DefaultCertificate is namespace/name of a Secret that is read whatever the namespaces; "" means none.
 	DefaultCertificate string
+	// WebhookSecret is the same for the keys of the admission webhook.
+	WebhookSecret string
 	// ConfigMaps are read by name, whatever the namespaces.
 	ConfigMaps []snapshot.Key
 	// Status reports that status and Events are written, by the host that holds the Lease.
@@ -40,8 +42,8 @@ func From(c config.Config) Options {
 	return Options{
 		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
 		Status: c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
-		LoadBalancers: c.LoadBalancer.Enabled(),
-		Account:       Account{Namespace: "headgate-system", Name: "headgate"},
+		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(),
+		Account: Account{Namespace: "headgate-system", Name: "headgate"},
 	}
 }
 
@@ -84,6 +86,7 @@ const (
 	edgeRole     = "edge"
 	compatRole   = "configmaps"
 	defaultRole  = "default-certificate"
+	webhookRole  = "webhook"
 )
 
 // Rules lists everything, in the order in which it is printed.
@@ -106,7 +109,8 @@ func Rules(o Options) []Rule {
 				rules = append(rules, r)
 			}
 		}
-		rules = append(rules, defaultCertificate(o)...)
+		rules = append(rules, o.oneSecret(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")...)
+		rules = append(rules, o.oneSecret(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
 	}
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
@@ -168,15 +172,15 @@ func (o Options) inOne(namespace string) []Rule {
 	return rules
 }
 
-// defaultCertificate is for a Secret outside of the namespaces. A list of one name is allowed by that name.
-func defaultCertificate(o Options) []Rule {
-	namespace, name, found := strings.Cut(o.DefaultCertificate, "/")
+// oneSecret is for a Secret outside of the namespaces. A list of one name is allowed by that name.
+func (o Options) oneSecret(key, role, what string) []Rule {
+	namespace, name, found := strings.Cut(key, "/")
 	if !found || slices.Contains(o.Namespaces, namespace) {
 		return nil
 	}
 	return []Rule{{
-		Why:       "The default certificate (defaultCertificate), and no other Secret of its namespace.",
-		Namespace: namespace, Resource: "secrets", Names: []string{name}, Verbs: []string{"list", "watch"}, role: defaultRole,
+		Why:       what + ", and no other Secret of its namespace.",
+		Namespace: namespace, Resource: "secrets", Names: []string{name}, Verbs: []string{"list", "watch"}, role: role,
 	}}
 }
 

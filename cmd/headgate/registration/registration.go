@@ -1,0 +1,253 @@
+// Package registration stores the Secret and the ValidatingWebhookConfiguration of the admission webhook in a cluster, and asks the API
+// server whether the webhook answers. It acts with the administrator's credentials, never with the daemon's. `headgate webhook` runs it.
+package registration
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/webhook"
+)
+
+const (
+	requestTimeout = 15 * time.Second
+	probePause     = 200 * time.Millisecond
+)
+
+// Policy is what the API server does while the webhook does not answer.
+type Policy = admissionregistrationv1.FailurePolicyType
+
+// The policies.
+const (
+	Ignore = admissionregistrationv1.Ignore
+	Fail   = admissionregistrationv1.Fail
+)
+
+// ErrNotInstalled reports that the Secret or the registration is missing.
+var ErrNotInstalled = errors.New("the webhook is not registered: run headgate webhook install")
+
+// Status describes a registration without its secrets.
+type Status struct {
+	Address       string    `json:"address"`
+	FailurePolicy Policy    `json:"failurePolicy"`
+	CAExpiry      time.Time `json:"caExpiry"`
+	// Trouble says why the webhook does not judge objects; "" if it does.
+	Trouble string `json:"trouble,omitempty"`
+}
+
+// Cluster holds one registration, as it was read or written last. It is not safe for concurrent use.
+type Cluster struct {
+	name     snapshot.Key
+	client   kubernetes.Interface
+	warnings []string // of the last probe
+
+	// Each is nil while it does not exist.
+	secret     *corev1.Secret
+	registered *admissionregistrationv1.ValidatingWebhookConfiguration
+}
+
+// Open reads the registration of a name. kubeconfig may be "": it is then found as by kubectl.
+func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, error) {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = kubeconfig
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		return nil, errors.New("there is no kubeconfig: name an administrator's with --kubeconfig or KUBECONFIG")
+	} else if err != nil {
+		return nil, fmt.Errorf("read the kubeconfig: %w", err)
+	}
+	c := &Cluster{name: name}
+	config.Timeout, config.WarningHandler = requestTimeout, warningHandler{c}
+	if c.client, err = kubernetes.NewForConfig(config); err != nil {
+		return nil, fmt.Errorf("use the kubeconfig: %w", err)
+	}
+	if c.secret, err = orNil(c.client.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
+		return nil, fmt.Errorf("read Secret %s: %w", name, err)
+	}
+	if c.registered, err = orNil(c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
+		return nil, fmt.Errorf("read the registration, which takes an administrator's kubeconfig: %w", err)
+	}
+	if c.secret != nil && c.secret.Data[webhook.SecretKey] == nil {
+		return nil, fmt.Errorf("the Secret %s is not that of a webhook, because it has no %s: write another webhook.secret", name, webhook.SecretKey)
+	}
+	return c, nil
+}
+
+func orNil[T any](o *T, err error) (*T, error) {
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	}
+	return o, err
+}
+
+type warningHandler struct{ c *Cluster }
+
+var _ rest.WarningHandler = warningHandler{}
+
+// HandleWarningHeader implements rest.WarningHandler.
+func (h warningHandler) HandleWarningHeader(_ int, _, text string) {
+	h.c.warnings = append(h.c.warnings, text)
+}
+
+// Keys returns the stored keys, or ErrNotInstalled.
+func (c *Cluster) Keys() (*webhook.Keys, error) {
+	if c.secret == nil {
+		return nil, ErrNotInstalled
+	}
+	keys, err := webhook.ParseKeys(c.secret.Data[webhook.SecretKey])
+	if err != nil {
+		return nil, fmt.Errorf("the Secret %s cannot be used: %w; run headgate webhook uninstall, then install", c.name, err)
+	}
+	return keys, nil
+}
+
+// Policy is the registered one, or Ignore.
+func (c *Cluster) Policy() Policy {
+	if c.registered == nil || len(c.registered.Webhooks) == 0 {
+		return Ignore
+	}
+	return *cmp.Or(c.registered.Webhooks[0].FailurePolicy, new(Ignore))
+}
+
+// Install stores both objects. Each write fails if somebody else has changed the object since Open.
+func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []string, policy Policy) error {
+	if err := c.storeSecret(ctx, keys); err != nil {
+		return err
+	}
+	next := keys.Registration(c.name.Name, namespaces, policy)
+	if c.registered != nil {
+		next.ObjectMeta = c.registered.ObjectMeta
+	}
+	return c.register(ctx, next)
+}
+
+// Rotate moves on by one generation, and leaves the rest of the registration as it is.
+func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
+	keys, err := c.Keys()
+	if err != nil {
+		return err
+	}
+	if c.registered == nil || len(c.registered.Webhooks) == 0 {
+		return ErrNotInstalled
+	}
+	follow := func() error {
+		next := c.registered.DeepCopy()
+		next.Webhooks[0].ClientConfig = keys.Registration(c.name.Name, nil, Ignore).Webhooks[0].ClientConfig
+		return c.register(ctx, next)
+	}
+	if err := follow(); err != nil { // the last rotation may have been interrupted
+		return err
+	}
+	if err := keys.Rotate(now); err != nil {
+		return err
+	}
+	if err := c.storeSecret(ctx, keys); err != nil {
+		return err
+	}
+	return follow()
+}
+
+func (c *Cluster) storeSecret(ctx context.Context, keys *webhook.Keys) (err error) {
+	secrets, next := c.client.CoreV1().Secrets(c.name.Namespace), keys.Secret(c.name)
+	if c.secret == nil {
+		next, err = secrets.Create(ctx, next, metav1.CreateOptions{})
+	} else {
+		next.ObjectMeta = c.secret.ObjectMeta
+		next, err = secrets.Update(ctx, next, metav1.UpdateOptions{})
+	}
+	if err != nil {
+		return fmt.Errorf("write Secret %s: %w", c.name, err)
+	}
+	c.secret = next
+	return nil
+}
+
+func (c *Cluster) register(ctx context.Context, next *admissionregistrationv1.ValidatingWebhookConfiguration) (err error) {
+	registrations := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
+	if c.registered == nil {
+		next, err = registrations.Create(ctx, next, metav1.CreateOptions{})
+	} else {
+		next, err = registrations.Update(ctx, next, metav1.UpdateOptions{})
+	}
+	if err != nil {
+		return fmt.Errorf("write ValidatingWebhookConfiguration %s: %w", c.name.Name, err)
+	}
+	c.registered = next
+	return nil
+}
+
+// Uninstall removes the registration before the keys.
+func (c *Cluster) Uninstall(ctx context.Context) error {
+	if c.registered != nil {
+		if err := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Delete(ctx, c.name.Name, metav1.DeleteOptions{}); err != nil {
+			return fmt.Errorf("delete ValidatingWebhookConfiguration %s: %w", c.name.Name, err)
+		}
+	}
+	if c.secret != nil {
+		if err := c.client.CoreV1().Secrets(c.name.Namespace).Delete(ctx, c.name.Name, metav1.DeleteOptions{}); err != nil {
+			return fmt.Errorf("delete Secret %s: %w", c.name, err)
+		}
+	}
+	return nil
+}
+
+// Status probes the webhook until it judges, or patience is over.
+func (c *Cluster) Status(ctx context.Context, patience time.Duration) (Status, error) {
+	keys, err := c.Keys()
+	if err != nil {
+		return Status{}, err
+	}
+	if c.registered == nil || len(c.registered.Webhooks) == 0 {
+		return Status{}, ErrNotInstalled
+	}
+	s := Status{Address: keys.Address, FailurePolicy: c.Policy(), CAExpiry: keys.Expiry()}
+	for end := time.Now().Add(patience); ; {
+		if s.Trouble = c.probe(ctx, keys); s.Trouble == "" || time.Now().After(end) {
+			return s, nil
+		}
+		select {
+		case <-ctx.Done():
+			return s, ctx.Err()
+		case <-time.After(probePause):
+		}
+	}
+}
+
+// probe has the API server call the webhook, by a dry run that stores nothing.
+func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (trouble string) {
+	namespace := metav1.NamespaceDefault
+	if s := c.registered.Webhooks[0].NamespaceSelector; s != nil && len(s.MatchExpressions) > 0 && s.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
+		namespace = s.MatchExpressions[0].Values[0]
+	}
+	c.warnings = nil
+	_, err := c.client.NetworkingV1().Ingresses(namespace).Create(ctx, &networkingv1.Ingress{
+		ObjectMeta: metav1.ObjectMeta{Name: webhook.ProbeName},
+		Spec:       networkingv1.IngressSpec{IngressClassName: new(webhook.ProbeName), Rules: []networkingv1.IngressRule{{Host: "probe.invalid"}}},
+	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	notJudged := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotJudged) })
+	switch {
+	case slices.Contains(c.warnings, webhook.ProbeAnswer):
+		return ""
+	case notJudged >= 0:
+		return strings.TrimPrefix(c.warnings[notJudged], webhook.NotJudged)
+	case err != nil:
+		return "a dry run of an Ingress fails: " + keys.Redact(err.Error())
+	}
+	return fmt.Sprintf("the API server gets no answer from %s: set webhook.listen on the edge hosts and restart headgate.service, "+
+		"and open the port for the API servers; their log says \"failed calling webhook\" with the cause", keys.Address)
+}

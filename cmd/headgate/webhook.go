@@ -1,0 +1,250 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"time"
+
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+
+	"headgate/cmd/headgate/registration"
+	"headgate/sync/answers/webhook"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+)
+
+const webhookExitCodes = `
+
+Exit codes:
+  0  the API server has called the webhook, and got a verdict
+  1  it has not, or the cluster cannot be read or written
+  3  wrong usage or configuration`
+
+type webhookFlags struct {
+	kubeconfig, address, policy string
+	print                       bool
+	wait                        time.Duration
+	output                      output
+}
+
+func newWebhook() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "webhook",
+		Short: "Register the admission webhook, which refuses broken Ingresses, routes and Gateways",
+		Long: `The edge hosts serve the webhook on webhook.listen. These commands manage its two objects in the cluster: the
+ValidatingWebhookConfiguration, and a Secret from which all hosts take the CA and the secret path. They need an
+administrator's kubeconfig, which they find as kubectl does, and can run on any machine.`,
+		Example: `  headgate webhook install --address 192.0.2.10:9443
+  headgate webhook status`,
+		Args: cobra.NoArgs,
+		RunE: needSubcommand,
+	}
+	cmd.AddCommand(newWebhookInstall(), newWebhookStatus(), newWebhookRotate(), newWebhookUninstall())
+	return cmd
+}
+
+// command adds what all subcommands have in common.
+func (f *webhookFlags) command(cmd *cobra.Command, run func(*cobra.Command, config.Config) error) *cobra.Command {
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		c, err := loadConfig(cmd, config.NoSource)
+		if err != nil {
+			return err
+		}
+		return run(cmd, c)
+	}
+	configFlags(cmd)
+	cmd.Flags().StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
+	return cmd
+}
+
+func (f *webhookFlags) probeFlags(cmd *cobra.Command, wait time.Duration) *cobra.Command {
+	f.output = textOutput
+	cmd.Flags().DurationVar(&f.wait, "wait", wait, "how long to wait for the webhook to answer")
+	outputFlag(cmd, &f.output)
+	return cmd
+}
+
+func (f *webhookFlags) open(cmd *cobra.Command, c config.Config) (*registration.Cluster, error) {
+	name, _ := config.ParseKey(c.Webhook.Secret) // config has checked it
+	cluster, err := registration.Open(cmd.Context(), f.kubeconfig, name)
+	return cluster, failed(err)
+}
+
+func newWebhookInstall() *cobra.Command {
+	f := &webhookFlags{}
+	cmd := f.command(&cobra.Command{
+		Use:   "install",
+		Short: "Register the webhook in the cluster, or print the registration",
+		Long: `install makes a CA and a secret path, stores both objects, and waits until the API server gets an answer. Run again, it
+keeps the keys, and the address and failure policy unless a flag gives new ones. With namespaces in the configuration,
+only those are checked.
+
+With the failure policy Ignore, objects are stored unchecked while the webhook does not answer. With Fail, nobody can then
+create or change an Ingress, route or Gateway, of any controller. Fail is only set once the webhook has answered.
+
+--print writes both objects with new keys to standard output, and asks no cluster. Keep that output secret.` + webhookExitCodes,
+		Example: `  headgate webhook install
+  headgate webhook install --address edge.example.com:9443 --failure-policy Fail
+  headgate webhook install --print | kubectl apply -f -`,
+	}, f.install)
+	cmd.Flags().StringVar(&f.address, "address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
+	cmd.Flags().StringVar(&f.policy, "failure-policy", "", "`policy` while the webhook does not answer: Ignore (the default) or Fail")
+	cmd.Flags().BoolVar(&f.print, "print", false, "print the objects as YAML instead of storing them")
+	return f.probeFlags(cmd, 15*time.Second)
+}
+
+func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
+	policy := registration.Policy(f.policy)
+	if policy != "" && policy != registration.Ignore && policy != registration.Fail {
+		return usageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
+	}
+	if err := webhook.CheckAddress(f.address); f.address != "" && err != nil {
+		return usageError(fmt.Errorf("--address: %w", err))
+	}
+	if f.print {
+		return f.printRegistration(cmd, c, cmp.Or(policy, registration.Ignore))
+	}
+	cluster, err := f.open(cmd, c)
+	if err != nil {
+		return err
+	}
+	keys, err := cluster.Keys()
+	if errors.Is(err, registration.ErrNotInstalled) {
+		if keys, err = f.newKeys(c); err != nil {
+			return err
+		}
+	} else if err != nil {
+		return failed(err)
+	}
+	keys.Address = cmp.Or(f.address, keys.Address)
+	first := cluster.Policy()
+	if policy == registration.Ignore {
+		first = policy
+	}
+	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, first); err != nil {
+		return failed(err)
+	}
+	status, err := cluster.Status(cmd.Context(), f.wait)
+	if err == nil && status.Trouble == "" && policy == registration.Fail {
+		status.FailurePolicy, err = policy, cluster.Install(cmd.Context(), keys, c.Namespaces, policy)
+	}
+	return f.report(cmd, status, err)
+}
+
+// newKeys returns an error with an exit code.
+func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
+	address := f.address
+	if listen, on := c.Webhook.Address(); address == "" && on {
+		if vips := assemble.Build(c).VIPs; listen.Addr().IsUnspecified() && len(vips) > 0 {
+			listen = netip.AddrPortFrom(vips[0], listen.Port())
+		}
+		address = listen.String()
+	}
+	if webhook.CheckAddress(address) != nil {
+		return nil, usageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
+	}
+	keys, err := webhook.NewKeys(address, time.Now())
+	return keys, failed(err)
+}
+
+func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, policy registration.Policy) error {
+	keys, err := f.newKeys(c)
+	if err != nil {
+		return err
+	}
+	name, _ := config.ParseKey(c.Webhook.Secret) // config has checked it
+	objects := []any{keys.Secret(name), keys.Registration(name.Name, c.Namespaces, policy)}
+	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
+	return printAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
+		for _, o := range objects {
+			text, err := yaml.Marshal(o)
+			if err == nil {
+				_, err = fmt.Fprintf(w, "---\n%s", text)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (f *webhookFlags) report(cmd *cobra.Command, s registration.Status, err error) error {
+	if err != nil {
+		return failed(err)
+	}
+	text := sentence("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
+		s.Address, s.FailurePolicy, s.CAExpiry.Format(time.DateOnly), cmp.Or(s.Trouble, "it answers the API server"))
+	if err := printAs(cmd.OutOrStdout(), f.output, s, text); err != nil || s.Trouble == "" {
+		return err
+	}
+	return &exitError{code: exitFailed}
+}
+
+func newWebhookStatus() *cobra.Command {
+	f := &webhookFlags{}
+	return f.probeFlags(f.command(&cobra.Command{
+		Use:   "status",
+		Short: "Show whether the API server reaches the webhook",
+		Long: `status shows the registration, and has the API server call the webhook by a dry run of an Ingress. That tests the VIP,
+the firewall and the certificates together.` + webhookExitCodes,
+		Example: `  headgate webhook status -o json`,
+	}, func(cmd *cobra.Command, c config.Config) error {
+		cluster, err := f.open(cmd, c)
+		if err != nil {
+			return err
+		}
+		status, err := cluster.Status(cmd.Context(), f.wait)
+		return f.report(cmd, status, err)
+	}), 0)
+}
+
+func newWebhookRotate() *cobra.Command {
+	f := &webhookFlags{}
+	return f.probeFlags(f.command(&cobra.Command{
+		Use:   "rotate",
+		Short: "Change the webhook's CA and secret path without a gap",
+		Long: `rotate moves on to the next CA and path, which hosts and API servers already accept. The former ones stay valid until
+the next rotation. Serving certificates need no command: each host renews its own.` + webhookExitCodes,
+		Example: `  headgate webhook rotate`,
+	}, func(cmd *cobra.Command, c config.Config) error {
+		cluster, err := f.open(cmd, c)
+		if err != nil {
+			return err
+		}
+		if err := cluster.Rotate(cmd.Context(), time.Now()); err != nil {
+			return failed(err)
+		}
+		status, err := cluster.Status(cmd.Context(), f.wait)
+		return f.report(cmd, status, err)
+	}), 15*time.Second)
+}
+
+func newWebhookUninstall() *cobra.Command {
+	f := &webhookFlags{}
+	return f.command(&cobra.Command{
+		Use:   "uninstall",
+		Short: "Remove the webhook's registration and keys from the cluster",
+		Long: `uninstall deletes the ValidatingWebhookConfiguration and the Secret. It needs no edge host.
+
+Exit codes:
+  0  both are gone
+  1  the cluster cannot be read or written
+  3  wrong usage or configuration`,
+		Example: `  headgate webhook uninstall`,
+	}, func(cmd *cobra.Command, c config.Config) error {
+		cluster, err := f.open(cmd, c)
+		if err != nil {
+			return err
+		}
+		if err := cluster.Uninstall(cmd.Context()); err != nil {
+			return failed(err)
+		}
+		return printAs(cmd.OutOrStdout(), textOutput, nil, sentence("the webhook is not registered any more"))
+	})
+}

@@ -1,0 +1,102 @@
+package webhook
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/judge"
+	"headgate/gateway/snapshot"
+)
+
+// followPause is the least time between two builds that only keep the Judge close to what is served.
+const followPause = time.Second
+
+var (
+	errNotSynced = errors.New("the edge host has not read the cluster yet")
+	errBusy      = errors.New("the edge host is busy")
+)
+
+// Pass is what the daemon serves, and how.
+type Pass struct {
+	// Options is the same pointer while neither they nor StrictPathTypes change.
+	Options         *compose.Options
+	StrictPathTypes bool
+	Result          *compose.Result
+	Objects         *snapshot.Snapshot
+	// Classless are the Ingresses without a class that are served, sorted.
+	Classless []snapshot.Key
+}
+
+// court owns the Judge, and lets one review at a time use it. The daemon's loop never waits for it.
+type court struct {
+	config *Config
+	pass   atomic.Pointer[Pass]
+	passed chan struct{} // capacity 1: a signal, not a queue
+	ready  atomic.Bool
+
+	// turn is held while the rest is used. It is a channel, so that a review can stop waiting.
+	turn    chan struct{}
+	judge   *judge.Judge
+	options *compose.Options
+	state   judge.State
+}
+
+func (c *court) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.passed:
+		}
+		c.turn <- struct{}{}
+		limited, cancel := context.WithTimeout(ctx, time.Minute)
+		c.follow(limited, c.pass.Load())
+		cancel()
+		<-c.turn
+		c.ready.Store(true)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(followPause):
+		}
+	}
+}
+
+// follow is called with the turn.
+func (c *court) follow(ctx context.Context, p *Pass) {
+	if p.Options != c.options {
+		c.options = p.Options
+		c.judge = judge.New(judge.Config{Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup})
+	}
+	c.state.Own, c.state.APIServers = c.config.Addresses()
+	c.refresh(p)
+	c.judge.Follow(ctx, c.state, time.Now())
+}
+
+// refresh takes the objects from the watch, not from the last pass: one kubectl apply creates a Service and its Ingress faster than that.
+func (c *court) refresh(p *Pass) {
+	objects := *c.config.Objects()
+	objects.Resolutions, objects.Classless = p.Objects.Resolutions, &snapshot.Classless{Served: p.Classless}
+	c.state.Objects, c.state.Served = &objects, p.Result
+}
+
+func (c *court) review(ctx context.Context, change judge.Change) (judge.Verdict, error) {
+	if c.pass.Load() == nil {
+		return judge.Verdict{}, errNotSynced
+	}
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return judge.Verdict{}, errBusy
+	}
+	if p := c.pass.Load(); p.Options != c.options {
+		c.follow(ctx, p)
+	} else {
+		c.refresh(p)
+	}
+	return c.judge.Review(ctx, c.state, change, time.Now()), nil
+}

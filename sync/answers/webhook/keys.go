@@ -1,0 +1,179 @@
+package webhook
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/subtle"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	authorityYears = 20
+	// servingLife is that of the certificate which a host issues to itself. It issues the next one after half of it.
+	servingLife = 30 * 24 * time.Hour
+	// clockSkew is how far the clock of an API server may be behind.
+	clockSkew = 24 * time.Hour
+)
+
+// Keys are what all edge hosts and the registration have in common. They hold three generations, so that a rotation needs no order
+// and no waiting: hosts and API servers that are one rotation apart still accept each other.
+type Keys struct {
+	// Address is the host:port at which the API server calls.
+	Address                 string
+	Previous, Current, Next Generation
+}
+
+// Generation is a CA and a secret path. The registration names the Current path and trusts all three CAs; hosts sign with the Current
+// CA and answer on all three paths.
+type Generation struct {
+	Certificate, Key []byte // DER
+	Path             string
+}
+
+// String implements fmt.Stringer.
+func (Generation) String() string { return "[redacted]" }
+
+// GoString implements fmt.GoStringer.
+func (Generation) GoString() string { return "[redacted]" }
+
+var hostName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
+
+// CheckAddress says why the API server could not call host:port.
+func CheckAddress(address string) error {
+	host, port, err := net.SplitHostPort(address)
+	number, _ := strconv.ParseUint(port, 10, 17) // 0 after an error
+	ip := net.ParseIP(host)
+	if err != nil || number == 0 || number > 65535 || ip.IsUnspecified() || ip == nil && !hostName.MatchString(host) {
+		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443", address)
+	}
+	return nil
+}
+
+// NewKeys makes the keys of a new registration.
+func NewKeys(address string, now time.Time) (*Keys, error) {
+	k := &Keys{Address: address}
+	for range k.generations() {
+		if err := k.Rotate(now); err != nil {
+			return nil, err
+		}
+	}
+	return k, nil
+}
+
+// ParseKeys reads what Keys.Secret has stored. Its errors quote nothing of it.
+func ParseKeys(text []byte) (*Keys, error) {
+	k := &Keys{}
+	if json.Unmarshal(text, k) != nil {
+		return nil, errors.New("it is not the JSON that headgate webhook install writes")
+	}
+	for _, g := range k.generations() {
+		if _, _, err := g.authority(); err != nil || len(g.Path) < len("/"+rand.Text()) {
+			return nil, errors.New("one of its CAs or paths is damaged")
+		}
+	}
+	return k, CheckAddress(k.Address)
+}
+
+func (k *Keys) generations() []Generation { return []Generation{k.Previous, k.Current, k.Next} }
+
+// Rotate drops the oldest generation and adds a new one.
+func (k *Keys) Rotate(now time.Time) error {
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "headgate webhook CA " + rand.Text()[:8]}, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return fmt.Errorf("make the key of a CA: %w", err)
+	}
+	g := Generation{Path: "/" + rand.Text()}
+	if g.Certificate, err = x509.CreateCertificate(rand.Reader, template, template, key.Public(), key); err != nil {
+		return fmt.Errorf("make a CA: %w", err)
+	}
+	if g.Key, err = x509.MarshalECPrivateKey(key); err != nil {
+		return fmt.Errorf("encode the key of a CA: %w", err)
+	}
+	k.Previous, k.Current, k.Next = k.Current, k.Next, g
+	return nil
+}
+
+func (g Generation) authority() (*x509.Certificate, *ecdsa.PrivateKey, error) {
+	certificate, err := x509.ParseCertificate(g.Certificate)
+	key, keyErr := x509.ParseECPrivateKey(g.Key)
+	return certificate, key, errors.Join(err, keyErr)
+}
+
+// Expiry is when the current CA ends.
+func (k *Keys) Expiry() time.Time {
+	ca, _, _ := k.Current.authority() // it was made or parsed here
+	return ca.NotAfter
+}
+
+// bundle is the caBundle of the registration.
+func (k *Keys) bundle() []byte {
+	var text []byte
+	for _, g := range k.generations() {
+		text = append(text, g.certificatePEM()...)
+	}
+	return text
+}
+
+func (g Generation) certificatePEM() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: g.Certificate})
+}
+
+// admits reports whether a path is one of the secret ones.
+func (k *Keys) admits(path string) bool {
+	matches := 0
+	for _, g := range k.generations() {
+		matches += subtle.ConstantTimeCompare([]byte(path), []byte(g.Path))
+	}
+	return matches > 0
+}
+
+// issue makes a serving certificate. Its key never leaves the process.
+func (k *Keys) issue(now time.Time) (*tls.Certificate, error) {
+	ca, caKey, err := k.Current.authority()
+	if err != nil {
+		return nil, fmt.Errorf("read the CA: %w", err)
+	}
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "headgate webhook"}, NotBefore: now.Add(-clockSkew), NotAfter: now.Add(servingLife),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
+	host, _, _ := net.SplitHostPort(k.Address) // CheckAddress has passed
+	if ip := net.ParseIP(host); ip != nil {
+		template.IPAddresses = []net.IP{ip}
+	} else {
+		template.DNSNames = []string{host}
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, fmt.Errorf("make a key: %w", err)
+	}
+	leaf, err := x509.CreateCertificate(rand.Reader, template, ca, key.Public(), caKey)
+	if err != nil {
+		return nil, fmt.Errorf("issue a certificate: %w", err)
+	}
+	return &tls.Certificate{Certificate: [][]byte{leaf}, PrivateKey: key}, nil
+}
+
+// Redact hides the paths in a message of the API server.
+func (k *Keys) Redact(text string) string {
+	for _, g := range k.generations() {
+		text = strings.ReplaceAll(text, g.Path, "/[redacted]")
+	}
+	return text
+}

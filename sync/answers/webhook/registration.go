@@ -1,0 +1,62 @@
+package webhook
+
+import (
+	"encoding/json"
+
+	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/judge"
+	"headgate/gateway/snapshot"
+)
+
+// SecretKey is the entry of the Secret that holds the Keys.
+const SecretKey = "keys.json"
+
+// timeoutSeconds is how long a write waits for a host that has gone silent.
+const timeoutSeconds = 5
+
+// Secret holds the keys for the edge hosts. It has the type that they watch anyway, so they need no further permission. That type
+// demands tls.key, which stays empty so that no Ingress can serve the CA.
+func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
+	text, _ := json.Marshal(k) // strings and bytes
+	return &corev1.Secret{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name},
+		Type:       corev1.SecretTypeTLS,
+		Data:       map[string][]byte{corev1.TLSCertKey: k.Current.certificatePEM(), corev1.TLSPrivateKeyKey: {}, SecretKey: text},
+	}
+}
+
+// Registration has the API server call the webhook for creates and updates in the namespaces, or in all if there are none. Deletes and
+// statuses are not among its rules, so that no failure policy can block them.
+func (k *Keys) Registration(name string, namespaces []string, policy admissionregistrationv1.FailurePolicyType) *admissionregistrationv1.ValidatingWebhookConfiguration {
+	hook := admissionregistrationv1.ValidatingWebhook{
+		Name:          "validate.headgate.io",
+		ClientConfig:  admissionregistrationv1.WebhookClientConfig{URL: new("https://" + k.Address + k.Current.Path), CABundle: k.bundle()},
+		FailurePolicy: &policy, SideEffects: new(admissionregistrationv1.SideEffectClassNone),
+		TimeoutSeconds: new(int32(timeoutSeconds)), AdmissionReviewVersions: []string{"v1"},
+	}
+	for _, kindName := range judge.Kinds() {
+		kind, _ := snapshot.KindNamed(kindName)
+		if n := len(hook.Rules); n == 0 || hook.Rules[n-1].APIGroups[0] != kind.Group {
+			hook.Rules = append(hook.Rules, admissionregistrationv1.RuleWithOperations{
+				Operations: []admissionregistrationv1.OperationType{admissionregistrationv1.Create, admissionregistrationv1.Update},
+				Rule:       admissionregistrationv1.Rule{APIGroups: []string{kind.Group}, APIVersions: []string{"*"}},
+			})
+		}
+		rule := &hook.Rules[len(hook.Rules)-1]
+		rule.Resources = append(rule.Resources, kind.Resource)
+	}
+	if len(namespaces) > 0 {
+		hook.NamespaceSelector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
+			{Key: corev1.LabelMetadataName, Operator: metav1.LabelSelectorOpIn, Values: namespaces},
+		}}
+	}
+	return &admissionregistrationv1.ValidatingWebhookConfiguration{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "admissionregistration.k8s.io/v1", Kind: "ValidatingWebhookConfiguration"},
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Webhooks:   []admissionregistrationv1.ValidatingWebhook{hook},
+	}
+}

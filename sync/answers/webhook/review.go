@@ -1,0 +1,144 @@
+package webhook
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	admissionv1 "k8s.io/api/admission/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/judge"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	// reviewTimeout leaves time to answer before the API server gives up.
+	reviewTimeout = (timeoutSeconds - 1) * time.Second
+	// mostLines bounds the refusals and the warnings of one answer. The API server cuts each warning short once they exceed 4 KiB.
+	mostLines = 10
+)
+
+// A dry run of an Ingress named ProbeName gets one of two warnings, whatever its class: `headgate webhook status` looks for them.
+const (
+	ProbeName   = "headgate-webhook-probe"
+	ProbeAnswer = "headgate: the webhook answers"
+	NotJudged   = "headgate has not checked this object: "
+)
+
+// outcome is the label of headgate_webhook_reviews_total.
+type outcome string
+
+const (
+	admitted outcome = "admitted"
+	warned   outcome = "warned"
+	refused  outcome = "refused"
+	unjudged outcome = "unjudged"
+)
+
+// review never refuses what it cannot judge: the daemon copes with any object, and a webhook must not stop a cluster.
+func (s *Server) review(ctx context.Context, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
+	answer := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
+	kind, concerned := s.concerns(r)
+	if !concerned {
+		return answer, admitted
+	}
+	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
+	defer cancel()
+	change, err := changeOf(kind, r)
+	var verdict judge.Verdict
+	if err == nil {
+		verdict, err = s.court.review(ctx, change)
+	}
+	switch {
+	case err != nil:
+		answer.Warnings = []string{oneLine(NotJudged + err.Error())}
+		return answer, unjudged
+	case r.Name == ProbeName && r.DryRun != nil && *r.DryRun:
+		answer.Warnings = []string{ProbeAnswer}
+		return answer, admitted
+	}
+	refusals, warnings := describe(verdict, kind.Name, change.New.Metadata().Name)
+	answer.Warnings = warnings
+	switch {
+	case len(refusals) > 0:
+		answer.Allowed = false
+		answer.Result = &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest, Message: strings.Join(refusals, "\n")}
+		s.config.Log.Info("the webhook refused an object", "kind", kind.Name, "object", change.New.Metadata().String(), "user", r.UserInfo.Username, "reason", refusals[0])
+		return answer, refused
+	case len(warnings) > 0:
+		return answer, warned
+	}
+	return answer, admitted
+}
+
+// concerns repeats the rules of the registration, which somebody may have widened.
+func (s *Server) concerns(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
+	kind, _ := snapshot.KindNamed(r.Kind.Kind)
+	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
+		slices.Contains(judge.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
+		(len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace))
+}
+
+func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c judge.Change, err error) {
+	decode := func(raw []byte) (snapshot.Object, error) {
+		list := kind.ListAt(r.Kind.Version)
+		api := list.New()
+		if err := json.Unmarshal(raw, api); err != nil {
+			return nil, fmt.Errorf("it is not a valid %s: %w", kind.Name, err)
+		}
+		o, err := list.Trim(api)
+		if o == nil {
+			return nil, fmt.Errorf("it is not a valid %s: %w", kind.Name, err)
+		}
+		o.Metadata().Namespace = r.Namespace
+		return o, nil
+	}
+	c.Kind = kind
+	if c.New, err = decode(r.Object.Raw); err == nil && r.Operation == admissionv1.Update {
+		c.Old, err = decode(r.OldObject.Raw)
+	}
+	return c, err
+}
+
+// describe words each problem as its Event would.
+func describe(v judge.Verdict, kind, name string) (refusals, warnings []string) {
+	for _, unchecked := range v.Unchecked {
+		warnings = append(warnings, "headgate: "+unchecked)
+	}
+	for _, p := range v.Problems {
+		text := fmt.Sprintf("%s: %s", p.Reason, problem.Text(p.Field, p.Message))
+		if p.Object.Kind != kind || p.Object.Name != name {
+			text = fmt.Sprintf("%s %s: %s", p.Object.Kind, p.Object.Name, text)
+		}
+		if p.Warning {
+			warnings = append(warnings, oneLine(text))
+		} else {
+			refusals = append(refusals, oneLine(text))
+		}
+	}
+	return firstLines(refusals), firstLines(warnings)
+}
+
+func firstLines(lines []string) []string {
+	if len(lines) <= mostLines {
+		return lines
+	}
+	return append(lines[:mostLines], fmt.Sprintf("and %d more; headgate lint lists all", len(lines)-mostLines))
+}
+
+// oneLine is needed because the API server drops a warning that has control characters.
+func oneLine(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}

@@ -1,0 +1,197 @@
+// Package webhook is the validating admission webhook: it serves the verdicts of gateway/judge to the API server, and makes the keys and
+// the registration that `headgate webhook` stores in the cluster. It writes nothing to the cluster, and never changes what is served.
+// sync/run/daemon runs the Server.
+package webhook
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/net/netutil"
+	admissionv1 "k8s.io/api/admission/v1"
+
+	"headgate/gateway/judge"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	// maxBodyBytes holds the old and the new version of the largest object that an API server takes.
+	maxBodyBytes = 7 << 20
+	// maxConnections keeps strangers from using up the daemon's descriptors.
+	maxConnections = 1024
+	// listenPause is the time between two attempts to get the port.
+	listenPause = 5 * time.Second
+)
+
+// Config is what a Server works with. All functions may be called from any goroutine.
+type Config struct {
+	Listen netip.AddrPort
+	// Secret holds the Keys, and File is where they are kept over a restart.
+	Secret snapshot.Key
+	File   string
+	// ClientCA is a file of authorities, or "" if callers need no certificate.
+	ClientCA string
+	// Namespaces are those that the daemon reads; empty means all.
+	Namespaces []string
+	// Objects gives the newest snapshot. It is only called after the first Pass.
+	Objects func() *snapshot.Snapshot
+	// Addresses are refused as upstreams.
+	Addresses func() (own, apiServers []netip.Addr)
+	// Proxy and Lookup are those of judge.Config.
+	Proxy  judge.Proxy
+	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
+	Log    *slog.Logger
+}
+
+// Server answers the API server.
+type Server struct {
+	config    Config
+	keyring   keyring
+	court     court
+	metrics   metrics
+	listening atomic.Bool
+}
+
+// New makes a Server; it starts nothing.
+func New(c Config) *Server {
+	s := &Server{config: c, metrics: newMetrics()}
+	s.keyring.config, s.keyring.log = &s.config, c.Log
+	s.court.config, s.court.passed, s.court.turn = &s.config, make(chan struct{}, 1), make(chan struct{}, 1)
+	return s
+}
+
+// Passed tells the Server what the daemon serves now.
+func (s *Server) Passed(p Pass) {
+	s.court.pass.Store(&p)
+	s.keyring.take(s.config.Objects())
+	select {
+	case s.court.passed <- struct{}{}:
+	default:
+	}
+}
+
+// Run serves until ctx ends, and returns nil: a port that is taken must not end the daemon.
+func (s *Server) Run(ctx context.Context) error {
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { s.court.run(ctx) })
+	s.keyring.restore()
+	if _, err := s.clientCAs(); err != nil {
+		s.config.Log.Error("the webhook admits no caller until its client CA can be read", "err", err)
+	}
+	for logged := ""; ; {
+		if err := s.listenAndServe(ctx); err != nil && err.Error() != logged {
+			logged = err.Error()
+			s.config.Log.Error("the webhook is not served: free the port, or write another webhook.listen", "err", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(listenPause):
+		}
+	}
+}
+
+// freeBind lets a host listen on a VIP that another one holds. The option of IPv4 also applies to IPv6.
+func freeBind(_, _ string, c syscall.RawConn) error {
+	var err error
+	controlErr := c.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.SOL_IP, syscall.IP_FREEBIND, 1) })
+	return errors.Join(controlErr, err)
+}
+
+func (s *Server) listenAndServe(ctx context.Context) error {
+	l, err := (&net.ListenConfig{Control: freeBind}).Listen(ctx, "tcp", s.config.Listen.String())
+	if err != nil {
+		return err
+	}
+	s.config.Log.Info("the webhook is served", "address", l.Addr().String())
+	s.listening.Store(true)
+	defer s.listening.Store(false)
+	server := &http.Server{
+		Handler: http.HandlerFunc(s.answer), ErrorLog: slog.NewLogLogger(s.config.Log.Handler(), slog.LevelDebug),
+		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second, MaxHeaderBytes: 16 << 10,
+		IdleTimeout: 2 * time.Minute, // the API server closes first, after 90 s
+	}
+	ended := make(chan error, 1) // so that the goroutine ends even when nobody reads
+	go func() {
+		ended <- server.Serve(tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetConfigForClient: s.handshake}))
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	}
+	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	if server.Shutdown(grace) != nil {
+		_ = server.Close() // what still runs is cut off
+	}
+	<-ended
+	return nil
+}
+
+func (s *Server) handshake(*tls.ClientHelloInfo) (*tls.Config, error) {
+	certificate, err := s.keyring.certificate(time.Now())
+	if err != nil {
+		return nil, err
+	}
+	c := &tls.Config{Certificates: []tls.Certificate{*certificate}, MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true}
+	if s.config.ClientCA != "" {
+		c.ClientAuth = tls.RequireAndVerifyClientCert
+		if c.ClientCAs, err = s.clientCAs(); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// clientCAs reads the file each time, so that it can be replaced without a restart. The result is nil if there is none.
+func (s *Server) clientCAs() (*x509.CertPool, error) {
+	path := s.config.ClientCA
+	if path == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(path) //nolint:gosec // the administrator names it
+	if err != nil {
+		return nil, fmt.Errorf("webhook.clientCA: %w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("webhook.clientCA: %s holds no certificate: write the authorities there, in PEM", path)
+	}
+	return pool, nil
+}
+
+// answer reads no body of a caller who does not know the path.
+func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
+	started := time.Now()
+	if keys := s.keyring.current(); keys == nil || !keys.admits(r.URL.Path) || r.Method != http.MethodPost {
+		s.metrics.strangers.Inc()
+		w.Header().Set("Connection", "close")
+		http.NotFound(w, r)
+		return
+	}
+	var review admissionv1.AdmissionReview
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&review); err != nil || review.Request == nil {
+		http.Error(w, "the body is not an AdmissionReview with a request, or is too large", http.StatusBadRequest)
+		return
+	}
+	response, result := s.review(r.Context(), review.Request)
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // a caller that left needs no answer
+	s.metrics.reviews.WithLabelValues(string(result)).Inc()
+	s.metrics.duration.Observe(time.Since(started).Seconds())
+}

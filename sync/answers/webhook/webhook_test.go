@@ -1,0 +1,230 @@
+package webhook
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	admissionv1 "k8s.io/api/admission/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// host is a Server whose cluster has the Secret of its keys.
+type host struct {
+	*Server
+	world *composetest.World
+}
+
+func newHost(t *testing.T, c Config) *host {
+	h := &host{world: composetest.NewWorld()}
+	h.world.Spec("IngressClass us", "controller: headgate.io/ingress")
+	c.Secret, c.Log = snapshot.Key{Namespace: "system", Name: "keys"}, slog.New(slog.DiscardHandler)
+	c.Objects = func() *snapshot.Snapshot { return h.world.Snapshot }
+	c.Addresses = func() (_, _ []netip.Addr) { return nil, nil }
+	if c.File == "" {
+		c.File = filepath.Join(t.TempDir(), "webhook.json")
+	}
+	h.Server = New(c)
+	return h
+}
+
+func (h *host) sees(secret snapshot.Object) {
+	h.world.Put("Secret system/keys", secret)
+	h.Passed(Pass{Options: &h.world.Options, Result: h.world.Build(), Objects: h.world.Snapshot})
+}
+
+func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(snapshot.Key{})) }
+
+// accepts says why an API server with the registration of the keys would get no answer from the host at a time.
+func (h *host) accepts(k *Keys, now time.Time) error {
+	client := k.Registration("test", nil, "Ignore").Webhooks[0].ClientConfig
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(client.CABundle)
+	certificate, err := h.keyring.certificate(now)
+	if err != nil {
+		return err
+	}
+	if _, err := must(x509.ParseCertificate(certificate.Certificate[0])).Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
+		return err
+	}
+	if status, _ := h.post(*client.URL, request(admissionv1.Delete, "")); status != http.StatusOK {
+		return fmt.Errorf("status %d", status)
+	}
+	return nil
+}
+
+func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissionv1.AdmissionResponse) {
+	recorder := httptest.NewRecorder()
+	h.answer(recorder, httptest.NewRequest(http.MethodPost, url, bytes.NewReader(must(json.Marshal(admissionv1.AdmissionReview{Request: r})))))
+	var review admissionv1.AdmissionReview
+	_ = json.Unmarshal(recorder.Body.Bytes(), &review) // not JSON after an error
+	return recorder.Code, review.Response
+}
+
+// request is about an Ingress that has one annotation.
+func request(operation admissionv1.Operation, annotation string) *admissionv1.AdmissionRequest {
+	r := &admissionv1.AdmissionRequest{
+		UID: "1", Operation: operation, Namespace: "shop", Name: "web", Kind: metav1.GroupVersionKind{Group: "networking.k8s.io", Version: "v1", Kind: "Ingress"},
+	}
+	r.Object.Raw = fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"nginx.ingress.kubernetes.io/%s": "non\nsense"}},
+		"spec": {"ingressClassName": "us", "rules": [{"host": "shop.test"}]}}`, annotation)
+	return r
+}
+
+func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
+	now := time.Now()
+	versions := []Keys{*must(NewKeys("192.0.2.10:9443", now))}
+	for range 3 {
+		next := versions[len(versions)-1]
+		if err := next.Rotate(now); err != nil {
+			t.Fatal(err)
+		}
+		versions = append(versions, next)
+	}
+	h := newHost(t, Config{})
+	for ofHost := range versions {
+		h.sees(secretOf(&versions[ofHost]))
+		for registered := range versions {
+			apart := max(ofHost-registered, registered-ofHost)
+			if err := h.accepts(&versions[registered], now); (err == nil) != (apart <= 1) {
+				t.Errorf("the host has version %d and the API server %d: %v", ofHost, registered, err)
+			}
+		}
+	}
+	for _, later := range []time.Duration{servingLife - time.Hour, servingLife + time.Hour, 100 * servingLife, 0} {
+		if err := h.accepts(&versions[3], now.Add(later)); err != nil {
+			t.Errorf("after %s: %v", later, err)
+		}
+	}
+}
+
+func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
+	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
+	first := newHost(t, Config{})
+	first.sees(secretOf(keys))
+	if mode := must(os.Stat(first.config.File)).Mode(); mode != 0o600 {
+		t.Errorf("the keys have the mode %s", mode)
+	}
+	h := newHost(t, Config{File: first.config.File})
+	h.keyring.restore()
+	_, answer := h.post(keys.Current.Path, request(admissionv1.Create, "whitelist-source-range"))
+	if !answer.Allowed || len(answer.Warnings) != 1 || !strings.HasSuffix(answer.Warnings[0], errNotSynced.Error()) {
+		t.Errorf("before the first pass: %+v", answer)
+	}
+	h.sees(&snapshot.Secret{Data: snapshot.SecretData{SecretKey: []byte("{}")}})
+	if err := h.accepts(keys, time.Now()); err != nil {
+		t.Errorf("with a damaged Secret: %v", err)
+	}
+	h.sees(nil)
+	if _, err := os.Stat(h.config.File); err == nil || h.accepts(keys, time.Now()) == nil {
+		t.Error("the keys outlast their Secret")
+	}
+}
+
+func TestWhatIsNeverRefused(t *testing.T) {
+	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
+	h := newHost(t, Config{Namespaces: []string{"shop"}})
+	h.sees(secretOf(keys))
+	const broken = "whitelist-source-range"
+	if _, a := h.post(keys.Current.Path, request(admissionv1.Create, broken)); a.Allowed || a.UID != "1" || !strings.HasPrefix(a.Result.Message, "InvalidAnnotation: annotation ") {
+		t.Fatalf("%+v", a)
+	}
+	for name, edit := range map[string]func(*admissionv1.AdmissionRequest){
+		"a delete":          func(r *admissionv1.AdmissionRequest) { r.Operation = admissionv1.Delete },
+		"a status":          func(r *admissionv1.AdmissionRequest) { r.SubResource = "status" },
+		"another namespace": func(r *admissionv1.AdmissionRequest) { r.Namespace = "blog" },
+		"another group":     func(r *admissionv1.AdmissionRequest) { r.Kind.Group = "example.com" },
+		"another kind":      func(r *admissionv1.AdmissionRequest) { r.Kind.Kind = "Pod" },
+		"the same mistake":  func(r *admissionv1.AdmissionRequest) { r.Operation, r.OldObject = admissionv1.Update, r.Object },
+		"an unreadable one": func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
+	} {
+		r := request(admissionv1.Create, broken)
+		edit(r)
+		if _, a := h.post(keys.Current.Path, r); !a.Allowed || strings.Contains(strings.Join(a.Warnings, ""), "\n") {
+			t.Errorf("%s: %+v", name, a)
+		}
+	}
+	for _, path := range []string{"/", "/validate", keys.Current.Path + "x", keys.Current.Path[:10]} {
+		if status, _ := h.post(path, request(admissionv1.Create, broken)); status != http.StatusNotFound {
+			t.Errorf("a wrong path gets %d", status)
+		}
+	}
+	if status, _ := h.post(keys.Current.Path, nil); status != http.StatusBadRequest {
+		t.Errorf("a review without a request gets %d", status)
+	}
+}
+
+func TestClientCertificates(t *testing.T) {
+	keys, clients := must(NewKeys("127.0.0.1:9443", time.Now())), must(NewKeys("127.0.0.1:1", time.Now()))
+	h := newHost(t, Config{ClientCA: filepath.Join(t.TempDir(), "ca.crt")})
+	h.sees(secretOf(keys))
+	l := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{GetConfigForClient: h.handshake}))
+	defer l.Close()
+	admits := func(certificates ...tls.Certificate) bool {
+		result := make(chan error)
+		go func() {
+			conn := must(l.Accept()).(*tls.Conn)
+			defer conn.Close()
+			result <- conn.Handshake()
+		}()
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(keys.bundle())
+		if conn, err := tls.Dial("tcp", l.Addr().String(), &tls.Config{RootCAs: roots, Certificates: certificates}); err == nil {
+			defer conn.Close()
+		}
+		return <-result == nil
+	}
+	selfSigned := func(g Generation) tls.Certificate {
+		return tls.Certificate{Certificate: [][]byte{g.Certificate}, PrivateKey: must(x509.ParseECPrivateKey(g.Key))}
+	}
+	if admits(selfSigned(clients.Current)) {
+		t.Error("a caller is admitted while the file is missing")
+	}
+	if err := os.WriteFile(h.config.ClientCA, clients.Current.certificatePEM(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if right, wrong, none := admits(selfSigned(clients.Current)), admits(selfSigned(clients.Next)), admits(); !right || wrong || none {
+		t.Errorf("admitted with the right certificate: %t, with another: %t, without: %t", right, wrong, none)
+	}
+}
+
+func TestAHostListensOnAVIPThatItDoesNotHold(t *testing.T) {
+	l, err := (&net.ListenConfig{Control: freeBind}).Listen(t.Context(), "tcp", "192.0.2.10:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.Close()
+}
+
+func TestAddresses(t *testing.T) {
+	for address, valid := range map[string]bool{
+		"192.0.2.10:9443": true, "[2001:db8::1]:9443": true, "edge.example.com:443": true,
+		"": false, "192.0.2.10": false, "0.0.0.0:9443": false, ":9443": false, "edge:0": false, "edge:65536": false, "edge/a:1": false,
+	} {
+		if err := CheckAddress(address); (err == nil) != valid {
+			t.Errorf("%q: %v", address, err)
+		}
+	}
+}

@@ -1,0 +1,210 @@
+package endtoend
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+// vip leads connections to the host that holds it.
+type vip struct {
+	net.Listener
+	mu     sync.Mutex // guards what follows
+	holder string
+	open   []net.Conn
+}
+
+func newVIP(t *testing.T, holder string) *vip {
+	l, err := net.Listen("tcp", product.FreeAddress(t))
+	product.Must(t, err)
+	v := &vip{Listener: l, holder: holder}
+	t.Cleanup(func() { l.Close(); v.move("") })
+	go func() {
+		for in, err := l.Accept(); err == nil; in, err = l.Accept() {
+			v.forward(in)
+		}
+	}()
+	return v
+}
+
+func (v *vip) forward(in net.Conn) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	out, err := net.Dial("tcp", v.holder)
+	if err != nil {
+		in.Close()
+		return
+	}
+	v.open = append(v.open, in)
+	pass := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		to.Close()
+	}
+	go pass(in, out)
+	go pass(out, in)
+}
+
+// move ends the open connections, so that the next call needs a handshake.
+func (v *vip) move(holder string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, c := range v.open {
+		c.Close()
+	}
+	v.holder, v.open = holder, nil
+}
+
+func annotated(manifest string, annotations ...string) string {
+	const prefix = "nginx.ingress.kubernetes.io/"
+	return strings.Replace(manifest, "namespace: shop}", "namespace: shop, annotations: {"+prefix+strings.Join(annotations, ", "+prefix)+"}}", 1)
+}
+
+const webhookSite = `
+{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+---
+{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: edge}, spec: {controller: headgate.io/ingress}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop}, spec: {ports: [{name: http, port: 80}]}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: shop}, stringData: {auth: "ann:{PLAIN}word"}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: edge}, spec: {controllerName: headgate.io/ingress}}
+---
+`
+
+func TestTheWebhookWithKubectl(t *testing.T) {
+	t.Parallel()
+	cluster := harness.Start(t)
+	cluster.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
+	broken := func(name string) string {
+		return annotated(ingress(name, name+".test", ""), "whitelist-source-range: nonsense")
+	}
+	cluster.Apply(t, webhookSite+broken("old"))
+
+	cache := t.TempDir()
+	// run gives both streams, followed by the exit status unless that is 0.
+	run := func(stdin string, argv ...string) string {
+		cmd := exec.Command(argv[0], slices.Concat(argv[1:], []string{"--kubeconfig", cluster.KubeconfigPath})...)
+		cmd.Stdin, cmd.Env = strings.NewReader(stdin), product.Environment()
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			return string(out) + err.Error()
+		}
+		return string(out)
+	}
+	kubectl := func(stdin string, args ...string) string {
+		return run(stdin, append([]string{"kubectl", "--cache-dir", cache}, args...)...)
+	}
+	apply := func(manifest string) string { return kubectl(manifest, "apply", "--validate=false", "-f", "-") }
+	headgate := func(args ...string) string {
+		return run("", slices.Concat([]string{product.Binary()}, args, []string{"--config", "/dev/null", "--set", "namespaces=shop"})...)
+	}
+	matches := func(got, want string) error {
+		if !regexp.MustCompile("(?s)" + want).MatchString(got) {
+			return fmt.Errorf("got %q, want %s", got, want)
+		}
+		return nil
+	}
+	expect := func(got, want string) {
+		t.Helper()
+		if err := matches(got, want); err != nil {
+			t.Error(err)
+		}
+	}
+
+	// The hosts have the least roles: those for one namespace.
+	listens := []string{product.FreeAddress(t), product.FreeAddress(t)}
+	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set", "webhook.listen="+listens[0]).Output()
+	product.Must(t, err)
+	cluster.Apply(t, string(roles))
+	kubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	var hosts []*gateway
+	for _, listen := range listens {
+		hosts = append(hosts, start(t, kubeconfig, "namespaces: [shop]", "status: {enabled: false}", fmt.Sprintf("webhook: {listen: %q}", listen)))
+	}
+
+	// Fail is not set before the webhook has answered.
+	address := newVIP(t, "")
+	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
+	expect(headgate("webhook", "install", "--address", address.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"), `failurePolicy Ignore.*gets no answer.*exit status 1$`)
+	address.move(listens[0])
+	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), `failurePolicy Fail.*it answers the API server\n$`)
+
+	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
+	expect(apply(broken("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
+	expect(apply(ingress("later", "later.test", "later")), `^Warning: SecretNotFound: .*created\n$`)
+	expect(apply(annotated(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users")), `^ingress\S+ created\n$`)
+	expect(apply(annotated(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER")), `denied the request: ConfigRejected: `)
+	expect(apply(annotated(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k")), `^ingress\S+ created\n$`)
+	regex := strings.Replace(annotated(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix", `"/[z-a]", pathType: ImplementationSpecific`, 1)
+	expect(apply(regex), `denied the request: InvalidRegex: `)
+	expect(apply(strings.Replace(broken("theirs"), "Name: edge", "Name: other", 1)), `^ingress\S+ created\n$`)
+	expect(apply(ingress("zz", "shop.test", "")), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
+	expect(kubectl("", "-n", "shop", "label", "ingress", "old", "team=shop"), `^Warning: InvalidAnnotation: .*labeled\n$`)
+	gateway := func(port string) string {
+		return "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: shop}, " +
+			"spec: {gatewayClassName: edge, listeners: [{name: web, protocol: HTTP, hostname: '*.shop.test', port: " + port + "}]}}"
+	}
+	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
+	product.Eventually(t, func() error { // Gateway API is read after the rest
+		return matches(kubectl("---\n"+gateway(port(listens[0])), "create", "--validate=false", "--dry-run=server", "-f", "-"), `denied the request: PortConflict: .*webhook\.listen`)
+	})
+	expect(apply("---\n"+gateway(port(hosts[0].HTTP))), `created\n$`)
+	const route = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}"
+	product.Eventually(t, func() error {
+		return matches(kubectl(route, "create", "--validate=false", "--dry-run=server", "-f", "-"), `denied the request: NoMatchingListenerHostname: `)
+	})
+	product.Eventually(t, func() error {
+		response, err := http.Get("http://" + hosts[0].Metrics + "/metrics")
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		text, _ := io.ReadAll(response.Body)
+		return matches(string(text), `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
+	})
+
+	// The other host is trusted, too: before and after a rotation, and after a restart.
+	const answers = `failurePolicy Fail.*it answers the API server\n$`
+	address.move(listens[1])
+	expect(headgate("webhook", "status", "--wait", "1m"), answers)
+	url := func() string {
+		return kubectl("", "get", "validatingwebhookconfiguration", "headgate-webhook", "-o", "jsonpath={.webhooks[0].clientConfig.url}")
+	}
+	before := url()
+	expect(headgate("webhook", "rotate", "--wait", "0s"), answers)
+	if after := url(); after == before {
+		t.Errorf("the URL is still %s", after)
+	}
+	hosts[0].Stop()
+	hosts[0].Start()
+	address.move(listens[0])
+	expect(headgate("webhook", "status", "--wait", "1m"), answers)
+	expect(apply(broken("new")), `denied the request: InvalidAnnotation: `)
+	for _, h := range hosts {
+		if strings.Contains(h.Log.String(), before[strings.LastIndex(before, "/")+1:]) {
+			t.Error("the log has the secret path")
+		}
+	}
+
+	// Even with Fail and no host, objects can be deleted and the registration removed.
+	address.move("")
+	expect(headgate("webhook", "status"), `failed calling webhook.*/\[redacted\].*exit status 1$`)
+	expect(kubectl("", "-n", "shop", "delete", "ingress", "old", "--wait=false"), `deleted[^\n]*\n$`)
+	expect(headgate("webhook", "uninstall"), `not registered any more\n$`)
+
+	// The printed registration works as well.
+	address.move(listens[1])
+	expect(apply(headgate("webhook", "install", "--print", "--address", address.Addr().String())), `^secret\S+ created\nvalidating\S+ created\n$`)
+	expect(headgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
+}
