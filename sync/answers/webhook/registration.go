@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"encoding/json"
+	"encoding/pem"
 
 	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -17,15 +18,16 @@ const SecretKey = "keys.json"
 // timeoutSeconds is how long a write waits for a host that has gone silent.
 const timeoutSeconds = 5
 
-// Secret holds the keys for the edge hosts. It has the type that they watch anyway, so they need no further permission. That type
-// demands tls.key, which stays empty so that no Ingress can serve the CA.
+// Secret holds the keys for the edge hosts. It has the type that they watch anyway, so they need no further permission. The pair that
+// this type demands is the current CA, which is valid for no host name.
 func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
 	text, _ := json.Marshal(k) // strings and bytes
+	key := pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: k.Current.Key})
 	return &corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name},
 		Type:       corev1.SecretTypeTLS,
-		Data:       map[string][]byte{corev1.TLSCertKey: k.Current.certificatePEM(), corev1.TLSPrivateKeyKey: {}, SecretKey: text},
+		Data:       map[string][]byte{corev1.TLSCertKey: k.Current.certificatePEM(), corev1.TLSPrivateKeyKey: key, SecretKey: text},
 	}
 }
 

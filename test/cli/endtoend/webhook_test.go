@@ -129,8 +129,11 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	cluster.Apply(t, string(roles))
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	var hosts []*gateway
-	for _, listen := range listens {
-		hosts = append(hosts, start(t, kubeconfig, "namespaces: [shop]", "status: {enabled: false}", fmt.Sprintf("webhook: {listen: %q}", listen)))
+	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
+	httpPort, httpsPort := port(product.FreeAddress(t)), port(product.FreeAddress(t))
+	for i, listen := range listens {
+		hosts = append(hosts, start(t, kubeconfig, "namespaces: [shop]", "status: {enabled: false}", fmt.Sprintf("webhook: {listen: %q}", listen),
+			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
 	}
 
 	// Fail is not set before the webhook has answered.
@@ -142,28 +145,31 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
 	expect(apply(broken("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
-	expect(apply(ingress("later", "later.test", "later")), `^Warning: SecretNotFound: .*created\n$`)
-	expect(apply(annotated(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users")), `^ingress\S+ created\n$`)
-	expect(apply(annotated(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER")), `denied the request: ConfigRejected: `)
-	expect(apply(annotated(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k")), `^ingress\S+ created\n$`)
+	// A dry run can be repeated until the host has seen what was created before.
+	judged := func(manifest, want string) {
+		t.Helper()
+		product.Eventually(t, func() error {
+			return matches(kubectl("---\n"+manifest, "create", "--validate=false", "--dry-run=server", "-f", "-"), want)
+		})
+	}
+	const clean = `^\S+ created \(server dry run\)\n$`
+	judged(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
+	judged(annotated(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), clean)
+	judged(annotated(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
+	judged(annotated(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"), clean)
 	regex := strings.Replace(annotated(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix", `"/[z-a]", pathType: ImplementationSpecific`, 1)
-	expect(apply(regex), `denied the request: InvalidRegex: `)
-	expect(apply(strings.Replace(broken("theirs"), "Name: edge", "Name: other", 1)), `^ingress\S+ created\n$`)
-	expect(apply(ingress("zz", "shop.test", "")), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
+	judged(regex, `denied the request: InvalidRegex: `)
+	judged(strings.Replace(broken("theirs"), "Name: edge", "Name: other", 1), clean)
+	judged(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
 	expect(kubectl("", "-n", "shop", "label", "ingress", "old", "team=shop"), `^Warning: InvalidAnnotation: .*labeled\n$`)
-	gateway := func(port string) string {
+	edge := func(port string) string {
 		return "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: shop}, " +
 			"spec: {gatewayClassName: edge, listeners: [{name: web, protocol: HTTP, hostname: '*.shop.test', port: " + port + "}]}}"
 	}
-	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
-	product.Eventually(t, func() error { // Gateway API is read after the rest
-		return matches(kubectl("---\n"+gateway(port(listens[0])), "create", "--validate=false", "--dry-run=server", "-f", "-"), `denied the request: PortConflict: .*webhook\.listen`)
-	})
-	expect(apply("---\n"+gateway(port(hosts[0].HTTP))), `created\n$`)
-	const route = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}"
-	product.Eventually(t, func() error {
-		return matches(kubectl(route, "create", "--validate=false", "--dry-run=server", "-f", "-"), `denied the request: NoMatchingListenerHostname: `)
-	})
+	judged(edge(port(listens[0])), `denied the request: PortConflict: .*webhook\.listen`)
+	expect(apply("---\n"+edge(httpPort)), `created\n$`)
+	judged("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
+		"spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}", `denied the request: NoMatchingListenerHostname: `)
 	product.Eventually(t, func() error {
 		response, err := http.Get("http://" + hosts[0].Metrics + "/metrics")
 		if err != nil {
