@@ -1,6 +1,7 @@
 package assemble
 
 import (
+	"slices"
 	"time"
 
 	"headgate/gateway/compose"
@@ -58,7 +59,7 @@ func Status(base admin.Status, t Reports) admin.Status {
 		s.Counts = counts(l.Result.Model)
 		s.Counts.Gateways, s.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(l.Result.Report).CountGateways()
 		s.Health.AllDown = allDown(l.Result.Checks)
-		s.Certificates = append(s.Certificates[:len(s.Certificates):len(s.Certificates)], certificates(l.Result.Model)...)
+		s.Certificates = withCertificates(s.Certificates, l.Result.Model)
 	}
 	return s
 }
@@ -170,9 +171,10 @@ func counts(m *model.Model) admin.Counts {
 	return c
 }
 
-// certificates leaves out those of which only "keep what you have" is known.
-func certificates(m *model.Model) []admin.Certificate {
-	var out []admin.Certificate
+// withCertificates returns a list with those of the model added, but for those of which only "keep what you have" is known. It allocates
+// once, because the status is made every second.
+func withCertificates(own []admin.Certificate, m *model.Model) []admin.Certificate {
+	out := slices.Grow(slices.Clip(own), len(m.Certificates))
 	for _, c := range m.Certificates {
 		if !c.Keep {
 			out = append(out, admin.Certificate{ID: string(c.ID), NotAfter: c.NotAfter})
