@@ -21,6 +21,7 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 	}
 	var blocks []*pem.Block
 	var open []byte // the lines of the block that began last
+	buffer := make([]byte, 0, len(text)+1)
 	number, begin := 0, 0
 	for whole := range bytes.Lines(text) {
 		number++
@@ -33,13 +34,16 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 			}
 			continue
 		}
-		for line := range bytes.Lines(joinedBlocks.ReplaceAll(whole, []byte("-----\n-----BEGIN "))) {
+		if bytes.LastIndex(whole, []byte("-----BEGIN ")) > 0 {
+			whole = joinedBlocks.ReplaceAll(whole, []byte("-----\n-----BEGIN "))
+		}
+		for line := range bytes.Lines(whole) {
 			mark := boundary.FindSubmatch(line)
 			if open == nil && mark == nil {
 				continue
 			}
 			if open == nil {
-				begin = number
+				open, begin = buffer, number
 			} else if mark != nil && string(mark[1]) == "BEGIN" {
 				return nil, damagedBlock(begin)
 			}
