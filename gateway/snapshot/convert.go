@@ -168,7 +168,7 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 	return out
 }
 
-// copyPaths lets all paths of one Ingress share one pointer a path type.
+// copyPaths lets all paths of one Ingress share one pointer a path type, and neighbours with the same Service one backend.
 func copyPaths(
 	in *networkingv1.HTTPIngressRuleValue, types map[networkingv1.PathType]*networkingv1.PathType,
 ) *networkingv1.HTTPIngressRuleValue {
@@ -176,7 +176,11 @@ func copyPaths(
 	for i := range in.Paths {
 		p := &in.Paths[i]
 		out.Paths[i].Path = p.Path
-		out.Paths[i].Backend = *copyBackend(&p.Backend)
+		if i > 0 && sameService(&p.Backend, &in.Paths[i-1].Backend) {
+			out.Paths[i].Backend = out.Paths[i-1].Backend
+		} else {
+			out.Paths[i].Backend = *copyBackend(&p.Backend)
+		}
 		if p.PathType == nil {
 			continue
 		}
@@ -187,6 +191,10 @@ func copyPaths(
 		out.Paths[i].PathType = types[*p.PathType]
 	}
 	return out
+}
+
+func sameService(a, b *networkingv1.IngressBackend) bool {
+	return a.Resource == nil && b.Resource == nil && a.Service != nil && b.Service != nil && *a.Service == *b.Service
 }
 
 func copyBackend(in *networkingv1.IngressBackend) *networkingv1.IngressBackend {
