@@ -49,6 +49,9 @@ func (r *Reader) WithDefaults(d Defaults) *Reader {
 }
 
 func (r *Reader) defaults() Values {
+	if len(r.preset.values) == 0 { // what a parser sees is allocated
+		return Values{SourceRanges: r.preset.ranges}
+	}
 	values := Values{SourceRanges: r.preset.ranges}
 	for name, value := range r.preset.values {
 		if a, known := r.known[name]; known {

@@ -203,6 +203,7 @@ func New(o Options) *Builder {
 
 // Build translates a snapshot. now decides only whether a certificate is in its time.
 func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
+	b.presize(s)
 	b.takeIn(s)
 	b.settle()
 	b.shareState()

@@ -121,9 +121,9 @@ type upstreamBuild struct {
 	id        model.UpstreamID
 	endpoints []reach.Endpoint
 	backend   *reach.Backend
-	peers     map[netip.AddrPort]model.Peer
-	reserve   bool // the endpoints stand in for the address of the Service
-	outside   bool // some peers need not be pods
+	peers     []model.Peer // an address may occur more than once
+	reserve   bool         // the endpoints stand in for the address of the Service
+	outside   bool         // some peers need not be pods
 	names     []string
 	followed  []snapshot.Key
 	aliases   []*claim.Balancing // annotations of the Services that have led to this one, the first of them last
@@ -131,7 +131,6 @@ type upstreamBuild struct {
 }
 
 func (u *upstreamBuild) build() {
-	u.peers = map[netip.AddrPort]model.Peer{}
 	switch {
 	case u.service == nil:
 	case u.ref.service == u.options.Dashboard.Service && u.ref.policy != byURL:
@@ -229,28 +228,6 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		Address: netip.AddrPortFrom(address.Unmap(), port), Node: e.Node, Pod: e.Pod, Draining: draining,
 		ByHand: slice.ByHand || !u.service.HasSelector, // anybody can write the controller's label
 	})
-}
-
-// addPeer counts an address once; it drains only if every mention of it does.
-func (u *upstreamBuild) addPeer(p model.Peer) {
-	if was, known := u.peers[p.Address]; !known || was.Draining {
-		u.peers[p.Address] = p
-	}
-}
-
-// mostInReserve bounds the peers beside the address of a Service, which mostly is there so that these need not be known.
-const mostInReserve = 1000
-
-func (u *upstreamBuild) sortedPeers() []model.Peer {
-	peers := make([]model.Peer, 0, len(u.peers))
-	peers = slices.AppendSeq(peers, maps.Values(u.peers))
-	byAddress := func(a, b model.Peer) int { return a.Address.Compare(b.Address) }
-	if u.reserve && len(peers) > mostInReserve {
-		slices.SortFunc(peers, func(a, b model.Peer) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), byAddress(a, b)) })
-		peers = peers[:mostInReserve:mostInReserve]
-	}
-	slices.SortFunc(peers, byAddress)
-	return peers
 }
 
 // findPort gives the port number of a service that a backend means, or says what to write instead. As in ingress-nginx, the backend may

@@ -59,6 +59,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6, UDP: u.ref.isUDP(),
 	}}
 	choice := u.ways.Choose(u.backend)
+	u.peers = slices.Grow(u.peers, len(choice.Peers))
 	nodePorts, probed := 0, false
 	for _, p := range choice.Peers {
 		if p.Way == reach.WayNodePort {
@@ -78,7 +79,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	if policy.Check != nil && u.ref.isUDP() {
 		policy.Check = u.checkOverTCP(*policy.Check, choice.Peers)
 	}
-	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.peers) {
+	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.distinctPeers()) {
 		policy.Check = &model.HealthCheck{
 			Protocol: model.ProtocolHTTP, Port: s.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
 		}
