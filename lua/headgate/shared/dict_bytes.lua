@@ -18,6 +18,17 @@ local function zone_of(dict)
     return type(dict[1]) == "userdata" and C.ngx_http_lua_ffi_shdict_udata_to_zone(dict[1]) or nil
 end
 
+--- Copy a value to into, or, if it is larger, to memory that the caller must free: buffer[0].
+-- @treturn number|nil its size; nil if the key has no string
+local function read(zone, key, into, size)
+    buffer[0], length[0] = ffi.cast(BYTES, into), size
+    if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, kind, buffer, length, number, unused, 0,
+        unused, message) ~= 0 or kind[0] ~= STRING then
+        return nil
+    end
+    return tonumber(length[0])
+end
+
 --- @treturn boolean false if the key has no value of that size; into may then hold anything
 function _M.get(dict, key, into, size)
     local zone = zone_of(dict)
@@ -26,15 +37,31 @@ function _M.get(dict, key, into, size)
         ffi.copy(into, text, math.min(#text, size))
         return #text == size
     end
-    buffer[0], length[0] = ffi.cast(BYTES, into), size
-    if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, kind, buffer, length, number, unused, 0,
-        unused, message) ~= 0 or kind[0] ~= STRING then
-        return false
+    local found = read(zone, key, into, size)
+    if found and found > size then
+        C.free(buffer[0])
     end
-    if length[0] > size then
-        C.free(buffer[0]) -- nginx has put it elsewhere
+    return found == size
+end
+
+--- Append the value of a key to a string.buffer.
+-- @treturn boolean false if the key has none
+function _M.append(dict, key, out)
+    local zone = zone_of(dict)
+    if not zone then
+        local text = dict:get(key)
+        out:put(text or "")
+        return text ~= nil
     end
-    return length[0] == size
+    local into, size = out:reserve(1)
+    local found = read(zone, key, into, size)
+    if found and found > size then
+        out:putcdata(buffer[0], found)
+        C.free(buffer[0])
+    elseif found then
+        out:commit(found)
+    end
+    return found ~= nil
 end
 
 --- Make the twin of a method of dicts that evicts nothing.

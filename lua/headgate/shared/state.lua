@@ -3,7 +3,11 @@
 -- plus the number of deletes, which may follow the commit in later parts of a push. Both are in a
 -- dict. Each request reads the stamp twice, so a word in shared memory (counters.lua) mirrors it
 -- without a lock.
+local bit = require "bit"
+local buffer = require "string.buffer"
 local clear = require "table.clear"
+
+local dict_bytes = require "headgate.shared.dict_bytes"
 
 local pcall, pairs, tonumber, type = pcall, pairs, tonumber, type
 local sub = string.sub
@@ -96,11 +100,34 @@ function _M:refresh()
     return revision
 end
 
+local text, texts = buffer.new(), 0
+local SPACE = { [0] = " ", "\t", "\n", "\r" }
+-- A buffer that has grown beyond this many bytes is freed after use.
+local KEPT = 65536
+
+--- Read a body as a string. LuaJIT hashes only some bytes of a long string, so the bodies of
+-- similar hosts would share one chain (span.lua). It always hashes the last eight, and JSON may end
+-- in white space: these count the bodies.
+local function body_of(dict, hash)
+    if not dict_bytes.append(dict, "body/" .. hash, text:reset()) then
+        return nil
+    end
+    texts = (texts + 1) % 4 ^ 8
+    for shift = 0, 14, 2 do
+        text:put(SPACE[bit.band(bit.rshift(texts, shift), 3)])
+    end
+    local body = text:tostring()
+    if #body > KEPT then
+        text:free()
+    end
+    return body
+end
+
 --- Read the body that a pointer names. A push may drop the old body between the two reads; the
 -- pointer then has a new value.
 local function read_body(dict, pointer, hash)
     for _ = 1, 3 do
-        local body = dict:get("body/" .. hash)
+        local body = body_of(dict, hash)
         if body then
             return body, hash
         end

@@ -33,6 +33,19 @@ describe("state", function()
         commit(revision)
     end
 
+    it("ends similar bodies differently, so that their strings share no chain", function()
+        local endings = {}
+        function view.decode(text)
+            assert.is_nil(endings[text:sub(-8)])
+            endings[text:sub(-8)] = true
+            return fixture.decode(text)
+        end
+        for n = 1, 1000 do
+            push(n, "a", "h" .. n, ('{"n":%d,"rest":"%s"}'):format(n, ("x"):rep(200)))
+            assert.equal(n, things:get("a", view:stamp()).n)
+        end
+    end)
+
     it("decodes what is used, once for each body", function()
         push(1, "a", "h1", '{"n":1}')
         push(1, "b", "h2", '{"n":2}')
