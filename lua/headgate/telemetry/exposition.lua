@@ -12,8 +12,8 @@ local ipairs, tostring = ipairs, tostring
 
 local _M = {}
 
--- One piece of output covers this many routes, upstreams or IDs: about 1,000 lines at most.
-local A_PIECE = 64
+-- One piece of output covers this many routes, upstreams or IDs: about 500 lines at most.
+local A_PIECE = 32
 local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
 local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
 -- What follows the labels of a bucket.

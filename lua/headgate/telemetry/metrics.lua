@@ -63,6 +63,8 @@ local LOCK_SECONDS = 1
 -- A timer waits a millisecond between two attempts to lock; an exiting worker does not wait.
 local TRIES = 20000
 local ENTRIES_PER_YIELD = 100
+-- For each, the sweep may have to decode a host.
+local SWEPT_PER_YIELD = 10
 local WORKER_SECONDS = 10
 local SWEEP_SECONDS = 60
 --- The series of a deleted route are reported this long, so that a scrape sees the last of them.
@@ -425,10 +427,11 @@ function _M:tick(premature)
     end
     self.flushing = true
     self:flush(self.yield)
+    self.flushing = false
+    -- A sweep takes seconds on a large site; the next ticks flush meanwhile.
     if self.dict:safe_add("sweeping", true, SWEEP_SECONDS) then
         self:sweep()
     end
-    self.flushing = false
 end
 
 -- Series of routes that are gone
@@ -456,7 +459,7 @@ function _M:sweep()
         elseif label then
             dict:delete("gone/" .. id)
         end
-        if id % ENTRIES_PER_YIELD == 0 then
+        if id % SWEPT_PER_YIELD == 0 then
             self.yield()
         end
     end

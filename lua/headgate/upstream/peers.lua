@@ -20,7 +20,7 @@ local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
 local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
-local RENEWED_PER_YIELD = 500
+local RENEWED_PER_YIELD = 100
 
 --- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
 --   seconds; random: as math.random; log: function(...); semaphore: ngx.semaphore

@@ -341,7 +341,7 @@ describe("metrics", function()
             request(one, metrics.label("host" .. i .. ".test", SOURCE))
         end
         one:tick(false)
-        assert.is_true(yields >= 15, "adding and sweeping: " .. yields)
+        assert.is_true(yields >= 100, "adding and sweeping: " .. yields)
         yields = 0
         local pieces, longest = 0, 0
         exposition.write({
@@ -352,7 +352,7 @@ describe("metrics", function()
             pieces, longest = pieces + 1, math.max(longest, lines)
         end, function() yields = yields + 1 end)
         assert.is_true(pieces >= 15, pieces .. " pieces")
-        assert.is_true(longest <= 1020, longest .. " lines")
+        assert.is_true(longest <= 510, longest .. " lines")
         assert.is_true(yields >= 1)
     end)
 

@@ -599,7 +599,7 @@ describe("peers", function()
         end
         clock.at = clock.at + 61
         one:sweep(nil, function() yields = yields + 1 end)
-        assert.equal(4, yields)
+        assert.equal(20, yields)
         assert.equal(2000, #worker():used())
     end)
 
