@@ -309,6 +309,7 @@ func notPushed() map[string]string {
 		`.*Routes[^.]*\.Rule`:      "the number is for people",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
 		`.*Routes\[6\]\.Clients`:   "the route is closed to everybody",
+		`.*\.Rest\..*`:             "the rest of a host has no match, no backend and no checks",
 		`.*Peers\[2\]\.Weight`:     "peers that are draining have none",
 		`Upstreams\[1\]\..*`:       "ejection and retry budget are off",
 		`.*\.NotAfter|.*\.Keep`:    "stand in the certificate; what is kept is not pushed",
@@ -328,6 +329,7 @@ func impliedBy() map[string]string {
 		`.*\.Profile\.Steps`:       "the filters",
 		`.*\.Profile\.Filters`:     "the filters of a rule",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",
+		`.*\.Rest\.Invalid`:        "the backend, which the rest of a host lacks",
 		`.*\.Trace\.On`:            "enable-opentelemetry",
 		`.*\.Profile\.ErrorPages`:  "custom-http-errors",
 		`.*\.Profile\.PeerHost`:    "upstream-vhost",
@@ -434,7 +436,7 @@ func TestLuaReadsEveryField(t *testing.T) {
 		t.Errorf("only %d kinds of objects are pushed", len(found))
 	}
 	for holder, names := range found {
-		holder = strings.Replace(holder, "stepped", "guarded", 1)
+		holder = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(holder)
 		for name := range names {
 			if strings.HasPrefix(holder, "host routes guarded steps") {
 				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(lua) {
